@@ -336,6 +336,57 @@ fn an_upgrade_changes_nothing_of_who_was_drawn() {
     assert_eq!((named(&nodes, 2), epoch(drawn[0])), (drawn, before), "{}", logs());
 }
 
+/// Proves that with `reuse_points = false` a node's introduction points answer in the grace and not
+/// after it, that it has others in its next turn, and that it can be upgraded in the grace.
+#[test]
+fn old_points_answer_for_the_grace_and_then_close() {
+    let lab = Lab::shared(Size::Full).expect("a lab can be had");
+    let lines =
+        "[cluster.roulette]\nlevel = \"calm\"\ndraw = 1\nreuse_points = false\ngrace_s = 20\n";
+    let fault = Some("epoch:90".to_owned());
+    let more = Spec { turbo_lines: lines.to_owned(), fault, ..Spec::default() };
+    let (nodes, _kept) = cluster_with(&lab, &vec![Vec::new(); 3], Keys::Copied, &more);
+    let client = lab.client("grace").expect("a client starts");
+    let _stirring = client.stirring(lab.relays()).expect("tor answers");
+    let told =
+        |at: usize, what: &str| nodes[at].service.service_status()["instances"][0][what].clone();
+    let comes_to = |at: usize| {
+        let before = told(at, "introductions_total");
+        (0..3).for_each(|_| fetch(&client, &nodes));
+        told(at, "introductions_total") != before
+    };
+    let next_grace = || {
+        let drawn = named(&nodes, 1)[0];
+        agreed(&nodes, "the client finds the node that was drawn", || {
+            comes_to(drawn).then_some(())
+        });
+        wait_until("its turn is over", 120, || (told(drawn, "role") == "grace").then_some(()))
+            .unwrap_or_else(|error| panic!("{error}\n{}", nodes[drawn].service.log()));
+        drawn
+    };
+    let mut answered = 0;
+    for _ in 0..nodes.len() {
+        let old = next_grace();
+        answered += usize::from(comes_to(old));
+        agreed(&nodes, "the grace ends", || (told(old, "role") != "grace").then_some(()));
+        // The client keeps its descriptor for as long as one point in it answers.
+        let ended = Instant::now();
+        agreed(&nodes, "the points have had time to close", || {
+            (ended.elapsed() > Duration::from_secs(12)).then_some(())
+        });
+        assert!(!comes_to(old), "an old point answers\n{}", nodes[old].service.log());
+        assert_eq!(told(old, "intro_points"), 3, "fresh ones are up");
+        assert_eq!(told(old, "unnamed_introductions_total"), 0);
+    }
+    // The client forgets its descriptor when a time period begins, which happens once at most.
+    assert!(answered >= nodes.len() - 1, "old points have answered in {answered} graces");
+    let old = &nodes[next_grace()].service;
+    loses_no_request(&lab, "grace-upgrade", &old.onion, || {
+        replace(&lab, old).unwrap_or_else(|error| panic!("{error}\n{}", old.log()));
+        fetch(&client, &nodes);
+    });
+}
+
 /// Proves that nodes on several continents are one cluster: with half a second from a question to
 /// its answer none is taken for dead, and a publisher that dies is replaced.
 #[test]

@@ -27,6 +27,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::watch;
 
 use self::fence::NodeFence;
+use self::grace::Grace;
 use self::keys::Keys;
 use self::sisters::Sisters;
 use super::changing::Changing;
@@ -53,6 +54,7 @@ use crate::onion::{OwnPoints, Service, point_text};
 use crate::runtime;
 
 mod fence;
+mod grace;
 mod keys;
 mod naming;
 mod referring;
@@ -82,6 +84,8 @@ struct LocalNode {
     warned: AtomicBool,
     /// Who replaces a node that is flooded.
     hydra_mode: HydraMode,
+    /// What becomes of this node's introduction points after its turn.
+    grace: Grace,
 }
 
 /// What is behind a lock: nothing that panics is done while one is held.
@@ -163,6 +167,7 @@ impl Cluster {
             keys,
             warned: AtomicBool::new(false),
             hydra_mode: config.hydra.mode,
+            grace: Grace::new(waits.naming, &config.roulette),
         }))))
     }
 
@@ -361,6 +366,7 @@ fn served(service: &Arc<ServiceShared>, hydra: &Hydra) -> Served {
         percent: own.percent,
         congestion_control: own.congestion_control,
         usual_introductions: hydra.usual(service),
+        accepted: service.elsewhere.accepted(),
         points: own.points.iter().filter_map(point_text::write).collect(),
     }
 }
@@ -400,12 +406,15 @@ impl LocalNode {
     /// future is polled.
     async fn attend(&self, service: &ServiceShared) {
         let mut stage = self.life.stage();
-        let mut sisters = Sisters::new();
+        let (mut sisters, mut grace) = (Sisters::new(), self.grace.clone());
         loop {
             let node = self.life.node().ok();
             let tenure = node.as_ref().map(|node| node.tenure());
             self.set_right(service);
+            // Taken first: the service follows this state then, or a later one.
+            let state = node.as_ref().map(|node| Arc::clone(&node.member().state().borrow()));
             self.bring(service, node.as_deref(), &mut sisters);
+            naming::follow_hsdirs(service, node.as_deref().zip(state.as_deref()), &mut grace);
             let drawn = async {
                 match tenure {
                     Some(mut tenure) => drop(tenure.changed().await),

@@ -17,6 +17,10 @@ struct Known {
     /// The last round of descriptors that some node has announced: its place in the log, and when
     /// it was new, if this process has seen that.
     round: Option<(u64, Option<Instant>)>,
+    /// Whether HSDirs have accepted descriptors without this node, and it is not named again.
+    has_left: bool,
+    /// The change of the named nodes that this node's own descriptors at the HSDirs follow.
+    accepted: Option<u64>,
 }
 
 #[cfg_attr(not(feature = "cluster"), expect(dead_code, reason = "only nodes are told"))]
@@ -55,6 +59,23 @@ impl Elsewhere {
     /// node.
     pub(super) fn usual(&self) -> Option<u32> {
         self.lock().usual.map(|(usual, _)| usual)
+    }
+
+    /// See [`Self::accepted`] and [`Self::has_left`].
+    pub(super) fn note_hsdirs(&self, accepted: Option<u64>, has_left: bool) {
+        let mut known = self.lock();
+        (known.accepted, known.has_left) = (accepted, has_left);
+    }
+
+    /// Where HSDirs have descriptors that this node has published: the change of the named nodes
+    /// that these follow, by its place in the log.
+    pub(super) fn accepted(&self) -> Option<u64> {
+        self.lock().accepted
+    }
+
+    /// Whether half of the HSDirs that clients ask have descriptors without this node.
+    pub(super) fn has_left(&self) -> bool {
+        self.lock().has_left
     }
 
     /// When a round of descriptors was announced last.

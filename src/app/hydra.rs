@@ -34,7 +34,7 @@ use crate::base::repeats::Repeats;
 use crate::config::{Hydra as Rules, HydraMode};
 use crate::limits;
 use crate::onion::service::Seat;
-use crate::onion::status::{DescriptorStatus, UploadState};
+use crate::onion::status::DescriptorStatus;
 use crate::onion::{Instances, Role, Stage};
 use crate::runtime::{self, CoreId};
 
@@ -333,6 +333,7 @@ impl ServiceWatch {
             flooded: detector.is_flooded(),
             announced_at: service.elsewhere.announced_at(),
             left: match publisher.by_another {
+                true if service.elsewhere.has_left() => Left::Half,
                 // That node is told at once, and its descriptors are not known here.
                 true => Left::Unknown,
                 false => left(&publisher.descriptors, seat.number()),
@@ -416,15 +417,11 @@ pub(super) fn mode(configured: HydraMode) -> Mode {
 
 /// How far descriptors that do not name an instance are.
 fn left(descriptors: &[DescriptorStatus], instance: usize) -> Left {
-    let left = |one: &DescriptorStatus| {
-        let asked = one.uploads.iter().filter(|one| one.hsdir.asked);
-        let have = asked.clone().filter(|one| one.state == UploadState::Ok).count();
-        match have {
-            _ if one.names(instance) => Left::Not,
-            0 => Left::Not,
-            have if have * 2 >= asked.count() => Left::Half,
-            _ => Left::Some,
-        }
+    let left = |one: &DescriptorStatus| match one.reach() {
+        _ if one.names(instance) => Left::Not,
+        _ if one.is_accepted() => Left::Half,
+        (0, _) => Left::Not,
+        _ => Left::Some,
     };
     descriptors.iter().map(left).min().unwrap_or(Left::Not)
 }

@@ -161,7 +161,7 @@ fn service(parts: &Parts, shared: &Arc<ServiceShared>) -> ServiceStatus {
     let (published, wanted) = aggregated(&publisher, &shared.service);
     let here = seats.iter().map(|seat| InstanceStatus {
         baseline_per_second: parts.hydra.baseline(shared, seat),
-        ..instance(&parts.cores, seat, draining)
+        ..instance(&parts.cores, &shared.service, seat, draining)
     });
     // Other nodes tell of their own.
     let elsewhere = guests.iter().filter(|one| one.config.engine != Engine::Node);
@@ -240,8 +240,7 @@ fn aggregated(publisher: &PublisherStatus, service: &Service) -> (usize, usize) 
     };
     let count = |instance: usize| guests().find(|guest| guest.number == instance).map_or(1, weight);
     let named = |one: &Published| {
-        let shares = one.variants.iter().flat_map(|variant| &variant.points);
-        let all: BTreeSet<usize> = shares.map(|share| share.instance).collect();
+        let all: BTreeSet<usize> = one.named().collect();
         all.into_iter().filter(|instance| !is_leaving(*instance)).map(count).sum::<usize>()
     };
     let draining = at(Stage::Drains).count();
@@ -260,7 +259,7 @@ fn aggregated(publisher: &PublisherStatus, service: &Service) -> (usize, usize) 
 }
 
 /// One instance.
-fn instance(cores: &Cores, seat: &Seat, draining: bool) -> InstanceStatus {
+fn instance(cores: &Cores, service: &Service, seat: &Seat, draining: bool) -> InstanceStatus {
     let (entry, counters) = (&seat.entry, &seat.counters);
     let points = seat.points().len() as u64;
     let state = match (draining || seat.is_draining(), seat.is_alive(), points) {
@@ -280,6 +279,7 @@ fn instance(cores: &Cores, seat: &Seat, draining: bool) -> InstanceStatus {
         state,
         intro_points: points,
         role: Some(match seat.role() {
+            Role::Named if service.is_in_grace(Instant::now()) => InstanceRole::Grace,
             Role::Named => InstanceRole::Named,
             Role::Standby => InstanceRole::Standby,
             Role::Replaced | Role::Closed => InstanceRole::Out,

@@ -112,6 +112,10 @@ fn drawn(roulette: &RouletteStatus) -> String {
             "there are too few nodes: twice as many as are drawn have to have introduction points, \
              so all are named: {named}\n"
         ),
+        RouletteState::PutOff => format!(
+            "the next draw is put off, since too few nodes have introduction points; named: \
+             {named}\n"
+        ),
         RouletteState::Running => {
             let (epoch, relays) = (roulette.epoch, roulette.relays_today);
             format!(

@@ -78,6 +78,7 @@ fn role(role: InstanceRole) -> &'static str {
         InstanceRole::Named => "named",
         InstanceRole::Standby => "standby",
         InstanceRole::Out => "out",
+        InstanceRole::Grace => "grace",
     }
 }
 
@@ -181,7 +182,7 @@ enum Progress {
 fn progress(services: &[ServiceStatus], number: u16) -> Progress {
     let of = |one: &ServiceStatus| match instance(one, number).and_then(|one| one.role) {
         _ if one.hydra.state == HydraState::Swapping => Progress::Runs,
-        Some(InstanceRole::Named) => Progress::Back,
+        Some(InstanceRole::Named | InstanceRole::Grace) => Progress::Back,
         _ => Progress::Done,
     };
     let all: Vec<Progress> = services.iter().map(of).collect();

@@ -85,8 +85,8 @@ pub enum OrderError {
     File(#[from] FileError),
     /// The descriptors.
     #[error(
-        "the nodes have agreed, but none has published new descriptors yet: `rustbalance cluster \
-         status` shows which one does"
+        "the nodes have agreed, but no publisher has reported that HSDirs have descriptors without \
+         the node: `rustbalance cluster status` shows which node publishes"
     )]
     NotPublished,
     /// It takes too long.

@@ -382,7 +382,7 @@ impl Node {
             if !self.member.log().is_leader() {
                 rotation = Rotation::new(self.times);
                 silent.clear();
-                self.note_kept(None);
+                self.note_dealt(None, false);
                 continue;
             }
             let mut heard = self.member.heard(self.member.pace().ms(CLUSTER_SILENCE_MS));

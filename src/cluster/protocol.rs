@@ -31,6 +31,9 @@ pub struct Report {
     /// its place.
     #[serde(default)]
     pub kept: Option<Kept>,
+    /// Where it leads: whether the next epoch waits for members that can be drawn.
+    #[serde(default)]
+    pub puts_off: bool,
 }
 
 /// Why a member could not publish.
@@ -71,6 +74,10 @@ pub struct Served {
     /// fewer than one.
     #[serde(default)]
     pub usual_introductions: u32,
+    /// From the member that has published last, once half of the HSDirs that clients ask have its
+    /// descriptors: the change of the named machines that these follow, by its place in the log.
+    #[serde(default)]
+    pub accepted: Option<u64>,
     /// Their introduction points. What is in them is for the publisher to read.
     pub points: Vec<String>,
 }

@@ -13,6 +13,8 @@
 //! points and closes them again and again is given up. A point's lifetime begins with the choice of
 //! its relay.
 //!
+//! Roulette may retire the points that descriptors have named: these linger for its grace only.
+//!
 //! A slot tells the service when its point comes up, and when the first attempt to bring a lost
 //! point back has failed. No slot waits for another, so readiness never depends on all of them.
 
@@ -25,6 +27,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rand::RngExt as _;
+use tokio::sync::watch;
 use tor_netdir::Timeliness;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
@@ -65,6 +68,8 @@ struct RelayKeys {
     keys: Arc<PointKeys>,
     /// When the point's lifetime ends.
     ends: Instant,
+    /// Tells of each time that points were retired since the relay was chosen.
+    retirements: watch::Receiver<Instant>,
 }
 
 impl Points {
@@ -97,8 +102,8 @@ impl Points {
             }
             let event = match held.take().or_else(|| self.choose()) {
                 None => Event::NoRelay,
-                Some(place) => {
-                    let event = self.attempt(slot, &place).await;
+                Some(mut place) => {
+                    let event = self.attempt(slot, &mut place).await;
                     // After its lifetime a point gives up its relay and its keys.
                     held = (event != Event::Spent).then_some(place);
                     event
@@ -111,7 +116,7 @@ impl Points {
     }
 
     /// One attempt at a relay, and the life of the point if it comes up.
-    async fn attempt(&self, slot: usize, place: &RelayKeys) -> Event {
+    async fn attempt(&self, slot: usize, place: &mut RelayKeys) -> Event {
         let point = match self.establish(place).await {
             Ok(point) => point,
             Err(error) => {
@@ -125,15 +130,22 @@ impl Points {
         self.service.note_unnamed(&place.keys);
         self.shown.announce(slot, Some(point.description.clone()));
         self.service.note_point_up();
+        let mut grace_ends = None;
         tokio::select! {
             () = point.circuit.wait_for_close() => return Event::Lost(up_since.elapsed()),
             () = place.keys.worn_out.notified() => {}
             () = runtime::sleep_until(place.ends) => {}
+            end = retired(&mut place.retirements, &place.keys) => grace_ends = Some(end),
             () = self.gives_way(&point.description) => {
                 tracing::debug!(slot, "an instance elsewhere has a point at the same relay");
             }
         }
         self.lingering.push(point.circuit, Arc::clone(&place.keys), Instant::now());
+        if let Some(end) = grace_ends {
+            self.lingering.end_by(end);
+            // The node may be named again before the slot has another point.
+            self.shown.announce(slot, None);
+        }
         Event::Spent
     }
 
@@ -169,10 +181,17 @@ impl Points {
     }
 
     /// Close replaced points that no client can use any more, for as long as the future is polled.
+    /// One after another: `onion::instance` says why.
     pub(super) async fn expire_lingering(&self) {
         loop {
             runtime::sleep(Duration::from_millis(limits::POINTS_LINGERING_LOOK_MS)).await;
-            self.lingering.close_useless(Instant::now());
+            while self.lingering.has_useless(Instant::now()) {
+                // By chance, since other instances close theirs at the same time.
+                let gap_ms = limits::POINT_LEAVE_GAP_MS_MAX / 2..=limits::POINT_LEAVE_GAP_MS_MAX;
+                let gap = Duration::from_millis(rand::rng().random_range(gap_ms));
+                runtime::sleep(gap).await;
+                self.lingering.close_one_useless(Instant::now());
+            }
         }
     }
 
@@ -193,7 +212,8 @@ impl Points {
         let netdir = self.pool.directory().netdir(Timeliness::Timely).ok()?;
         let reserved = self.relays.reserve(&netdir)?;
         let ends = Instant::now() + lifetime();
-        Some(RelayKeys { reserved, keys: PointKeys::generate(), ends })
+        let retirements = self.service.retirements();
+        Some(RelayKeys { reserved, keys: PointKeys::generate(), ends, retirements })
     }
 
     /// Take a slot's point out of the descriptor, unless it was replaced and still answers.
@@ -201,6 +221,17 @@ impl Points {
         let now = Instant::now();
         self.shown.withdraw(slot, |name| self.lingering.answers(name, now));
     }
+}
+
+/// Wait until the point with these keys is retired; returns when its grace ends. A point that no
+/// descriptor has named is known to no client, and stays.
+async fn retired(retirements: &mut watch::Receiver<Instant>, keys: &PointKeys) -> Instant {
+    while retirements.changed().await.is_ok() {
+        if keys.is_named() {
+            return *retirements.borrow();
+        }
+    }
+    std::future::pending().await
 }
 
 /// How long a point lives, drawn for each set of keys.

@@ -93,6 +93,8 @@ pub struct Service {
     local_percent: AtomicU8,
     /// Whether the descriptors shall name the instances on this machine.
     named_here: AtomicBool,
+    /// When the points close that were retired last. Written by the control core, read by slots.
+    grace_ends: watch::Sender<Instant>,
     /// Rings when the points or the share of a seat or a guest change.
     points_changed: Notify,
     /// Rings when the points of a guest change: slots whose relay has two points look.
@@ -256,6 +258,7 @@ impl Service {
             relays_in_use: Mutex::default(),
             local_percent: AtomicU8::new(100),
             named_here: AtomicBool::new(true),
+            grace_ends: watch::Sender::new(Instant::now()),
             points_changed: Notify::new(),
             guests_changed: Notify::new(),
             point_up: Notify::new(),

@@ -81,10 +81,14 @@ pub struct DescriptorStatus {
 }
 
 impl DescriptorStatus {
+    /// The instances with points in a document under this counter, once for each document.
+    pub fn named(&self) -> impl Iterator<Item = usize> {
+        self.variants.iter().flat_map(|variant| &variant.points).map(|share| share.instance)
+    }
+
     /// Whether a document under this counter has points of an instance.
     pub fn names(&self, instance: usize) -> bool {
-        let mut shares = self.variants.iter().flat_map(|variant| &variant.points);
-        shares.any(|share| share.instance == instance)
+        self.named().any(|one| one == instance)
     }
 
     /// Whether each document has as many points as there may be in one.
@@ -94,10 +98,22 @@ impl DescriptorStatus {
         self.variants.iter().all(is_full)
     }
 
+    /// Of the HSDirs that clients ask: how many have it, and how many there are.
+    pub fn reach(&self) -> (usize, usize) {
+        let asked = self.uploads.iter().filter(|one| one.hsdir.asked);
+        (asked.clone().filter(|one| one.state == UploadState::Ok).count(), asked.count())
+    }
+
+    /// Whether half of the HSDirs that clients ask have it, or more.
+    pub fn is_accepted(&self) -> bool {
+        let (have, asked) = self.reach();
+        have > 0 && have * 2 >= asked
+    }
+
     /// Whether every HSDir that clients ask has it.
     pub fn is_with_clients(&self) -> bool {
-        let mut asked = self.uploads.iter().filter(|one| one.hsdir.asked).peekable();
-        asked.peek().is_some() && asked.all(|one| one.state == UploadState::Ok)
+        let (have, asked) = self.reach();
+        have > 0 && have == asked
     }
 }
 

@@ -273,7 +273,12 @@ fn some_nodes_stand_by_and_others_are_drawn() {
     };
     let first = named(&nodes, 2);
     found_alone(&first, "two-of-three");
+    let uploads = || nodes.iter().filter_map(taken).sum::<u64>();
+    let before = uploads();
     nodes[0].order(&["swap", NAMES[first[0]]]);
+    // Clients ask six HSDirs of each time period: half of them have the new descriptors by now.
+    let uploads = uploads() - before;
+    assert!(uploads >= 2 * 3, "`cluster swap` has ended after {uploads} uploads");
     let second = agreed(&nodes, "another one is named", || {
         let now = named(&nodes, 2);
         (now != first).then_some(now)

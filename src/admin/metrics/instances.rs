@@ -23,6 +23,7 @@ const ROLES: &[(InstanceRole, &str)] = &[
     (InstanceRole::Named, "named"),
     (InstanceRole::Standby, "standby"),
     (InstanceRole::Out, "out"),
+    (InstanceRole::Grace, "grace"),
 ];
 
 /// See the module.

@@ -32,6 +32,7 @@ const ROULETTE_STATES: &[(RouletteState, &str)] = &[
     (RouletteState::Off, "off"),
     (RouletteState::Running, "running"),
     (RouletteState::PoolTooSmall, "pool_too_small"),
+    (RouletteState::PutOff, "put_off"),
 ];
 
 /// Levels of the draws, in words.

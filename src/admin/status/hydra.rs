@@ -84,6 +84,8 @@ pub enum InstanceRole {
     Standby,
     /// It was replaced; its points close.
     Out,
+    /// Its node's turn of Roulette is over; its old points still answer, and fresh ones wait.
+    Grace,
 }
 
 /// The nodes whose introduction points the descriptors name, where others are drawn.
@@ -131,4 +133,6 @@ pub enum RouletteState {
     Running,
     /// All are named: there are fewer than twice as many as are drawn.
     PoolTooSmall,
+    /// The epoch is over, and the next one waits: too few nodes have introduction points.
+    PutOff,
 }

@@ -194,11 +194,11 @@ impl Keys {
         *lock(&self.wanted) = wanted;
     }
 
-    /// The blinded keys under which each service is published now.
-    pub(super) fn live_keys(&self) -> Vec<Vec<[u8; 32]>> {
+    /// The onion address of each service, and the blinded keys under which it is published now.
+    pub(super) fn live_keys(&self) -> Vec<(String, Vec<[u8; 32]>)> {
         let served = self.roster.served();
         let served = served.iter().filter(|one| is_shared(one));
-        served.map(|one| one.publisher.borrow().live_keys.clone()).collect()
+        served.map(|one| (one.onion.clone(), one.publisher.borrow().live_keys.clone())).collect()
     }
 
     /// What a ticket is to grant.

@@ -1,13 +1,15 @@
 //! Whose introduction points the descriptors name, as the nodes have agreed.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use super::LocalNode;
+use super::grace::{Grace, Visibility};
+use super::{LOOK, LocalNode};
 use crate::admin::status::{
     HydraState, NodeState, NodeStatus, NodesHydraStatus, RouletteLevel, RouletteState,
     RouletteStatus,
 };
 use crate::app::hydra;
+use crate::app::roster::ServiceShared;
 use crate::base::clock::rfc3339;
 use crate::cluster::command::{MemberId, Name32};
 use crate::cluster::life::OrderError;
@@ -16,6 +18,7 @@ use crate::cluster::node::{Node, SeenSwap};
 use crate::cluster::state::State;
 use crate::config::{Cluster as Config, HydraMode, RouletteLevel as Configured};
 use crate::limits;
+use crate::onion::status::DescriptorStatus;
 use crate::onion::{Guest, Service};
 
 /// Whether a member's points are named.
@@ -65,30 +68,75 @@ pub(super) fn follow(service: &Service, node: Option<&Node>, guest: Option<(Memb
     }
 }
 
+/// Note which nodes clients find at the HSDirs, and retire this node's points after its turn.
+pub(super) fn follow_hsdirs(
+    service: &ServiceShared,
+    cluster: Option<(&Node, &State)>,
+    grace: &mut Grace,
+) {
+    let Some((node, state)) = cluster else { return service.elsewhere.note_hsdirs(None, false) };
+    let naming = state.naming();
+    let last_round = state.published().last_round(&service.publisher.borrow().live_keys);
+    let is_accepted =
+        last_round > naming.changed && node.is_accepted(&service.onion, naming.changed);
+    let visibility = match is_named(state, node.member().id()) {
+        true => Visibility::Named,
+        // Where the named nodes have no points, descriptors have this node's.
+        false if is_accepted && !service.service.is_found_here() => Visibility::Left,
+        false => Visibility::Leaving,
+    };
+    let accepted = has_uploaded(service, state).then_some(naming.changed);
+    service.elsewhere.note_hsdirs(accepted, visibility == Visibility::Left);
+    if let Some(time) = grace.look(visibility, naming, state.members().len()) {
+        tracing::info!(
+            service = service.name(),
+            "this node's turn is over: its published introduction points close in {} s",
+            time.as_secs()
+        );
+        service.service.retire_points(Instant::now() + time);
+    }
+}
+
+/// Whether the cluster's last descriptors of a service are this node's, name no node that they
+/// shall not name, and are at half of the HSDirs that clients ask, in each live time period.
+fn has_uploaded(service: &ServiceShared, state: &State) -> bool {
+    let publisher = service.publisher.borrow();
+    let ours = &publisher.descriptors;
+    let is_done = |one: &DescriptorStatus| {
+        one.is_accepted() && one.named().all(|instance| service.service.names_machine_of(instance))
+    };
+    let mut last = publisher.live_keys.iter().filter_map(|key| state.published().of(Name32(*key)));
+    !ours.is_empty()
+        && ours.iter().all(is_done)
+        && last.all(|last| ours.iter().any(|one| one.revision == last.counter))
+}
+
 impl LocalNode {
-    /// Have a node that stands by named in this one's place, and wait until a publisher has told
-    /// the others of new descriptors: it uploads them then.
+    /// Have a node that stands by named in this one's place, and wait until HSDirs have accepted
+    /// descriptors that say so.
     pub(super) async fn swap(&self, name: &str) -> Result<(), OrderError> {
-        let mut state = self.life.node()?.member().state();
+        let node = self.life.node()?;
         let agreed = self.life.replace(name).await?;
-        let published = state.wait_for(|now| self.has_published_since(agreed, now));
+        let accepted = async {
+            while !self.is_published(&node, agreed, |onion| node.is_accepted(onion, agreed)) {
+                tokio::time::sleep(LOOK).await;
+            }
+        };
         let longest = Duration::from_secs(limits::CLUSTER_SWAP_SECONDS_MAX);
-        match tokio::time::timeout(longest, published).await {
-            Ok(Ok(_)) => Ok(()),
-            _ => Err(OrderError::NotPublished),
-        }
+        tokio::time::timeout(longest, accepted).await.map_err(|_| OrderError::NotPublished)
     }
 
-    /// Whether new descriptors were announced after this place in the log: of every service that is
-    /// published.
-    fn has_published_since(&self, index: u64, state: &State) -> bool {
-        let (all, ledger) = (self.keys.live_keys(), state.published());
-        let is_published = |keys: &&Vec<[u8; 32]>| {
+    /// Whether new descriptors were announced after this place in the log, of every service that is
+    /// published, and `also` holds of each one's onion address.
+    fn is_published(&self, node: &Node, index: u64, also: impl Fn(&str) -> bool) -> bool {
+        let state = node.member().state().borrow().clone();
+        let (mut all, ledger) = (self.keys.live_keys(), state.published());
+        all.retain(|(_, keys)| {
             keys.is_empty() || keys.iter().any(|key| ledger.of(Name32(*key)).is_some())
-        };
-        let rounds = all.iter().filter(is_published).map(|keys| ledger.last_round(keys));
+        });
         // Where nothing is published, there is nothing new.
-        rounds.min().is_some_and(|oldest| oldest > index)
+        !all.is_empty()
+            && all.iter().all(|(onion, keys)| ledger.last_round(keys) > index && also(onion))
     }
 
     /// Which of the `members` stand by, and what became of those that were flooded.
@@ -97,7 +145,7 @@ impl LocalNode {
         let longest = Duration::from_secs(limits::CLUSTER_SWAP_SECONDS_MAX);
         let is_under_way = |swap: &SeenSwap| {
             swap.at.elapsed().is_ok_and(|since| since < longest)
-                && !self.has_published_since(swap.index, &log)
+                && !self.is_published(node, swap.index, |_| true)
         };
         let those = |is_meant: fn(&&NodeStatus) -> bool| -> Vec<String> {
             members.iter().filter(is_meant).map(|one| one.node.clone()).collect()
@@ -139,6 +187,7 @@ impl LocalNode {
             state: match level {
                 Level::Off => RouletteState::Off,
                 _ if naming.named.is_empty() => RouletteState::PoolTooSmall,
+                _ if node.is_put_off() => RouletteState::PutOff,
                 _ => RouletteState::Running,
             },
             epoch: naming.epoch,

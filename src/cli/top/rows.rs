@@ -141,6 +141,7 @@ fn instance(looks: &Looks, service: &ServiceStatus, one: &InstanceStatus) -> Row
         }
         (InstanceState::Starting, _) => ("starting", Tone::Busy),
         (InstanceState::Serving, Some(InstanceRole::Standby)) => ("standby", Tone::Good),
+        (InstanceState::Serving, Some(InstanceRole::Grace)) => ("grace", Tone::Good),
         (InstanceState::Serving, _) => ("serving", Tone::Good),
         (InstanceState::Draining, _) => ("draining", Tone::Busy),
         (InstanceState::Failed, _) => ("failed", Tone::Bad),

@@ -87,15 +87,29 @@ impl Node {
         self.see_naming(&state).swap
     }
 
+    /// Whether HSDirs have descriptors of an onion address that follow the change of the named
+    /// machines at `index` in the log, or a later one, as a member says that is heard.
+    pub fn is_accepted(&self, onion: &str, index: u64) -> bool {
+        let says_so = |one: &Served| one.onion == onion && one.accepted >= Some(index);
+        self.sisters().into_values().chain([self.serves()]).any(|all| all.iter().any(says_so))
+    }
+
     /// Why a flooded member is still named, as the one that leads says.
     pub fn kept(&self) -> Option<Kept> {
         let state = self.member.state().borrow().clone();
         state.members().keys().find_map(|id| self.report(*id).kept)
     }
 
-    /// Say, as the leader, why a flooded member is still named; `None` from one that does not lead.
-    pub(super) fn note_kept(&self, kept: Option<Kept>) {
+    /// Whether the next epoch waits for members that can be drawn, as the one that leads says.
+    pub fn is_put_off(&self) -> bool {
+        let state = self.member.state().borrow().clone();
+        state.members().keys().any(|id| self.report(*id).puts_off)
+    }
+
+    /// Say, as the leader, why a flooded member is still named, and whether the next epoch waits.
+    pub(super) fn note_dealt(&self, kept: Option<Kept>, puts_off: bool) {
         self.note(|report| &mut report.kept, kept);
+        self.note(|report| &mut report.puts_off, puts_off);
     }
 
     /// As the leader, have other machines named when it is time for that.
@@ -118,7 +132,7 @@ impl Node {
             }
             (before, decided, dealer.kept())
         };
-        self.note_kept(kept);
+        self.note_dealt(kept, self.dealer().is_put_off());
         if let Some(why) = kept.filter(|why| Some(*why) != before) {
             let why = match why {
                 Kept::All => "all that are named are",

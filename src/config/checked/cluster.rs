@@ -43,12 +43,22 @@ pub struct Roulette {
     pub draw: u16,
     /// For how long, at the level `Calm`.
     pub epoch: Duration,
+    /// Whether a node keeps its introduction points for its next turn.
+    pub reuse_points: bool,
+    /// How long points that are not used again still answer; `None`: the level decides.
+    pub grace: Option<Duration>,
 }
 
 impl Default for Roulette {
     fn default() -> Roulette {
         let epoch = Duration::from_secs(ROULETTE_EPOCH_SECONDS_DEFAULT);
-        Roulette { level: RouletteLevel::Off, draw: ROULETTE_DRAW_DEFAULT, epoch }
+        Roulette {
+            level: RouletteLevel::Off,
+            draw: ROULETTE_DRAW_DEFAULT,
+            epoch,
+            reuse_points: true,
+            grace: None,
+        }
     }
 }
 
@@ -125,7 +135,11 @@ fn check_roulette(raw: &RawRoulette, checker: &mut Checker<'_>) -> Roulette {
     let epoch = ROULETTE_EPOCH_SECONDS_MIN..=ROULETTE_EPOCH_SECONDS_MAX;
     let epoch = checker.number(raw.epoch_s.as_ref(), epoch, default.epoch.as_secs());
     let draw = checker.number(raw.draw.as_ref(), 1..=ROULETTE_DRAW_MAX, default.draw);
-    Roulette { level, draw, epoch: Duration::from_secs(epoch) }
+    let reuse_points = raw.reuse_points.as_ref().map_or(default.reuse_points, |typed| typed.value);
+    let grace = raw.grace_s.as_ref().map(|typed| {
+        Duration::from_secs(checker.number(Some(typed), 1..=ROULETTE_EPOCH_SECONDS_MAX, epoch))
+    });
+    Roulette { level, draw, epoch: Duration::from_secs(epoch), reuse_points, grace }
 }
 
 /// `cluster.name`

@@ -111,5 +111,19 @@ table! {
         /// more by chance. Clients could not follow more often.
         epoch_s: Number = number(ROULETTE_EPOCH_SECONDS_DEFAULT), Restart,
             |config| config.cluster.roulette.epoch;
+
+        /// `true`: a node keeps its introduction points for its next turn. `false`: it has fresh
+        /// ones in each turn, and the old ones close after `grace_s`.
+        ///
+        /// Each fresh point is one more relay that sees circuits of the service: see
+        /// [Roulette](roulette.md#fresh-points-in-each-turn).
+        reuse_points: Switch = switch(true), Restart,
+            |config| config.cluster.roulette.reuse_points;
+
+        /// Seconds, 1 to 86400, for which introduction points that are not used again still answer
+        /// after HSDirs have descriptors without them. They answer for one epoch and for three
+        /// hours at most.
+        grace_s: Number = unset("one epoch; 60 at the level `panic`", "120"), Restart,
+            |config| config.cluster.roulette.grace;
     }
 }

@@ -46,7 +46,7 @@ impl<C> LingeringPoints<C> {
 
     /// Keep a replaced point open while clients may still have it in a descriptor.
     pub(super) fn push(&self, circuit: C, keys: Arc<PointKeys>, now: Instant) {
-        self.close_useless(now);
+        self.close_one_useless(now);
         let until = now + Duration::from_secs(limits::POINT_LINGER_SECONDS);
         let mut points = self.lock();
         if points.len() >= limits::POINTS_LINGERING_MAX {
@@ -62,9 +62,22 @@ impl<C> LingeringPoints<C> {
         alive.any(|point| point.keys.session_id() == *name)
     }
 
-    /// Close points that no client can use any more.
-    pub(super) fn close_useless(&self, now: Instant) {
-        self.lock().retain(|point| self.is_of_use(point, now));
+    /// Let no point that lingers now answer for longer than until `end`.
+    pub(super) fn end_by(&self, end: Instant) {
+        self.lock().iter_mut().for_each(|point| point.until = point.until.min(end));
+    }
+
+    /// Whether there is a point that no client can use any more.
+    pub(super) fn has_useless(&self, now: Instant) -> bool {
+        self.lock().iter().any(|point| !self.is_of_use(point, now))
+    }
+
+    /// Close the oldest of these points, if there is one.
+    pub(super) fn close_one_useless(&self, now: Instant) {
+        let mut points = self.lock();
+        if let Some(at) = points.iter().position(|point| !self.is_of_use(point, now)) {
+            points.remove(at);
+        }
     }
 
     /// Close the point that was replaced longest ago; returns whether there was one.
@@ -110,11 +123,11 @@ mod tests {
         let (circuit, keys) = replace(&points, start);
         let end = start + Duration::from_secs(limits::POINT_LINGER_SECONDS);
         let before = end - Duration::from_millis(1);
-        points.close_useless(before);
+        points.close_one_useless(before);
         assert!(points.answers(&keys.session_id(), before));
         assert!(!points.answers(&PointKeys::generate().session_id(), before), "it is another");
         assert!(!points.answers(&keys.session_id(), end));
-        points.close_useless(end);
+        points.close_one_useless(end);
         assert!(!is_held(&circuit));
     }
 
@@ -135,8 +148,24 @@ mod tests {
             [&of_closed, &of_full, &of_other].map(|keys| answers(keys)),
             [false, false, true]
         );
-        points.close_useless(now);
+        points.close_one_useless(now);
+        assert!(points.has_useless(now));
+        points.close_one_useless(now);
+        assert!(!points.has_useless(now));
         assert_eq!([&closed, &full, &other].map(is_held), [false, false, true]);
+    }
+
+    #[test]
+    fn a_grace_shortens_the_time_of_all_that_linger_and_never_lengthens_it() {
+        let (points, now) = (none(), Instant::now());
+        let retired = [replace(&points, now), replace(&points, now)];
+        let end = now + Duration::from_secs(60);
+        points.end_by(end);
+        let (_circuit, later) = replace(&points, now);
+        points.end_by(end + Duration::from_secs(60));
+        assert!(!points.has_useless(end - Duration::from_millis(1)));
+        assert!(retired.iter().all(|(_, keys)| !points.answers(&keys.session_id(), end)));
+        assert!(points.answers(&later.session_id(), end));
     }
 
     #[test]

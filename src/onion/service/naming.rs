@@ -2,13 +2,16 @@
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Instant;
 
+use tokio::sync::watch;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::{Seat, Service};
 use crate::onion::guest::Guest;
 use crate::onion::intro::PointKeys;
 use crate::onion::role::Role;
+use crate::onion::status::Engine;
 
 /// Keys of points that are up and that no descriptor has named. No client knows such a point: what
 /// comes through it is made by its relay, or by an attacker who reads this process or
@@ -54,6 +57,32 @@ impl Service {
         if self.named_here.swap(named, Ordering::Relaxed) != named {
             self.points_changed.notify_one();
         }
+    }
+
+    /// Whether the descriptors shall name the machine of the instance with this number; `false`
+    /// for an instance that is gone.
+    pub fn names_machine_of(&self, instance: usize) -> bool {
+        match self.guests().iter().find(|guest| guest.number == instance) {
+            Some(guest) if guest.config.engine != Engine::Ctor => guest.is_named(),
+            Some(_) => self.is_named_here(),
+            None => self.is_named_here() && self.seat(instance).is_some(),
+        }
+    }
+
+    /// Replace each point of this process that a descriptor has named by a fresh one. The old
+    /// points answer until `grace_ends`.
+    pub fn retire_points(&self, grace_ends: Instant) {
+        self.grace_ends.send_replace(grace_ends);
+    }
+
+    /// Whether this machine is out of the descriptors, and its retired points still answer.
+    pub fn is_in_grace(&self, now: Instant) -> bool {
+        !self.is_named_here() && now < *self.grace_ends.borrow()
+    }
+
+    /// Changes at each later call of [`Self::retire_points`].
+    pub(in crate::onion) fn retirements(&self) -> watch::Receiver<Instant> {
+        self.grace_ends.subscribe()
     }
 
     /// Set whether the descriptors shall name an instance that is not in this process.

@@ -88,6 +88,7 @@ fn roulette(roulette: &RouletteStatus, csrf: &str, now: SystemTime) -> Markup {
             @match roulette.state {
                 RouletteState::Off => "Off: all nodes are named but those that stand by.",
                 RouletteState::PoolTooSmall => "There are too few nodes, so all are named.",
+                RouletteState::PutOff => "The next draw waits for nodes with introduction points.",
                 RouletteState::Running => {
                     "Named now: " (cut(&roulette.named.join(", ")))
                     @if let Some(next) = &roulette.next_at { ", others " (ahead(next, now)) }

@@ -153,6 +153,7 @@ fn role(service: &ServiceStatus, one: &InstanceStatus, csrf: &str) -> Markup {
         @match one.role {
             Some(InstanceRole::Standby) => span .why { "stands by" },
             Some(InstanceRole::Out) => span .why { "was replaced" },
+            Some(InstanceRole::Grace) => span .why { "its old points close soon" },
             Some(InstanceRole::Named) if !service.hydra.standby.is_empty() => {
                 form .orders method="post" action="/actions/swap" {
                     (token(csrf))
