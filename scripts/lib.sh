@@ -313,6 +313,18 @@ check_toolchain() {
     fi
 }
 
+# The lints are taken along by the one build that there is: clippy's driver is the compiler of our
+# own crates. `cargo clippy` would read all dependencies a second time, which takes as long as to
+# build them.
+compile_with_lints() {
+    RUSTC_WORKSPACE_WRAPPER="$(rustc --print sysroot)/bin/clippy-driver"
+    if [[ ! -x $RUSTC_WORKSPACE_WRAPPER ]]; then
+        complain "clippy is missing; get it with: rustup component add clippy"
+        return 1
+    fi
+    export RUSTC_WORKSPACE_WRAPPER
+}
+
 # The folder that cargo builds into.
 target_dir() {
     local found

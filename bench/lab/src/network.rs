@@ -1,6 +1,7 @@
 //! The network itself: authorities, relays, and the consensus that they agree on.
 
 use std::fmt::Write as _;
+use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::SystemTime;
@@ -130,7 +131,10 @@ pub(crate) fn bring_up(
 fn plan(dir: &Path, options: &LabOptions, namespaces: Option<&Namespaces>) -> Result<Vec<Relay>> {
     // Each relay in a /16 of its own, so that subnet rules hold as they do in life; the third
     // number tells labs that run side by side apart.
-    let third: u8 = rand::rng().random_range(1..=250);
+    let first: u8 = rand::rng().random_range(1..=250);
+    let is_free =
+        |third: &u8| TcpListener::bind((Ipv4Addr::new(127, 20, *third, 1), OR_PORT)).is_ok();
+    let third = (first..=250).chain(1..first).find(is_free).unwrap_or(first);
     let total = AUTHORITIES + options.size.relays();
     let mut relays = Vec::new();
     for number in 0..total {
