@@ -234,7 +234,7 @@ impl IncomingStream for Asking {
     }
 }
 
-/// A backend that sends [`BODY_BYTES`] to whoever connects.
+/// A backend that sends [`BODY_BYTES`] to each client that connects.
 fn backend() -> std::net::SocketAddr {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
     let address = listener.local_addr().expect("it is bound");

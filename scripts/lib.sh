@@ -139,7 +139,7 @@ remember_seconds() {
     mkdir --parents "$STEP_TIMES" && printf '%d\n' "$2" >"$STEP_TIMES/$key"
 }
 
-# without_lab_pipe COMMAND...: in a background shell of its own. Whoever held a copy of the pipe
+# without_lab_pipe COMMAND...: in a background shell of its own. A process with a copy of the pipe
 # (see `lab_begin`) would keep the lab alive after this script.
 without_lab_pipe() {
     if [[ -n "$LAB_STDIN" ]]; then exec {LAB_STDIN}>&-; fi

@@ -207,7 +207,7 @@ fn a_port_or_a_number_out_of_range_is_refused_with_the_range() {
     );
     both_refuse_more(
         "[turbo]\ninstances = 0\n",
-        &["rustbalance.toml:9:", "turbo.instances", "0 instances serve nobody", "from 1"],
+        &["rustbalance.toml:9:", "turbo.instances", "0 instances serve no client", "from 1"],
     );
 }
 

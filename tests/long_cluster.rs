@@ -90,7 +90,7 @@ fn loses_no_request<T>(lab: &Lab, name: &str, onion: &str, work: impl FnOnce() -
     done
 }
 
-/// Proves that whoever publishes or leads is replaced each time, and that clients lose only what
+/// Proves that the publisher or the leader is replaced each time, and that clients lose only what
 /// the dead node had in its hands.
 #[test]
 fn nodes_are_killed_twenty_times_and_replaced_each_time() {
@@ -283,7 +283,7 @@ fn of_five_nodes_two_are_left_and_all_come_back() {
     println!("without leader and publisher, {:?} until an upload", published(&nodes));
     fetch(&lab.client("three").expect("a client starts"), &nodes);
 
-    // The first two are still members: so soon nobody is taken out. The others are in the last
+    // The first two are still members: so soon no node is taken out. The others are in the last
     // descriptor, so they leave it as it is.
     dead.extend(kill(&mut nodes, Node::publishes));
     let _stirring = client.stirring(lab.relays()).expect("tor answers");

@@ -41,7 +41,7 @@ services:
     networks: [web]
 
 networks:
-  # RustBalance connects to relays, and nobody connects to it: no port is published.
+  # RustBalance connects to relays, and takes no connection: no port is published.
   tor: {}
   # nginx reaches nothing but RustBalance.
   web:

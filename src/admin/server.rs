@@ -17,6 +17,7 @@ use crate::base::repeats::Repeats;
 use crate::base::socket_file::{self, SocketFile};
 use crate::limits;
 use crate::runtime;
+use crate::runtime::net::next_connection;
 
 /// Why there is no admin socket.
 #[derive(Debug, thiserror::Error)]
@@ -180,26 +181,6 @@ async fn is_lost(path: &Path, file: &SocketFile) {
         tokio::time::sleep(LOOK).await;
         let is_there = file.is_there() || socket_file::is_in_use(path).unwrap_or(false);
         looks = if is_there { 0 } else { looks + 1 };
-    }
-}
-
-/// The next connection that `accept` brings. After an error, most likely because no descriptor is
-/// left, it waits a second and tries again; the log calls the listener `name`.
-pub(super) async fn next_connection<T, F: Future<Output = io::Result<T>>>(
-    accept: impl Fn() -> F,
-    name: &str,
-    repeats: &Repeats,
-) -> T {
-    loop {
-        match accept().await {
-            Ok(connection) => return connection,
-            Err(error) => {
-                if let Some(more) = repeats.say() {
-                    tracing::warn!("{name}: {error}{more}");
-                }
-                tokio::time::sleep(Duration::from_secs(1)).await;
-            }
-        }
     }
 }
 

@@ -142,7 +142,7 @@ impl DataCore {
                 match run {
                     Ok(Ok(())) => return,
                     Ok(Err(error)) => {
-                        tracing::error!(core = self.number, "the core serves nobody: {error}");
+                        tracing::error!(core = self.number, "the core serves no client: {error}");
                     }
                     Err(_) => tracing::error!(core = self.number, "the core died; starting anew"),
                 }

@@ -151,7 +151,7 @@ impl Desk {
             let error = error.replace("the admin socket", "the socket");
             let error = error.replace("[admin] socket", "[admin] onionbalance_socket");
             if error != told {
-                tracing::error!("nobody can ask for status in OnionBalance's form: {error}");
+                tracing::error!("there is no status in OnionBalance's form: {error}");
                 told = error;
             }
             place = PathState::Free;

@@ -123,7 +123,7 @@ impl Launch {
     }
 
     /// Open sealed keys with this, which may ask the operator. Without, they are opened as the
-    /// configuration says, and nobody is asked.
+    /// configuration says, and no user is asked.
     #[must_use]
     pub fn unlocker(self, unlocker: Unlocker) -> Launch {
         Launch { unlocker, ..self }
@@ -144,7 +144,7 @@ impl Launch {
     /// [`LaunchError`]; nothing runs then, and nothing was written unless it says so.
     pub fn start(self, mut tell: impl FnMut(Notice)) -> Result<Running, LaunchError> {
         let Launch { config, io, handlers, sockets, trim, log_book, take_over, unlocker } = self;
-        let neighbour = if take_over { Neighbour::Predecessor } else { Neighbour::Nobody };
+        let neighbour = if take_over { Neighbour::Predecessor } else { Neighbour::Absent };
         // Keys that exist are read now: a start that is refused writes nothing.
         let looked = preflight::look(&config, &handlers, &sockets, neighbour, &unlocker);
         let (arti, keys) = match looked {
@@ -314,7 +314,7 @@ pub(super) fn turbo_options(config: &Config) -> Option<TurboOptions> {
 pub(super) fn unused_sockets(sockets: &PassedSockets, config: &Config) -> Vec<String> {
     let sentence = |socket: &PassedSocket| {
         format!(
-            "nobody takes connections from the socket that was passed for {socket}: write a \
+            "nothing takes connections from the socket that was passed for {socket}: write a \
              [[listen]] with this address, or stop the socket unit"
         )
     };
@@ -346,7 +346,9 @@ fn find_predecessor(
         if let Some(predecessor) = desk::find_predecessor(config).map_err(wrong)? {
             return Ok(Some(predecessor));
         }
-        tell(Notice::Warning("nobody to take over from: this is a start like any other".into()));
+        tell(Notice::Warning(
+            "no process to take over from: this is a start like any other".into(),
+        ));
     }
     desk::check_socket(config).map_err(wrong)?;
     Ok(None)

@@ -172,7 +172,9 @@ impl Memory {
                 roster.all().iter().map(|one| Arc::clone(&one.service)).collect();
             let closed = eviction::make_room(&services);
             if closed > 0 {
-                tracing::debug!("a core has many circuits: {closed} that serve nobody are closed");
+                tracing::debug!(
+                    "a core has many circuits: {closed} that serve no client are closed"
+                );
             }
             if let Some(watch) = &mut watch
                 && let Some(held) = memory::held_bytes()
@@ -215,7 +217,7 @@ impl Memory {
             watch.note_evicted(evicted);
             if evicted > 0 {
                 tracing::debug!(
-                    "{held_mb} MB of {max_mb} MB are held: {evicted} circuits that serve nobody \
+                    "{held_mb} MB of {max_mb} MB are held: {evicted} circuits that serve no client \
                      are closed"
                 );
             }

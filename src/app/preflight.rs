@@ -58,7 +58,7 @@ pub(super) struct Ready {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Neighbour {
     /// None.
-    Nobody,
+    Absent,
     /// The process that it takes over from.
     Predecessor,
 }
@@ -68,7 +68,7 @@ pub(super) enum Neighbour {
 pub fn problems(config: &Config) -> Vec<Problem> {
     let (handlers, sockets) = (Handlers::default(), PassedSockets::default());
     let (mut problems, _) =
-        look(config, &handlers, &sockets, Neighbour::Nobody, &Unlocker::closed());
+        look(config, &handlers, &sockets, Neighbour::Absent, &Unlocker::closed());
     if problems.iter().any(|one| one.lasts == Lasts::Running) {
         // Their addresses are most likely taken by the running service.
         problems.retain(|one| ![LISTENER, DASHBOARD].contains(&one.what));
@@ -121,7 +121,7 @@ pub(super) fn look(
         found.add("cluster", text, Lasts::Always);
     }
     found.all::<()>("daemons", Err(super::daemons::check(config)));
-    if neighbour == Neighbour::Nobody
+    if neighbour == Neighbour::Absent
         && let Some((error, runs)) = desk::socket_problem(config)
     {
         let lasts = if runs { Lasts::Running } else { Lasts::Always };
@@ -130,11 +130,11 @@ pub(super) fn look(
     if let Err(error) = check_sources(config) {
         found.add("guards", error, Lasts::ForNow);
     }
-    let listens = config.listens.iter().filter(|_| neighbour == Neighbour::Nobody);
+    let listens = config.listens.iter().filter(|_| neighbour == Neighbour::Absent);
     for error in listens.filter_map(|listen| Front::check(listen, sockets).err()) {
         found.add(LISTENER, error.to_string(), Lasts::ForNow);
     }
-    if neighbour == Neighbour::Nobody
+    if neighbour == Neighbour::Absent
         && let Some(error) = desk::dashboard_problem(config)
     {
         found.add(DASHBOARD, error, Lasts::ForNow);

@@ -246,7 +246,7 @@ impl ClosedKeys<'_> {
 }
 
 impl Vault {
-    /// The keys of these services, which are in the files of `sources`. From now on nobody is
+    /// The keys of these services, which are in the files of `sources`. From now on no user is
     /// asked, and no passphrase is kept.
     pub(super) fn new(
         unlocker: Unlocker,

@@ -83,11 +83,9 @@ fn configured(loaded: Option<Result<Config, ConfigError>>) -> Vec<Finding> {
         findings.push(finding(Grade::Ok, "admin socket", text));
     }
     if fine("listener") {
-        findings.extend(
-            config.listens.iter().map(|one| {
-                finding(Grade::Ok, "listener", format!("nobody else has {}", one.address))
-            }),
-        );
+        findings.extend(config.listens.iter().map(|one| {
+            finding(Grade::Ok, "listener", format!("no other process has {}", one.address))
+        }));
     }
     findings.extend(credentials(&config));
     let log = super::logging::check(&config.log).err();

@@ -51,8 +51,8 @@ fn import(
 
 /// Stands above what GoBalance's file becomes.
 const GOBALANCE_HEAD: &str = "\
-# GoBalance has published under these keys. It gives a key in tor's form (96 bytes) away: whoever
-# has kept one of its descriptors can compute it. Make new keys with `rustbalance key new FILE`, and
+# GoBalance has published under these keys. It gives a key in tor's form (96 bytes) away: a holder
+# of one of its descriptors can compute it. Make new keys with `rustbalance key new FILE`, and
 # move to their addresses: no program makes the old ones safe again. Keys in PEM are not concerned.
 #
 ";

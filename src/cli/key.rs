@@ -36,7 +36,7 @@ pub fn run(args: &KeyArgs) -> ExitCode {
 
 /// Why a key under which GoBalance has published is a secret no more.
 pub(super) const GOBALANCE_LEAKS: &str = "GoBalance signs with a nonce that everybody can compute \
-    where the key is in tor's form (96 bytes): whoever has kept one of its descriptors can compute \
+    where the key is in tor's form (96 bytes): a holder of one of its descriptors can compute \
     the key, and no other program mends that; make a new key with `rustbalance key new FILE` and \
     move to its address";
 

@@ -124,8 +124,9 @@ fn write_all(
                 let _ = out.write_all(&lines);
                 let count = lost.swap(0, Ordering::Relaxed);
                 if count > 0 {
-                    let text =
-                        format!("rustbalance: {count} lines of the log are lost: nobody read them");
+                    let text = format!(
+                        "rustbalance: {count} lines of the log are lost: nothing read them"
+                    );
                     let _ = out.write_all(&say_lost(&text));
                 }
             }

@@ -63,7 +63,7 @@ pub fn start_successor(running: &Running, sockets: &PassedSockets) {
         }
     });
     if let Err(error) = waiting {
-        tracing::warn!("nobody waits for the new process: {error}");
+        tracing::warn!("no thread waits for the new process: {error}");
     }
 }
 

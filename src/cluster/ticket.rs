@@ -94,7 +94,7 @@ pub enum TicketError {
     TooOld,
     /// A grant for any machine that has the ticket.
     #[error("a ticket that grants something has to name a machine (`--for`)")]
-    ForNobody,
+    NoHolder,
 }
 
 /// Seconds from 1970.
@@ -106,7 +106,7 @@ impl Ticket {
     /// A new ticket, which ends after `lifetime`, an hour at most.
     ///
     /// # Errors
-    /// [`TicketError::ForNobody`].
+    /// [`TicketError::NoHolder`].
     pub fn new(
         (cluster, signer): (ClusterId, Name32),
         lifetime: Duration,
@@ -115,7 +115,7 @@ impl Ticket {
         now: SystemTime,
     ) -> Result<Ticket, TicketError> {
         if grant != Grant::None && holder.is_none() {
-            return Err(TicketError::ForNobody);
+            return Err(TicketError::NoHolder);
         }
         let lifetime = lifetime.min(Duration::from_secs(CLUSTER_TICKET_SECONDS_MAX));
         let (nonce, until) = (Name32(rand::random()), seconds(now + lifetime));
@@ -176,7 +176,7 @@ impl Ticket {
                 Err(TicketError::OtherMachine)
             }
             () if state.was_evicted_after(machine, after) => Err(TicketError::TooOld),
-            () if self.holder.is_none() && self.grant != Grant::None => Err(TicketError::ForNobody),
+            () if self.holder.is_none() && self.grant != Grant::None => Err(TicketError::NoHolder),
             () => {
                 // It is remembered for longer: another member's clock may be behind this one's.
                 let until = until.saturating_add(CLUSTER_TICKET_SECONDS_MAX);
@@ -227,7 +227,7 @@ mod tests {
         let late = read.check([7; 16], &state, holder, now);
         assert_eq!(late, Err(TicketError::TooOld), "it would bring keys to one that was sent away");
         let nobody = Ticket::new(whose, MINUTES, (Grant::Credentials, None), (Vec::new(), 0), now);
-        assert_eq!(nobody, Err(TicketError::ForNobody));
+        assert_eq!(nobody, Err(TicketError::NoHolder));
     }
 
     /// Proves that no change of a ticket's text goes unnoticed, and that none does harm.

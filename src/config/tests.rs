@@ -410,7 +410,7 @@ fn remote_instances_are_addresses_with_a_name_and_a_weight() {
     let heavy = remote(one, "weight = 101");
     assert!(wrong(&heavy, 7, "service[0].remote[0].weight").contains("from 1 to 100"));
     let nobody = format!("{MINIMAL}[turbo]\ninstances = 0\n");
-    assert!(problem(&nobody, 6, "turbo.instances").contains("0 instances serve nobody"));
+    assert!(problem(&nobody, 6, "turbo.instances").contains("0 instances serve no client"));
 }
 
 #[test]

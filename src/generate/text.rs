@@ -129,7 +129,7 @@ fn here(stack: &Stack<'_>) -> String {
     text.push_str(
         "The address answers some minutes later, when OnionBalance has fetched the daemons' \
          descriptors. `tor.1/notice.log` ... and `onionbalance/log` say how far it is, and \
-         `run/onionbalance.sock` tells OnionBalance's status to whoever connects.\n\n\
+         `run/onionbalance.sock` tells OnionBalance's status to each client that connects.\n\n\
          ## Stop\n\n```sh\n",
     );
     let _ = write!(

@@ -100,9 +100,8 @@ pub(super) async fn held(pool: &CircuitPool, hsdir: OwnedCircTarget, keys: ReadK
 
 /// Classify a document that came from an HSDir.
 fn read(text: &str, keys: ReadKeys, now: SystemTime) -> Held {
-    let ReadKeys { blinded, subcredential } = keys;
     let unreadable = |error: &dyn std::fmt::Display| Held::Unreadable(error.to_string());
-    let signed = match HsDesc::parse(text, &blinded) {
+    let signed = match HsDesc::parse(text, &keys.blinded) {
         Ok(parsed) => parsed.check_signature().map_err(|error| unreadable(&error)),
         Err(error) => Err(unreadable(&error)),
     };
@@ -110,7 +109,8 @@ fn read(text: &str, keys: ReadKeys, now: SystemTime) -> Held {
         Ok(_) => {}
         Err(held) => return held,
     }
-    let whole = HsDesc::parse_decrypt_validate(text, &blinded, &subcredential, None)
+    let whole = keys
+        .decrypt(text)
         .map_err(|error| error.to_string())
         .and_then(|whole| whole.if_valid_at(&now).map_err(|error| error.to_string()))
         .inspect_err(|error| tracing::debug!("the inner layers of what an HSDir holds: {error}"));

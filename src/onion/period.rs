@@ -5,11 +5,13 @@
 
 use std::time::SystemTime;
 
+use tor_checkable::timed::TimeRangeBound;
 use tor_hscrypto::Subcredential;
 use tor_hscrypto::pk::HsBlindId;
 use tor_hscrypto::time::TimePeriod;
 use tor_linkspec::OwnedCircTarget;
 use tor_netdir::NetDir;
+use tor_netdoc::doc::hsdesc::{HsDesc, HsDescError};
 
 use super::hash_ring::HashRing;
 use crate::vault::{NoCredentials, PeriodCredentials, PublicPeriod, ServiceKeys, SignError};
@@ -49,6 +51,13 @@ pub(super) struct ReadKeys {
     pub(super) blinded: HsBlindId,
     /// The descriptor is encrypted with it.
     pub(super) subcredential: Subcredential,
+}
+
+impl ReadKeys {
+    /// All layers of a descriptor, with their signatures checked.
+    pub(super) fn decrypt(&self, text: &str) -> Result<TimeRangeBound<HsDesc>, HsDescError> {
+        HsDesc::parse_decrypt_validate(text, &self.blinded, &self.subcredential, None)
+    }
 }
 
 impl PeriodKeys {

@@ -122,7 +122,7 @@ pub enum SealedError {
     NoCredential,
     /// There is no terminal to type a passphrase at.
     #[error(
-        "it is sealed, and nobody can be asked for its passphrase; write `unlock` in [vault], or \
+        "it is sealed, and no user can be asked for its passphrase; write `unlock` in [vault], or \
          give `--passphrase-fd`"
     )]
     NoTerminal,

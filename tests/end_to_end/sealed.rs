@@ -27,7 +27,7 @@ fn vault(service: &Service, passphrase: Option<&str>, arguments: &[&str]) -> (i3
         Some(passphrase) => with_passphrase(passphrase, &all),
         None => {
             let mut command = Command::new("setsid");
-            // Without a terminal nobody is asked.
+            // Without a terminal it does not ask.
             command.arg("--wait").arg(env!("CARGO_BIN_EXE_rustbalance")).args(all);
             command.output().expect("there is setsid")
         }
@@ -117,7 +117,7 @@ fn a_sealed_key_is_locked_opened_and_handed_over() {
     assert_eq!(vault(&service, None, &["unlock"]), (0, "main: open\n".to_owned()));
     wait_for_keys(&service, "open");
 
-    // From now on a person has to open it. An upgrade asks nobody.
+    // From now on a person has to open it. An upgrade does not ask.
     service.configure(lab, &spec("wait", 0));
     upgrade(lab, &service).unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
     assert_eq!(keys(&service), "open");

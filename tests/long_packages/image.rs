@@ -32,7 +32,7 @@ exec env --ignore-environment PATH=/usr/bin XDG_STATE_HOME=/data \
     /usr/sbin/chroot --userspec=65532:65532 --groups= "$root" /usr/bin/rustbalance "$@"
 "#;
 
-/// Seconds from SIGTERM to the end: a drain with nobody there.
+/// Seconds from SIGTERM to the end: a drain without clients.
 const STOP_SECONDS_MAX: u64 = 45;
 
 /// An unpacked image, with what is mounted into it.

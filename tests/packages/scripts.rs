@@ -32,7 +32,7 @@ fn the_installation_proposes_turbo_above_8_cores_and_keeps_what_was_changed() {
     assert!(!shipped.contains("[turbo]") && shipped.contains("hello = true"), "{shipped}");
     assert!(!machine.does("cat /run/systemctl.calls").contains("enable"));
 
-    // Nobody is there to answer: nothing is written, and it says what to do.
+    // There is no terminal: nothing is written, and it says what to do.
     cores(&machine, 16);
     let (code, said) = script(&machine, &install, "");
     assert_eq!((code, config()), (Some(64), shipped.clone()), "{said}");

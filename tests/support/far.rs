@@ -15,7 +15,7 @@ pub fn far(to: SocketAddr, delay: Duration) -> SocketAddr {
     let address = listener.local_addr().expect("it is bound");
     std::thread::spawn(move || {
         for near in listener.incoming().map_while(Result::ok) {
-            // While nobody listens there, the connection is closed.
+            // While no process listens there, the connection is closed.
             let Ok(other) = TcpStream::connect(to) else { continue };
             let ways = [(&near, &other), (&other, &near)];
             let ways = ways.map(|(from, to)| Some((from.try_clone().ok()?, to.try_clone().ok()?)));

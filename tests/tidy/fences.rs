@@ -68,7 +68,7 @@ const FENCES: &[Fence] = &[
     Fence {
         crates: &["openraft"],
         inside: &["src/cluster/raft"],
-        instead: "call `cluster::engine`",
+        instead: "call `cluster::raft::engine`",
     },
     Fence {
         crates: &["anyhow"],

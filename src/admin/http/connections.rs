@@ -27,11 +27,11 @@ use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
 use super::routes::LOGIN;
-use crate::admin::server::next_connection;
 use crate::base::repeats::Repeats;
 use crate::base::socket_file::SocketFile;
 use crate::limits;
 use crate::runtime;
+use crate::runtime::net::next_connection;
 
 /// Says of an answer that it has no end: its connection is never idle.
 #[derive(Clone, Copy, Debug)]

@@ -28,7 +28,7 @@ pub(super) static FAMILIES: &[Family] = &[
         "log_lines_lost",
         Things,
         &[],
-        "Lines of the log that were lost because nobody read them.",
+        "Lines of the log that were lost because no process read them.",
         |status, out| out.add(&[], status.log_lines_lost_total),
     ),
     gauge("turbo_enabled", Things, &[], "Whether Turbo is on.", |status, out| {

@@ -219,7 +219,7 @@ impl Look<'_> {
             return (Step::Kept, format!("{} sets {}, and wins", setter.place, setter.value));
         }
         if attribute.is_read_only(self.machine) {
-            return (Step::Skipped, "nobody can write it here".to_owned());
+            return (Step::Skipped, "it cannot be written here".to_owned());
         }
         if attribute.drops_link() && !self.with_links {
             return (Step::Advice, "may drop the link: `tune apply --nic` does it".to_owned());

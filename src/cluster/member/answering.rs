@@ -13,6 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 
 use super::{Heard, Member, MemberError, PATIENCE, RETRY, STRANGERS_BYTES_MAX, lock};
+use crate::base::repeats::Repeats;
 use crate::cluster::clock;
 use crate::cluster::command::{Command, MemberId, Name32, Outcome, Refusal, Written};
 use crate::cluster::keys::{KeyRequest, NotGiven, Sealed, hand_out};
@@ -29,6 +30,7 @@ use crate::limits::{
     CLUSTER_LINK_IDLE_SECONDS_MAX, CLUSTER_LINKS_MAX, CLUSTER_SERVES_BYTES_MAX, CLUSTER_SILENCE_MS,
     CLUSTER_STRANGERS_MAX, CLUSTER_TEXT_BYTES_MAX, REFERRALS_AT_ONCE,
 };
+use crate::runtime::net::next_connection;
 
 /// A link on which nothing comes for so long is closed.
 const IDLE: Duration = Duration::from_secs(CLUSTER_LINK_IDLE_SECONDS_MAX);
@@ -135,15 +137,12 @@ pub(in crate::cluster) async fn answer_each<F>(
 where
     F: Future<Output = Result<(), LinkError>> + Send + 'static,
 {
-    let places = LinkPlaces::new();
+    let (places, repeats) = (LinkPlaces::new(), Repeats::default());
     // They end with this future.
     let mut links = JoinSet::new();
     loop {
         while links.try_join_next().is_some() {}
-        let Ok((stream, from)) = listener.accept().await else {
-            tokio::time::sleep(RETRY).await;
-            continue;
-        };
+        let (stream, from) = next_connection(|| listener.accept(), "cluster", &repeats).await;
         let Some(place) = LinkPlace::take(&places, from.ip(), is_member(from.ip())) else {
             tracing::debug!("a link is closed: there are as many as there may be");
             continue;

@@ -126,7 +126,7 @@ fn a_machine_that_cannot_be_reached_does_not_stop_the_one_that_lets_it_in() {
         let founder = founder().await;
         let text = ticket(&founder, 1);
         let (mut host, listener) = machine(2).await;
-        // A port that nobody listens on while this is bound.
+        // A port that no process listens on while this is bound.
         let closed = TcpSocket::new_v4().expect("there is room");
         closed.bind(([127, 0, 0, 1], 0).into()).expect("loopback is there");
         let address = closed.local_addr().expect("it is bound");

@@ -255,7 +255,7 @@ fn any(random: &mut SmallRng, state: &State) -> Command {
     }
 }
 
-/// Proves for commands in any order: a token is above all before it; whoever may publish is a
+/// Proves for commands in any order: a token is above all before it; the publisher is a
 /// member; a counter that was accepted is above all before it; everything is bounded; and a member
 /// that begins from a snapshot agrees with the others for ever.
 #[test]

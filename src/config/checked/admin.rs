@@ -58,7 +58,7 @@ fn check_listen(typed: &At<String>, checker: &mut Checker<'_>) -> Option<SocketA
     if !address.ip().is_loopback() {
         checker.warnings.push(format!(
             "admin.listen: {address} is not a loopback address: plain HTTP shows the token, and so \
-             the service, to whoever can read the network; write 127.0.0.1:{} and come over ssh",
+             the service, to each reader of the network; write 127.0.0.1:{} and come over ssh",
             address.port()
         ));
     }

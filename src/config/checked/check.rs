@@ -343,7 +343,7 @@ fn check_instances(
         Scalar::Text(text) if text == "auto" => Some(Instances::Auto),
         Scalar::Integer(0) if elsewhere => Some(Instances::Fixed(0)),
         Scalar::Integer(0) => {
-            let reason = "0 instances serve nobody: a service has no remote instance";
+            let reason = "0 instances serve no client: a service has no remote instance";
             let fix = "write \"auto\" or a number from 1, or run daemons ([ctor]), or add a \
                  [[service.remote]] to each service";
             checker.problems.push(typed.problem(reason, fix));

@@ -84,7 +84,7 @@ fn check_address(raw: &RawListen, checker: &mut Checker<'_>) -> Option<BackendAd
     let address = checker.address(typed, &[])?;
     match &address {
         BackendAddress::Handler(_) => {
-            let reason = format!("\"{}\": nobody connects to a handler", typed.value);
+            let reason = format!("\"{}\": no client connects to a handler", typed.value);
             checker.problems.push(typed.problem(reason, "write an IP address and port"));
             return None;
         }

@@ -121,7 +121,7 @@ fn warn_of_names_and_onions(target: &PortTarget, place: &At<()>, checker: &mut C
     if target.any(|address| matches!(address, BackendAddress::Name { .. })) {
         checker.warnings.push(format!(
             "{}.allow_hostnames: these names are looked up by this machine's resolver, past Tor: \
-             whoever sees its queries learns what the service talks to",
+             an observer of its queries learns what the service talks to",
             place.key
         ));
     }

@@ -225,7 +225,7 @@ const HEAD: &str = "\
 # * No tor beside it, no control port, no SOCKS port: RustBalance is its own Tor client.
 # * It rewrote HTTP: Host, Location, the domains of cookies. RustBalance changes no byte, so the
 #   server has to answer to the service's own address.
-# * It wrote secret keys into its log at the level info. Whoever may have read that log may have the
+# * It wrote secret keys into its log at the level info. Each reader of that log may have the
 #   service's key: then make a new one (rustbalance key new), which is a new address.
 # * [node], [coordination] and [wireguard] have no equal yet. Every node had the master key; now one
 #   process publishes, so run this on one machine alone, and end the nodes first.

@@ -14,7 +14,6 @@ use crate::config::kinds::{
 use crate::config::schema::{absent, foreign, needed, number, switch, table, text, unset, written};
 use crate::limits::{CREDENTIALS_WARN_DAYS_DEFAULT, DRAIN_SECONDS_DEFAULT, LISTEN_BACKLOG_DEFAULT};
 use crate::plane::config::ListenConfig;
-use crate::vault::config::Unlock;
 
 table! {
     RawConfig "", Open, of Config {
@@ -79,13 +78,7 @@ table! {
         /// `rustbalance vault unlock`.
         ///
         /// See [vault](vault.md).
-        unlock: Text = text("prompt"), Reload, |config| match &config.vault.unlock {
-            Unlock::Prompt => "prompt".to_owned(),
-            Unlock::Wait => "wait".to_owned(),
-            Unlock::File(path) => format!("file:{}", path.display()),
-            Unlock::Identity(path) => format!("identity:{}", path.display()),
-            Unlock::Credential(name) => format!("credential:{name}"),
-        };
+        unlock: Text = text("prompt"), Reload, |config| config.vault.unlock.to_string();
 
         /// `"auto"`: a master key is kept in memory that no other process can read, or that is not
         /// swapped, if the kernel lets us. `"require"`: else the service does not start.

@@ -19,6 +19,7 @@ use tokio::net::{tcp, unix};
 use super::kernel_socket::KernelSocket;
 use super::look_up::{LOOK_UPS, LookUpCounts};
 use super::ring;
+use crate::base::repeats::Repeats;
 use crate::base::stream::{OnionRead, OnionStream, OnionWrite};
 
 /// A connection. Polled on the core that made it.
@@ -266,6 +267,27 @@ impl AsyncWrite for WriteHalf {
             WriteHalf::Pipe(pipe) => Pin::new(pipe).poll_shutdown(cx),
             WriteHalf::Kernel(socket) => Poll::Ready(socket.shutdown_write()),
             WriteHalf::Onion(stream) => Pin::new(stream).poll_shutdown(cx),
+        }
+    }
+}
+
+/// The next connection that `accept` brings. After an error, most likely because no descriptor is
+/// left, it waits a second and tries again; the log calls the listener `name`. For threads
+/// that run tokio.
+pub async fn next_connection<T, F: Future<Output = io::Result<T>>>(
+    accept: impl Fn() -> F,
+    name: &str,
+    repeats: &Repeats,
+) -> T {
+    loop {
+        match accept().await {
+            Ok(connection) => return connection,
+            Err(error) => {
+                if let Some(more) = repeats.say() {
+                    tracing::warn!("{name}: {error}{more}");
+                }
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
         }
     }
 }

@@ -239,7 +239,7 @@ async fn pass_on(directory: Weak<Directory>) {
         };
         is_told = is_timely && (is_told || matches!(event, Some(DirEvent::NewConsensus)));
         if let Some(event) = event {
-            // Where nobody listens, nobody is to be told.
+            // The event may have no receiver.
             let _ = now.events.send(event);
         }
     }

@@ -94,7 +94,7 @@ const KEYS: &[(&str, &[&str], Fate)] = &[
         "coordination",
         &["cluster_token", "join_secret"],
         Fate::LeftOut(
-            "it opens nothing here: end every node, since whoever has it may join one and get the \
+            "it opens nothing here: end every node, since its holder may join one and get the \
              key",
         ),
     ),
