@@ -44,7 +44,7 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 pub use self::allocator::Allocator;
-use self::args::Command;
+use self::args::CliCommand;
 pub use crate::runtime::memory::refuse_huge_pages;
 
 /// Read the command line and do what it says.
@@ -60,7 +60,7 @@ pub fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     let held = match cli.command {
-        Command::Run(_) => Some(held),
+        CliCommand::Run(_) => Some(held),
         // The others end as any command does.
         _ => {
             drop(held);
@@ -68,27 +68,27 @@ pub fn main() -> ExitCode {
         }
     };
     match cli.command {
-        Command::Run(args) => run::run(&args, held),
-        Command::Check(args) => check::run(&args),
-        Command::Doctor(args) => doctor::run(&args),
-        Command::Key(args) => key::run(&args),
-        Command::Import(args) => import::run(&args),
-        Command::Status(args) => status::run(&args),
-        Command::Descriptor(args) => descriptor::run(&args),
-        Command::Backend(args) => backend::run(&args),
-        Command::Circuit(args) => circuit::run(&args),
-        Command::Turbo(args) => turbo::run(&args),
-        Command::Hydra(args) => hydra::run(&args),
-        Command::Vault(args) => vault::run(&args),
-        Command::Cluster(args) => cluster::run(&args),
-        Command::Tune(args) => tune::run(&args),
+        CliCommand::Run(args) => run::run(&args, held),
+        CliCommand::Check(args) => check::run(&args),
+        CliCommand::Doctor(args) => doctor::run(&args),
+        CliCommand::Key(args) => key::run(&args),
+        CliCommand::Import(args) => import::run(&args),
+        CliCommand::Status(args) => status::run(&args),
+        CliCommand::Descriptor(args) => descriptor::run(&args),
+        CliCommand::Backend(args) => backend::run(&args),
+        CliCommand::Circuit(args) => circuit::run(&args),
+        CliCommand::Turbo(args) => turbo::run(&args),
+        CliCommand::Hydra(args) => hydra::run(&args),
+        CliCommand::Vault(args) => vault::run(&args),
+        CliCommand::Cluster(args) => cluster::run(&args),
+        CliCommand::Tune(args) => tune::run(&args),
         #[cfg(feature = "top")]
-        Command::Top(args) => top::run(&args),
-        Command::Events(args) => events::run(&args),
-        Command::Log(args) => log::run(&args),
-        Command::Admin(args) => admin::run(&args),
-        Command::Ctor(args) => ctor::run(&args),
-        Command::Completions(args) => completions::run(&args),
-        Command::Man(args) => man::run(&args),
+        CliCommand::Top(args) => top::run(&args),
+        CliCommand::Events(args) => events::run(&args),
+        CliCommand::Log(args) => log::run(&args),
+        CliCommand::Admin(args) => admin::run(&args),
+        CliCommand::Ctor(args) => ctor::run(&args),
+        CliCommand::Completions(args) => completions::run(&args),
+        CliCommand::Man(args) => man::run(&args),
     }
 }

@@ -34,7 +34,7 @@ mod tests;
 
 pub use self::checked::{
     Admin, Cluster, ClusterHydra, ClusterPace, Config, Ctor, DASHBOARD_SERVICE, DASHBOARD_SOCKET,
-    Hydra, HydraMode, Instances, Log, LogFormat, Overrides, Roulette, RouletteLevel, Service,
-    Stacks, Turbo,
+    Hydra, HydraMode, InstanceCount, Log, LogFormat, Overrides, Roulette, RouletteLevel, Service,
+    StackCount, Turbo,
 };
 pub use self::problem::{ConfigError, Problem};

@@ -15,6 +15,6 @@ mod lines;
 mod process;
 pub mod torrc;
 
-pub use self::daemon::{Carried, Close, DaemonSettings, Heard};
+pub use self::daemon::{Carried, Close, DaemonReport, DaemonSettings};
 pub use self::process::find_program;
 pub use self::torrc::{HiddenPort, HiddenService, Torrc, TorrcError};

@@ -32,7 +32,7 @@ use crate::vault::{KeyError, MasterKey, file};
 
 /// What is wanted.
 #[derive(Clone, Debug)]
-pub struct Request {
+pub struct GenerateRequest {
     /// The directory to make; it may exist if it is empty.
     pub directory: PathBuf,
     /// Daemons; `None`: one for each CPU, and no more than [`limits::CTOR_DAEMONS_PROPOSED_MAX`].
@@ -47,7 +47,7 @@ pub struct Request {
 
 /// What was made.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Report {
+pub struct Generated {
     /// The services' addresses, with `.onion`.
     pub onions: Vec<String>,
     /// Daemons.
@@ -129,8 +129,8 @@ struct Stack<'a> {
 pub fn generate(
     config: &Config,
     keys: Vec<Option<MasterKey>>,
-    request: &Request,
-) -> Result<Report, GenerateError> {
+    request: &GenerateRequest,
+) -> Result<Generated, GenerateError> {
     let cpus = daemon_cpus(request);
     let root = check_directory(&request.directory)?;
     let layout = Layout { root, debian: request.debian };
@@ -167,7 +167,7 @@ pub fn generate(
     stack.write_keys(&masters, &instances)?;
     let onions = masters.iter().map(|master| master.onion_address().to_string()).collect();
     let daemons = u16::try_from(stack.cpus.len()).unwrap_or(u16::MAX);
-    Ok(Report { onions, daemons, warnings, readme })
+    Ok(Generated { onions, daemons, warnings, readme })
 }
 
 impl Stack<'_> {
@@ -289,7 +289,7 @@ impl Stack<'_> {
 }
 
 /// The CPU of each daemon.
-fn daemon_cpus(request: &Request) -> Vec<usize> {
+fn daemon_cpus(request: &GenerateRequest) -> Vec<usize> {
     let cpus = if request.cpus.is_empty() { &[0][..] } else { &request.cpus };
     let proposed = cpus.len().min(usize::from(limits::CTOR_DAEMONS_PROPOSED_MAX));
     let daemons = request.daemons.map_or(proposed, usize::from).max(1);
@@ -297,7 +297,7 @@ fn daemon_cpus(request: &Request) -> Vec<usize> {
 }
 
 /// What the operator should know of so many daemons.
-fn warnings(request: &Request, daemons: usize) -> Vec<String> {
+fn warnings(request: &GenerateRequest, daemons: usize) -> Vec<String> {
     let mut warnings = Vec::new();
     let cpus = request.cpus.len();
     if request.daemons.is_none() && cpus > daemons {

@@ -64,7 +64,7 @@ use self::backend::{Backend, BackendPlace, ConnectError};
 use self::config::{BackendAddress, CircuitLimits, PortConfig, PortTarget, Verdict};
 use self::forward::Patience;
 use self::front::{FrontClient, FrontStream};
-use self::gate::{Gates, Pass, Refused};
+use self::gate::{GateRefusal, Gates, Pass};
 use self::port::{Choice, Port};
 use self::queue::Waiting;
 use self::reach::{Reach, Way};
@@ -338,20 +338,20 @@ struct Meter {
 
 impl Meter {
     /// Bytes came from the client.
-    fn add_in(&self, bytes: usize) -> Result<(), Refused> {
+    fn add_in(&self, bytes: usize) -> Result<(), GateRefusal> {
         self.counters.add_bytes_in(bytes);
         self.pass.note(bytes)
     }
 
     /// Bytes went to the client.
-    fn add_out(&self, bytes: usize) -> Result<(), Refused> {
+    fn add_out(&self, bytes: usize) -> Result<(), GateRefusal> {
         self.counters.add_bytes_out(bytes);
         self.pass.note(bytes)
     }
 }
 
 /// What precedes a client's bytes, where they are counted, and how long a stream may be idle.
-type Bytes = (Option<Buffer>, Meter, Patience);
+type StreamSetup = (Option<Buffer>, Meter, Patience);
 
 /// How a client that was accepted is joined with its backend.
 trait Join<C: ClientStream>: Send + 'static {
@@ -362,7 +362,7 @@ trait Join<C: ClientStream>: Send + 'static {
     fn join(
         client: C,
         connection: net::Stream,
-        bytes: Bytes,
+        bytes: StreamSetup,
         held: StreamHold,
     ) -> impl Future<Output = StreamOutcome> + Send;
 }
@@ -376,7 +376,7 @@ impl<C: ClientStream> Join<C> for Relayed {
     async fn join(
         client: C,
         connection: net::Stream,
-        (preface, meter, patience): Bytes,
+        (preface, meter, patience): StreamSetup,
         held: StreamHold,
     ) -> StreamOutcome {
         let _held = held;
@@ -394,7 +394,7 @@ impl Join<FrontClient> for Forwarded {
     async fn join(
         client: FrontClient,
         connection: net::Stream,
-        (preface, meter, patience): Bytes,
+        (preface, meter, patience): StreamSetup,
         held: StreamHold,
     ) -> StreamOutcome {
         let backend = match connection {
@@ -427,7 +427,7 @@ fn reason_of(error: &ConnectError) -> EndReason {
 /// stream, or close the circuit.
 async fn turn_away(
     incoming: impl IncomingStream,
-    (refused, reason): (Refused, EndReason),
+    (refused, reason): (GateRefusal, EndReason),
     counters: &InstanceCounters,
 ) -> StreamOutcome {
     if !refused.close {

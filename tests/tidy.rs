@@ -25,6 +25,8 @@ mod layers;
 mod logs;
 #[path = "tidy/mask.rs"]
 mod mask;
+#[path = "tidy/names.rs"]
+mod names;
 #[path = "tidy/paths.rs"]
 mod paths;
 #[path = "tidy/scripts.rs"]
@@ -61,6 +63,11 @@ fn modules_of_an_area_import_each_other_without_a_circle() {
 #[test]
 fn external_crates_stay_behind_their_fences() {
     expect_none("fences", fences::check(&Tree::of_this_repository()));
+}
+
+#[test]
+fn a_name_of_a_type_has_one_meaning() {
+    expect_none("names", names::check(&Tree::of_this_repository()));
 }
 
 #[test]

@@ -26,7 +26,7 @@ const MARGIN_SECONDS: u64 = 5;
 
 /// What is wrong with a request (RFC 9457), as far as it is shown.
 #[derive(serde::Deserialize)]
-struct Problem {
+struct ProblemDetails {
     /// In a sentence.
     detail: String,
 }
@@ -267,7 +267,7 @@ fn ask<T: DeserializeOwned>(
     match response.code {
         Some(200) => serde_json::from_slice(body).map_err(answer_error),
         _ => {
-            let problem: Problem = serde_json::from_slice(body).map_err(answer_error)?;
+            let problem: ProblemDetails = serde_json::from_slice(body).map_err(answer_error)?;
             Err(AskError::Refused { path: path.to_owned(), text: problem.detail })
         }
     }

@@ -38,7 +38,7 @@ use std::time::Instant;
 use tokio::net::{TcpListener, UnixListener};
 
 use self::access::Guesses;
-use self::connections::{Listener, Open};
+use self::connections::{HttpListener, OpenConnections};
 use self::frame::Entrance;
 use self::live::LiveView;
 use self::logins::Logins;
@@ -157,7 +157,7 @@ pub async fn serve(
     // The system chooses the port where a test asks for port 0.
     let address = listener.local_addr().map_err(failed)?;
     let site = Arc::new(Site::new(address, state_dir, source)?);
-    let network = Listener::Network(listener);
+    let network = HttpListener::Network(listener);
     let onion = listen_for_onion(&state_dir.join(socket))?;
     tracing::info!("the dashboard is at http://{address}/; `rustbalance admin token` opens it");
     tokio::select! {
@@ -169,7 +169,7 @@ pub async fn serve(
 
 /// Listen where the dashboard's onion service leads. A socket that is there was left by a process
 /// that had this state directory before.
-fn listen_for_onion(path: &Path) -> Result<Listener, HttpError> {
+fn listen_for_onion(path: &Path) -> Result<HttpListener, HttpError> {
     let failed = |source| HttpError::Socket { path: path.to_owned(), source };
     if socket_file::is_socket(path).map_err(failed)? == Some(true) {
         std::fs::remove_file(path).map_err(failed)?;
@@ -178,12 +178,12 @@ fn listen_for_onion(path: &Path) -> Result<Listener, HttpError> {
     let queue = i32::try_from(limits::HTTP_CONNECTIONS_MAX).unwrap_or(i32::MAX);
     let listener = socket.listen(queue).and_then(|()| socket.set_nonblocking(true));
     let listener = listener.and_then(|()| UnixListener::from_std(socket.into()));
-    Ok(Listener::File { listener: listener.map_err(failed)?, _file: file })
+    Ok(HttpListener::File { listener: listener.map_err(failed)?, _file: file })
 }
 
 /// Answer what comes to the listeners.
-async fn serve_on(network: &Listener, onion: &Listener, site: &Arc<Site>) {
-    let open = Arc::new(Open::default());
+async fn serve_on(network: &HttpListener, onion: &HttpListener, site: &Arc<Site>) {
+    let open = Arc::new(OpenConnections::default());
     tokio::select! {
         () = connections::serve(network, routes::all(site, Entrance::Network), &open) => {}
         () = connections::serve(onion, routes::all(site, Entrance::Onion), &open) => {}

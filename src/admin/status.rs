@@ -80,7 +80,7 @@ pub struct ClusterStatus {
     /// The number of this node's member: each process has another one.
     pub member: Option<u64>,
     /// This node's part.
-    pub role: Role,
+    pub role: NodeRole,
     /// Whether more than half of the nodes that vote answer.
     pub quorum: bool,
     /// The node that publishes.
@@ -114,7 +114,7 @@ pub struct ClusterStatus {
 /// What a node is to the others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Role {
+pub enum NodeRole {
     /// It is in no cluster.
     #[default]
     Outside,

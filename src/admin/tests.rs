@@ -13,9 +13,9 @@ use futures::future::BoxFuture;
 use super::client::{self, AskError};
 use super::status::{
     ClusterStatus, DaemonStatus, DescriptorStatus, EventStatus, HydraStatus, InstanceState,
-    InstanceStatus, LookUpsStatus, MemoryStatus, NodeState, NodeStatus, NodesHydraStatus,
-    ProcessStatus, Role, RouletteStatus, ServiceStatus, TurboStatus, VaultStatus,
-    VerificationStatus, VerifiedStatus,
+    InstanceStatus, LookUpsStatus, MemoryStatus, NodeRole, NodeState, NodeStatus, NodesHydraStatus,
+    ProcessStatus, RouletteStatus, ServiceStatus, TurboStatus, VaultStatus, VerificationStatus,
+    VerifiedStatus,
 };
 use super::{
     AdminError, BackendRequest, CircuitId, ClusterOrder, LevelRefused, PathState, SecretText,
@@ -185,7 +185,7 @@ fn cluster() -> ClusterStatus {
         id: Some("0123456789abcdef0123456789abcdef".to_owned()),
         node: "node-a".to_owned(),
         member: Some(0),
-        role: Role::Leader,
+        role: NodeRole::Leader,
         quorum: true,
         publisher: Some("node-b".to_owned()),
         token: Some(42),

@@ -35,13 +35,13 @@ use super::fronts::Fronts;
 use super::hydra::Hydra;
 use super::options::FromCluster;
 use super::roster::{Roster, ServiceShared};
-use crate::admin::status::{ClusterStatus, NodeState, NodeStatus, Role, RouletteStatus};
+use crate::admin::status::{ClusterStatus, NodeRole, NodeState, NodeStatus, RouletteStatus};
 use crate::admin::{ClusterAnswer, ClusterOrder, ClusterRefused};
 use crate::base::clock::rfc3339;
 use crate::cluster::clock;
 use crate::cluster::command::{MemberId, Name32};
 use crate::cluster::files::identity;
-use crate::cluster::life::{Life, OrderError, Stage};
+use crate::cluster::life::{Life, LifeStage, OrderError};
 use crate::cluster::member::Host;
 use crate::cluster::node::{Node, Waits};
 use crate::cluster::pace::Pace;
@@ -432,18 +432,18 @@ impl LocalNode {
     /// Let a service be published while this node is drawn, and say why not otherwise.
     fn set_right(&self, service: &ServiceShared) {
         let reason = match &*self.life.stage().borrow() {
-            Stage::Outside => Some(Reason::NotJoined),
+            LifeStage::Outside => Some(Reason::NotJoined),
             // HSDirs have nothing that clients could use.
-            Stage::Gathering if service.service.publish_right.is_unpublished() => None,
-            Stage::Gathering => Some(Reason::Alone),
-            Stage::Member(node)
+            LifeStage::Gathering if service.service.publish_right.is_unpublished() => None,
+            LifeStage::Gathering => Some(Reason::Alone),
+            LifeStage::Member(node)
                 if node.is_publisher() && LocalNode::may_publish(node, &service.service) =>
             {
                 None
             }
             // Those that were lost may publish.
-            Stage::Member(node) if node.is_publisher() => Some(Reason::Alone),
-            Stage::Member(_) => Some(Reason::NotDrawn),
+            LifeStage::Member(node) if node.is_publisher() => Some(Reason::Alone),
+            LifeStage::Member(_) => Some(Reason::NotDrawn),
         };
         let right = &service.service.publish_right;
         // The new one first: there is no moment without a reason.
@@ -493,9 +493,9 @@ impl LocalNode {
             ..ClusterStatus::default()
         };
         let node = match &*self.life.stage().borrow() {
-            Stage::Outside => return alone,
-            Stage::Gathering => return ClusterStatus { role: Role::Island, ..alone },
-            Stage::Member(node) => Arc::clone(node),
+            LifeStage::Outside => return alone,
+            LifeStage::Gathering => return ClusterStatus { role: NodeRole::Island, ..alone },
+            LifeStage::Member(node) => Arc::clone(node),
         };
         let (member, id) = (node.member(), node.member().id());
         let state = Arc::clone(&member.state().borrow());
@@ -503,7 +503,7 @@ impl LocalNode {
         let (next, takeovers_total) = node.turns();
         let (sisters, clocks) = (node.sisters(), member.clocks());
         let points = |all: &Arc<Vec<Served>>| all.iter().map(|one| one.points.len() as u64).sum();
-        let one = |(other, member): (&MemberId, &crate::cluster::state::Member)| {
+        let one = |(other, member): (&MemberId, &crate::cluster::state::MemberRecord)| {
             let served = match *other == id {
                 true => Some(node.serves()),
                 false => sisters.get(other).cloned(),
@@ -532,10 +532,10 @@ impl LocalNode {
             id: Some(member.whose().0.iter().map(|byte| format!("{byte:02x}")).collect()),
             member: Some(id),
             role: match (node.leads(), node.votes()) {
-                _ if !node.has_quorum() => Role::Island,
-                (true, _) => Role::Leader,
-                (false, true) => Role::Voter,
-                (false, false) => Role::Learner,
+                _ if !node.has_quorum() => NodeRole::Island,
+                (true, _) => NodeRole::Leader,
+                (false, true) => NodeRole::Voter,
+                (false, false) => NodeRole::Learner,
             },
             quorum: node.has_quorum(),
             publisher: state.publisher().and_then(|grant| name(grant.holder)),

@@ -26,7 +26,7 @@ use super::order::Order;
 use super::roster::{Roster, ServiceShared, daemon_config};
 use crate::admin::status::DaemonStatus;
 use crate::config::{Config, Ctor};
-use crate::ctor::{self, Carried, DaemonSettings, Heard, HiddenPort, HiddenService, daemon};
+use crate::ctor::{self, Carried, DaemonReport, DaemonSettings, HiddenPort, HiddenService, daemon};
 use crate::limits;
 use crate::onion::status::GuestState;
 use crate::onion::{Guest, ManagedError, ManagedPoints, ManagedReader};
@@ -228,7 +228,7 @@ impl Daemons {
         if !*owner.borrow() {
             let reason = "the process before this one still has the daemons";
             self.numbers().into_iter().for_each(|number| {
-                let heard = Heard::Down { reason };
+                let heard = DaemonReport::Down { reason };
                 self.hear(number, &heard, &mut HashMap::new(), stack);
             });
         }
@@ -300,7 +300,8 @@ impl Daemons {
         };
         let closings = self.told.closings(number);
         let mut readers = HashMap::new();
-        let hear = |heard: Heard<'_>| self.hear(settings.number, &heard, &mut readers, stack);
+        let hear =
+            |heard: DaemonReport<'_>| self.hear(settings.number, &heard, &mut readers, stack);
         let stop = async {
             let _ = stop.wait_for(|stop| *stop).await;
         };
@@ -338,27 +339,27 @@ impl Daemons {
     fn hear(
         &self,
         number: u16,
-        heard: &Heard<'_>,
+        heard: &DaemonReport<'_>,
         readers: &mut HashMap<String, ManagedReader>,
         stack: &TorStack,
     ) {
         let services = self.roster.all();
         let guests = services.iter().filter_map(|one| Some((one, one.daemon_guest(number)?)));
         match heard {
-            Heard::Guards { guards } => self.note_guards(number, guards),
-            Heard::Down { reason } => {
+            DaemonReport::Guards { guards } => self.note_guards(number, guards),
+            DaemonReport::Down { reason } => {
                 self.note_guards(number, &[]);
                 guests.for_each(|(one, guest)| {
                     let reason = Some((*reason).to_owned());
                     one.service.set_guest_state(&guest, GuestState::Failed, reason);
                 });
             }
-            Heard::NoDescriptor { name } => {
+            DaemonReport::NoDescriptor { name } => {
                 for (one, guest) in guests.filter(|(one, _)| one.name() == *name) {
                     one.service.set_guest_points(&guest, Vec::new(), None);
                 }
             }
-            Heard::Descriptor { name, address, text } => {
+            DaemonReport::Descriptor { name, address, text } => {
                 let reader = readers.entry((*name).to_owned()).or_default();
                 let points = reader.read(address, text, stack);
                 for (one, guest) in guests.filter(|(one, _)| one.name() == *name) {

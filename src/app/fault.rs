@@ -26,8 +26,8 @@ pub(super) async fn due(core: u16) {
         runtime::sleep(Duration::from_secs(seconds)).await;
         HAPPENED.fetch_add(1, Ordering::Relaxed);
         match kind {
-            Kind::Died | Kind::Dying => panic!("a fault that a test has asked for"),
-            Kind::Hung => loop {
+            FaultKind::Died | FaultKind::Dying => panic!("a fault that a test has asked for"),
+            FaultKind::Hung => loop {
                 std::thread::park();
             },
         }
@@ -62,7 +62,7 @@ pub(super) fn leak(service: &Service) {
 
 /// What a core does.
 #[derive(Clone, Copy)]
-enum Kind {
+enum FaultKind {
     /// It panics.
     Died,
     /// It panics, again and again.
@@ -71,24 +71,24 @@ enum Kind {
     Hung,
 }
 
-impl Kind {
+impl FaultKind {
     /// How often that happens.
     fn times(self) -> u32 {
         match self {
-            Kind::Died | Kind::Hung => 1,
-            Kind::Dying => 8,
+            FaultKind::Died | FaultKind::Hung => 1,
+            FaultKind::Dying => 8,
         }
     }
 }
 
 /// The fault of a core, and the seconds until then.
-fn planned(core: u16) -> Option<(Kind, u64)> {
+fn planned(core: u16) -> Option<(FaultKind, u64)> {
     let fault = std::env::var("RUSTBALANCE_FAULT").ok()?;
     let (kind, rest) = fault.split_once(':')?;
     let kind = match kind {
-        "core-died" => Kind::Died,
-        "core-dying" => Kind::Dying,
-        "core-hung" => Kind::Hung,
+        "core-died" => FaultKind::Died,
+        "core-dying" => FaultKind::Dying,
+        "core-hung" => FaultKind::Hung,
         _ => return None,
     };
     let (number, seconds) = rest.split_once(':')?;

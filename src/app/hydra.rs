@@ -22,7 +22,7 @@ use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::watch;
 
 use self::detector::{Counts, Detector};
-use self::swaps::{Left, Refused, Seen, Swaps};
+use self::swaps::{Left, Refused, SeenSeat, Swaps};
 use super::changing::Changing;
 use super::cores::Cores;
 use super::roster::{Roster, ServiceShared};
@@ -318,10 +318,10 @@ impl ServiceWatch {
     }
 
     /// The instances that stay.
-    fn see(&self, service: &ServiceShared) -> Vec<Seen> {
+    fn see(&self, service: &ServiceShared) -> Vec<SeenSeat> {
         let stays = |(seat, _): &&(Arc<Seat>, Detector)| seat.entry.stage() == Stage::Serves;
         let publisher = service.publisher.borrow();
-        let seen = |(seat, detector): &(Arc<Seat>, Detector)| Seen {
+        let seen = |(seat, detector): &(Arc<Seat>, Detector)| SeenSeat {
             number: seat.number(),
             role: seat.role(),
             points: match (seat.role(), seat.given_up()) {
@@ -346,7 +346,7 @@ impl ServiceWatch {
     fn swap(
         &mut self,
         service: &ServiceShared,
-        (number, seen): (usize, &[Seen]),
+        (number, seen): (usize, &[SeenSeat]),
         rules: &Rules,
         now: Instant,
     ) -> Result<(), Refused> {

@@ -12,14 +12,14 @@ use super::desk::{self, Predecessor};
 use super::memory::MemoryBudget;
 use super::options::{FromCluster, Options, ServiceOptions, TurboOptions};
 pub use super::preflight::existing_keys;
-use super::preflight::{self, Lasts, Neighbour, Problem, Ready};
+use super::preflight::{self, Lasts, Neighbour, Ready, StartProblem};
 use super::running::Running;
 use super::start::start_after;
-use super::turbo::choice::{self, Setting, Written};
+use super::turbo::choice::{self, ConfiguredCount, TurboSetting};
 use super::vault::{ClosedKeys, sources};
 use crate::base::log_book::LogBook;
 use crate::base::state_dir::StateDir;
-use crate::config::{Config, Instances, Service, Turbo};
+use crate::config::{Config, InstanceCount, Service, Turbo};
 use crate::limits;
 use crate::onion::ServiceSettings;
 use crate::onion::status::Engine;
@@ -255,9 +255,9 @@ pub fn plan_on(config: &Config, cpus: &[usize]) -> Plan {
 fn turbo_now(config: &Config) -> Turbo {
     let chosen = turbo_options(config).and_then(|turbo| turbo.chosen);
     match chosen {
-        Some(chosen) if config.turbo.instances != Instances::Fixed(0) => Turbo {
+        Some(chosen) if config.turbo.instances != InstanceCount::Fixed(0) => Turbo {
             enabled: true,
-            instances: Instances::Fixed(chosen.count()),
+            instances: InstanceCount::Fixed(chosen.count()),
             ..config.turbo.clone()
         },
         _ => config.turbo.clone(),
@@ -267,7 +267,7 @@ fn turbo_now(config: &Config) -> Turbo {
 /// The number of instances that the operator has chosen while the service ran, where it holds in
 /// place of what `[turbo]` says.
 pub fn chosen_instances(config: &Config) -> Option<u16> {
-    turbo_options(config)?.chosen.map(Setting::count)
+    turbo_options(config)?.chosen.map(TurboSetting::count)
 }
 
 /// See [`plan`]; with what `turbo` says.
@@ -281,7 +281,7 @@ fn cores_wanted(turbo: &Turbo, cpus: usize) -> Option<usize> {
     let instances = turbo.instance_count(cpus);
     match turbo.instances {
         // The plan knows which CPUs are data cores, and the cgroup's quota.
-        Instances::Auto if turbo.enabled => None,
+        InstanceCount::Auto if turbo.enabled => None,
         // Listeners are on every data core all the same.
         _ if instances == 0 => None,
         _ => Some(usize::from(instances)),
@@ -291,21 +291,21 @@ fn cores_wanted(turbo: &Turbo, cpus: usize) -> Option<usize> {
 /// What is wanted of the number of instances: by `[turbo]`, and by the operator if a choice of the
 /// operator's is kept in the state directory. `None` where there are to be none.
 pub(super) fn turbo_options(config: &Config) -> Option<TurboOptions> {
-    if config.turbo.instances == Instances::Fixed(0) {
+    if config.turbo.instances == InstanceCount::Fixed(0) {
         let instances = config.ctor.instances;
-        let written = Written::of(&config.turbo, Some(instances));
+        let written = ConfiguredCount::of(&config.turbo, Some(instances));
         return (config.turbo.enabled && instances > 0).then(|| TurboOptions {
             engine: Engine::Ctor,
-            configured: (written, Setting { enabled: true, instances }),
+            configured: (written, TurboSetting { enabled: true, instances }),
             chosen: choice::load(&config.state_dir, written),
         });
     }
     let on = plan_for(&Turbo { enabled: true, ..config.turbo.clone() });
     let instances = u16::try_from(on.data.len()).unwrap_or(limits::INSTANCES_MAX);
-    let written = Written::of(&config.turbo, None);
+    let written = ConfiguredCount::of(&config.turbo, None);
     Some(TurboOptions {
         engine: Engine::Arti,
-        configured: (written, Setting { enabled: config.turbo.enabled, instances }),
+        configured: (written, TurboSetting { enabled: config.turbo.enabled, instances }),
         chosen: choice::load(&config.state_dir, written),
     })
 }
@@ -322,7 +322,7 @@ pub(super) fn unused_sockets(sockets: &PassedSockets, config: &Config) -> Vec<St
 }
 
 /// Why a start is refused: the problems that last; if there are none, those of the moment.
-fn refused(problems: Vec<Problem>) -> LaunchError {
+fn refused(problems: Vec<StartProblem>) -> LaunchError {
     let (lasting, now): (Vec<_>, Vec<_>) =
         problems.into_iter().partition(|one| one.lasts != Lasts::ForNow);
     match lasting.is_empty() {

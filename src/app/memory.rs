@@ -35,7 +35,7 @@ pub struct MemoryBudget {
 
 /// What is to be done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Verdict {
+struct MemoryAction {
     /// How short memory is.
     shortage: Option<Shortage>,
     /// Give back what is kept for later.
@@ -48,7 +48,7 @@ struct Verdict {
 
 /// What was done lately for a process's memory.
 #[derive(Clone, Copy, Debug)]
-struct Watch {
+struct MemoryWatch {
     /// What it may hold, in bytes.
     max: u64,
     /// When memory was given back last.
@@ -63,20 +63,20 @@ struct Watch {
     idle_left: bool,
 }
 
-impl Watch {
+impl MemoryWatch {
     /// Shortest pause.
     const PAUSE_MIN: Duration = Duration::from_secs(limits::MEMORY_TRIM_SECONDS);
     /// Longest pause.
     const PAUSE_MAX: Duration = Duration::from_secs(limits::MEMORY_TRIM_SECONDS_MAX);
 
     /// Nothing was done yet.
-    fn new(max: u64) -> Watch {
-        let (trimmed, before, pause) = (None, None, Watch::PAUSE_MIN);
-        Watch { max, trimmed, before, pause, evicted: false, idle_left: false }
+    fn new(max: u64) -> MemoryWatch {
+        let (trimmed, before, pause) = (None, None, MemoryWatch::PAUSE_MIN);
+        MemoryWatch { max, trimmed, before, pause, evicted: false, idle_left: false }
     }
 
     /// What is to be done with `held` bytes, while new clients are refused or not.
-    fn look(&mut self, now: Instant, held: u64, refusing: bool) -> Verdict {
+    fn look(&mut self, now: Instant, held: u64, refusing: bool) -> MemoryAction {
         let scarce = match refusing {
             true => limits::MEMORY_ACCEPT_AGAIN_PERCENT,
             false => limits::MEMORY_REFUSE_PERCENT,
@@ -87,13 +87,14 @@ impl Watch {
         if let Some(before) = before {
             let worth = before.saturating_sub(held) >= self.max / limits::MEMORY_TRIM_WORTH_ONE_OF;
             self.pause = match worth || evicted {
-                true => Watch::PAUSE_MIN,
-                false => (2 * self.pause).min(Watch::PAUSE_MAX),
+                true => MemoryWatch::PAUSE_MIN,
+                false => (2 * self.pause).min(MemoryWatch::PAUSE_MAX),
             };
         }
         let much = held / 100 >= self.max / 10_000 * limits::MEMORY_TRIM_PERCENT;
         // Circuits close only after giving memory back, so that must not wait for long now.
-        let pause = if shortage >= Some(Shortage::Scarce) { Watch::PAUSE_MIN } else { self.pause };
+        let pause =
+            if shortage >= Some(Shortage::Scarce) { MemoryWatch::PAUSE_MIN } else { self.pause };
         let due = self.trimmed.is_none_or(|at| now >= at + pause);
         let trim = evicted || much && (full || due);
         if trim {
@@ -102,7 +103,7 @@ impl Watch {
         // Not before the effect of closing and giving back shows.
         let evict = shortage.is_some() && (full || !evicted);
         let close = shortage >= Some(Shortage::Scarce) && before.is_some();
-        Verdict { shortage, trim, evict, close }
+        MemoryAction { shortage, trim, evict, close }
     }
 
     /// So many idle circuits were closed.
@@ -163,7 +164,7 @@ impl Memory {
     /// Keep the process within its budget, and room on its cores, for as long as the future is
     /// polled.
     pub(super) async fn watch(&self, roster: &Roster, fronts: &Fronts, cores: &Cores) {
-        let mut watch = self.budget.max.map(Watch::new);
+        let mut watch = self.budget.max.map(MemoryWatch::new);
         let mut ticks = tokio::time::interval(Duration::from_millis(limits::MEMORY_LOOK_MS));
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -190,7 +191,7 @@ impl Memory {
     fn bound(
         &self,
         held: u64,
-        watch: &mut Watch,
+        watch: &mut MemoryWatch,
         services: &[Arc<Service>],
         clients: bool,
         cores: &Cores,
@@ -255,20 +256,20 @@ impl Memory {
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::{Verdict, Watch};
+    use super::{MemoryAction, MemoryWatch};
     use crate::base::overload::Shortage::{Full, Scarce, Short};
 
     const MAX: u64 = 1_000_000_000;
 
     /// A look at so many percent.
-    fn look(watch: &mut Watch, now: Instant, percent: u64, refusing: bool) -> Verdict {
+    fn look(watch: &mut MemoryWatch, now: Instant, percent: u64, refusing: bool) -> MemoryAction {
         watch.look(now, MAX / 100 * percent, refusing)
     }
 
     #[test]
     fn who_serves_nobody_goes_before_memory_is_given_back_and_both_before_clients_are_refused() {
-        let at = |percent| look(&mut Watch::new(MAX), Instant::now(), percent, false);
-        let verdict = |shortage, trim, evict| Verdict { shortage, trim, evict, close: false };
+        let at = |percent| look(&mut MemoryWatch::new(MAX), Instant::now(), percent, false);
+        let verdict = |shortage, trim, evict| MemoryAction { shortage, trim, evict, close: false };
         assert_eq!(at(74), verdict(None, false, false));
         assert_eq!(at(76), verdict(Some(Short), false, true));
         assert_eq!(at(81), verdict(Some(Short), true, true));
@@ -278,7 +279,7 @@ mod tests {
 
     #[test]
     fn new_clients_are_refused_only_where_no_circuit_is_left_that_serves_nobody() {
-        let (mut watch, now) = (Watch::new(MAX), Instant::now());
+        let (mut watch, now) = (MemoryWatch::new(MAX), Instant::now());
         let after = |seconds| now + Duration::from_secs(seconds);
         assert!(look(&mut watch, now, 91, false).evict);
         watch.note_evicted(5);
@@ -297,8 +298,8 @@ mod tests {
 
     #[test]
     fn circuits_with_streams_close_only_where_giving_back_was_not_enough() {
-        let (mut watch, now) = (Watch::new(MAX), Instant::now());
-        let full = |close| Verdict { shortage: Some(Full), trim: true, evict: true, close };
+        let (mut watch, now) = (MemoryWatch::new(MAX), Instant::now());
+        let full = |close| MemoryAction { shortage: Some(Full), trim: true, evict: true, close };
         assert_eq!(look(&mut watch, now, 101, false), full(false));
         let after = |seconds| now + Duration::from_secs(seconds);
         assert_eq!(look(&mut watch, after(1), 101, true), full(true));
@@ -311,21 +312,23 @@ mod tests {
 
     #[test]
     fn what_brings_nothing_is_done_ever_less_often() {
-        let (mut watch, begun) = (Watch::new(MAX), Instant::now());
-        let trims = |watch: &mut Watch, from: u64, to: u64, held: fn(u64) -> u64| -> Vec<u64> {
-            let at = |second| begun + Duration::from_secs(second);
-            let does = |second: &u64| look(watch, at(*second), held(*second), false).trim;
-            (from..to).filter(does).collect()
-        };
+        let (mut watch, begun) = (MemoryWatch::new(MAX), Instant::now());
+        let trims =
+            |watch: &mut MemoryWatch, from: u64, to: u64, held: fn(u64) -> u64| -> Vec<u64> {
+                let at = |second| begun + Duration::from_secs(second);
+                let does = |second: &u64| look(watch, at(*second), held(*second), false).trim;
+                (from..to).filter(does).collect()
+            };
         assert_eq!(trims(&mut watch, 0, 80, |_| 85), [0, 10, 30, 70]);
-        let mut watch = Watch::new(MAX);
+        let mut watch = MemoryWatch::new(MAX);
         let comes_back = |second| if second % 5 == 0 { 85 } else { 81 };
         assert_eq!(trims(&mut watch, 0, 20, comes_back), [0, 5, 10, 15]);
     }
 
     #[test]
     fn refusing_ends_well_below_where_it_began() {
-        let at = |percent: u64| look(&mut Watch::new(MAX), Instant::now(), percent, true).shortage;
+        let at =
+            |percent: u64| look(&mut MemoryWatch::new(MAX), Instant::now(), percent, true).shortage;
         assert_eq!((at(86), at(84)), (Some(Scarce), Some(Short)));
     }
 }

@@ -37,7 +37,7 @@ pub enum Lasts {
 
 /// What stands in the way of a start.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Problem {
+pub struct StartProblem {
     /// What was looked at, in a word or two.
     pub what: &'static str,
     /// What is wrong, and what to do.
@@ -65,7 +65,7 @@ pub(super) enum Neighbour {
 
 /// Everything that would keep the binary from a start with this configuration and without passed
 /// sockets.
-pub fn problems(config: &Config) -> Vec<Problem> {
+pub fn problems(config: &Config) -> Vec<StartProblem> {
     let (handlers, sockets) = (Handlers::default(), PassedSockets::default());
     let (mut problems, _) =
         look(config, &handlers, &sockets, Neighbour::Absent, &Unlocker::closed());
@@ -92,7 +92,7 @@ pub(super) fn look(
     sockets: &PassedSockets,
     neighbour: Neighbour,
     unlocker: &Unlocker,
-) -> (Vec<Problem>, Option<Ready>) {
+) -> (Vec<StartProblem>, Option<Ready>) {
     let mut found = Problems::default();
     let arti = found.all("arti", check_arti(config));
     found.all("backend", check_handlers(config, handlers));
@@ -145,12 +145,12 @@ pub(super) fn look(
 
 /// What is wrong so far.
 #[derive(Default)]
-struct Problems(Vec<Problem>);
+struct Problems(Vec<StartProblem>);
 
 impl Problems {
     /// One more.
     fn add(&mut self, what: &'static str, text: String, lasts: Lasts) {
-        self.0.push(Problem { what, text, lasts });
+        self.0.push(StartProblem { what, text, lasts });
     }
 
     /// Problems that last until the operator changes something, unless all is right.
@@ -219,14 +219,14 @@ pub fn check_handlers(config: &Config, handlers: &Handlers) -> Result<(), Vec<St
 pub fn existing_keys(
     config: &Config,
     unlocker: &Unlocker,
-) -> Result<Vec<Option<Found>>, Vec<Problem>> {
+) -> Result<Vec<Option<Found>>, Vec<StartProblem>> {
     let mut errors = Vec::new();
     let mut keys = Vec::new();
     let mut owners = HashMap::new();
     for service in &config.services {
         let mut wrong = |lasts: Lasts, text: String| {
             let text = format!("service {:?}: {text}", service.settings.name);
-            errors.push(Problem { what: KEY, text, lasts });
+            errors.push(StartProblem { what: KEY, text, lasts });
         };
         match unlocker.load(&source(config, service)) {
             Ok(found) => {

@@ -23,8 +23,8 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
 
-use self::choice::{Setting, Written};
-use self::steps::{Seen, Step};
+use self::choice::{ConfiguredCount, TurboSetting};
+use self::steps::{SeenInstance, TurboStep};
 use super::changing::{ChangeError, Changing};
 use super::cores::Cores;
 use super::daemons::Daemons;
@@ -46,14 +46,14 @@ pub struct TurboOptions {
     /// What carries the instances whose number can change: `Arti` or `Ctor`.
     pub(super) engine: Engine,
     /// What `[turbo]` says, and what that is on this machine.
-    pub(super) configured: (Written, Setting),
+    pub(super) configured: (ConfiguredCount, TurboSetting),
     /// What the operator has chosen in its place.
-    pub(super) chosen: Option<Setting>,
+    pub(super) chosen: Option<TurboSetting>,
 }
 
 impl TurboOptions {
     /// What holds.
-    pub(super) fn setting(&self) -> Setting {
+    pub(super) fn setting(&self) -> TurboSetting {
         self.chosen.unwrap_or(self.configured.1)
     }
 
@@ -127,10 +127,10 @@ impl Turbo {
         let before = *sender.borrow();
         let now = before.setting();
         let chosen = match order {
-            TurboOrder::On => Some(Setting { enabled: true, ..now }),
-            TurboOrder::Off => Some(Setting { enabled: false, ..now }),
+            TurboOrder::On => Some(TurboSetting { enabled: true, ..now }),
+            TurboOrder::Off => Some(TurboSetting { enabled: false, ..now }),
             TurboOrder::Set(instances) if (1..=before.most()).contains(&instances) => {
-                Some(Setting { enabled: true, instances })
+                Some(TurboSetting { enabled: true, instances })
             }
             TurboOrder::Set(_) => {
                 return Err(TurboRefused::OutOfBounds { most: before.most() });
@@ -267,7 +267,7 @@ impl Turbo {
                 let steps = steps::steps(count, self.data_cores.cpus(), &seen);
                 // One that fails holds up no other kind; more instances are not tried for a while.
                 let may_add = add_after.is_none_or(|at| Instant::now() >= at);
-                let due = |step: &Step| may_add || !matches!(step, Step::Add(_));
+                let due = |step: &TurboStep| may_add || !matches!(step, TurboStep::Add(_));
                 for step in steps.into_iter().filter(due) {
                     let Err(error) = self.make(step) else { continue };
                     add_after =
@@ -283,19 +283,19 @@ impl Turbo {
     }
 
     /// Make one change.
-    fn make(&self, step: Step) -> Result<(), super::data_cores::AddError> {
+    fn make(&self, step: TurboStep) -> Result<(), super::data_cores::AddError> {
         tracing::debug!("{step:?}");
         match step {
-            Step::Add(core) => drop(self.data_cores.add_instance(core)?),
-            Step::Drain(number) => self.instances.drain(number)?,
-            Step::Leave(number) => self.instances.leave(number)?,
-            Step::Remove(number) => self.instances.remove(number)?,
+            TurboStep::Add(core) => drop(self.data_cores.add_instance(core)?),
+            TurboStep::Drain(number) => self.instances.drain(number)?,
+            TurboStep::Leave(number) => self.instances.leave(number)?,
+            TurboStep::Remove(number) => self.instances.remove(number)?,
         }
         Ok(())
     }
 
     /// Look at every instance; idle clients of those that leave are sent away.
-    fn look(&self, draining: &mut Draining) -> Vec<Seen> {
+    fn look(&self, draining: &mut Draining) -> Vec<SeenInstance> {
         let (all, now) = (self.instances.all(), Instant::now());
         draining.retain(|(known, _)| all.iter().any(|one| Arc::ptr_eq(one, known)));
         let links: BTreeSet<u16> =
@@ -317,7 +317,7 @@ impl Turbo {
                 seats.iter().for_each(|seat| close_idle(seat));
             }
             let number = usize::from(member.number);
-            Seen {
+            SeenInstance {
                 number: member.number,
                 core: member.core,
                 stage,

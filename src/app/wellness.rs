@@ -124,7 +124,7 @@ fn has_backend(backends: &[BackendStatus]) -> bool {
 /// Tell a service how well this machine can serve it, for as long as the future is polled. Where
 /// there is only one instance, that changes nothing.
 pub(super) async fn watch(service: &ServiceShared, stacks: &Stacks, overload: &Overload) {
-    let mut machine = Machine::new();
+    let mut machine = MachineHealth::new();
     let mut watched = Vec::new();
     loop {
         let (seats, now) = (service.service.seats(), Instant::now());
@@ -133,7 +133,7 @@ pub(super) async fn watch(service: &ServiceShared, stacks: &Stacks, overload: &O
             machine.look(service, overload, now);
         } else {
             // There is no other instance that could take a share.
-            machine = Machine::new();
+            machine = MachineHealth::new();
             service.service.set_local_percent(100);
             service.service.referrals.prefer(false);
         }
@@ -144,18 +144,18 @@ pub(super) async fn watch(service: &ServiceShared, stacks: &Stacks, overload: &O
 }
 
 /// What concerns every instance on this machine.
-struct Machine {
+struct MachineHealth {
     /// Whether a backend is up.
     backends: Lasting,
     /// Whether there is memory for new clients.
     memory: Lasting,
 }
 
-impl Machine {
+impl MachineHealth {
     /// All is well.
-    fn new() -> Machine {
+    fn new() -> MachineHealth {
         let backends = Lasting::new(limits::WELLNESS_MS);
-        Machine { backends, memory: Lasting::new(limits::OVERLOAD_RECOVERY_MS) }
+        MachineHealth { backends, memory: Lasting::new(limits::OVERLOAD_RECOVERY_MS) }
     }
 
     /// Look, and tell the service.

@@ -38,7 +38,7 @@ pub use self::admin::{AdminArgs, AdminCommand, TokenArgs};
 pub use self::backend::{BackendArgs, BackendCommand, BackendOrderArgs};
 pub use self::check::CheckArgs;
 pub use self::circuit::{CircuitArgs, CircuitCommand, VerdictArgs};
-pub use self::cluster::{ClusterArgs, ClusterCommand, Grant as ClusterGrant, Roulette};
+pub use self::cluster::{ClusterArgs, ClusterCommand, Grant as ClusterGrant, RouletteCommand};
 pub use self::completions::CompletionsArgs;
 pub use self::ctor::{CtorArgs, CtorCommand, GenerateArgs};
 pub use self::descriptor::{DescriptorArgs, DescriptorCommand, VerifyArgs};
@@ -46,7 +46,7 @@ pub use self::doctor::DoctorArgs;
 pub use self::events::EventsArgs;
 pub use self::hydra::{HydraArgs, HydraCommand, SwapArgs};
 pub use self::import::{ImportArgs, ImportCommand};
-pub use self::key::{KeyArgs, KeyCommand, OpeningArgs, Published};
+pub use self::key::{KeyArgs, KeyCommand, OpeningArgs, PublishedBy};
 pub use self::log::LogArgs;
 pub use self::man::ManArgs;
 pub use self::run::RunArgs;
@@ -89,12 +89,12 @@ pub const EXIT_CONFIG: u8 = 78;
 pub struct Cli {
     /// What to do.
     #[command(subcommand)]
-    pub command: Command,
+    pub command: CliCommand,
 }
 
 /// What to do.
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub enum CliCommand {
     /// Run the onion service until SIGTERM
     #[command(long_about = run::LONG)]
     Run(RunArgs),

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use super::args::{CheckArgs, EXIT_CONFIG, EXIT_FAILED, configuration};
 use crate::app::launch::{chosen_instances, existing_keys};
-use crate::app::preflight::{self, Lasts, Problem};
+use crate::app::preflight::{self, Lasts, StartProblem};
 use crate::config::explain;
 use crate::vault::unlock::Unlocker;
 
@@ -39,7 +39,7 @@ fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::i
     let found = preflight::problems(&config);
     let mut problems: Vec<String> = super::logging::check(&config.log).err().into_iter().collect();
     let mut warnings = config.warnings.clone();
-    for Problem { text, lasts, .. } in found {
+    for StartProblem { text, lasts, .. } in found {
         match lasts {
             Lasts::Always => problems.push(text),
             Lasts::ForNow => warnings.push(format!("`run` would fail now: {text}")),

@@ -7,13 +7,14 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use super::args::{
-    ClusterArgs, ClusterCommand, ClusterGrant as Grant, EXIT_FAILED, EXIT_USAGE, Roulette, Target,
+    ClusterArgs, ClusterCommand, ClusterGrant as Grant, EXIT_FAILED, EXIT_USAGE, RouletteCommand,
+    Target,
 };
 use super::hydra::swaps;
 use super::status::{json, show, show_and_judge, socket, table};
 use crate::admin::status::{
-    ClusterStatus, HydraState, NodeStatus, NodesHydraStatus, Role, RouletteLevel, RouletteState,
-    RouletteStatus,
+    ClusterStatus, HydraState, NodeRole, NodeStatus, NodesHydraStatus, RouletteLevel,
+    RouletteState, RouletteStatus,
 };
 use crate::admin::{ClusterGrant, ClusterOrder, SecretText, client};
 use crate::limits::CLUSTER_TICKET_BYTES_MAX;
@@ -84,16 +85,18 @@ fn is_unknown(target: &Target, node: &str) -> bool {
 }
 
 /// Draw nodes, or show which were drawn.
-fn roulette(command: Roulette, target: &Target) -> ExitCode {
+fn roulette(command: RouletteCommand, target: &Target) -> ExitCode {
     let (level, done) = match command {
-        Roulette::Off => {
+        RouletteCommand::Off => {
             (RouletteLevel::Off, "the descriptors name all nodes, but those that stand by\n")
         }
-        Roulette::Calm => (RouletteLevel::Calm, "the descriptors name other nodes in each epoch\n"),
-        Roulette::Panic => {
+        RouletteCommand::Calm => {
+            (RouletteLevel::Calm, "the descriptors name other nodes in each epoch\n")
+        }
+        RouletteCommand::Panic => {
             (RouletteLevel::Panic, "the descriptors name other nodes every five minutes\n")
         }
-        Roulette::Status => {
+        RouletteCommand::Status => {
             return show(target, client::status, |status| {
                 Ok(status.services.first().map_or_else(String::new, |one| drawn(&one.roulette)))
             });
@@ -158,13 +161,13 @@ fn status(target: &Target, as_json: bool) -> ExitCode {
 fn human(status: &ClusterStatus) -> String {
     let ClusterStatus { node, publisher, next_draw_at, members, .. } = status;
     let state = match status.role {
-        Role::Outside => {
+        NodeRole::Outside => {
             return format!(
                 "{node} is in no cluster: `rustbalance cluster init` founds one, `cluster join` \
                  enters one\n"
             );
         }
-        Role::Island => "more than half of the nodes that vote do not answer\n".to_owned(),
+        NodeRole::Island => "more than half of the nodes that vote do not answer\n".to_owned(),
         _ => match (publisher, next_draw_at) {
             (Some(publisher), Some(next)) => {
                 format!("{publisher} publishes, until {next} at the latest\n")
@@ -229,7 +232,7 @@ fn flood(hydra: &NodesHydraStatus) -> String {
 mod tests {
     use super::human;
     use crate::admin::status::{
-        ClusterStatus, HydraState, NodeState, NodeStatus, NodesHydraStatus, Role,
+        ClusterStatus, HydraState, NodeRole, NodeState, NodeStatus, NodesHydraStatus,
     };
 
     #[test]
@@ -251,7 +254,7 @@ mod tests {
         let cluster = ClusterStatus {
             node: "a".to_owned(),
             member: Some(0),
-            role: Role::Leader,
+            role: NodeRole::Leader,
             publisher: Some("a".to_owned()),
             members,
             ..ClusterStatus::default()
@@ -265,7 +268,7 @@ mod tests {
         let hydra = NodesHydraStatus { state, swaps_total: 12, ..NodesHydraStatus::default() };
         let text = human(&ClusterStatus { hydra, ..cluster.clone() });
         assert!(text.ends_with("too many swaps already; 12 swaps\n"), "{text}");
-        let outside = human(&ClusterStatus { role: Role::Outside, ..cluster });
+        let outside = human(&ClusterStatus { role: NodeRole::Outside, ..cluster });
         assert!(outside.contains("cluster init"), "{outside}");
     }
 }

@@ -10,7 +10,7 @@ use super::logging::{say, warn};
 use super::passphrase;
 use crate::app::launch::existing_keys;
 use crate::config::{Config, ConfigError, Service};
-use crate::generate::{GenerateError, Request, generate};
+use crate::generate::{GenerateError, GenerateRequest, generate};
 use crate::runtime::pinning;
 use crate::vault::unlock::Found;
 use crate::vault::{MasterKey, ServiceKeys};
@@ -49,7 +49,7 @@ fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<Str
         Some(cores) => cores.clone(),
         None => pinning::available_cores(),
     };
-    let request = Request {
+    let request = GenerateRequest {
         directory: args.directory.clone(),
         daemons: args.instances,
         cpus,

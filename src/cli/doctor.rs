@@ -13,7 +13,7 @@ use std::time::SystemTime;
 use serde::Serialize;
 
 use super::args::{DoctorArgs, EXIT_FAILED, configuration};
-use crate::app::preflight::{self, Lasts, Problem};
+use crate::app::preflight::{self, Lasts, StartProblem};
 use crate::base::clock::rfc3339;
 use crate::config::{Config, ConfigError, Service};
 use crate::plane::config::{BackendAddress, ListenConfig};
@@ -116,7 +116,7 @@ fn credentials(config: &Config) -> Vec<Finding> {
 }
 
 /// A problem that would keep `run` from its start. A service that runs keeps another from it.
-fn problem(found: &Problem) -> Finding {
+fn problem(found: &StartProblem) -> Finding {
     let grade = if found.lasts == Lasts::Running { Grade::Warn } else { Grade::Fail };
     finding(grade, found.what, found.text.clone())
 }
@@ -167,7 +167,7 @@ mod tests {
     use std::process::ExitCode;
 
     use super::{Grade, configured, exit_code, finding, guards, render};
-    use crate::config::{Config, Instances, Stacks};
+    use crate::config::{Config, InstanceCount, StackCount};
 
     #[test]
     fn only_a_failure_is_a_failure() {
@@ -181,8 +181,8 @@ mod tests {
     fn sets_of_guards_are_counted() {
         let with = |stacks: u16, sources: u8| {
             let mut config = Config::from_backends(&[], true);
-            config.turbo.instances = Instances::Fixed(8);
-            config.turbo.stacks = Stacks::Number(stacks);
+            config.turbo.instances = InstanceCount::Fixed(8);
+            config.turbo.stacks = StackCount::Number(stacks);
             config.turbo.source_addresses =
                 (1..=sources).map(|last| Ipv4Addr::new(127, 0, 0, last)).collect();
             let one = guards(&config, 8);

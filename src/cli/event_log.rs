@@ -20,7 +20,7 @@ pub(super) struct EventLayer(pub(super) &'static Entries);
 
 /// What an event says: its message, then its fields, as the log's lines have them.
 #[derive(Default)]
-struct Said {
+struct EventText {
     /// The service that it is about.
     service: Option<String>,
     /// The message.
@@ -29,7 +29,7 @@ struct Said {
     fields: String,
 }
 
-impl Visit for Said {
+impl Visit for EventText {
     fn record_str(&mut self, field: &Field, value: &str) {
         match field.name() {
             "service" => self.service = Some(value.to_owned()),
@@ -57,7 +57,7 @@ impl<S: Subscriber> Layer<S> for EventLayer {
         if level > Level::INFO {
             return;
         }
-        let mut said = Said::default();
+        let mut said = EventText::default();
         event.record(&mut said);
         let text = format!("{}{}", said.message, said.fields);
         self.0.add(level, said.service, text.trim_start());

@@ -143,18 +143,18 @@ fn replace(socket: &Path, args: &SwapArgs) -> Result<String, Failed> {
         let seconds = begun.elapsed().as_secs_f64();
         let now = meant(&client::status(socket)?);
         match (progress(&now, args.instance), begun.elapsed() < longest) {
-            (Progress::Done, _) => {
+            (SwapProgress::Done, _) => {
                 return Ok(format!(
                     "instance {} has left the descriptors after {seconds:.1} s",
                     args.instance
                 ));
             }
-            (Progress::Back, _) => {
+            (SwapProgress::Back, _) => {
                 let text = "the standby has lost its points, so the instance stays";
                 return Err(Failed::Not(text.to_owned()));
             }
-            (Progress::Runs, true) => {}
-            (Progress::Runs, false) => {
+            (SwapProgress::Runs, true) => {}
+            (SwapProgress::Runs, false) => {
                 let text = format!("not done after {seconds:.0} s, and it goes on; see the log");
                 return Err(Failed::Not(text));
             }
@@ -169,7 +169,7 @@ fn instance(service: &ServiceStatus, number: u16) -> Option<&InstanceStatus> {
 
 /// How far a swap is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Progress {
+enum SwapProgress {
     /// Clients may still get descriptors that name the instance.
     Runs,
     /// They do not any more.
@@ -179,13 +179,13 @@ enum Progress {
 }
 
 /// How far the swap of an instance is at all of these services.
-fn progress(services: &[ServiceStatus], number: u16) -> Progress {
+fn progress(services: &[ServiceStatus], number: u16) -> SwapProgress {
     let of = |one: &ServiceStatus| match instance(one, number).and_then(|one| one.role) {
-        _ if one.hydra.state == HydraState::Swapping => Progress::Runs,
-        Some(InstanceRole::Named | InstanceRole::Grace) => Progress::Back,
-        _ => Progress::Done,
+        _ if one.hydra.state == HydraState::Swapping => SwapProgress::Runs,
+        Some(InstanceRole::Named | InstanceRole::Grace) => SwapProgress::Back,
+        _ => SwapProgress::Done,
     };
-    let all: Vec<Progress> = services.iter().map(of).collect();
-    let worst = [Progress::Runs, Progress::Back].into_iter().find(|one| all.contains(one));
-    worst.unwrap_or(Progress::Done)
+    let all: Vec<SwapProgress> = services.iter().map(of).collect();
+    let worst = [SwapProgress::Runs, SwapProgress::Back].into_iter().find(|one| all.contains(one));
+    worst.unwrap_or(SwapProgress::Done)
 }

@@ -9,7 +9,7 @@ use std::time::SystemTime;
 
 use anyhow::Context;
 
-use super::args::{EXIT_FAILED, KeyArgs, KeyCommand, OpeningArgs, Published};
+use super::args::{EXIT_FAILED, KeyArgs, KeyCommand, OpeningArgs, PublishedBy};
 use super::passphrase;
 use crate::base::clock::rfc3339;
 use crate::limits::{CREDENTIALS_FILE_BYTES_MAX, KEY_FILE_BYTES_MAX};
@@ -94,11 +94,11 @@ fn execute(
 
 /// Say whether the descriptors that were published under the key give it away.
 fn told(
-    published: Option<Published>,
+    published: Option<PublishedBy>,
     format: Option<KeyFormat>,
     err: &mut impl Write,
 ) -> anyhow::Result<()> {
-    let Some(Published::Gobalance) = published else { return Ok(()) };
+    let Some(PublishedBy::Gobalance) = published else { return Ok(()) };
     let text = match format {
         Some(KeyFormat::Pem) => GOBALANCE_AND_PEM,
         _ => GOBALANCE_LEAKS,

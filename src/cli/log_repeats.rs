@@ -42,9 +42,9 @@ fn is_ours(target: &str) -> bool {
 }
 
 /// What a line says.
-struct Text(String);
+struct LineText(String);
 
-impl Visit for Text {
+impl Visit for LineText {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         // Writing to a text never fails.
         let _ = match field.name() {
@@ -64,7 +64,7 @@ impl<S: Subscriber> Layer<S> for OneAMinute {
         for (line, more) in self.causes.take_quiet(now) {
             (self.tell)(&line, more);
         }
-        let mut text = Text(format!("{}:", metadata.target()));
+        let mut text = LineText(format!("{}:", metadata.target()));
         event.record(&mut text);
         self.causes.say(&text.0, now).is_some()
     }

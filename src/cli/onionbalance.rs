@@ -11,7 +11,7 @@ use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
 
 use super::args::RunArgs;
-use crate::config::import::onionbalance::{InProcess, OnionBalance, Served};
+use crate::config::import::onionbalance::{InProcess, LocalPorts, OnionBalance};
 use crate::config::{Config, ConfigError, Log};
 
 /// What the names of OnionBalance's variables begin with.
@@ -59,8 +59,8 @@ pub(super) fn config(file: Option<&Path>, args: &RunArgs) -> Result<Config, Vec<
 /// In-process instances beside those of the file, if the operator has asked for some.
 fn in_process(args: &RunArgs) -> Result<Option<InProcess>, Vec<String>> {
     let target = match (args.hello, args.backend.is_empty()) {
-        (true, _) => Served::Hello,
-        (false, false) => Served::Backends(args.backend.clone()),
+        (true, _) => LocalPorts::Hello,
+        (false, false) => LocalPorts::Backends(args.backend.clone()),
         (false, true) if args.instances.is_none() => return Ok(None),
         (false, true) => {
             let error = "--instances: OnionBalance's configuration does not say what instances in \

@@ -30,7 +30,7 @@ use ratatui_crossterm::crossterm::terminal;
 use self::looker::Looker;
 use self::palette::Palette;
 use self::screen::Screen;
-use self::view::{Event, Task, View};
+use self::view::{Task, TopEvent, View};
 use super::args::{EXIT_CONFIG, EXIT_FAILED, TopArgs};
 use super::status::socket;
 use crate::admin::BackendRequest;
@@ -74,10 +74,10 @@ pub fn run(args: &TopArgs) -> ExitCode {
 fn once(socket: &Path, every: Duration, palette: Palette) -> Result<(), AskError> {
     let mut looker = Looker::new(socket);
     let mut view = View::new();
-    view.apply(Event::Look(Ok(Box::new(looker.look()?))));
+    view.apply(TopEvent::Look(Ok(Box::new(looker.look()?))));
     // Rates need two looks.
     std::thread::sleep(every);
-    view.apply(Event::Look(Ok(Box::new(looker.look()?))));
+    view.apply(TopEvent::Look(Ok(Box::new(looker.look()?))));
     let columns = match io::stdout().is_terminal() {
         true => terminal::size().map_or(COLUMNS, |(columns, _)| columns),
         false => COLUMNS,
@@ -134,7 +134,7 @@ fn watch(socket: &Path, every: Duration, palette: Palette) -> Result<(), String>
 fn follow(
     screen: &mut Screen,
     palette: Palette,
-    events: &Receiver<Event>,
+    events: &Receiver<TopEvent>,
     orders: &SyncSender<BackendRequest>,
 ) -> io::Result<()> {
     let mut view = View::new();
@@ -156,7 +156,7 @@ fn follow(
             Task::Order(request) => {
                 if orders.try_send(request).is_err() {
                     let busy = "the service has not answered the last order yet".to_owned();
-                    view.apply(Event::Ordered(Err(busy)));
+                    view.apply(TopEvent::Ordered(Err(busy)));
                 }
             }
             Task::End => return Ok(()),
@@ -165,7 +165,7 @@ fn follow(
 }
 
 /// The next event, if one comes soon. Sets whether there is something new to draw.
-fn next(events: &Receiver<Event>, has_changed: &mut bool) -> io::Result<Option<Event>> {
+fn next(events: &Receiver<TopEvent>, has_changed: &mut bool) -> io::Result<Option<TopEvent>> {
     *has_changed = true;
     match events.try_recv() {
         Ok(event) => return Ok(Some(event)),
@@ -174,7 +174,7 @@ fn next(events: &Receiver<Event>, has_changed: &mut bool) -> io::Result<Option<E
     }
     if event::poll(TICK)? {
         return Ok(match event::read()? {
-            event::Event::Key(key) if key.kind != KeyEventKind::Release => Some(Event::Key(key)),
+            event::Event::Key(key) if key.kind != KeyEventKind::Release => Some(TopEvent::Key(key)),
             // The next picture has the new size.
             _ => None,
         });

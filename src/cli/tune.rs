@@ -29,7 +29,7 @@ use std::process::ExitCode;
 
 use self::machine::Machine;
 use self::originals::{Originals, OriginalsError};
-use self::plan::{PlanLine, Step, plan};
+use self::plan::{PlanLine, TuneStep, plan};
 use self::profile::Profile;
 use super::args::{EXIT_CONFIG, EXIT_FAILED, TuneArgs, TuneCommand};
 use crate::config::{Config, ConfigError};
@@ -63,8 +63,8 @@ pub fn run(args: &TuneArgs) -> ExitCode {
     let _ = std::io::stdout().lock().write_all(text.as_bytes());
     let is_wrong = |line: &PlanLine| match command {
         TuneCommand::Plan | TuneCommand::Apply => false,
-        TuneCommand::Verify => line.step == Step::Change,
-        TuneCommand::Rollback => line.step == Step::Left,
+        TuneCommand::Verify => line.step == TuneStep::Change,
+        TuneCommand::Rollback => line.step == TuneStep::Left,
     };
     if lines.iter().any(is_wrong) { ExitCode::from(EXIT_FAILED) } else { ExitCode::SUCCESS }
 }
@@ -96,11 +96,11 @@ fn lines(
             let mut lines = plan(profile, machine, args.nic);
             let originals = looked_at(machine, &args.root);
             let refused = |line: &&mut PlanLine| {
-                line.step == Step::Change
+                line.step == TuneStep::Change
                     && originals.as_ref().is_some_and(|all| all.was_refused(&line.attribute))
             };
             for line in lines.iter_mut().filter(refused) {
-                line.step = Step::Skipped;
+                line.step = TuneStep::Skipped;
                 line.note = "the kernel did not take it at the last `apply`".to_owned();
             }
             Ok(lines)
@@ -127,7 +127,7 @@ fn looked_at(machine: &Machine, root: &Path) -> Option<Originals> {
 pub(super) fn wanting(config: Option<&Config>) -> Vec<String> {
     let machine = Machine::at(Path::new("/"), config);
     let mut lines = plan(&Profile::built_in(), &machine, false);
-    lines.retain(|line| line.step == Step::Change);
+    lines.retain(|line| line.step == TuneStep::Change);
     lines.dedup_by(|one, before| one.name == before.name);
     let text = |line: &PlanLine| {
         let now = line.now.as_deref().unwrap_or("?");

@@ -15,7 +15,7 @@ use super::naming::Naming;
 pub type MemberId = u64;
 
 /// The number of a right to publish: its place in the log. A higher one ends all lower ones.
-pub type Token = u64;
+pub type FencingToken = u64;
 
 /// The name of a descriptor: 16 bytes of a digest of what its signature covers.
 pub type DocumentName = u128;
@@ -116,19 +116,19 @@ pub enum Command {
     /// This member may publish from now on, and no other.
     Assign {
         /// The right that it ends, as the member knows that proposes this.
-        expect: Option<Token>,
+        expect: Option<FencingToken>,
         /// Who may publish.
         to: MemberId,
     },
     /// The publisher is there.
     Renew {
         /// Its right.
-        token: Token,
+        token: FencingToken,
     },
     /// The publisher is about to upload descriptors.
     Publish {
         /// Its right.
-        token: Token,
+        token: FencingToken,
         /// The period's blinded key.
         key: Name32,
         /// Their revision counter.
@@ -208,9 +208,9 @@ pub enum Outcome {
     /// There is a new member: this one.
     Admitted(MemberId),
     /// A member has the right to publish: this one.
-    Assigned(Token),
+    Assigned(FencingToken),
     /// It was refused, and nothing has changed.
-    Refused(Refusal),
+    Refused(Rejection),
     /// It is of a later version than this program, and has changed nothing here.
     Unknown,
 }
@@ -218,7 +218,7 @@ pub enum Outcome {
 /// Why a command was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
-pub enum Refusal {
+pub enum Rejection {
     /// The cluster is full.
     #[error("the cluster has as many members as there may be: evict one that is gone")]
     Full,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use rand::{CryptoRng, RngExt as _};
 
 use super::command::MemberId;
-use super::state::{Member, State};
+use super::state::{MemberRecord, State};
 
 /// With as many members that can publish, the leader does not draw itself: then one death is never
 /// that of both.
@@ -20,13 +20,13 @@ pub fn draw(
     leader: MemberId,
     chance: &mut dyn CryptoRng,
 ) -> Option<MemberId> {
-    let mut cards: Vec<(MemberId, &Member)> = state
+    let mut cards: Vec<(MemberId, &MemberRecord)> = state
         .members()
         .iter()
         .filter(|(id, _)| able.contains(id))
         .map(|(id, member)| (*id, member))
         .collect();
-    let mut without = |drop: &dyn Fn(&(MemberId, &Member)) -> bool| {
+    let mut without = |drop: &dyn Fn(&(MemberId, &MemberRecord)) -> bool| {
         if cards.iter().any(|card| !drop(card)) {
             cards.retain(|card| !drop(card));
         }
@@ -37,7 +37,7 @@ pub fn draw(
     without(&|(_, member)| Some(member.machine) == state.published_before());
     // A weight of 0 is drawn only where there is nothing else.
     without(&|(_, member)| member.weight == 0);
-    let weight = |member: &Member| u32::from(member.weight.max(1));
+    let weight = |member: &MemberRecord| u32::from(member.weight.max(1));
     let all: u32 = cards.iter().map(|(_, member)| weight(member)).sum();
     let mut at = chance.random_range(0..all.max(1));
     cards.into_iter().find_map(|(id, member)| match at.checked_sub(weight(member)) {

@@ -28,7 +28,7 @@ use futures::future::join_all;
 use tokio::net::{TcpListener, TcpStream};
 
 use super::clock;
-use super::command::{Away, Name32, Refusal};
+use super::command::{Away, Name32, Rejection};
 use super::files::Membership;
 use super::link::{ClusterId, Link, LinkError, Route};
 use super::member::answering::{LinkPlace, answer_each};
@@ -41,7 +41,7 @@ use crate::limits::{CLUSTER_GATHER_MS, CLUSTER_OTHERS_SECONDS};
 const LOOK: Duration = Duration::from_millis(CLUSTER_GATHER_MS);
 
 /// What a machine that waits does next.
-enum Step<'a> {
+enum GatherStep<'a> {
     /// Ask this member to let it in.
     Join(&'a Door),
     /// Found the cluster anew.
@@ -55,7 +55,7 @@ enum Step<'a> {
 /// `refound` those that wait go on without the others.
 ///
 /// # Errors
-/// [`Refusal::Stranger`]: the others have evicted this machine, and it needs a ticket. What the
+/// [`Rejection::Stranger`]: the others have evicted this machine, and it needs a ticket. What the
 /// system says about the listener.
 pub async fn gather(
     host: &Host,
@@ -73,11 +73,11 @@ pub async fn gather(
             never = wait_for_others(host, membership, shared) => match never {},
         };
         match step {
-            Step::Join(door) => {
+            GatherStep::Join(door) => {
                 let door = std::slice::from_ref(door);
                 match Member::join(host.clone(), door, share(listener)?).await {
                     Ok(member) => return Ok(member),
-                    Err(error @ MemberError::Refused(Refusal::Stranger)) => return Err(error),
+                    Err(error @ MemberError::Refused(Rejection::Stranger)) => return Err(error),
                     Err(MemberError::NotLetIn(why)) if told.as_ref() != Some(&why) => {
                         tracing::warn!("the cluster does not let this node in: {why}");
                         told = Some(why);
@@ -85,10 +85,10 @@ pub async fn gather(
                     Err(error) => tracing::debug!("this machine is not let in yet: {error}"),
                 }
             }
-            Step::Found(founding) => {
+            GatherStep::Found(founding) => {
                 return Member::found(host.clone(), founding, share(listener)?).await;
             }
-            Step::Stay => return Err(Refusal::Stranger.into()),
+            GatherStep::Stay => return Err(Rejection::Stranger.into()),
         }
     }
 }
@@ -99,7 +99,7 @@ async fn look<'a>(
     membership: &Membership,
     others: &[&'a Door],
     refound_at: Duration,
-) -> Step<'a> {
+) -> GatherStep<'a> {
     let me = host.identity.public();
     loop {
         tokio::time::sleep(LOOK).await;
@@ -119,14 +119,14 @@ fn decide<'a>(
     membership: &Membership,
     met: &[(&'a Door, Met)],
     is_over: bool,
-) -> Option<Step<'a>> {
+) -> Option<GatherStep<'a>> {
     let found = met.iter().filter_map(|(door, met)| match met {
         Met::Member { cluster, members } => Some((*members, Reverse(*cluster), *door)),
         _ => None,
     });
     // More members win, then the lower number of the cluster.
     if let Some((_, _, door)) = found.max_by_key(|(members, cluster, _)| (*members, *cluster)) {
-        return Some(Step::Join(door));
+        return Some(GatherStep::Join(door));
     }
     // Another cluster that does not know this machine says nothing of the one that it was in,
     // unless most of those that voted there are in it by now.
@@ -136,7 +136,7 @@ fn decide<'a>(
     let voters = membership.voters.iter().filter(|voter| **voter != me).count();
     let is_evicted = met.iter().any(|(_, met)| *met == Met::Stranger(membership.cluster));
     if is_evicted || met.iter().filter(refuses).count() > voters / 2 {
-        return Some(Step::Stay);
+        return Some(GatherStep::Stay);
     }
     let waiting = met.iter().filter_map(|(door, met)| match met {
         Met::Waits { cluster, changed } if *cluster == membership.cluster => {
@@ -156,10 +156,14 @@ fn decide<'a>(
     if voted >= majority {
         let known = membership.known().into_iter().collect();
         let members_min = u16::try_from(majority).unwrap_or(u16::MAX);
-        return Some(Step::Found(Founding { known, members_min, lost: membership.lost.clone() }));
+        return Some(GatherStep::Found(Founding {
+            known,
+            members_min,
+            lost: membership.lost.clone(),
+        }));
     }
     let is_there = |one: &Away| waiting.iter().any(|(_, there)| there.0 == one.machine);
-    is_over.then(|| Step::Found(without_the_others(membership, is_there)))
+    is_over.then(|| GatherStep::Found(without_the_others(membership, is_there)))
 }
 
 /// Found the cluster anew without those of its machines that are not there.

@@ -25,7 +25,7 @@ use super::state::State;
 use super::ticket::{Grant, Ticket, TicketError};
 use crate::limits::SERVICES_MAX;
 use crate::vault::KeysKind;
-use crate::vault::transfer::{Purpose, ReceiverKey, TransferError, seal};
+use crate::vault::transfer::{ReceiverKey, TransferError, TransferPurpose, seal};
 
 /// The keys of one service: the contents of a key file, or of a file of credentials.
 pub struct Handed {
@@ -108,8 +108,8 @@ fn purpose<'a>(
     [sender, receiver]: [&'a Name32; 2],
     service: &'a str,
     nonce: &'a Name32,
-) -> Purpose<'a> {
-    Purpose {
+) -> TransferPurpose<'a> {
+    TransferPurpose {
         cluster,
         sender: &sender.0,
         receiver: &receiver.0,
@@ -119,7 +119,7 @@ fn purpose<'a>(
 }
 
 /// A question that was asked.
-pub(super) struct Question {
+pub(super) struct PendingKeyRequest {
     /// The cluster.
     cluster: ClusterId,
     /// The node that has made the ticket, and this machine.
@@ -130,18 +130,18 @@ pub(super) struct Question {
     key: ReceiverKey,
 }
 
-impl Question {
+impl PendingKeyRequest {
     /// Ask for the keys of these services, as `machine`.
     pub(super) fn new(
         (cluster, machine): (ClusterId, Name32),
         (text, ticket): (&str, &Ticket),
         services: Vec<String>,
-    ) -> (Question, KeyRequest) {
+    ) -> (PendingKeyRequest, KeyRequest) {
         let (key, nonce) = (ReceiverKey::generate(), Name32(rand::random()));
         let to = Name32(*key.public());
         let between = [ticket.signer, machine];
         let asked = KeyRequest { ticket: text.to_owned(), to, nonce, services };
-        (Question { cluster, between, nonce, key }, asked)
+        (PendingKeyRequest { cluster, between, nonce, key }, asked)
     }
 
     /// Open the keys of one service.
@@ -196,7 +196,8 @@ pub(super) mod tests {
     use zeroize::Zeroizing;
 
     use super::{
-        Grant, Handed, Keeper, KeysKind, NotGiven, NotHanded, Question, Sealed, Ticket, hand_out,
+        Grant, Handed, Keeper, KeysKind, NotGiven, NotHanded, PendingKeyRequest, Sealed, Ticket,
+        hand_out,
     };
     use crate::cluster::link::tests::identity;
     use crate::cluster::services::Configured;
@@ -239,13 +240,14 @@ pub(super) mod tests {
         let ticket = Ticket::new(whose, lifetime, (grant, holder), (Vec::new(), 0), now)?;
         let text = ticket.sign(&identity(signer)).expect("it can sign");
         let services = vec!["shop".to_owned(), "blog".to_owned()];
-        let (question, asked) = Question::new((cluster, machine), (&text, &ticket), services);
+        let (question, asked) =
+            PendingKeyRequest::new((cluster, machine), (&text, &ticket), services);
         let at = now + Duration::from_secs(later);
         let mut answer = hand_out(&Shop, (cluster, me), (machine, &state), &asked, at)?;
         assert!(answer.pop().expect("there are two").is_err_and(|why| why.0.contains("blog")));
         let shop = answer.pop().expect("there are two").expect("it has this one");
         // For another question, or as another service's, it does not open.
-        let (other, _) = Question::new((cluster, machine), (&text, &ticket), Vec::new());
+        let (other, _) = PendingKeyRequest::new((cluster, machine), (&text, &ticket), Vec::new());
         assert!(other.open(shop.clone()).is_err());
         assert!(question.open(Sealed { service: "blog".to_owned(), ..shop.clone() }).is_err());
         Ok(question.open(shop).expect("it is for this question"))

@@ -18,7 +18,7 @@ use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 
-use super::command::{Command, DocumentName, Name32, Refusal};
+use super::command::{Command, DocumentName, Name32, Rejection};
 use crate::base::whole_file;
 use crate::limits::{
     CLUSTER_DOCUMENTS_KNOWN_MAX, CLUSTER_DOCUMENTS_MAX, CLUSTER_KEYS_MAX, CLUSTER_ROUNDS_KEPT_MAX,
@@ -27,7 +27,7 @@ use crate::limits::{
 
 /// What was published under a blinded key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Published {
+pub struct LedgerEntry {
     /// The key.
     pub key: Name32,
     /// The highest revision counter.
@@ -42,18 +42,18 @@ pub struct Published {
 /// What was published under each blinded key. The one that was used last stands last.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Ledger(VecDeque<Published>);
+pub struct Ledger(VecDeque<LedgerEntry>);
 
 impl Ledger {
     /// What was published under a blinded key.
-    pub fn of(&self, key: Name32) -> Option<&Published> {
+    pub fn of(&self, key: Name32) -> Option<&LedgerEntry> {
         self.0.iter().find(|one| one.key == key)
     }
 
     /// Where the last round under one of these blinded keys stands in the log; of all keys where
     /// none is given, and 0 without a round.
     pub fn last_round(&self, keys: &[[u8; 32]]) -> u64 {
-        let is_meant = |one: &&Published| keys.is_empty() || keys.contains(&one.key.0);
+        let is_meant = |one: &&LedgerEntry| keys.is_empty() || keys.contains(&one.key.0);
         self.0.iter().filter(is_meant).map(|one| one.at).max().unwrap_or(0)
     }
 
@@ -66,14 +66,14 @@ impl Ledger {
     /// A round is about to be uploaded: entry `index` of the log says so.
     ///
     /// # Errors
-    /// [`Refusal::TooLong`]; nothing has changed then.
+    /// [`Rejection::TooLong`]; nothing has changed then.
     pub(super) fn publish(
         &mut self,
         index: u64,
         key: Name32,
         counter: u64,
         documents: Vec<DocumentName>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         self.note(key, counter, documents)?;
         if let Some(newest) = self.0.back_mut() {
             newest.at = index;
@@ -84,18 +84,18 @@ impl Ledger {
     /// Documents are published, or about to be.
     ///
     /// # Errors
-    /// [`Refusal::TooLong`]; nothing has changed then.
+    /// [`Rejection::TooLong`]; nothing has changed then.
     pub(super) fn note(
         &mut self,
         key: Name32,
         counter: u64,
         documents: Vec<DocumentName>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         if documents.len() > CLUSTER_DOCUMENTS_MAX {
-            return Err(Refusal::TooLong);
+            return Err(Rejection::TooLong);
         }
         let at = self.0.iter().position(|one| one.key == key);
-        let mut now = at.and_then(|at| self.0.remove(at)).unwrap_or_else(|| Published {
+        let mut now = at.and_then(|at| self.0.remove(at)).unwrap_or_else(|| LedgerEntry {
             key,
             counter: 0,
             documents: VecDeque::new(),
@@ -119,7 +119,7 @@ impl Ledger {
 
 /// The documents of a blinded key that were published at one time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Round {
+pub(super) struct LedgerRound {
     /// When, in seconds since the epoch.
     at: u64,
     /// The key.
@@ -130,10 +130,10 @@ pub(super) struct Round {
     documents: Vec<DocumentName>,
 }
 
-impl Round {
+impl LedgerRound {
     /// What a cluster has to be told of it, if something.
     pub(super) fn unknown_to(&self, cluster: &Ledger) -> Option<Command> {
-        let Round { key, counter, documents, .. } = self;
+        let LedgerRound { key, counter, documents, .. } = self;
         let known = cluster.of(*key);
         let is_known = |one| known.is_some_and(|known| known.documents.contains(one));
         let all = documents.iter().all(is_known);
@@ -145,7 +145,7 @@ impl Round {
 /// The rounds that HSDirs may still have, the oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(super) struct Rounds(VecDeque<Round>);
+pub(super) struct Rounds(VecDeque<LedgerRound>);
 
 /// Where they are, in the state directory.
 const FILE: &str = "published.json";
@@ -182,7 +182,7 @@ impl Rounds {
     /// Take in what another process of this machine has kept.
     pub(super) fn join(&mut self, others: Rounds) {
         let new = others.0.into_iter().filter(|one| !self.0.contains(one));
-        let mut all: Vec<Round> = new.collect();
+        let mut all: Vec<LedgerRound> = new.collect();
         all.extend(self.0.drain(..));
         all.sort_by_key(|one| one.at);
         self.0 = all.into();
@@ -190,14 +190,14 @@ impl Rounds {
     }
 
     /// All of them.
-    pub(super) fn all(&self) -> impl Iterator<Item = &Round> {
+    pub(super) fn all(&self) -> impl Iterator<Item = &LedgerRound> {
         self.0.iter()
     }
 
     /// This one is published now.
     pub(super) fn note(&mut self, key: Name32, counter: u64, documents: Vec<DocumentName>) {
         let at = now_seconds();
-        self.0.push_back(Round { at, key, counter, documents });
+        self.0.push_back(LedgerRound { at, key, counter, documents });
         self.forget(at);
     }
 

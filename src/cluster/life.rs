@@ -17,7 +17,7 @@ use std::time::{Duration, SystemTime};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use self::keeping::{Closed, KeptNames, keep, keep_last, keep_rounds, keep_up};
-use super::command::{Away, Command, DocumentName, MemberId, Name32, Refusal};
+use super::command::{Away, Command, DocumentName, MemberId, Name32, Rejection};
 use super::files::{FileError, Membership};
 use super::gathering::{find_better, gather, share, without_the_others};
 use super::keys::{Handed, NotGiven};
@@ -31,7 +31,7 @@ use crate::limits::CLUSTER_SILENCE_MS;
 
 /// Where a machine is.
 #[derive(Clone, Default)]
-pub enum Stage {
+pub enum LifeStage {
     /// In no cluster: the operator founds one, or lets it into one.
     #[default]
     Outside,
@@ -98,7 +98,7 @@ pub enum OrderError {
 }
 
 /// What the operator wants of a machine that is in no cluster, or has lost it.
-enum Order {
+enum LifeOrder {
     /// Found one.
     Found,
     /// Found the one that was lost anew, without the others.
@@ -110,7 +110,7 @@ enum Order {
 }
 
 /// An order, and where its end is told.
-type Ordered = (Order, oneshot::Sender<Result<(), OrderError>>);
+type PendingOrder = (LifeOrder, oneshot::Sender<Result<(), OrderError>>);
 
 /// See the module.
 pub struct Life {
@@ -121,11 +121,11 @@ pub struct Life {
     /// Where files are.
     state_dir: PathBuf,
     /// Where the machine is.
-    stage: watch::Sender<Stage>,
+    stage: watch::Sender<LifeStage>,
     /// Orders for [`Life::run`].
-    orders: mpsc::Sender<Ordered>,
+    orders: mpsc::Sender<PendingOrder>,
     /// The other end.
-    ordered: tokio::sync::Mutex<mpsc::Receiver<Ordered>>,
+    ordered: tokio::sync::Mutex<mpsc::Receiver<PendingOrder>>,
     /// How often the others were lost.
     islands: AtomicU64,
     /// Whether the operator takes the machine out.
@@ -149,7 +149,7 @@ impl Life {
     }
 
     /// Where the machine is.
-    pub fn stage(&self) -> watch::Receiver<Stage> {
+    pub fn stage(&self) -> watch::Receiver<LifeStage> {
         self.stage.subscribe()
     }
 
@@ -203,12 +203,12 @@ impl Life {
         loop {
             let member = match Membership::load(&self.state_dir)? {
                 None => {
-                    self.stage.send_replace(Stage::Outside);
+                    self.stage.send_replace(LifeStage::Outside);
                     let Some(order) = ordered.recv().await else { return Ok(()) };
                     self.begin(order, listener).await
                 }
                 Some(membership) => {
-                    self.stage.send_replace(Stage::Gathering);
+                    self.stage.send_replace(LifeStage::Gathering);
                     let place = (listener, self.waits.refound);
                     tokio::select! {
                         found = gather(&self.host, &membership, place) => self.found(found)?,
@@ -226,7 +226,7 @@ impl Life {
     fn found(&self, found: Result<Member, MemberError>) -> Result<Option<Member>, OrderError> {
         match found {
             Ok(member) => Ok(Some(member)),
-            Err(error @ MemberError::Refused(Refusal::Stranger)) => {
+            Err(error @ MemberError::Refused(Rejection::Stranger)) => {
                 tracing::warn!("this node is in its cluster no more, and needs a ticket: {error}");
                 Membership::forget(&self.state_dir)?;
                 Ok(None)
@@ -241,7 +241,7 @@ impl Life {
     /// Carry out an order that makes a member.
     async fn begin(
         &self,
-        (order, told): Ordered,
+        (order, told): PendingOrder,
         listener: &std::net::TcpListener,
     ) -> Option<Member> {
         if told.is_closed() {
@@ -261,24 +261,24 @@ impl Life {
     /// See [`Self::begin`].
     async fn make(
         &self,
-        order: Order,
+        order: LifeOrder,
         listener: &std::net::TcpListener,
     ) -> Result<Option<Member>, OrderError> {
         let member = match order {
-            Order::Found if Membership::load(&self.state_dir)?.is_some() => {
+            LifeOrder::Found if Membership::load(&self.state_dir)?.is_some() => {
                 return Err(OrderError::Lost);
             }
-            Order::Found => {
+            LifeOrder::Found => {
                 Member::found(self.host.clone(), Founding::default(), share(listener)?).await?
             }
-            Order::Refound => {
+            LifeOrder::Refound => {
                 let before = Membership::load(&self.state_dir)?.ok_or(OrderError::Outside)?;
                 let me = self.identity();
                 let founding = without_the_others(&before, |one| one.machine == me);
                 Member::found(self.host.clone(), founding, share(listener)?).await?
             }
-            Order::Join(ticket) => self.join(ticket, listener).await?,
-            Order::Forget => {
+            LifeOrder::Join(ticket) => self.join(ticket, listener).await?,
+            LifeOrder::Forget => {
                 Membership::forget(&self.state_dir)?;
                 return Ok(None);
             }
@@ -309,11 +309,11 @@ impl Life {
     async fn live(
         &self,
         member: Member,
-        ordered: &mut mpsc::Receiver<Ordered>,
+        ordered: &mut mpsc::Receiver<PendingOrder>,
     ) -> Result<(), OrderError> {
         let node = Arc::new(Node::new(member, self.waits));
         tracing::info!("this node is member {} of its cluster", node.member().id());
-        self.stage.send_replace(Stage::Member(Arc::clone(&node)));
+        self.stage.send_replace(LifeStage::Member(Arc::clone(&node)));
         let refuse = async {
             while let Some((_, told)) = ordered.recv().await {
                 let _ = told.send(Err(OrderError::Inside));
@@ -328,7 +328,7 @@ impl Life {
             () = refuse => End::Failed,
             () = find_better(&self.host, node.member(), || self.doors()) => End::Merges,
         };
-        self.stage.send_replace(Stage::Gathering);
+        self.stage.send_replace(LifeStage::Gathering);
         *closed.lock().unwrap_or_else(PoisonError::into_inner) = true;
         keep_last(&node, &self.state_dir);
         node.member().end().await;
@@ -375,7 +375,7 @@ impl Life {
     }
 
     /// Give an order to [`Life::run`], and wait for its end.
-    async fn order(&self, order: Order) -> Result<(), OrderError> {
+    async fn order(&self, order: LifeOrder) -> Result<(), OrderError> {
         let (tell, told) = oneshot::channel();
         self.orders.send((order, tell)).await.map_err(|_| OrderError::Ending)?;
         told.await.unwrap_or(Err(OrderError::Ending))
@@ -386,7 +386,7 @@ impl Life {
     /// # Errors
     /// [`OrderError`].
     pub async fn found_cluster(&self) -> Result<(), OrderError> {
-        self.order(Order::Found).await
+        self.order(LifeOrder::Found).await
     }
 
     /// Found the cluster anew that this machine has lost. The others may live elsewhere: until they
@@ -395,7 +395,7 @@ impl Life {
     /// # Errors
     /// [`OrderError`].
     pub async fn refound_cluster(&self) -> Result<(), OrderError> {
-        self.order(Order::Refound).await
+        self.order(LifeOrder::Refound).await
     }
 
     /// Enter the cluster of this ticket.
@@ -404,7 +404,7 @@ impl Life {
     /// [`OrderError`].
     pub async fn join_cluster(&self, ticket: &str) -> Result<(), OrderError> {
         Ticket::read(ticket)?;
-        self.order(Order::Join(ticket.to_owned())).await
+        self.order(LifeOrder::Join(ticket.to_owned())).await
     }
 
     /// Whether a ticket is good for this node, which is inside already; returns whether it has let
@@ -431,7 +431,7 @@ impl Life {
         services: Vec<String>,
     ) -> Result<Vec<Result<Handed, NotGiven>>, OrderError> {
         let mut stage = self.stage.subscribe();
-        let member = stage.wait_for(|stage| matches!(stage, Stage::Member(_)));
+        let member = stage.wait_for(|stage| matches!(stage, LifeStage::Member(_)));
         drop(tokio::time::timeout(RETRY * 10, member).await);
         Ok(self.node()?.member().ask_for_keys(ticket, services).await?)
     }
@@ -442,9 +442,9 @@ impl Life {
     /// [`OrderError::Outside`], [`OrderError::Gathering`].
     pub fn node(&self) -> Result<Arc<Node>, OrderError> {
         match &*self.stage.borrow() {
-            Stage::Outside => Err(OrderError::Outside),
-            Stage::Gathering => Err(OrderError::Gathering),
-            Stage::Member(node) => Ok(Arc::clone(node)),
+            LifeStage::Outside => Err(OrderError::Outside),
+            LifeStage::Gathering => Err(OrderError::Gathering),
+            LifeStage::Member(node) => Ok(Arc::clone(node)),
         }
     }
 
@@ -474,7 +474,7 @@ impl Life {
     pub async fn leave(&self) -> Result<(), OrderError> {
         let node = match self.node() {
             Ok(node) => node,
-            Err(OrderError::Gathering) => return self.order(Order::Forget).await,
+            Err(OrderError::Gathering) => return self.order(LifeOrder::Forget).await,
             Err(error) => return Err(error),
         };
         self.leaves.store(true, Ordering::Relaxed);
@@ -512,7 +512,7 @@ impl Life {
 
     /// End the member, if there is one: nothing is answered any more. [`Life::run`] is over.
     pub async fn end(&self) {
-        if let Stage::Member(node) = self.stage.send_replace(Stage::Gathering) {
+        if let LifeStage::Member(node) = self.stage.send_replace(LifeStage::Gathering) {
             node.member().end().await;
         }
     }

@@ -20,8 +20,8 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
 use super::clock;
-use super::command::{Away, Command, MemberId, Name32, Outcome, Refusal, Written};
-use super::keys::{Handed, Keeper, NotGiven, Question, Sealed};
+use super::command::{Away, Command, MemberId, Name32, Outcome, Rejection, Written};
+use super::keys::{Handed, Keeper, NotGiven, PendingKeyRequest, Sealed};
 use super::link::{ClusterId, Identity, LinkError};
 use super::pace::Pace;
 use super::protocol::{
@@ -57,7 +57,7 @@ pub enum MemberError {
     Ticket(#[from] TicketError),
     /// The members have refused it.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] Rejection),
     /// There are two of it.
     #[error(
         "a process with this machine's key is in the cluster as {0:?}, and answers: this is a copy \
@@ -274,7 +274,7 @@ impl Member {
                     return Member::enter(host, door, welcome, listener).await;
                 }
                 Ok(Answer::Refused(why)) => return Err(MemberError::NotLetIn(why)),
-                Ok(Answer::Stranger) => return Err(Refusal::Stranger.into()),
+                Ok(Answer::Stranger) => return Err(Rejection::Stranger.into()),
                 Ok(Answer::Later(why)) => last = MemberError::Later(why),
                 Err(error) => last = error.into(),
             }
@@ -477,7 +477,7 @@ impl Member {
     /// A ticket's contents for another machine: this member and all others let it in.
     pub fn doors(&self) -> Vec<Door> {
         let state = self.log.state().borrow();
-        let door = |member: &super::state::Member| Door {
+        let door = |member: &super::state::MemberRecord| Door {
             machine: member.machine,
             addresses: member.addresses.clone(),
         };
@@ -517,7 +517,7 @@ impl Member {
         let found = found.ok().and_then(Result::ok).and_then(|now| find(&now));
         let gone = "the node that has made the ticket is in the cluster no more";
         let (id, peer) = found.ok_or_else(|| MemberError::NoKeys(gone.to_owned()))?;
-        let (question, asked) = Question::new(self.whose(), (text, &ticket), services);
+        let (question, asked) = PendingKeyRequest::new(self.whose(), (text, &ticket), services);
         let (asked, mut line, begun) = (Request::Keys(asked), self.line(id, peer), clock::now());
         let answer: Result<Vec<Result<Sealed, NotGiven>>, NotGiven> = loop {
             match line.ask(&asked, PATIENCE * 6).await {

@@ -84,7 +84,7 @@ impl Naming {
     pub fn without(
         &self,
         machine: Name32,
-        (able, points): (&BTreeSet<Name32>, &Points),
+        (able, points): (&BTreeSet<Name32>, &PointCounts),
         chance: &mut dyn CryptoRng,
     ) -> Option<Naming> {
         let at = self.named.iter().position(|one| *one == machine)?;
@@ -146,7 +146,7 @@ impl Rules {
 }
 
 /// How many introduction points machines have.
-pub type Points = BTreeMap<Name32, usize>;
+pub type PointCounts = BTreeMap<Name32, usize>;
 
 /// The machines of a cluster.
 #[derive(Clone, Copy, Debug)]
@@ -158,7 +158,7 @@ pub struct Pool<'a> {
     /// Those whose introduction points are flooded.
     pub flooded: &'a BTreeSet<Name32>,
     /// How many introduction points each has.
-    pub points: &'a Points,
+    pub points: &'a PointCounts,
 }
 
 /// Why a flooded machine stays named.
@@ -311,7 +311,7 @@ impl Dealer {
         &mut self,
         now: Duration,
         naming: &Naming,
-        (calm, flooded, points): (&BTreeSet<Name32>, &BTreeSet<Name32>, &Points),
+        (calm, flooded, points): (&BTreeSet<Name32>, &BTreeSet<Name32>, &PointCounts),
         chance: &mut dyn CryptoRng,
     ) -> Option<Naming> {
         self.kept = None;

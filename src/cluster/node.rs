@@ -20,7 +20,7 @@ use tokio::task::JoinSet;
 use self::naming::SeenNaming;
 pub use self::naming::SeenSwap;
 use super::clock;
-use super::command::{Command, DocumentName, MemberId, Name32, Refusal, Token};
+use super::command::{Command, DocumentName, FencingToken, MemberId, Name32, Rejection};
 use super::member::{Member, MemberError, RETRY, Serves};
 use super::naming::{Dealer, Rules};
 use super::protocol::{Report, Served, Unable};
@@ -82,9 +82,9 @@ pub enum End {
 
 /// The publisher as it was seen last, by this machine's clocks.
 #[derive(Clone, Copy, Debug)]
-struct Seen {
+struct SeenPublisher {
     /// Its right.
-    token: Token,
+    token: FencingToken,
     /// When it was new.
     at: Duration,
     /// The same, by the wall clock.
@@ -108,7 +108,7 @@ pub struct Node {
     /// Whether it may publish.
     tenure: watch::Sender<Tenure>,
     /// The last publisher.
-    seen: Mutex<Option<Seen>>,
+    seen: Mutex<Option<SeenPublisher>>,
     /// Whose points the descriptors name.
     seen_naming: Mutex<SeenNaming>,
     /// Has others named, while this member leads.
@@ -288,10 +288,10 @@ impl Node {
         counter: u64,
         documents: Vec<DocumentName>,
     ) -> Result<(), MemberError> {
-        let token = self.tenure.borrow().token(clock::now()).ok_or(Refusal::OldToken)?;
+        let token = self.tenure.borrow().token(clock::now()).ok_or(Rejection::OldToken)?;
         let first = documents.first().copied();
         match self.member.propose(&Command::Publish { token, key, counter, documents }).await {
-            Err(MemberError::Refused(Refusal::OldCounter))
+            Err(MemberError::Refused(Rejection::OldCounter))
                 if self.has_announced(key, counter, first) =>
             {
                 Ok(())
@@ -496,7 +496,7 @@ impl Node {
     }
 
     /// A member has this right, as the log says.
-    fn note_publisher(&self, token: Token) {
+    fn note_publisher(&self, token: FencingToken) {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         if seen.is_some_and(|seen| seen.token == token) {
             return;
@@ -507,11 +507,11 @@ impl Node {
             let is_early = at.saturating_sub(before.at) + LOOK * 4 < self.waits.rotation;
             before.takeovers + u64::from(is_early)
         });
-        *seen = Some(Seen { token, at, wall: SystemTime::now(), takeovers });
+        *seen = Some(SeenPublisher { token, at, wall: SystemTime::now(), takeovers });
     }
 
     /// Renew the right once; whether that was done.
-    async fn renew(&self, token: Token) -> bool {
+    async fn renew(&self, token: FencingToken) -> bool {
         let (asked, renew) = (clock::now(), Command::Renew { token });
         let renewed = self.member.propose(&renew);
         // Where another member has the right, the state will say so.
@@ -578,7 +578,7 @@ impl Node {
         loop {
             match self.member.propose(&command).await {
                 // An answer was lost.
-                Ok(_) | Err(MemberError::Refused(Refusal::NoMember)) => return Ok(()),
+                Ok(_) | Err(MemberError::Refused(Rejection::NoMember)) => return Ok(()),
                 Err(error) if clock::now().saturating_sub(begun) > LEAVE => return Err(error),
                 // The next leader is not known yet.
                 Err(_) => tokio::time::sleep(RETRY).await,

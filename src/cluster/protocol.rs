@@ -9,7 +9,7 @@ use super::keys::KeyRequest;
 use super::link::ClusterId;
 use super::naming::Kept;
 use super::raft::Peer;
-use super::raft::network::Question;
+use super::raft::network::RaftQuestion;
 use super::services::Configured;
 use super::state::State;
 
@@ -93,7 +93,7 @@ impl Served {
 #[derive(Serialize, Deserialize)]
 pub(super) enum Request {
     /// Raft's own.
-    Raft(Question),
+    Raft(RaftQuestion),
     /// Have this committed; answered with what was [`Committed`], or nothing.
     Propose(Written),
     /// How the member stands that asks; answered with a [`Standing`].

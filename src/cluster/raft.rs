@@ -48,7 +48,7 @@ type Leader = leader_id_adv::LeaderId<u64, u64>;
 type Payload = EntryPayload<Written, u64, Peer>;
 
 /// [`Types`], or the same with another runtime: simulations have one with a clock of its own.
-pub trait Kind:
+pub trait RaftTypes:
     RaftTypeConfig<
         D = Written,
         R = Outcome,
@@ -63,7 +63,7 @@ pub trait Kind:
 {
 }
 
-impl<C> Kind for C where
+impl<C> RaftTypes for C where
     C: RaftTypeConfig<
             D = Written,
             R = Outcome,

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use rand::CryptoRng;
 
-use super::command::{Command, MemberId, Token};
+use super::command::{Command, FencingToken, MemberId};
 use super::draw::{MEMBERS_WITHOUT_LEADER, draw};
 use super::state::{Lease, State};
 
@@ -79,13 +79,13 @@ impl Rotation {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tenure {
     /// The right, and until when it is sure.
-    held: Option<(Token, Duration)>,
+    held: Option<(FencingToken, Duration)>,
 }
 
 impl Tenure {
     /// A renewal of this right was committed, which was proposed at `asked`. It ends a hundredth
     /// before its time: no two clocks go equally fast.
-    pub fn renewed(&mut self, token: Token, asked: Duration, lease: Duration) {
+    pub fn renewed(&mut self, token: FencingToken, asked: Duration, lease: Duration) {
         self.held = Some((token, asked + lease - lease / 100));
     }
 
@@ -95,7 +95,7 @@ impl Tenure {
     }
 
     /// The right, if it is sure at `now`.
-    pub fn token(&self, now: Duration) -> Option<Token> {
+    pub fn token(&self, now: Duration) -> Option<FencingToken> {
         self.held.filter(|(_, until)| now < *until).map(|(token, _)| token)
     }
 }

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 use serde::{Deserialize, Serialize};
 
 use super::command::{
-    Away, Command, MemberId, Name32, Outcome, Refusal, Token, UsedTicket, Written,
+    Away, Command, FencingToken, MemberId, Name32, Outcome, Rejection, UsedTicket, Written,
 };
 use super::ledger::Ledger;
 use super::naming::Naming;
@@ -35,7 +35,7 @@ pub struct State {
     #[serde(default)]
     votes_since: u64,
     /// The members.
-    members: BTreeMap<MemberId, Member>,
+    members: BTreeMap<MemberId, MemberRecord>,
     /// Machines that were members and were not evicted: they come back without a ticket. The
     /// newest last.
     known: VecDeque<Name32>,
@@ -62,7 +62,7 @@ pub struct State {
 
 /// A member: one process of a machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Member {
+pub struct MemberRecord {
     /// The machine's identity.
     pub machine: Name32,
     /// The operator's name for it.
@@ -77,7 +77,7 @@ pub struct Member {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
     /// Its number.
-    pub token: Token,
+    pub token: FencingToken,
     /// Who has it.
     pub holder: MemberId,
     /// Where its last renewal stands in the log.
@@ -109,7 +109,7 @@ impl State {
     }
 
     /// The members, by their numbers.
-    pub fn members(&self) -> &BTreeMap<MemberId, Member> {
+    pub fn members(&self) -> &BTreeMap<MemberId, MemberRecord> {
         &self.members
     }
 
@@ -210,12 +210,12 @@ impl State {
     }
 
     /// See [`State::apply`].
-    fn follow(&mut self, index: u64, command: Command) -> Result<Outcome, Refusal> {
+    fn follow(&mut self, index: u64, command: Command) -> Result<Outcome, Rejection> {
         match command {
             Command::Found { machine, name, addresses, weight, known, members_min, lost } => {
                 // A machine that was let in can never found the cluster a second time.
                 if !self.known.is_empty() {
-                    return Err(Refusal::AlreadyThere);
+                    return Err(Rejection::AlreadyThere);
                 }
                 self.members_min = members_min;
                 let lost = lost.into_iter().filter(|one| one.machine != machine);
@@ -223,22 +223,22 @@ impl State {
                 let others = known.into_iter().filter(|known| *known != machine);
                 self.known.extend(others.take(CLUSTER_MACHINES_MAX - 1));
                 self.known.push_back(machine);
-                self.members.insert(0, Member { machine, name, addresses, weight });
+                self.members.insert(0, MemberRecord { machine, name, addresses, weight });
                 Ok(Outcome::Admitted(0))
             }
             Command::Admit { machine, name, addresses, weight, ticket, replaces } => {
-                let member = Member { machine, name, addresses, weight };
+                let member = MemberRecord { machine, name, addresses, weight };
                 self.admit(index, member, ticket, &replaces)?;
                 Ok(Outcome::Admitted(index))
             }
             Command::Remove { member } => {
-                self.members.get(&member).ok_or(Refusal::NoMember)?;
+                self.members.get(&member).ok_or(Rejection::NoMember)?;
                 self.remove(member);
                 Ok(Outcome::Done)
             }
             Command::Evict { member } => {
-                let machine = self.members.get(&member).ok_or(Refusal::NoMember)?.machine;
-                let of_it = |(_, one): &(&MemberId, &Member)| one.machine == machine;
+                let machine = self.members.get(&member).ok_or(Rejection::NoMember)?.machine;
+                let of_it = |(_, one): &(&MemberId, &MemberRecord)| one.machine == machine;
                 let all: Vec<MemberId> =
                     self.members.iter().filter(of_it).map(|(id, _)| *id).collect();
                 all.into_iter().for_each(|id| self.remove(id));
@@ -249,7 +249,7 @@ impl State {
                 let is_lost = self.lost.iter().any(|one| one.machine == machine);
                 let is_member = self.members.values().any(|one| one.machine == machine);
                 if !is_lost && (is_member || !self.known.contains(&machine)) {
-                    return Err(Refusal::NoMember);
+                    return Err(Rejection::NoMember);
                 }
                 self.lost.retain(|one| one.machine != machine);
                 self.shut_out(index, machine);
@@ -258,13 +258,13 @@ impl State {
             Command::Assign { expect, to } => self.assign(index, expect, to),
             Command::Renew { token } => {
                 let grant = self.publisher.as_mut().filter(|grant| grant.token == token);
-                grant.ok_or(Refusal::OldToken)?.renewed = index;
+                grant.ok_or(Rejection::OldToken)?.renewed = index;
                 Ok(Outcome::Done)
             }
             Command::Publish { token, key, counter, documents } => {
-                self.publisher.filter(|grant| grant.token == token).ok_or(Refusal::OldToken)?;
+                self.publisher.filter(|grant| grant.token == token).ok_or(Rejection::OldToken)?;
                 if self.published.of(key).is_some_and(|before| before.counter >= counter) {
-                    return Err(Refusal::OldCounter);
+                    return Err(Rejection::OldCounter);
                 }
                 self.published.publish(index, key, counter, documents).map(|()| Outcome::Done)
             }
@@ -311,33 +311,33 @@ impl State {
     fn admit(
         &mut self,
         index: MemberId,
-        member: Member,
+        member: MemberRecord,
         ticket: Option<UsedTicket>,
         replaces: &[MemberId],
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let texts = member.addresses.iter().chain([&member.name]);
         if texts.map(String::len).max() > Some(CLUSTER_TEXT_BYTES_MAX)
             || member.addresses.len() > CLUSTER_ADDRESSES_MAX
         {
-            return Err(Refusal::TooLong);
+            return Err(Rejection::TooLong);
         }
         let machine = member.machine;
         let there = self.members.iter().filter(|(_, other)| other.machine == machine);
         let there: Vec<MemberId> = there.map(|(id, _)| *id).collect();
         if there.iter().any(|id| !replaces.contains(id)) {
-            return Err(Refusal::AlreadyThere);
+            return Err(Rejection::AlreadyThere);
         }
         if self.members.len() - there.len() >= CLUSTER_MEMBERS_MAX {
-            return Err(Refusal::Full);
+            return Err(Rejection::Full);
         }
         let has_ticket = ticket.is_some();
         match ticket {
             Some(ticket) if self.was_evicted_after(machine, ticket.after) => {
-                return Err(Refusal::TicketTooOld);
+                return Err(Rejection::TicketTooOld);
             }
             Some(ticket) => self.take_ticket(ticket)?,
             None if self.known.contains(&machine) => {}
-            None => return Err(Refusal::Stranger),
+            None => return Err(Rejection::Stranger),
         }
         // From here on nothing fails.
         there.into_iter().for_each(|gone| self.remove(gone));
@@ -365,18 +365,18 @@ impl State {
     }
 
     /// Note that a ticket was used.
-    fn take_ticket(&mut self, ticket: UsedTicket) -> Result<(), Refusal> {
+    fn take_ticket(&mut self, ticket: UsedTicket) -> Result<(), Rejection> {
         let UsedTicket { nonce, until, at, .. } = ticket;
         if until <= at {
-            return Err(Refusal::TicketExpired);
+            return Err(Rejection::TicketExpired);
         }
         if self.was_used(nonce) {
-            return Err(Refusal::TicketUsed);
+            return Err(Rejection::TicketUsed);
         }
         // One that has ended is refused for that.
         self.tickets.retain(|(_, end)| *end > at);
         if self.tickets.len() >= CLUSTER_TICKETS_MAX {
-            return Err(Refusal::TooManyTickets);
+            return Err(Rejection::TooManyTickets);
         }
         self.tickets.push((nonce, until));
         Ok(())
@@ -386,15 +386,15 @@ impl State {
     fn assign(
         &mut self,
         index: u64,
-        expect: Option<Token>,
+        expect: Option<FencingToken>,
         to: MemberId,
-    ) -> Result<Outcome, Refusal> {
+    ) -> Result<Outcome, Rejection> {
         if self.publisher.map(|grant| grant.token) != expect {
-            return Err(Refusal::OldToken);
+            return Err(Rejection::OldToken);
         }
-        let machine = self.members.get(&to).ok_or(Refusal::NoMember)?.machine;
+        let machine = self.members.get(&to).ok_or(Rejection::NoMember)?.machine;
         if self.lacks_members() {
-            return Err(Refusal::TooFew);
+            return Err(Rejection::TooFew);
         }
         self.members_min = 0;
         self.before = Some(machine);
@@ -403,14 +403,14 @@ impl State {
     }
 
     /// Descriptors name these machines.
-    fn name(&mut self, index: u64, expect: u64, naming: Naming) -> Result<Outcome, Refusal> {
+    fn name(&mut self, index: u64, expect: u64, naming: Naming) -> Result<Outcome, Rejection> {
         // A member of an earlier version does not know the last change, and neither does one that
         // has got the log from it: what is named now is all in the command.
         if expect < self.naming.changed {
-            return Err(Refusal::Changed);
+            return Err(Rejection::Changed);
         }
         if !naming.is_bounded() {
-            return Err(Refusal::TooLong);
+            return Err(Rejection::TooLong);
         }
         self.naming = Naming { changed: index, ..naming };
         Ok(Outcome::Done)

@@ -13,7 +13,7 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::command::{Command, MemberId, Name32, Outcome, Token, Written};
+use super::command::{Command, FencingToken, MemberId, Name32, Outcome, Written};
 use super::naming::{Dealer, Level, Pool, Rules};
 use super::rotation::{Rotation, Tenure, Times};
 use super::state::State;
@@ -72,9 +72,9 @@ struct World {
     /// The next machine.
     machine: u8,
     /// Uploads under way: when they arrive, the counter, and the right that they were made with.
-    uploads: Vec<(Duration, u64, Token)>,
+    uploads: Vec<(Duration, u64, FencingToken)>,
     /// What the HSDir holds.
-    held: (u64, Token),
+    held: (u64, FencingToken),
     /// How many descriptors it has taken.
     taken: usize,
     /// When the right to publish was given last.

@@ -162,7 +162,7 @@ fn push(table: &mut Table, key: &str, value: impl Into<Value>) {
 #[cfg(test)]
 mod tests {
     use super::{ConfigBuilder, PortBuilder, ServiceBuilder};
-    use crate::config::Instances;
+    use crate::config::InstanceCount;
     use crate::plane::config::{BackendAddress, PortTarget};
 
     #[test]
@@ -179,7 +179,7 @@ mod tests {
             .service(ServiceBuilder::new("other").port(hello));
         let config = builder.build().expect("it is right");
         assert_eq!(config.state_dir.to_str(), Some("/srv/state"));
-        assert_eq!((config.drain.as_secs(), config.turbo.instances), (5, Instances::Fixed(3)));
+        assert_eq!((config.drain.as_secs(), config.turbo.instances), (5, InstanceCount::Fixed(3)));
         let [shop, other] = &config.services[..] else { panic!("two services") };
         assert!(shop.key_path.as_ref().is_some_and(|key| key.is_absolute()));
         assert_eq!((shop.settings.name.as_str(), other.settings.name.as_str()), ("shop", "other"));

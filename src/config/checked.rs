@@ -128,9 +128,9 @@ pub struct Turbo {
     /// `false`: one instance, whatever else is written.
     pub enabled: bool,
     /// How many.
-    pub instances: Instances,
+    pub instances: InstanceCount,
     /// How many Tor stacks they share.
-    pub stacks: Stacks,
+    pub stacks: StackCount,
     /// Local addresses that links to guards go out from: those of stack `n` from number `n` modulo
     /// their count. Empty: whichever the kernel chooses.
     pub source_addresses: Vec<Ipv4Addr>,
@@ -142,8 +142,8 @@ pub struct Turbo {
 
 impl Default for Turbo {
     fn default() -> Turbo {
-        let stacks = Stacks::Number(1);
-        let (instances, spin) = (Instances::Auto, Duration::ZERO);
+        let stacks = StackCount::Number(1);
+        let (instances, spin) = (InstanceCount::Auto, Duration::ZERO);
         let source_addresses = Vec::new();
         Turbo { enabled: true, instances, stacks, source_addresses, cores: None, spin }
     }
@@ -156,8 +156,8 @@ impl Turbo {
             return 1;
         }
         match self.instances {
-            Instances::Fixed(instances) => instances,
-            Instances::Auto => {
+            InstanceCount::Fixed(instances) => instances,
+            InstanceCount::Auto => {
                 let cores = self.cores.as_ref().map_or(cpus, Vec::len);
                 u16::try_from(cores).unwrap_or(INSTANCES_MAX).clamp(1, INSTANCES_MAX)
             }
@@ -167,8 +167,8 @@ impl Turbo {
     /// The number of Tor stacks for `instances` instances.
     pub fn stack_count(&self, instances: u16) -> u16 {
         match self.stacks {
-            Stacks::Number(stacks) => stacks.min(instances),
-            Stacks::PerInstance => instances,
+            StackCount::Number(stacks) => stacks.min(instances),
+            StackCount::PerInstance => instances,
         }
         .max(1)
     }
@@ -182,7 +182,7 @@ impl Turbo {
 
 /// How many in-process instances there are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Instances {
+pub enum InstanceCount {
     /// One for each core.
     Auto,
     /// So many; none only beside instances that are not in this process.
@@ -191,7 +191,7 @@ pub enum Instances {
 
 /// How many Tor stacks (guards, links, directory) the instances share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stacks {
+pub enum StackCount {
     /// So many, at least one.
     Number(u16),
     /// One for each instance.
@@ -448,9 +448,9 @@ impl Config {
                 problems.push(Problem::nowhere("--instances", reason, fix));
             }
             self.turbo.enabled = true;
-            self.turbo.instances = Instances::Fixed(instances);
-            if let Stacks::Number(stacks) = self.turbo.stacks {
-                self.turbo.stacks = Stacks::Number(stacks.min(instances).max(1));
+            self.turbo.instances = InstanceCount::Fixed(instances);
+            if let StackCount::Number(stacks) = self.turbo.stacks {
+                self.turbo.stacks = StackCount::Number(stacks.min(instances).max(1));
             }
         }
         if let Err(error) = address::check_unix_path(&self.admin_socket()) {

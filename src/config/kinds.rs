@@ -3,7 +3,7 @@
 use toml::de::DeValue;
 
 use super::reader::{At, Document, TableReader};
-use super::schema::{Kind, RawTable, Table};
+use super::schema::{KeyType, RawTable, Table};
 
 /// A value of the simple types.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,9 +39,9 @@ pub(super) struct NumberOrAuto;
 pub(super) struct NumberOrPerInstance;
 
 /// A table that another area reads, as a whole.
-pub(super) struct Foreign;
+pub(super) struct OpaqueTable;
 
-impl Kind for Text {
+impl KeyType for Text {
     type Raw = Option<At<String>>;
 
     fn read<'i>(table: &TableReader<'_, 'i>, name: &str, d: &mut Document<'i>) -> Self::Raw {
@@ -50,7 +50,7 @@ impl Kind for Text {
     }
 }
 
-impl Kind for Number {
+impl KeyType for Number {
     type Raw = Option<At<i64>>;
 
     fn read<'i>(table: &TableReader<'_, 'i>, name: &str, d: &mut Document<'i>) -> Self::Raw {
@@ -59,7 +59,7 @@ impl Kind for Number {
     }
 }
 
-impl Kind for Switch {
+impl KeyType for Switch {
     type Raw = Option<At<bool>>;
 
     fn read<'i>(table: &TableReader<'_, 'i>, name: &str, d: &mut Document<'i>) -> Self::Raw {
@@ -72,7 +72,7 @@ impl Kind for Switch {
     }
 }
 
-impl Kind for Texts {
+impl KeyType for Texts {
     type Raw = Option<At<Vec<At<String>>>>;
 
     fn read<'i>(table: &TableReader<'_, 'i>, name: &str, d: &mut Document<'i>) -> Self::Raw {
@@ -82,7 +82,7 @@ impl Kind for Texts {
     }
 }
 
-impl Kind for Numbers {
+impl KeyType for Numbers {
     type Raw = Option<At<Vec<At<i64>>>>;
 
     fn read<'i>(table: &TableReader<'_, 'i>, name: &str, d: &mut Document<'i>) -> Self::Raw {
@@ -92,7 +92,7 @@ impl Kind for Numbers {
     }
 }
 
-impl Kind for PortOrRange {
+impl KeyType for PortOrRange {
     type Raw = Option<At<Scalar>>;
 
     fn read<'i>(table: &TableReader<'_, 'i>, name: &str, d: &mut Document<'i>) -> Self::Raw {
@@ -100,7 +100,7 @@ impl Kind for PortOrRange {
     }
 }
 
-impl Kind for NumberOrAuto {
+impl KeyType for NumberOrAuto {
     type Raw = Option<At<Scalar>>;
 
     fn read<'i>(table: &TableReader<'_, 'i>, name: &str, d: &mut Document<'i>) -> Self::Raw {
@@ -108,7 +108,7 @@ impl Kind for NumberOrAuto {
     }
 }
 
-impl Kind for NumberOrPerInstance {
+impl KeyType for NumberOrPerInstance {
     type Raw = Option<At<Scalar>>;
 
     fn read<'i>(table: &TableReader<'_, 'i>, name: &str, d: &mut Document<'i>) -> Self::Raw {
@@ -116,7 +116,7 @@ impl Kind for NumberOrPerInstance {
     }
 }
 
-impl Kind for Foreign {
+impl KeyType for OpaqueTable {
     type Raw = toml::Table;
 
     fn read<'i>(table: &TableReader<'_, 'i>, name: &str, d: &mut Document<'i>) -> Self::Raw {
@@ -132,7 +132,7 @@ impl Kind for Foreign {
 }
 
 /// Tables of one name, `[[name]]`.
-impl<T: RawTable + std::fmt::Debug> Kind for Vec<T> {
+impl<T: RawTable + std::fmt::Debug> KeyType for Vec<T> {
     type Raw = Vec<T>;
 
     const INNER: Option<&'static Table> = Some(T::TABLE);
@@ -144,7 +144,7 @@ impl<T: RawTable + std::fmt::Debug> Kind for Vec<T> {
 }
 
 /// A table whose absence says something.
-impl<T: RawTable + std::fmt::Debug> Kind for Option<T> {
+impl<T: RawTable + std::fmt::Debug> KeyType for Option<T> {
     type Raw = Option<T>;
 
     const INNER: Option<&'static Table> = Some(T::TABLE);

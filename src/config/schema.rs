@@ -191,7 +191,7 @@ pub(super) trait RawTable: Sized {
 }
 
 /// The type of a key: how its value is read.
-pub(super) trait Kind {
+pub(super) trait KeyType {
     /// What was typed, with its line; or nothing.
     type Raw: fmt::Debug + Default;
 
@@ -240,7 +240,7 @@ macro_rules! table {
             )?
             $(
                 #[doc = concat!("`", $crate::config::schema::name!($field $($name)?), "`")]
-                pub $field: <$kind as $crate::config::schema::Kind>::Raw,
+                pub $field: <$kind as $crate::config::schema::KeyType>::Raw,
             )*
         }
 
@@ -257,7 +257,7 @@ macro_rules! table {
                     unit: concat!($($unit)?),
                     effect: $crate::config::schema::Effect::$effect,
                     text: concat!($($text, "\n"),*),
-                    inner: <$kind as $crate::config::schema::Kind>::INNER,
+                    inner: <$kind as $crate::config::schema::KeyType>::INNER,
                 }),*],
             };
 
@@ -270,7 +270,7 @@ macro_rules! table {
             ) -> $raw {
                 $raw {
                     $($place: table.place(),)?
-                    $($field: <$kind as $crate::config::schema::Kind>::read(
+                    $($field: <$kind as $crate::config::schema::KeyType>::read(
                         table,
                         $crate::config::schema::name!($field $($name)?),
                         document,
@@ -280,7 +280,7 @@ macro_rules! table {
         }
 
         /// Alone under its name, and not missed.
-        impl $crate::config::schema::Kind for $raw {
+        impl $crate::config::schema::KeyType for $raw {
             type Raw = $raw;
 
             const INNER: Option<&'static $crate::config::schema::Table> =

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::memory::MemoryMax;
-use super::{Config, ConfigError, Instances, Overrides, Problem, Stacks, explain};
+use super::{Config, ConfigError, InstanceCount, Overrides, Problem, StackCount, explain};
 use crate::plane::config::{BackendAddress, PortTarget};
 
 /// The annotated example.
@@ -57,7 +57,10 @@ fn a_minimal_file_has_the_defaults_of_the_reference() {
     assert_eq!(port.connect_timeout, Duration::from_secs(5));
     assert_eq!(config.drain, Duration::from_secs(30));
     assert!(config.turbo.enabled && config.turbo.cores.is_none());
-    assert_eq!((config.turbo.instances, config.turbo.stacks), (Instances::Auto, Stacks::Number(1)));
+    assert_eq!(
+        (config.turbo.instances, config.turbo.stacks),
+        (InstanceCount::Auto, StackCount::Number(1))
+    );
     assert_eq!(config.admin_socket(), config.state_dir.join("admin.sock"));
     assert_eq!(config.key_file(service), config.state_dir.join("main.key"));
     assert!(config.warnings.is_empty() && config.arti.is_empty());

@@ -53,7 +53,7 @@ pub struct Carried {
 
 /// What is reported of a daemon.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Heard<'a> {
+pub enum DaemonReport<'a> {
     /// The current descriptor of a service, and the instance's address, without `.onion`.
     Descriptor {
         /// The service.
@@ -176,7 +176,7 @@ pub async fn run(
     settings: &DaemonSettings,
     mut carried: watch::Receiver<Vec<Carried>>,
     mut closes: mpsc::Receiver<Close>,
-    mut hear: impl FnMut(Heard<'_>),
+    mut hear: impl FnMut(DaemonReport<'_>),
     stop: impl Future<Output = ()>,
 ) {
     let mut stop = std::pin::pin!(stop);
@@ -190,7 +190,7 @@ pub async fn run(
         }
         let reason = error.to_string();
         tracing::warn!(daemon = settings.number, "{reason}; starting anew in {wait:?}");
-        hear(Heard::Down { reason: &reason });
+        hear(DaemonReport::Down { reason: &reason });
         tokio::select! {
             () = tokio::time::sleep(wait) => {}
             () = stop.as_mut() => return,
@@ -204,7 +204,7 @@ async fn run_once(
     settings: &DaemonSettings,
     carried: &mut watch::Receiver<Vec<Carried>>,
     closes: &mut mpsc::Receiver<Close>,
-    hear: &mut impl FnMut(Heard<'_>),
+    hear: &mut impl FnMut(DaemonReport<'_>),
     stop: impl Future<Output = ()>,
 ) -> Option<DaemonError> {
     let now = carried.borrow_and_update().clone();
@@ -227,19 +227,19 @@ async fn run_once(
         loop {
             process.is_up = *is_up.borrow();
             tokio::select! {
-                ended = process.run() => break End::Process(ended),
-                error = talk.as_mut() => break End::Talk(error),
-                () = stop.as_mut() => break End::Told,
+                ended = process.run() => break DaemonEnd::Process(ended),
+                error = talk.as_mut() => break DaemonEnd::Talk(error),
+                () = stop.as_mut() => break DaemonEnd::Told,
                 // From now on warnings are no longer about its configuration.
                 () = came_up(&is_up), if !process.is_up => {}
             }
         }
     };
     let end = match end {
-        End::Told => None,
-        End::Process(ended) => Some(ended_error(ended, &mut process)),
-        End::Talk(error) => {
-            hear(Heard::Down { reason: &error.to_string() });
+        DaemonEnd::Told => None,
+        DaemonEnd::Process(ended) => Some(ended_error(ended, &mut process)),
+        DaemonEnd::Talk(error) => {
+            hear(DaemonReport::Down { reason: &error.to_string() });
             // The process often ends at the same moment, and its exit status and last warning say
             // more.
             let patience = Duration::from_millis(limits::CTOR_END_MS_MAX);
@@ -252,7 +252,7 @@ async fn run_once(
 }
 
 /// How a process, or the conversation with it, has ended.
-enum End {
+enum DaemonEnd {
     /// `stop` has ended.
     Told,
     /// The process has ended.
@@ -284,7 +284,7 @@ async fn converse(
     settings: &DaemonSettings,
     mut now: Vec<Carried>,
     (carried, closes): (&mut watch::Receiver<Vec<Carried>>, &mut mpsc::Receiver<Close>),
-    hear: &mut impl FnMut(Heard<'_>),
+    hear: &mut impl FnMut(DaemonReport<'_>),
     up: watch::Sender<bool>,
 ) -> DaemonError {
     let mut control = match connect(settings).await {
@@ -298,7 +298,7 @@ async fn converse(
         if Instant::now() >= guards_at {
             guards_at = Instant::now() + Duration::from_millis(limits::CTOR_GUARDS_LOOK_MS);
             match guards(&mut control).await {
-                Ok(guards) => hear(Heard::Guards { guards: &guards }),
+                Ok(guards) => hear(DaemonReport::Guards { guards: &guards }),
                 Err(error) => return error.into(),
             }
         }
@@ -366,7 +366,7 @@ async fn ask(
     settings: &DaemonSettings,
     control: &mut Control,
     one: &Carried,
-    hear: &mut impl FnMut(Heard<'_>),
+    hear: &mut impl FnMut(DaemonReport<'_>),
 ) -> Result<(), ControlError> {
     let name = &one.name;
     // tor makes the keys, and with them the host name.
@@ -376,7 +376,7 @@ async fn ask(
     let is_address =
         address.len() == 56 && address.bytes().all(|byte| byte.is_ascii_alphanumeric());
     if !is_address {
-        hear(Heard::NoDescriptor { name });
+        hear(DaemonReport::NoDescriptor { name });
         return Ok(());
     }
     let key = format!("hs/service/desc/id/{address}");
@@ -390,9 +390,9 @@ async fn ask(
         // Every line of a descriptor ends with a newline, the last one too.
         Some(text) => {
             let text = &format!("{text}\n");
-            hear(Heard::Descriptor { name, address, text });
+            hear(DaemonReport::Descriptor { name, address, text });
         }
-        None => hear(Heard::NoDescriptor { name }),
+        None => hear(DaemonReport::NoDescriptor { name }),
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
-use super::{GenerateError, Report, Request};
+use super::{GenerateError, GenerateRequest, Generated};
 use crate::config::Config;
 use crate::vault::MasterKey;
 
@@ -14,7 +14,7 @@ fn config(base: &Path, ports: &str) -> Config {
 }
 
 /// [`super::generate`] for one service without a key.
-fn generate(config: &Config, request: &Request) -> Result<Report, GenerateError> {
+fn generate(config: &Config, request: &GenerateRequest) -> Result<Generated, GenerateError> {
     super::generate(config, vec![None], request)
 }
 
@@ -39,8 +39,8 @@ fn root() -> tempfile::TempDir {
 }
 
 /// Two daemons in `stack`.
-fn request(root: &Path, debian: bool) -> Request {
-    Request {
+fn request(root: &Path, debian: bool) -> GenerateRequest {
+    GenerateRequest {
         directory: root.join("stack"),
         daemons: Some(2),
         cpus: vec![4, 6],
@@ -65,7 +65,7 @@ fn walk(path: &Path, found: &mut Vec<PathBuf>) {
 }
 
 /// Generate both services' stacks from [`PORTS`].
-fn made(debian: bool) -> (tempfile::TempDir, Report) {
+fn made(debian: bool) -> (tempfile::TempDir, Generated) {
     let root = root();
     let report = generate(&config(root.path(), PORTS), &request(root.path(), debian));
     (root, report.unwrap_or_else(|error| panic!("{error}")))
@@ -173,8 +173,10 @@ fn nothing_is_written_over_and_a_refusal_writes_nothing() {
 fn what_the_stack_cannot_do_is_said_before_anything_is_written() {
     let root = root();
     let hello = config(root.path(), "[[service.port]]\nvirtual = 80\nhello = true\n");
-    let long =
-        Request { directory: root.path().join("x".repeat(90)), ..request(root.path(), false) };
+    let long = GenerateRequest {
+        directory: root.path().join("x".repeat(90)),
+        ..request(root.path(), false)
+    };
     let onion = "25njqamcweflpvkl73j4szahhihoc4xt3ktcgjnpaingr5yhkenl5sid.onion:80";
     let onion = format!("[[service.port]]\nvirtual = 80\nbackends = [\"{onion}\"]\n");
     let onion = generate(&config(root.path(), &onion), &request(root.path(), false));

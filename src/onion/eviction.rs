@@ -20,7 +20,7 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use super::open::{Candidate, Turn, now_ms};
+use super::open::{Candidate, EvictionRank, now_ms};
 use super::service::{Seat, Service};
 use crate::base::overload::Shortage;
 use crate::limits;
@@ -28,7 +28,7 @@ use crate::limits;
 /// Close circuits without a stream until about so many bytes are given back, and all those that
 /// have been without a stream for longer than is allowed while memory is short; how many.
 pub fn evict_idle(services: &[Arc<Service>], shortage: Shortage, bytes: u64) -> u64 {
-    let turns = Turn::Unused..=Turn::Young;
+    let turns = EvictionRank::Unused..=EvictionRank::Young;
     evict(&seats(services), (now_ms(), shortage), turns, (bytes, 0))
 }
 
@@ -39,7 +39,12 @@ pub fn evict_holding(
     shortage: Shortage,
     (bytes, excess): (u64, u64),
 ) -> u64 {
-    evict(&seats(services), (now_ms(), shortage), Turn::Stuck..=Turn::Moving, (bytes, excess))
+    evict(
+        &seats(services),
+        (now_ms(), shortage),
+        EvictionRank::Stuck..=EvictionRank::Moving,
+        (bytes, excess),
+    )
 }
 
 /// Close the circuits of an instance that leaves which have been without a stream for 60 to 120
@@ -68,8 +73,9 @@ fn make_room_at(services: &[Arc<Service>], now_ms: u64) -> u64 {
         let goal = most * limits::SHORT_GOAL_PERCENT / 100;
         let bytes = open.saturating_sub(goal) * limits::CIRCUIT_BYTES;
         // A core can be full of circuits before memory is: those that move nothing close as well.
-        let last = if shortage >= Shortage::Scarce { Turn::Quiet } else { Turn::Young };
-        let turns = Turn::Unused..=last;
+        let last =
+            if shortage >= Shortage::Scarce { EvictionRank::Quiet } else { EvictionRank::Young };
+        let turns = EvictionRank::Unused..=last;
         closed += evict(&[(service, seat)], (now_ms, shortage), turns, (bytes, 0));
     }
     closed
@@ -89,7 +95,7 @@ fn seats(services: &[Arc<Service>]) -> Vec<(&Service, Arc<Seat>)> {
 fn evict(
     seats: &[(&Service, Arc<Seat>)],
     (now_ms, shortage): (u64, Shortage),
-    turns: RangeInclusive<Turn>,
+    turns: RangeInclusive<EvictionRank>,
     (bytes, excess): (u64, u64),
 ) -> u64 {
     let mut due: Vec<(&Service, Candidate)> = Vec::new();
@@ -107,7 +113,7 @@ fn evict(
         if closed >= at_once as u64 {
             break;
         }
-        let bytes = if one.turn == Turn::Moving { excess } else { bytes };
+        let bytes = if one.turn == EvictionRank::Moving { excess } else { bytes };
         let wanted = given_back < bytes;
         if (wanted || one.overdue) && one.circuit.tell_to_close() {
             given_back += one.bytes;

@@ -44,7 +44,7 @@ pub struct ManagedPoints {
 
 /// The keys of an instance in one period.
 #[derive(Clone)]
-struct Keys {
+struct InstanceKeys {
     /// The instance.
     address: OnionAddress,
     /// The blinded key, under which the descriptor is known.
@@ -57,7 +57,7 @@ struct Keys {
 #[derive(Default)]
 pub struct ManagedReader {
     /// The keys that read the last descriptor; they usually fit the next.
-    last: Option<Keys>,
+    last: Option<InstanceKeys>,
 }
 
 impl ManagedReader {
@@ -94,7 +94,7 @@ impl ManagedReader {
         }
         let mut error = ManagedError::Address;
         for period in periods {
-            let keys = Keys::derive(address, *period)?;
+            let keys = InstanceKeys::derive(address, *period)?;
             match keys.read(text, now) {
                 Ok(points) => {
                     self.last = Some(keys);
@@ -107,13 +107,13 @@ impl ManagedReader {
     }
 }
 
-impl Keys {
+impl InstanceKeys {
     /// The keys of `address` in `period`.
-    fn derive(address: OnionAddress, period: TimePeriod) -> Result<Keys, ManagedError> {
+    fn derive(address: OnionAddress, period: TimePeriod) -> Result<InstanceKeys, ManagedError> {
         let key = HsIdKey::try_from(address.hs_id()).map_err(|_| ManagedError::Address)?;
         let blinded = key.compute_blinded_key(period).map_err(|_| ManagedError::Address)?;
         let (blinded, subcredential) = (blinded.0.id(), blinded.1);
-        Ok(Keys { address, blinded, subcredential })
+        Ok(InstanceKeys { address, blinded, subcredential })
     }
 
     /// The points of a descriptor of this period.

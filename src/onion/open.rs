@@ -45,7 +45,7 @@ pub(super) struct Flow {
 
 /// What a look finds of a stream, or of all those of a circuit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Found {
+struct StreamActivity {
     /// Bytes that wait, about.
     held: u64,
     /// Of these, bytes that have not moved for long.
@@ -75,7 +75,7 @@ impl Flow {
     }
 
     /// Look at it.
-    fn look(&self, now_ms: u64) -> Found {
+    fn look(&self, now_ms: u64) -> StreamActivity {
         let moved = self.moved.load(Ordering::Relaxed);
         let since = self.seen_at_ms.load(Ordering::Relaxed);
         let quiet_ms = match since != 0 && self.seen.load(Ordering::Relaxed) == moved {
@@ -90,7 +90,7 @@ impl Flow {
         let waits = waits.iter().filter(|one| one.load(Ordering::Relaxed)).count() as u64;
         let held = waits * limits::STREAM_STUCK_BYTES;
         let stuck = if quiet_ms >= limits::STREAM_STUCK_MS { held } else { 0 };
-        Found { held, stuck, quiet_ms }
+        StreamActivity { held, stuck, quiet_ms }
     }
 }
 
@@ -117,7 +117,7 @@ pub(super) struct OpenCircuit {
 
 /// When a circuit closes: earlier turns close first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Turn {
+pub(super) enum EvictionRank {
     /// It never had a stream: the oldest first.
     Unused,
     /// It has no stream any more: the one that is longest without a stream first.
@@ -132,13 +132,13 @@ pub(super) enum Turn {
     Moving,
 }
 
-impl Turn {
+impl EvictionRank {
     /// What is counted when it closes.
     pub(super) fn reason(self) -> ClosedFor {
         match self {
-            Turn::Unused | Turn::Young => ClosedFor::Unused,
-            Turn::Idle => ClosedFor::Idle,
-            Turn::Stuck | Turn::Quiet | Turn::Moving => ClosedFor::Bytes,
+            EvictionRank::Unused | EvictionRank::Young => ClosedFor::Unused,
+            EvictionRank::Idle => ClosedFor::Idle,
+            EvictionRank::Stuck | EvictionRank::Quiet | EvictionRank::Moving => ClosedFor::Bytes,
         }
     }
 }
@@ -147,7 +147,7 @@ impl Turn {
 #[derive(Debug)]
 pub(super) struct Candidate {
     /// Its turn.
-    pub(super) turn: Turn,
+    pub(super) turn: EvictionRank,
     /// Its place within its turn: the largest inner value closes first.
     pub(super) order: Reverse<u64>,
     /// It has been without a stream for longer than is allowed while something is short.
@@ -182,8 +182,8 @@ impl OpenCircuit {
     }
 
     /// Look at all its streams.
-    fn look(&self, now_ms: u64) -> Found {
-        let mut all = Found { held: 0, stuck: 0, quiet_ms: u64::MAX };
+    fn look(&self, now_ms: u64) -> StreamActivity {
+        let mut all = StreamActivity { held: 0, stuck: 0, quiet_ms: u64::MAX };
         let mut flows = self.flows.lock().unwrap_or_else(PoisonError::into_inner);
         flows.retain(|flow| {
             let Some(flow) = flow.upgrade() else { return false };
@@ -197,23 +197,25 @@ impl OpenCircuit {
     }
 
     /// Its turn, if it may close now; its place within that turn; and the bytes that it gives back.
-    fn turn(&self, now_ms: u64, shortage: Shortage) -> Option<(Turn, u64, u64)> {
+    fn turn(&self, now_ms: u64, shortage: Shortage) -> Option<(EvictionRank, u64, u64)> {
         let scarce = shortage >= Shortage::Scarce;
         let used_ms = self.used_ms.load(Ordering::Relaxed);
         if self.streams() > 0 {
-            let Found { held, stuck, quiet_ms } = self.look(now_ms);
+            let StreamActivity { held, stuck, quiet_ms } = self.look(now_ms);
             // Streams that are not accepted yet have waited for a backend since the last one began.
             let quiet_ms = quiet_ms.min(self.idle_ms(now_ms));
             let bytes = limits::CIRCUIT_BYTES + held;
             return match () {
-                () if scarce && stuck > 0 => Some((Turn::Stuck, stuck, bytes)),
+                () if scarce && stuck > 0 => Some((EvictionRank::Stuck, stuck, bytes)),
                 // A stream that moves nothing must not keep a circuit open for ever.
                 () if scarce && quiet_ms >= self.idle_ms_max => {
-                    Some((Turn::Quiet, quiet_ms, bytes))
+                    Some((EvictionRank::Quiet, quiet_ms, bytes))
                 }
                 () if shortage < Shortage::Full => None,
-                () if quiet_ms >= limits::STREAM_STUCK_MS => Some((Turn::Quiet, quiet_ms, bytes)),
-                () => Some((Turn::Moving, held, bytes)),
+                () if quiet_ms >= limits::STREAM_STUCK_MS => {
+                    Some((EvictionRank::Quiet, quiet_ms, bytes))
+                }
+                () => Some((EvictionRank::Moving, held, bytes)),
             };
         }
         let (idle_ms, bytes) = (self.idle_ms(now_ms), limits::CIRCUIT_BYTES);
@@ -223,12 +225,14 @@ impl OpenCircuit {
             Shortage::Full => 0,
         };
         match used_ms {
-            0 if idle_ms >= limits::CIRCUIT_UNUSED_MS => Some((Turn::Unused, idle_ms, bytes)),
+            0 if idle_ms >= limits::CIRCUIT_UNUSED_MS => {
+                Some((EvictionRank::Unused, idle_ms, bytes))
+            }
             0 if scarce && idle_ms >= limits::CIRCUIT_UNUSED_MS_MIN => {
-                Some((Turn::Young, idle_ms, bytes))
+                Some((EvictionRank::Young, idle_ms, bytes))
             }
             0 => None,
-            _ if idle_ms >= idle_ms_max => Some((Turn::Idle, idle_ms, bytes)),
+            _ if idle_ms >= idle_ms_max => Some((EvictionRank::Idle, idle_ms, bytes)),
             _ => None,
         }
     }
@@ -344,7 +348,7 @@ impl OpenCircuits {
                 return None;
             }
             let (turn, order, bytes) = circuit.turn(now_ms, shortage)?;
-            let has_no_stream = turn <= Turn::Young;
+            let has_no_stream = turn <= EvictionRank::Young;
             let overdue = has_no_stream && circuit.idle_ms(now_ms) >= circuit.idle_ms_max;
             Some(Candidate { turn, order: Reverse(order), overdue, bytes, circuit })
         };

@@ -31,10 +31,10 @@ use tokio::sync::watch;
 use tor_netdir::Timeliness;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
-use self::course::{Course, Event};
+use self::course::{Course, PointEvent};
 use self::lingering::LingeringPoints;
 use self::relays::{Relays, Reserved};
-use self::shown::Shown;
+use self::shown::ShownPoints;
 use super::intro::{self, EstablishedPoint, Introduction, PointKeys};
 use super::service::{Seat, Service};
 use crate::limits;
@@ -53,7 +53,7 @@ pub(super) struct Points {
     /// Where INTRODUCE2 go for decryption.
     introductions: Mailbox<Introduction>,
     /// The points that are up.
-    shown: Shown,
+    shown: ShownPoints,
     /// Relays of this instance's points.
     relays: Arc<Relays>,
     /// Points that were replaced and still answer.
@@ -86,7 +86,7 @@ impl Points {
             seat: Arc::clone(seat),
             pool: pool.clone(),
             introductions: introductions.clone(),
-            shown: Shown::new(service, seat, slots),
+            shown: ShownPoints::new(service, seat, slots),
             relays: Relays::new(service),
             lingering: LingeringPoints::new(PointCircuit::is_closed),
         })
@@ -101,11 +101,11 @@ impl Points {
                 self.withdraw(slot);
             }
             let event = match held.take().or_else(|| self.choose()) {
-                None => Event::NoRelay,
+                None => PointEvent::NoRelay,
                 Some(mut place) => {
                     let event = self.attempt(slot, &mut place).await;
                     // After its lifetime a point gives up its relay and its keys.
-                    held = (event != Event::Spent).then_some(place);
+                    held = (event != PointEvent::Spent).then_some(place);
                     event
                 }
             };
@@ -116,13 +116,13 @@ impl Points {
     }
 
     /// One attempt at a relay, and the life of the point if it comes up.
-    async fn attempt(&self, slot: usize, place: &mut RelayKeys) -> Event {
+    async fn attempt(&self, slot: usize, place: &mut RelayKeys) -> PointEvent {
         let point = match self.establish(place).await {
             Ok(point) => point,
             Err(error) => {
                 tracing::debug!(slot, "introduction point: {error}");
                 self.withdraw(slot);
-                return if error.is_ours() { Event::NotAsked } else { Event::Refused };
+                return if error.is_ours() { PointEvent::NotAsked } else { PointEvent::Refused };
             }
         };
         let up_since = Instant::now();
@@ -132,7 +132,7 @@ impl Points {
         self.service.note_point_up();
         let mut grace_ends = None;
         tokio::select! {
-            () = point.circuit.wait_for_close() => return Event::Lost(up_since.elapsed()),
+            () = point.circuit.wait_for_close() => return PointEvent::Lost(up_since.elapsed()),
             () = place.keys.worn_out.notified() => {}
             () = runtime::sleep_until(place.ends) => {}
             end = retired(&mut place.retirements, &place.keys) => grace_ends = Some(end),
@@ -146,7 +146,7 @@ impl Points {
             // The node may be named again before the slot has another point.
             self.shown.announce(slot, None);
         }
-        Event::Spent
+        PointEvent::Spent
     }
 
     /// Wait until this point has to leave its relay to an instance elsewhere, and there is another
@@ -170,10 +170,10 @@ impl Points {
         let jitter = rand::rng().random_range(0..=backoff_ms / 2);
         tokio::select! {
             () = runtime::sleep(Duration::from_millis(backoff_ms + jitter)) => {
-                course.apply(Event::Waited);
+                course.apply(PointEvent::Waited);
             }
             () = self.service.point_is_up(), if course.has_waited() => {
-                course.apply(Event::NetworkBack);
+                course.apply(PointEvent::NetworkBack);
                 let jitter = rand::rng().random_range(0..=limits::POINT_BACKOFF_MS_MIN);
                 runtime::sleep(Duration::from_millis(jitter)).await;
             }

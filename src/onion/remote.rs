@@ -33,7 +33,7 @@ use tor_linkspec::OwnedCircTarget;
 use tor_netdir::{NetDir, Timeliness};
 
 use self::timing::{Timing, jittered};
-use self::view::View;
+use self::view::RemoteView;
 use super::config::RemoteConfig;
 use super::foreign::{Foreign, ForeignError, ForeignKeys};
 use super::guest::Guest;
@@ -103,7 +103,7 @@ impl Remote {
     async fn keep(self) {
         let bounds = self.service.settings.remote_interval;
         let mut timing = Timing::new(bounds.min, bounds.max);
-        let mut view = View::default();
+        let mut view = RemoteView::default();
         let mut fetch_at = Instant::now();
         loop {
             let lost = self.config.probe && self.probe(&mut view).await;
@@ -136,7 +136,7 @@ impl Remote {
     }
 
     /// Ask whether some of the points are still there; returns whether one is gone.
-    async fn probe(&self, view: &mut View) -> bool {
+    async fn probe(&self, view: &mut RemoteView) -> bool {
         let points = view.take_probes();
         let answers = join_all(points.iter().map(|point| async {
             // The semaphore is never closed.
@@ -153,7 +153,7 @@ impl Remote {
 
     /// Fetch the descriptor of the current period, from one HSDir after the other until one has a
     /// copy that is not older than the known one.
-    async fn fetch(&self, view: &View) -> Result<(u64, Foreign), FetchError> {
+    async fn fetch(&self, view: &RemoteView) -> Result<(u64, Foreign), FetchError> {
         let _slot = self.slots.acquire().await;
         let directory = self.pool.directory();
         let netdir = directory.netdir(Timeliness::Timely).map_err(|_| FetchError::NoDirectory)?;
@@ -185,7 +185,7 @@ impl Remote {
     }
 
     /// Tell the service what may be published.
-    fn tell(&self, view: &View, failures: u32) {
+    fn tell(&self, view: &RemoteView, failures: u32) {
         let before = self.guest.now().state;
         let name = &self.config.name;
         match view.verdict(failures, Instant::now()) {

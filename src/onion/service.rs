@@ -110,7 +110,7 @@ pub struct Service {
     /// Keys of points that no descriptor has named.
     unnamed: Unnamed,
     /// Where its points were today.
-    relays: Relays,
+    relays: DailyRelays,
     /// Whether memory is short, for every service of the process.
     pub(super) overload: Arc<Overload>,
     /// Clients that another node shall serve.
@@ -119,7 +119,7 @@ pub struct Service {
 
 pub use self::guests::OwnPoints;
 use self::naming::Unnamed;
-use self::relays::Relays;
+use self::relays::DailyRelays;
 
 /// Why no core could take a rendezvous.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -266,7 +266,7 @@ impl Service {
             checks_wanted: AtomicU64::new(0),
             check_wanted: Notify::new(),
             unnamed: Unnamed::default(),
-            relays: Relays::default(),
+            relays: DailyRelays::default(),
             overload,
             referrals: Referrals::new(),
         })

@@ -37,7 +37,7 @@ use crate::base::counters::OpenGuard;
 use crate::base::stream::{CircuitId, ClientStream, EndReason, IncomingStream};
 use crate::limits;
 use crate::runtime;
-use crate::tor::load::OpenCircuit;
+use crate::tor::load::CountedCircuit;
 
 /// Serves the streams of clients; `app` wires it to the plane.
 pub trait ServeStream: Clone + Send + Sync + 'static {
@@ -73,7 +73,7 @@ pub(super) struct Session {
     /// Streams that may be served in all.
     streams_max: usize,
     /// Counts the circuit as open on its link.
-    _open: OpenCircuit,
+    _open: CountedCircuit,
 }
 
 /// Refuses streams over the limit, inside the circuit's reactor.

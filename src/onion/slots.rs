@@ -26,7 +26,7 @@ pub(super) struct Slots {
     /// The free places.
     free: Arc<Semaphore>,
     /// The taken places by number, so the oldest first.
-    taken: Mutex<BTreeMap<u64, Arc<Taken>>>,
+    taken: Mutex<BTreeMap<u64, Arc<TakenSlot>>>,
     /// Rings when a first attempt has failed.
     failed: Notify,
     /// Where the taken places are counted.
@@ -34,7 +34,7 @@ pub(super) struct Slots {
 }
 
 /// A place that is taken.
-struct Taken {
+struct TakenSlot {
     /// When it was taken.
     since: Instant,
     /// Its first attempt has failed.
@@ -52,7 +52,7 @@ pub(super) struct Slot {
     /// Its number.
     number: u64,
     /// The place.
-    taken: Arc<Taken>,
+    taken: Arc<TakenSlot>,
     /// Makes the place free when dropped.
     _permit: OwnedSemaphorePermit,
     /// Counts the place as taken.
@@ -90,7 +90,7 @@ impl Slots {
     }
 
     /// The taken places.
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<Taken>>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<TakenSlot>>> {
         self.taken.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -114,7 +114,7 @@ impl Slots {
 
     /// Take a place with this permit.
     fn taken_by(self: &Arc<Slots>, permit: OwnedSemaphorePermit) -> Slot {
-        let taken = Arc::new(Taken {
+        let taken = Arc::new(TakenSlot {
             since: runtime::time::now(),
             failed: AtomicBool::new(false),
             told: AtomicBool::new(false),
@@ -132,10 +132,10 @@ impl Slots {
     fn have_one_given_up(&self, now: Instant) -> Duration {
         let patience = Duration::from_millis(limits::RENDEZVOUS_SLOT_MS);
         let all = self.lock();
-        let left: Vec<&Arc<Taken>> =
+        let left: Vec<&Arc<TakenSlot>> =
             all.values().filter(|one| !one.told.load(Ordering::Relaxed)).collect();
         let failed = left.iter().find(|one| one.failed.load(Ordering::Relaxed));
-        let age = |one: &Arc<Taken>| now.saturating_duration_since(one.since);
+        let age = |one: &Arc<TakenSlot>| now.saturating_duration_since(one.since);
         let old = || left.first().filter(|one| age(one) >= patience);
         if all.len() > left.len() {
             // A place that was told is given up when its task is polled next.

@@ -29,7 +29,7 @@ use socket2::SockRef;
 use super::Meter;
 use super::buffers::Buffer;
 use super::front::Circuit;
-use super::gate::Refused;
+use super::gate::GateRefusal;
 use super::idle::Idle;
 use super::pipes::LentPipe;
 use super::stream::StreamOutcome;
@@ -280,7 +280,7 @@ impl Forward {
                 self.meter.add_in(from_client).and(self.meter.add_out(to_client))
             }
         };
-        if let Err(Refused { close }) = within {
+        if let Err(GateRefusal { close }) = within {
             self.closes = close;
             return Poll::Ready(StreamOutcome::OverLimit);
         }

@@ -34,9 +34,9 @@ use tokio::sync::{oneshot, watch};
 
 use self::place::{bind_tcp, can_be_made, is_free, listen_unix, unix_place};
 use super::Plane;
-use super::handoff::{Arrival, Handoff, Live};
+use super::handoff::{AcceptedConnection, Handoff, StreamGuard};
 use super::passed::PassedSockets;
-use super::proxy_protocol::read::{self, Extent, Facts, HeaderError};
+use super::proxy_protocol::read::{self, Extent, HeaderError, HeaderFacts};
 use super::status::ListenStatus;
 use crate::base::counters::InstanceCounters;
 use crate::base::repeats::Repeats;
@@ -332,7 +332,7 @@ impl Front {
 
     /// Give a connection to the core that shall serve it.
     fn place(self: &Arc<Front>, fd: OwnedFd, handoff: &Arc<Handoff>, core: usize) {
-        let arrival = Arrival { fd, front: Arc::clone(self) };
+        let arrival = AcceptedConnection { fd, front: Arc::clone(self) };
         let arrival = match handoff.other_than(core) {
             None => arrival,
             Some(other) => match handoff.give(other, arrival) {
@@ -348,7 +348,7 @@ impl Front {
     }
 
     /// Serve a connection to its end, on the calling core.
-    pub(super) async fn serve(self: Arc<Front>, fd: OwnedFd, live: Live) {
+    pub(super) async fn serve(self: Arc<Front>, fd: OwnedFd, live: StreamGuard) {
         let Ok(socket) = KernelSocket::adopt(fd) else { return };
         let facts = match self.read_facts(&socket).await {
             Ok(facts) => facts,
@@ -378,9 +378,9 @@ impl Front {
     }
 
     /// What the PROXY header of a connection says, where one is configured.
-    async fn read_facts(&self, socket: &KernelSocket) -> Result<Facts, NoHeader> {
+    async fn read_facts(&self, socket: &KernelSocket) -> Result<HeaderFacts, NoHeader> {
         if !self.config.proxy_protocol {
-            return Ok(Facts::default());
+            return Ok(HeaderFacts::default());
         }
         let patience = Duration::from_secs(limits::PROXY_HEADER_SECONDS);
         runtime::timeout(patience, read_header(socket)).await.unwrap_or(Err(NoHeader::Late))
@@ -425,7 +425,7 @@ enum NoHeader {
 
 /// Take the PROXY header off a connection, and no other bytes. The buffer exists only while the
 /// socket is read: thousands of connections may wait for their headers.
-async fn read_header(socket: &KernelSocket) -> Result<Facts, NoHeader> {
+async fn read_header(socket: &KernelSocket) -> Result<HeaderFacts, NoHeader> {
     let look = |cx: &mut Context<'_>| {
         let mut room = [0; limits::PROXY_HEADER_BYTES_MAX];
         let seen = ready!(socket.poll_peek(cx, &mut room))?;
@@ -506,7 +506,7 @@ pub(super) struct FrontClient {
     /// The connection.
     socket: KernelSocket,
     /// Counts it as a stream of its core.
-    live: Live,
+    live: StreamGuard,
     /// Its circuit.
     circuit: Circuit,
 }
@@ -525,7 +525,7 @@ impl Circuit {
 
 impl FrontClient {
     /// Its connection, what counts it, and its circuit.
-    pub(super) fn into_parts(self) -> (KernelSocket, Live, Circuit) {
+    pub(super) fn into_parts(self) -> (KernelSocket, StreamGuard, Circuit) {
         (self.socket, self.live, self.circuit)
     }
 }

@@ -204,7 +204,7 @@ const FORGET_ONE_OF: usize = 16;
 
 /// Why a stream is not served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Refused {
+pub(super) struct GateRefusal {
     /// Whether its circuit closes.
     pub(super) close: bool,
 }
@@ -269,9 +269,9 @@ impl Gates {
     }
 
     /// A circuit has asked for a port that is not served: says whether the circuit closes.
-    pub(super) fn unknown_port(&self) -> Refused {
+    pub(super) fn unknown_port(&self) -> GateRefusal {
         self.unknown_ports_total.fetch_add(1, Ordering::Relaxed);
-        Refused { close: !self.limits().allow_unknown_ports }
+        GateRefusal { close: !self.limits().allow_unknown_ports }
     }
 
     /// The shard of a circuit.
@@ -329,12 +329,12 @@ impl Gates {
     /// circuits.
     ///
     /// # Errors
-    /// [`Refused`] when it may not.
+    /// [`GateRefusal`] when it may not.
     pub(super) fn enter(
         self: &Arc<Gates>,
         circuit: CircuitId,
         banned_are_served: bool,
-    ) -> Result<Pass, Refused> {
+    ) -> Result<Pass, GateRefusal> {
         let limits = self.limits();
         if limits.is_none() && (banned_are_served || self.verdict(circuit) != Verdict::Banned) {
             return Ok(Pass(None));
@@ -405,9 +405,9 @@ struct StreamEntry {
 
 impl StreamEntry {
     /// The stream is refused, which `counter` counts.
-    fn refused(&self, counter: &AtomicU64) -> Refused {
+    fn refused(&self, counter: &AtomicU64) -> GateRefusal {
         counter.fetch_add(1, Ordering::Relaxed);
-        Refused { close: self.limits.over == OverLimit::Close }
+        GateRefusal { close: self.limits.over == OverLimit::Close }
     }
 }
 
@@ -427,8 +427,8 @@ impl Pass {
     /// Bytes have passed, in either direction.
     ///
     /// # Errors
-    /// [`Refused`] when they are more than may pass: the stream ends.
-    pub(super) fn note(&self, bytes: usize) -> Result<(), Refused> {
+    /// [`GateRefusal`] when they are more than may pass: the stream ends.
+    pub(super) fn note(&self, bytes: usize) -> Result<(), GateRefusal> {
         let Some(known) = &self.0 else { return Ok(()) };
         let Some(rate) = known.limits.bytes else { return Ok(()) };
         if known.gate.bytes.take(bytes as u64, rate, now_us(), true) {

@@ -21,16 +21,16 @@ const LOOK_AT_ALL: usize = 8;
 const MARGIN_ONE_OF: u64 = 16;
 
 /// A connection that has been accepted.
-pub struct Arrival {
+pub struct AcceptedConnection {
     /// The connection.
     pub(super) fd: OwnedFd,
     /// The listener it came to.
     pub(super) front: Arc<Front>,
 }
 
-impl Arrival {
+impl AcceptedConnection {
     /// Serve it to its end, on the calling core.
-    pub(super) async fn serve(self, live: Live) {
+    pub(super) async fn serve(self, live: StreamGuard) {
         self.front.serve(self.fd, live).await;
     }
 }
@@ -40,7 +40,7 @@ impl Arrival {
 #[repr(align(128))]
 struct Lane {
     /// Connections that were handed to it.
-    arrivals: Mailbox<(Arrival, Live)>,
+    arrivals: Mailbox<(AcceptedConnection, StreamGuard)>,
     /// Streams that it serves, those that were handed to it included.
     live: AtomicU64,
     /// Whether it runs.
@@ -58,15 +58,15 @@ pub struct Handoff {
 
 /// A stream that a core serves, until this is dropped.
 #[derive(Debug)]
-pub struct Live(Arc<Lane>);
+pub struct StreamGuard(Arc<Lane>);
 
-impl Drop for Live {
+impl Drop for StreamGuard {
     fn drop(&mut self) {
         self.0.live.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-impl std::fmt::Debug for Arrival {
+impl std::fmt::Debug for AcceptedConnection {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Arrival at {:?}", self.front)
     }
@@ -103,10 +103,10 @@ impl Handoff {
 
     /// A stream is served by this core until the guard is dropped.
     #[must_use]
-    pub fn count(&self, core: usize) -> Live {
+    pub fn count(&self, core: usize) -> StreamGuard {
         let lane = Arc::clone(self.lane(core));
         lane.live.fetch_add(1, Ordering::Relaxed);
-        Live(lane)
+        StreamGuard(lane)
     }
 
     /// Streams that a core serves.
@@ -155,7 +155,11 @@ impl Handoff {
     ///
     /// # Errors
     /// The connection, when its queue is full.
-    pub(super) fn give(&self, core: usize, arrival: Arrival) -> Result<(), Arrival> {
+    pub(super) fn give(
+        &self,
+        core: usize,
+        arrival: AcceptedConnection,
+    ) -> Result<(), AcceptedConnection> {
         let live = self.count(core);
         self.lane(core).arrivals.push((arrival, live)).map_err(|Full((arrival, _))| arrival)
     }

@@ -69,12 +69,12 @@ struct CircuitQueue {
     /// When it is called.
     turn: i64,
     /// The streams.
-    streams: BTreeMap<u64, Arc<Ticket>>,
+    streams: BTreeMap<u64, Arc<QueueTicket>>,
 }
 
 /// The state of a stream that waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
+enum WaitState {
     /// In line.
     InLine,
     /// It may look for a place.
@@ -85,23 +85,23 @@ enum Standing {
 
 /// The ticket of one stream.
 #[derive(Debug)]
-struct Ticket {
+struct QueueTicket {
     /// Its number.
     number: u64,
     /// Its state; written under the queue's lock.
-    standing: Mutex<Standing>,
+    standing: Mutex<WaitState>,
     /// Notified when the state changes.
     changed: Notify,
 }
 
-impl Ticket {
+impl QueueTicket {
     /// Its state.
-    fn standing(&self) -> MutexGuard<'_, Standing> {
+    fn standing(&self) -> MutexGuard<'_, WaitState> {
         self.standing.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Set its state, and wake the stream.
-    fn set(&self, standing: Standing) {
+    fn set(&self, standing: WaitState) {
         *self.standing() = standing;
         self.changed.notify_one();
     }
@@ -110,8 +110,8 @@ impl Ticket {
 impl LaneQueue {
     /// Put a stream into its circuit's line. With `next` the circuit is called next; otherwise,
     /// unless it has a turn already, it is called last, but before the one that was served last.
-    fn put(&mut self, party: Party, ticket: Arc<Ticket>, next: bool) {
-        *ticket.standing() = Standing::InLine;
+    fn put(&mut self, party: Party, ticket: Arc<QueueTicket>, next: bool) {
+        *ticket.standing() = WaitState::InLine;
         let first = self.turns.first_key_value().map_or(0, |(turn, _)| turn - 1);
         let last = self.turns.last_key_value().map_or(0, |(turn, _)| turn + 1);
         let line = self.lines.entry(party).or_default();
@@ -147,7 +147,7 @@ impl LaneQueue {
     }
 
     /// Take a stream out of its circuit's line.
-    fn take(&mut self, party: Party, which: Which) -> Option<Arc<Ticket>> {
+    fn take(&mut self, party: Party, which: Which) -> Option<Arc<QueueTicket>> {
         let line = self.lines.get_mut(&party)?;
         let before = line.streams.len();
         let ticket = match which {
@@ -179,7 +179,7 @@ impl LaneQueue {
         self.lines.entry(party).or_default().turn = last;
         if let Some(ticket) = self.take(party, Which::First) {
             (self.called, self.called_at) = (self.called + 1, Some(Instant::now()));
-            ticket.set(Standing::Called);
+            ticket.set(WaitState::Called);
         }
     }
 
@@ -252,13 +252,13 @@ impl Queue {
             let ((_, other), lane) = longest?;
             let ticket = lanes[lane].take(other, Which::Newest)?;
             self.waiting[lane].fetch_sub(1, Ordering::Relaxed);
-            ticket.set(Standing::Refused);
+            ticket.set(WaitState::Refused);
         }
         let alone = self.waiting[at].fetch_add(1, Ordering::Relaxed) == 0;
         let number = lanes[at].next;
         lanes[at].next += 1;
         let ticket =
-            Ticket { number, standing: Mutex::new(Standing::Called), changed: Notify::new() };
+            QueueTicket { number, standing: Mutex::new(WaitState::Called), changed: Notify::new() };
         let ticket = Arc::new(ticket);
         match alone {
             // It looks once more: no stream was told of a place that has become free meanwhile.
@@ -281,7 +281,7 @@ pub(super) struct Waiting {
     /// The lane of the backends that it waits for.
     lane: usize,
     /// Its ticket.
-    ticket: Arc<Ticket>,
+    ticket: Arc<QueueTicket>,
     /// When it is refused, if it has found no place.
     until: Instant,
     /// Whether it has seen that it was called.
@@ -303,12 +303,12 @@ impl Waiting {
         }
         loop {
             match *self.ticket.standing() {
-                Standing::Called => {
+                WaitState::Called => {
                     self.told = true;
                     return true;
                 }
-                Standing::Refused => return false,
-                Standing::InLine => {}
+                WaitState::Refused => return false,
+                WaitState::InLine => {}
             }
             let left = self.until.saturating_duration_since(Instant::now());
             if left.is_zero() {
@@ -345,9 +345,9 @@ impl Drop for Waiting {
         let standing = *self.ticket.standing();
         match standing {
             // The stream that took its place in the queue is counted in its stead.
-            Standing::Refused => return,
-            Standing::InLine => drop(lane.take(self.party, Which::Number(self.ticket.number))),
-            Standing::Called => {
+            WaitState::Refused => return,
+            WaitState::InLine => drop(lane.take(self.party, Which::Number(self.ticket.number))),
+            WaitState::Called => {
                 (lane.called, lane.just_served) = (lane.called - 1, Some(self.party));
                 // There may be one more place, or this one was not taken.
                 lane.call();

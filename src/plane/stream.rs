@@ -41,7 +41,7 @@ use tokio::io::{AsyncRead as TokioRead, AsyncWrite as TokioWrite, ReadBuf};
 use super::Meter;
 use super::buffers::Buffer;
 use super::forward::Patience;
-use super::gate::Refused;
+use super::gate::GateRefusal;
 use super::idle::Idle;
 use crate::base::stream::{ClientStream, EndReason};
 use crate::limits;
@@ -69,18 +69,18 @@ pub enum StreamOutcome {
 }
 
 /// Which side failed.
-enum Failure {
+enum FailedSide {
     /// The client's.
     Client,
     /// The backend's.
     Backend,
     /// None: the circuit has gone over a limit.
-    Limit(Refused),
+    Limit(GateRefusal),
 }
 
-impl From<Refused> for Failure {
-    fn from(refused: Refused) -> Failure {
-        Failure::Limit(refused)
+impl From<GateRefusal> for FailedSide {
+    fn from(refused: GateRefusal) -> FailedSide {
+        FailedSide::Limit(refused)
     }
 }
 
@@ -201,12 +201,12 @@ where
             outcome
         }
         Ok(outcome) => outcome,
-        Err(Failure::Client) => StreamOutcome::ClientGone,
-        Err(Failure::Backend) => {
+        Err(FailedSide::Client) => StreamOutcome::ClientGone,
+        Err(FailedSide::Backend) => {
             client.abort(EndReason::ConnReset);
             StreamOutcome::BackendDied
         }
-        Err(Failure::Limit(Refused { close })) => {
+        Err(FailedSide::Limit(GateRefusal { close })) => {
             match close {
                 true => client.close_circuit(),
                 false => client.abort(EndReason::ResourceLimit),
@@ -224,7 +224,7 @@ where
     W: TokioWrite + Unpin,
 {
     /// Make what progress can be made; ready when the stream is over.
-    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<StreamOutcome, Failure>> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<StreamOutcome, FailedSide>> {
         let is_all_in = match self.poll_inward(cx) {
             Poll::Ready(Err(failure)) => return Poll::Ready(Err(failure)),
             inward => inward.is_ready(),
@@ -269,7 +269,7 @@ where
     }
 
     /// Carry bytes from the client to the backend.
-    fn poll_inward(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Failure>> {
+    fn poll_inward(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), FailedSide>> {
         for _ in 0..limits::RELAY_TURNS_MAX {
             match self.inward.phase {
                 Phase::Closed | Phase::Broken => return Poll::Ready(Ok(())),
@@ -304,7 +304,7 @@ where
     }
 
     /// Read what the client sends next.
-    fn poll_read_client(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Failure>> {
+    fn poll_read_client(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), FailedSide>> {
         let mut buffer = Buffer::take();
         match ready!(Pin::new(&mut self.client).poll_read(cx, buffer.room())) {
             Ok(0) => self.inward.phase = Phase::Closing,
@@ -316,13 +316,13 @@ where
                 }
             }
             // The circuit is gone, or the client reset the stream.
-            Err(_) => return Poll::Ready(Err(Failure::Client)),
+            Err(_) => return Poll::Ready(Err(FailedSide::Client)),
         }
         Poll::Ready(Ok(()))
     }
 
     /// Carry bytes from the backend to the client.
-    fn poll_outward(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Failure>> {
+    fn poll_outward(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), FailedSide>> {
         for _ in 0..limits::RELAY_TURNS_MAX {
             match self.outward.phase {
                 Phase::Closed => return Poll::Ready(Ok(())),
@@ -338,7 +338,7 @@ where
                     self.outward.phase = Phase::Closed;
                     // For a client that has ended the stream this makes no difference.
                     if self.linger.is_none() {
-                        return Poll::Ready(Err(Failure::Backend));
+                        return Poll::Ready(Err(FailedSide::Backend));
                     }
                 }
                 Phase::Open if self.outward.held.is_some() => {
@@ -373,7 +373,7 @@ where
     }
 
     /// Write some of what is held for the client.
-    fn poll_write_client(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Failure>> {
+    fn poll_write_client(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), FailedSide>> {
         let Some(held) = &self.outward.held else { return Poll::Ready(Ok(())) };
         match ready!(Pin::new(&mut self.client).poll_write(cx, held.waiting())) {
             Ok(0) | Err(_) => self.client_takes_no_more(),

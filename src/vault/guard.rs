@@ -60,7 +60,7 @@ impl fmt::Display for Guard {
 
 /// The properties of a file or a directory that the rules use.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Node {
+pub(super) struct Inode {
     /// A regular file, not a directory or a link.
     pub(super) is_file: bool,
     /// Its user.
@@ -79,13 +79,13 @@ pub(super) struct Node {
 #[derive(Clone, Debug)]
 pub(super) struct Volume {
     /// The volume's root.
-    pub(super) root: Node,
+    pub(super) root: Inode,
     /// The directory that it is mounted in.
-    pub(super) above: Node,
+    pub(super) above: Inode,
     /// Owners of both links.
     pub(super) link_owners: [u32; 2],
     /// The directories from `..TIME` down to the file.
-    pub(super) inside: Vec<Node>,
+    pub(super) inside: Vec<Inode>,
 }
 
 /// The facts about a key file.
@@ -96,9 +96,9 @@ pub(super) struct Facts {
     /// Our group.
     pub(super) our_group: u32,
     /// The file at the end of all links.
-    pub(super) file: Node,
+    pub(super) file: Inode,
     /// Its directory.
-    pub(super) directory: Node,
+    pub(super) directory: Inode,
     /// That directory is `$CREDENTIALS_DIRECTORY`.
     pub(super) is_credential: bool,
     /// The file system of `/run`, if that directory is `/run/secrets`.
@@ -117,8 +117,8 @@ pub(super) struct Facts {
 /// file resembles no platform's secret.
 pub(super) fn decide(facts: &Facts) -> Result<Guard, Option<&'static str>> {
     let trusted = |owner: u32| owner == 0 || owner == facts.us;
-    let closed = |node: &Node| trusted(node.owner) && node.mode & OTHERS_WRITE == 0;
-    let kept = |node: &Node| closed(node) || (trusted(node.owner) && node.mode & STICKY != 0);
+    let closed = |node: &Inode| trusted(node.owner) && node.mode & OTHERS_WRITE == 0;
+    let kept = |node: &Inode| closed(node) || (trusted(node.owner) && node.mode & STICKY != 0);
     let file = &facts.file;
     let usable = file.is_file && closed(file) && facts.way_is_ours;
 
@@ -182,8 +182,8 @@ pub(super) fn look(
     Ok(Facts {
         us,
         our_group: nix::unistd::getegid().as_raw(),
-        file: Node::new(metadata, is_in_memory(fstatfs(file)?.filesystem_type())),
-        directory: Node::at(&directory)?,
+        file: Inode::new(metadata, is_in_memory(fstatfs(file)?.filesystem_type())),
+        directory: Inode::at(&directory)?,
         is_credential: credentials.is_some_and(|credentials| credentials == directory),
         run_device,
         volume: volume.map(|(_, volume)| volume),
@@ -191,10 +191,10 @@ pub(super) fn look(
     })
 }
 
-impl Node {
+impl Inode {
     /// From what stat(2) says.
-    fn new(metadata: &Metadata, in_memory: bool) -> Node {
-        Node {
+    fn new(metadata: &Metadata, in_memory: bool) -> Inode {
+        Inode {
             is_file: metadata.is_file(),
             owner: metadata.uid(),
             group: metadata.gid(),
@@ -205,8 +205,8 @@ impl Node {
     }
 
     /// The node at a path that has no links in it.
-    fn at(path: &Path) -> io::Result<Node> {
-        Ok(Node::new(&path.metadata()?, is_in_memory(statfs(path)?.filesystem_type())))
+    fn at(path: &Path) -> io::Result<Inode> {
+        Ok(Inode::new(&path.metadata()?, is_in_memory(statfs(path)?.filesystem_type())))
     }
 }
 
@@ -250,10 +250,10 @@ fn volume(path: &Path, real: &Path) -> io::Result<Option<(PathBuf, Volume)>> {
         }
         let inside = real.ancestors().skip(1).take_while(|above| above.starts_with(&dir));
         let volume = Volume {
-            root: Node::at(&root)?,
-            above: Node::at(&parent(&root))?,
+            root: Inode::at(&root)?,
+            above: Inode::at(&parent(&root))?,
             link_owners: [link.symlink_metadata()?.uid(), data.symlink_metadata()?.uid()],
-            inside: inside.map(Node::at).collect::<Result<_, _>>()?,
+            inside: inside.map(Inode::at).collect::<Result<_, _>>()?,
         };
         return Ok(Some((root, volume)));
     }

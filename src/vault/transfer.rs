@@ -41,7 +41,7 @@ pub enum TransferError {
 
 /// What a message is for. It opens for the same purpose alone.
 #[derive(Clone, Copy, Debug)]
-pub struct Purpose<'a> {
+pub struct TransferPurpose<'a> {
     /// The cluster.
     pub cluster: &'a [u8],
     /// The node that seals.
@@ -54,7 +54,7 @@ pub struct Purpose<'a> {
     pub nonce: &'a [u8; 32],
 }
 
-impl Purpose<'_> {
+impl TransferPurpose<'_> {
     /// All of it, each part with its length, so that no two purposes have the same bytes.
     fn info(&self) -> Vec<u8> {
         let parts = [DOMAIN, self.cluster, self.sender, self.receiver, self.contents.as_bytes()];
@@ -93,7 +93,7 @@ impl ReceiverKey {
     /// [`TransferError::Refused`].
     pub fn open(
         &self,
-        purpose: &Purpose<'_>,
+        purpose: &TransferPurpose<'_>,
         sealed: &[u8],
     ) -> Result<Zeroizing<Vec<u8>>, TransferError> {
         self.open_with(&purpose.info(), &[], sealed)
@@ -136,7 +136,7 @@ impl fmt::Debug for ReceiverKey {
 /// [`TransferError::Key`].
 pub fn seal(
     to: &[u8; KEY_BYTES],
-    purpose: &Purpose<'_>,
+    purpose: &TransferPurpose<'_>,
     contents: &[u8],
 ) -> Result<Vec<u8>, TransferError> {
     let no_key = |_| TransferError::Key;
@@ -183,7 +183,7 @@ impl CryptoRng for Kernel {}
 mod tests {
     use hpke::{Deserializable as _, Kem, kem::X25519HkdfSha256};
 
-    use super::{Purpose, ReceiverKey, TransferError, seal};
+    use super::{ReceiverKey, TransferError, TransferPurpose, seal};
     use crate::vault::tests::hex;
 
     /// Proves that we open what the published vector says (RFC 9180, A.2.1, sequence number 0).
@@ -209,7 +209,7 @@ mod tests {
     #[test]
     fn a_message_opens_for_its_receiver_and_its_purpose_alone() {
         let (key, other) = (ReceiverKey::generate(), ReceiverKey::generate());
-        let purpose = Purpose {
+        let purpose = TransferPurpose {
             cluster: b"cluster",
             sender: b"a",
             receiver: b"b",
@@ -227,11 +227,11 @@ mod tests {
         }
         assert_eq!(other.open(&purpose, &sealed), refused);
         let others = [
-            Purpose { cluster: b"clusters", sender: b"", ..purpose },
-            Purpose { sender: b"b", ..purpose },
-            Purpose { receiver: b"a", ..purpose },
-            Purpose { contents: "credentials", ..purpose },
-            Purpose { nonce: &[8; 32], ..purpose },
+            TransferPurpose { cluster: b"clusters", sender: b"", ..purpose },
+            TransferPurpose { sender: b"b", ..purpose },
+            TransferPurpose { receiver: b"a", ..purpose },
+            TransferPurpose { contents: "credentials", ..purpose },
+            TransferPurpose { nonce: &[8; 32], ..purpose },
         ];
         for other in others {
             assert_eq!(key.open(&other, &sealed), refused, "{other:?}");

@@ -57,7 +57,7 @@ pub enum Found {
 }
 
 /// The digest of a sealed file, SHA3-256.
-type Digest = [u8; 32];
+type SealedDigest = [u8; 32];
 
 /// See the module. `Debug` prints how files are opened.
 pub struct Unlocker {
@@ -68,9 +68,9 @@ pub struct Unlocker {
     /// A passphrase that was given or typed.
     passphrase: Mutex<Option<Passphrase>>,
     /// Keys that are in use, by the digest of their sealed file.
-    opened: Mutex<Vec<(Digest, Weak<ServiceKeys>)>>,
+    opened: Mutex<Vec<(SealedDigest, Weak<ServiceKeys>)>>,
     /// What the process before this one had open, by the digest of the sealed file.
-    inherited: Mutex<Vec<(Digest, Zeroizing<Vec<u8>>)>>,
+    inherited: Mutex<Vec<(SealedDigest, Zeroizing<Vec<u8>>)>>,
     /// Whether the operator has locked what is sealed.
     is_locked: AtomicBool,
 }
@@ -228,7 +228,7 @@ impl Unlocker {
     /// What the system says.
     pub fn hand_over(&self) -> std::io::Result<Option<OwnedFd>> {
         let known = lock(&self.opened).clone();
-        let open: Vec<(Digest, Arc<ServiceKeys>)> =
+        let open: Vec<(SealedDigest, Arc<ServiceKeys>)> =
             known.iter().filter_map(|(digest, keys)| Some((*digest, keys.upgrade()?))).collect();
         let contents: Vec<_> =
             open.iter().filter_map(|(digest, keys)| Some((digest, keys.contents()?))).collect();
@@ -263,7 +263,7 @@ impl Unlocker {
         if !is_sealed(&bytes) {
             return Ok(Found::Keys(Arc::new(source.parse(bytes, guard)?)));
         }
-        let digest: Digest = Sha3_256::digest(&*bytes).into();
+        let digest: SealedDigest = Sha3_256::digest(&*bytes).into();
         let known = lock(&self.opened).iter().find(|(known, _)| *known == digest).cloned();
         let known = known.and_then(|(_, keys)| keys.upgrade());
         // After a lock, another component may hold these keys and be about to drop them.

@@ -1,8 +1,8 @@
 //! Who may do what: the token, a browser's login, and the word that a login's changes have to say.
 //!
 //! Handlers get what they need only through the extractors of this file, so none can forget to
-//! check: [`Operator`] for the API, [`Browser`] for pages, [`Fields`] for the forms of pages; and
-//! [`Local`] for what is taken on the admin socket alone.
+//! check: [`Operator`] for the API, [`Browser`] for pages, [`FormFields`] for the forms of pages;
+//! and [`LocalRequest`] for what is taken on the admin socket alone.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,7 +14,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse as _, Redirect, Response};
 
 use super::Site;
-use super::local::Local;
+use super::local::LocalRequest;
 use super::refusal::Refusal;
 use super::token::Token;
 use crate::limits;
@@ -41,14 +41,14 @@ pub(super) struct Browser {
 }
 
 /// The form of a page that has logged in, and that has said its word.
-pub(super) struct Fields {
+pub(super) struct FormFields {
     /// The page.
     pub(super) browser: Browser,
     /// What the form says.
     fields: HashMap<String, String>,
 }
 
-impl Fields {
+impl FormFields {
     /// What a field says; `None` where it is missing or empty.
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         self.fields.get(name).map(|text| text.trim()).filter(|text| !text.is_empty())
@@ -59,7 +59,7 @@ impl FromRequestParts<Arc<Site>> for Operator {
     type Rejection = Refusal;
 
     async fn from_request_parts(parts: &mut Parts, site: &Arc<Site>) -> Result<Self, Refusal> {
-        if parts.extensions.get::<Local>().is_some() {
+        if parts.extensions.get::<LocalRequest>().is_some() {
             return Ok(Operator { login: None });
         }
         if let Some(shown) = bearer(&parts.headers) {
@@ -93,7 +93,7 @@ impl FromRequestParts<Arc<Site>> for Browser {
     }
 }
 
-impl FromRequest<Arc<Site>> for Fields {
+impl FromRequest<Arc<Site>> for FormFields {
     type Rejection = Response;
 
     async fn from_request(request: Request, site: &Arc<Site>) -> Result<Self, Response> {
@@ -106,7 +106,7 @@ impl FromRequest<Arc<Site>> for Fields {
         let fields = fields.map_err(|refusal| refusal.into_response())?;
         let said = said.as_ref().or_else(|| fields.get(CSRF_FIELD)).map_or("", String::as_str);
         match site.logins.is_from_page(&browser.key, said, Instant::now()) {
-            true => Ok(Fields { browser, fields }),
+            true => Ok(FormFields { browser, fields }),
             false => Err(not_from_page().into_response()),
         }
     }

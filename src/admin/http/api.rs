@@ -24,7 +24,7 @@ use self::document::{PublishedDocument, Refusals, StatusDocument, VerifiedDocume
 pub(super) use self::keys::{CLUSTER, VAULT};
 use super::Site;
 use super::access::Operator;
-use super::local::Local;
+use super::local::LocalRequest;
 use super::refusal::Refusal;
 use crate::admin::status::{
     EventStatus, ProcessStatus, PublishedStatus, TurboStatus, VerifiedStatus,
@@ -44,9 +44,9 @@ type Asked = State<Arc<Site>>;
 type JsonResult<T> = Result<Json<T>, Refusal>;
 
 /// The body of a request, as JSON. An empty one is one without fields.
-struct Said<T>(T);
+struct JsonBody<T>(T);
 
-impl<T: DeserializeOwned> FromRequest<Arc<Site>> for Said<T> {
+impl<T: DeserializeOwned> FromRequest<Arc<Site>> for JsonBody<T> {
     type Rejection = Refusal;
 
     async fn from_request(request: Request, site: &Arc<Site>) -> Result<Self, Refusal> {
@@ -58,7 +58,7 @@ impl<T: DeserializeOwned> FromRequest<Arc<Site>> for Said<T> {
         if !text.starts_with(b"{") {
             return Err(wrong("the body is no JSON object"));
         }
-        serde_json::from_slice(text).map(Said).map_err(|error| wrong(error.to_string()))
+        serde_json::from_slice(text).map(JsonBody).map_err(|error| wrong(error.to_string()))
     }
 }
 
@@ -105,7 +105,7 @@ struct VerifyRequest {
 async fn verify(
     _: Operator,
     State(site): Asked,
-    Said(VerifyRequest { service }): Said<VerifyRequest>,
+    JsonBody(VerifyRequest { service }): JsonBody<VerifyRequest>,
 ) -> JsonResult<Vec<VerifiedStatus>> {
     let found = site.source.verify(service.clone()).await;
     match service {
@@ -163,9 +163,9 @@ async fn log_level(_: Operator, State(site): Asked) -> JsonResult<LogLevel> {
             content_type = "application/problem+json"),
         Refusals))]
 async fn set_log_level(
-    _: Local,
+    _: LocalRequest,
     State(site): Asked,
-    Said(wanted): Said<LogLevel>,
+    JsonBody(wanted): JsonBody<LogLevel>,
 ) -> JsonResult<LogLevel> {
     site.source.set_log_level(&wanted.level).map_err(|error| not_set(&error))?;
     level_now(&site)
@@ -217,7 +217,7 @@ struct TurboRequest {
 async fn set_turbo(
     _: Operator,
     State(site): Asked,
-    Said(wanted): Said<TurboRequest>,
+    JsonBody(wanted): JsonBody<TurboRequest>,
 ) -> JsonResult<TurboStatus> {
     let order = match wanted {
         // No number of instances, whatever else is said: refused with the bounds.
@@ -269,7 +269,7 @@ struct Ordered {
 async fn order_backend(
     _: Operator,
     State(site): Asked,
-    Said(request): Said<BackendRequest>,
+    JsonBody(request): JsonBody<BackendRequest>,
 ) -> JsonResult<Ordered> {
     match site.source.order_backend(&request) {
         0 => Err(missing(format!("there is no such backend as {}", request.address))),
@@ -321,7 +321,7 @@ fn circuit(id: &str) -> Result<CircuitId, Refusal> {
 async fn judge_circuit(
     _: Operator,
     State(site): Asked,
-    Said(body): Said<VerdictBody>,
+    JsonBody(body): JsonBody<VerdictBody>,
 ) -> JsonResult<Done> {
     let most = limits::VERDICT_SECONDS_MAX;
     if body.seconds > most {
@@ -345,7 +345,7 @@ async fn judge_circuit(
 async fn close_circuit(
     _: Operator,
     State(site): Asked,
-    Said(body): Said<CircuitBody>,
+    JsonBody(body): JsonBody<CircuitBody>,
 ) -> JsonResult<Done> {
     match site.source.close_circuit(circuit(&body.circuit)?).await {
         true => Ok(Json(Done { done: true })),

@@ -35,14 +35,14 @@ use crate::runtime::net::next_connection;
 
 /// Says of an answer that it has no end: its connection is never idle.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Lasting;
+pub(super) struct EndlessBody;
 
 /// The answer when no connection can make room.
 const FULL: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nretry-after: 5\r\ncontent-length: 0\r\n\
     cache-control: no-store\r\nconnection: close\r\n\r\n";
 
 /// Where connections come in.
-pub(super) enum Listener {
+pub(super) enum HttpListener {
     /// At `[admin] listen`.
     Network(TcpListener),
     /// At a socket file, which goes away with this.
@@ -55,26 +55,26 @@ pub(super) enum Listener {
 }
 
 /// A connection of either kind.
-type Stream = Either<TcpStream, UnixStream>;
+type HttpSocket = Either<TcpStream, UnixStream>;
 
-impl Listener {
+impl HttpListener {
     /// The next connection.
-    async fn accept(&self) -> io::Result<Stream> {
+    async fn accept(&self) -> io::Result<HttpSocket> {
         match self {
-            Listener::Network(listener) => {
+            HttpListener::Network(listener) => {
                 let (stream, _) = listener.accept().await?;
                 // Answers are small, and the client waits for each.
                 let _ = stream.set_nodelay(true);
                 Ok(Either::Left(stream))
             }
-            Listener::File { listener, .. } => Ok(Either::Right(listener.accept().await?.0)),
+            HttpListener::File { listener, .. } => Ok(Either::Right(listener.accept().await?.0)),
         }
     }
 }
 
 /// Answer each connection, for as long as the future is polled; then all of them end. `open` has
 /// those of all listeners.
-pub(super) async fn serve(listener: &Listener, routes: Router, open: &Arc<Open>) {
+pub(super) async fn serve(listener: &HttpListener, routes: Router, open: &Arc<OpenConnections>) {
     let end = CancellationToken::new();
     let _end = end.clone().drop_guard();
     let repeats = Repeats::new();
@@ -90,7 +90,7 @@ pub(super) async fn serve(listener: &Listener, routes: Router, open: &Arc<Open>)
 }
 
 /// Say that there is no room, as far as that can be said without waiting.
-fn refuse(stream: &Stream) {
+fn refuse(stream: &HttpSocket) {
     // Unread bytes would have the system throw the answer away.
     let _ = match stream {
         Either::Left(stream) => {
@@ -106,9 +106,9 @@ fn refuse(stream: &Stream) {
 
 /// The connections that are open.
 #[derive(Default)]
-pub(super) struct Open(Mutex<Connections>);
+pub(super) struct OpenConnections(Mutex<Connections>);
 
-/// See [`Open`].
+/// See [`OpenConnections`].
 #[derive(Default)]
 struct Connections {
     /// One for each connection.
@@ -127,9 +127,13 @@ struct Connection {
     end: CancellationToken,
 }
 
-impl Open {
+impl OpenConnections {
     /// A connection comes: its entry, if there is room or an idle connection makes some.
-    fn enter(self: &Arc<Open>, now: Instant, end: &CancellationToken) -> Option<Entry> {
+    fn enter(
+        self: &Arc<OpenConnections>,
+        now: Instant,
+        end: &CancellationToken,
+    ) -> Option<ConnectionGuard> {
         let mut connections = self.connections();
         if connections.all.len() >= limits::HTTP_CONNECTIONS_MAX {
             let idle = connections.all.iter().enumerate();
@@ -140,7 +144,7 @@ impl Open {
         let (number, end) = (connections.next, end.child_token());
         connections.next += 1;
         connections.all.push(Connection { number, idle_since: Some(now), end: end.clone() });
-        Some(Entry { number, end, open: Arc::clone(self) })
+        Some(ConnectionGuard { number, end, open: Arc::clone(self) })
     }
 
     /// The list. No code panics with the lock held; what is there is whole in any case.
@@ -150,16 +154,16 @@ impl Open {
 }
 
 /// Stands for a connection in the list of open ones, until it is dropped.
-struct Entry {
+struct ConnectionGuard {
     /// Its number.
     number: u64,
     /// Says that the connection has to end.
     end: CancellationToken,
     /// Where it is.
-    open: Arc<Open>,
+    open: Arc<OpenConnections>,
 }
 
-impl Entry {
+impl ConnectionGuard {
     /// Note since when the connection is idle, or that it is not.
     fn note(&self, idle_since: Option<Instant>) {
         let mut connections = self.open.connections();
@@ -169,14 +173,14 @@ impl Entry {
     }
 }
 
-impl Drop for Entry {
+impl Drop for ConnectionGuard {
     fn drop(&mut self) {
         self.open.connections().all.retain(|one| one.number != self.number);
     }
 }
 
 /// Serve one connection to its end.
-async fn attend(stream: Stream, routes: Router, entry: Entry) {
+async fn attend(stream: HttpSocket, routes: Router, entry: ConnectionGuard) {
     let entry = Arc::new(entry);
     let talked = talk(stream, routes, Arc::clone(&entry));
     tokio::select! {
@@ -188,7 +192,7 @@ async fn attend(stream: Stream, routes: Router, entry: Entry) {
 }
 
 /// Answer requests until the client, an error or the time ends it.
-async fn talk(stream: Stream, routes: Router, entry: Arc<Entry>) -> io::Result<()> {
+async fn talk(stream: HttpSocket, routes: Router, entry: Arc<ConnectionGuard>) -> io::Result<()> {
     let routes = TowerToHyperService::new(routes);
     let answer = move |request: Request<Incoming>| {
         // A client that logs in has shown no token yet: its connection makes room for others.
@@ -199,7 +203,7 @@ async fn talk(stream: Stream, routes: Router, entry: Arc<Entry>) -> io::Result<(
         }
         let answer = async move {
             let Ok::<Response, Infallible>(response) = answered.await;
-            if response.extensions().get::<Lasting>().is_none() {
+            if response.extensions().get::<EndlessBody>().is_none() {
                 entry.note(Some(Instant::now()));
             }
             Ok::<_, Infallible>(response)
@@ -259,16 +263,16 @@ mod tests {
 
     use tokio_util::sync::CancellationToken;
 
-    use super::{Entry, Open};
+    use super::{ConnectionGuard, OpenConnections};
     use crate::limits;
 
     #[test]
     fn the_longest_idle_connection_makes_room_and_one_with_a_request_never() {
         let (open, end, start) =
-            (Arc::new(Open::default()), CancellationToken::new(), Instant::now());
+            (Arc::new(OpenConnections::default()), CancellationToken::new(), Instant::now());
         let at = |n: usize| start + Duration::from_millis(n as u64);
         let enter = |n| open.enter(at(n), &end);
-        let connections: Vec<Entry> =
+        let connections: Vec<ConnectionGuard> =
             (0..limits::HTTP_CONNECTIONS_MAX).map(|n| enter(n).expect("there is room")).collect();
         connections[0].note(None);
         connections[1].note(Some(at(5000)));

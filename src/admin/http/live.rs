@@ -20,7 +20,7 @@ use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
 use super::access::Operator;
-use super::connections::Lasting;
+use super::connections::EndlessBody;
 use super::refusal::Refusal;
 use super::token::Token;
 use super::{Site, pages};
@@ -79,7 +79,7 @@ fn event(name: &str, text: &str) -> Bytes {
 }
 
 /// One page's stream.
-struct Stream {
+struct PageFeed {
     /// The pictures.
     pictures: watch::Receiver<Bytes>,
     /// The login that it belongs to; none where the token was shown.
@@ -90,9 +90,9 @@ struct Stream {
     _room: OwnedSemaphorePermit,
 }
 
-impl Stream {
+impl PageFeed {
     /// The next picture; `None` once the login, or the process, has ended.
-    async fn next(mut self) -> Option<(Result<Bytes, Infallible>, Stream)> {
+    async fn next(mut self) -> Option<(Result<Bytes, Infallible>, PageFeed)> {
         self.site.live.end.run_until_cancelled(self.pictures.changed()).await?.ok()?;
         if let Some(key) = &self.login {
             self.site.logins.use_csrf(key, Instant::now())?;
@@ -112,10 +112,10 @@ pub(super) async fn events(
         Refusal::new(StatusCode::SERVICE_UNAVAILABLE, detail)
     })?;
     let pictures = site.live.newest.subscribe();
-    let stream = Stream { pictures, login: operator.login, site, _room: room };
-    let body = Body::from_stream(futures::stream::unfold(stream, Stream::next));
+    let stream = PageFeed { pictures, login: operator.login, site, _room: room };
+    let body = Body::from_stream(futures::stream::unfold(stream, PageFeed::next));
     let mut response = ([(header::CONTENT_TYPE, "text/event-stream")], body).into_response();
-    response.extensions_mut().insert(Lasting);
+    response.extensions_mut().insert(EndlessBody);
     Ok(response)
 }
 

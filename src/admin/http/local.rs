@@ -36,15 +36,15 @@ use crate::limits;
 /// Handlers that ask for this answer no other: the token opens the dashboard, and an attacker who
 /// has stolen it shall not get the keys with it.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Local;
+pub(super) struct LocalRequest;
 
-impl FromRequestParts<Arc<Site>> for Local {
+impl FromRequestParts<Arc<Site>> for LocalRequest {
     type Rejection = Refusal;
 
     async fn from_request_parts(parts: &mut Parts, site: &Arc<Site>) -> Result<Self, Refusal> {
         Operator::from_request_parts(parts, site).await?;
         let detail = "this is taken on the admin socket alone";
-        let local = parts.extensions.get::<Local>().copied();
+        let local = parts.extensions.get::<LocalRequest>().copied();
         local.ok_or_else(|| Refusal::new(StatusCode::FORBIDDEN, detail))
     }
 }
@@ -52,7 +52,7 @@ impl FromRequestParts<Arc<Site>> for Local {
 /// What is answered here. Made once, since the API's document is made with it.
 static ROUTES: LazyLock<Router<Arc<Site>>> = LazyLock::new(|| {
     let mark = async |mut request: Request, next: Next| {
-        request.extensions_mut().insert(Local);
+        request.extensions_mut().insert(LocalRequest);
         frame::in_time(request, next).await
     };
     let missing = async || Refusal::new(StatusCode::NOT_FOUND, "the API begins with /api/v1/");

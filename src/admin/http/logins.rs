@@ -7,7 +7,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use super::pages::Notice;
+use super::pages::ActionNotice;
 use super::token::Token;
 use crate::limits;
 
@@ -27,7 +27,7 @@ struct Login {
     /// When it was used last.
     used: Instant,
     /// What the next page tells.
-    notice: Option<Notice>,
+    notice: Option<ActionNotice>,
 }
 
 impl Login {
@@ -78,12 +78,12 @@ impl Logins {
     }
 
     /// Have the login's next page tell something.
-    pub(super) fn tell(&self, key: &Token, notice: Notice, now: Instant) {
+    pub(super) fn tell(&self, key: &Token, notice: ActionNotice, now: Instant) {
         self.with(key, now, |login| login.notice = Some(notice));
     }
 
     /// What its page tells; only once.
-    pub(super) fn take_notice(&self, key: &Token, now: Instant) -> Option<Notice> {
+    pub(super) fn take_notice(&self, key: &Token, now: Instant) -> Option<ActionNotice> {
         self.with(key, now, |login| login.notice.take()).flatten()
     }
 
@@ -108,7 +108,7 @@ impl Logins {
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::super::pages::Notice;
+    use super::super::pages::ActionNotice;
     use super::super::token::Token;
     use super::Logins;
     use crate::limits;
@@ -156,11 +156,10 @@ mod tests {
         assert!(logins.is_from_page(&one, &csrf, now));
         assert!(!logins.is_from_page(&other, &csrf, now));
         assert!(!logins.is_from_page(&one, "", now));
-        logins.tell(&one, Notice::Done("it is so".to_owned()), now);
+        logins.tell(&one, ActionNotice::Done("it is so".to_owned()), now);
         assert!(logins.take_notice(&other, now).is_none());
-        assert!(
-            matches!(logins.take_notice(&one, now), Some(Notice::Done(text)) if text == "it is so")
-        );
+        assert!(matches!(logins.take_notice(&one, now), Some(ActionNotice::Done(text))
+                if text == "it is so"));
         assert!(logins.take_notice(&one, now).is_none(), "only once");
         logins.end(&one);
         assert!(logins.use_csrf(&one, now).is_none());

@@ -41,7 +41,7 @@ const RELOAD_SECONDS: u32 = 30;
 
 /// What the dashboard shows.
 #[derive(Clone, Copy, Debug)]
-pub struct View<'a> {
+pub struct PageView<'a> {
     /// The status document.
     pub status: &'a ProcessStatus,
     /// The published descriptors, HSDir by HSDir.
@@ -54,7 +54,7 @@ pub struct View<'a> {
 
 /// What became of the last action.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Notice {
+pub enum ActionNotice {
     /// It was done.
     Done(String),
     /// It was refused, and why.
@@ -63,7 +63,7 @@ pub enum Notice {
 
 /// What the server asks back before it does something.
 #[derive(Clone, Copy, Debug)]
-pub struct Question<'a> {
+pub struct Confirmation<'a> {
     /// The question.
     pub text: &'a str,
     /// The form's action.
@@ -73,7 +73,7 @@ pub struct Question<'a> {
 }
 
 /// The dashboard.
-pub fn dashboard(view: &View<'_>, csrf: &str, notice: Option<&Notice>) -> Markup {
+pub fn dashboard(view: &PageView<'_>, csrf: &str, notice: Option<&ActionNotice>) -> Markup {
     let head = html! {
         meta name="csrf" content=(csrf);
         noscript { meta http-equiv="refresh" content=(RELOAD_SECONDS); }
@@ -91,10 +91,10 @@ pub fn dashboard(view: &View<'_>, csrf: &str, notice: Option<&Notice>) -> Markup
             }
         }
         @match notice {
-            Some(Notice::Done(text)) => {
+            Some(ActionNotice::Done(text)) => {
                 p #notice .notice role="status" tabindex="-1" autofocus { (text) }
             }
-            Some(Notice::Refused(text)) => {
+            Some(ActionNotice::Refused(text)) => {
                 p #notice .notice.bad role="alert" tabindex="-1" autofocus { (text) }
             }
             None => {}
@@ -105,7 +105,7 @@ pub fn dashboard(view: &View<'_>, csrf: &str, notice: Option<&Notice>) -> Markup
 }
 
 /// What stands in the dashboard's `<main id="live">`, without CSRF tokens.
-pub fn live(view: &View<'_>) -> String {
+pub fn live(view: &PageView<'_>) -> String {
     content(view, "", SystemTime::now()).into_string()
 }
 
@@ -133,7 +133,7 @@ pub fn login(problem: Option<&str>) -> Markup {
 }
 
 /// The page that asks back.
-pub fn confirm(question: &Question<'_>, csrf: &str) -> Markup {
+pub fn confirm(question: &Confirmation<'_>, csrf: &str) -> Markup {
     let body = html! {
         main .alone {
             (brand())
@@ -185,7 +185,7 @@ fn token(csrf: &str) -> Markup {
 }
 
 /// The dashboard's content at this time.
-fn content(view: &View<'_>, csrf: &str, now: SystemTime) -> Markup {
+fn content(view: &PageView<'_>, csrf: &str, now: SystemTime) -> Markup {
     html! {
         (process::alarms(view.status, now))
         (turbo::section(view.status, csrf))

@@ -13,9 +13,9 @@ use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 use futures::FutureExt as _;
 
-use super::access::{Browser, Fields, form};
+use super::access::{Browser, FormFields, form};
 use super::frame::Entrance;
-use super::pages::{self, View};
+use super::pages::{self, PageView};
 use super::refusal::Refusal;
 use super::token::Token;
 use super::{Site, actions, api, frame, live};
@@ -109,7 +109,7 @@ async fn login(State(site): State<Arc<Site>>, request: Request) -> Response {
 }
 
 /// `POST /logout`
-async fn logout(State(site): State<Arc<Site>>, fields: Fields) -> impl IntoResponse {
+async fn logout(State(site): State<Arc<Site>>, fields: FormFields) -> impl IntoResponse {
     site.logins.end(&fields.browser.key);
     ([(header::SET_COOKIE, site.set_cookie(""))], Redirect::to("/login"))
 }
@@ -136,12 +136,17 @@ async fn measured(State(site): State<Arc<Site>>, headers: HeaderMap) -> Result<R
 
 impl Site {
     /// Do something with all that a page shows.
-    pub(super) fn with_view<T>(&self, show: impl FnOnce(&View<'_>) -> T) -> T {
+    pub(super) fn with_view<T>(&self, show: impl FnOnce(&PageView<'_>) -> T) -> T {
         let status = self.source.status();
         let published = self.source.descriptors();
         let events = self.source.events(0);
         let history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
-        show(&View { status: &status, published: &published, history: &history, events: &events })
+        show(&PageView {
+            status: &status,
+            published: &published,
+            history: &history,
+            events: &events,
+        })
     }
 
     /// Whether clients find the descriptor of every service. Any client may ask, without a token,

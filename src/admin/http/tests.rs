@@ -14,7 +14,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::net::TcpListener;
 
-use super::connections::Listener;
+use super::connections::HttpListener;
 use super::{Site, listen_for_onion, serve_on};
 use crate::admin::status::{EventStatus, ProcessStatus, TurboStatus, VerifiedStatus};
 use crate::admin::tests::sample;
@@ -217,7 +217,7 @@ fn while_served<T: Send + 'static>(asking: impl FnOnce(&Served) -> T + Send + 's
             onion_socket: directory.path().join("dashboard.sock"),
             source,
         };
-        let network = Listener::Network(listener);
+        let network = HttpListener::Network(listener);
         let onion = listen_for_onion(&served.onion_socket).expect("the directory is ours");
         let asked = tokio::task::spawn_blocking(move || asking(&served));
         tokio::select! {

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::family::Measure::{Bytes, Things};
-use super::family::{Family, Samples, Value, counter, gauge};
+use super::family::{Family, MetricValue, Samples, counter, gauge};
 use crate::admin::status::{ProcessStatus, ServiceStatus};
 use crate::plane::status::{BackendState, BackendStatus, ListenStatus};
 
@@ -155,7 +155,7 @@ fn backends(status: &ProcessStatus, mut each: impl FnMut(&ServiceStatus, &Backen
 }
 
 /// A value of each backend that has it.
-fn each_backend<V: Into<Value>>(
+fn each_backend<V: Into<MetricValue>>(
     status: &ProcessStatus,
     out: &mut Samples,
     value: impl Fn(&BackendStatus) -> Option<V>,

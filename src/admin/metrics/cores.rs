@@ -1,7 +1,7 @@
 //! Metrics of the cores: what drives them, how busy and how late they are.
 
 use super::family::Measure::{Seconds, Things};
-use super::family::{Family, Samples, Value, counter, durations, gauge, info, seconds};
+use super::family::{Family, MetricValue, Samples, counter, durations, gauge, info, seconds};
 use crate::admin::status::{CoreStatus, ProcessStatus};
 
 /// See the module.
@@ -59,7 +59,7 @@ fn name(core: &CoreStatus) -> String {
 }
 
 /// A value of each core that has it.
-fn each<V: Into<Value>>(
+fn each<V: Into<MetricValue>>(
     status: &ProcessStatus,
     out: &mut Samples,
     value: impl Fn(&CoreStatus) -> Option<V>,

@@ -81,7 +81,7 @@ maker!(
 
 /// One value.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Value {
+pub(super) enum MetricValue {
     /// A whole number.
     Whole(u64),
     /// Another one.
@@ -90,27 +90,27 @@ pub(super) enum Value {
     Durations(Durations),
 }
 
-impl From<u64> for Value {
-    fn from(value: u64) -> Value {
-        Value::Whole(value)
+impl From<u64> for MetricValue {
+    fn from(value: u64) -> MetricValue {
+        MetricValue::Whole(value)
     }
 }
 
-impl From<f64> for Value {
-    fn from(value: f64) -> Value {
-        Value::Number(value)
+impl From<f64> for MetricValue {
+    fn from(value: f64) -> MetricValue {
+        MetricValue::Number(value)
     }
 }
 
-impl From<bool> for Value {
-    fn from(value: bool) -> Value {
-        Value::Whole(value.into())
+impl From<bool> for MetricValue {
+    fn from(value: bool) -> MetricValue {
+        MetricValue::Whole(value.into())
     }
 }
 
-impl From<Durations> for Value {
-    fn from(value: Durations) -> Value {
-        Value::Durations(value)
+impl From<Durations> for MetricValue {
+    fn from(value: Durations) -> MetricValue {
+        MetricValue::Durations(value)
     }
 }
 
@@ -122,16 +122,16 @@ pub(super) fn seconds(ms: u64) -> f64 {
 
 /// The values of one metric.
 #[derive(Debug, Default)]
-pub(super) struct Samples(Vec<(Vec<String>, Value)>);
+pub(super) struct Samples(Vec<(Vec<String>, MetricValue)>);
 
 impl Samples {
     /// A value with these labels, in the order of the metric's.
-    pub(super) fn add(&mut self, labels: &[&dyn Display], value: impl Into<Value>) {
+    pub(super) fn add(&mut self, labels: &[&dyn Display], value: impl Into<MetricValue>) {
         self.0.push((labels.iter().map(|label| label.to_string()).collect(), value.into()));
     }
 
     /// As above, if the value is known.
-    pub(super) fn known(&mut self, labels: &[&dyn Display], value: Option<impl Into<Value>>) {
+    pub(super) fn known(&mut self, labels: &[&dyn Display], value: Option<impl Into<MetricValue>>) {
         if let Some(value) = value {
             self.add(labels, value);
         }
@@ -151,7 +151,7 @@ impl Samples {
     }
 
     /// A value of each service that has it.
-    pub(super) fn services<V: Into<Value>>(
+    pub(super) fn services<V: Into<MetricValue>>(
         &mut self,
         status: &ProcessStatus,
         value: impl Fn(&ServiceStatus) -> Option<V>,
@@ -170,7 +170,7 @@ impl Samples {
     }
 
     /// A value of each instance of each service that has it.
-    pub(super) fn instances<V: Into<Value>>(
+    pub(super) fn instances<V: Into<MetricValue>>(
         &mut self,
         status: &ProcessStatus,
         value: impl Fn(&InstanceStatus) -> Option<V>,
@@ -212,18 +212,22 @@ impl Family {
     }
 
     /// Write one value down.
-    fn encode_value(&self, value: &Value, mut to: MetricEncoder<'_>) -> Result<(), fmt::Error> {
+    fn encode_value(
+        &self,
+        value: &MetricValue,
+        mut to: MetricEncoder<'_>,
+    ) -> Result<(), fmt::Error> {
         match (self.kind, value) {
             (MetricType::Info, _) => to.encode_info(&NO_LABELS),
-            (MetricType::Counter, Value::Whole(value)) => {
+            (MetricType::Counter, MetricValue::Whole(value)) => {
                 to.encode_counter::<NoLabelSet, _, u64>(value, None)
             }
-            (MetricType::Counter, Value::Number(value)) => {
+            (MetricType::Counter, MetricValue::Number(value)) => {
                 to.encode_counter::<NoLabelSet, _, u64>(value, None)
             }
-            (_, Value::Whole(value)) => to.encode_gauge(value),
-            (_, Value::Number(value)) => to.encode_gauge(value),
-            (_, Value::Durations(value)) => {
+            (_, MetricValue::Whole(value)) => to.encode_gauge(value),
+            (_, MetricValue::Number(value)) => to.encode_gauge(value),
+            (_, MetricValue::Durations(value)) => {
                 let bounds = value.bounds_ms.iter().map(|bound| seconds(*bound));
                 let bounds = bounds.chain([f64::INFINITY]);
                 let buckets: Vec<_> = bounds.zip(value.counts.iter().copied()).collect();

@@ -1,7 +1,7 @@
 //! Metrics of each service: its state, its descriptors, what the HSDirs hold, limits of circuits.
 
 use super::family::Measure::{Bytes, Seconds, Things};
-use super::family::{Family, Samples, Value, counter, gauge};
+use super::family::{Family, MetricValue, Samples, counter, gauge};
 use crate::admin::status::{
     DescriptorStatus, HydraState, KeysState, ProcessStatus, RouletteLevel, RouletteState,
     ServiceState,
@@ -276,7 +276,7 @@ fn minute(text: &str) -> Option<u64> {
 }
 
 /// A value of each descriptor of each service.
-fn each<V: Into<Value>>(
+fn each<V: Into<MetricValue>>(
     status: &ProcessStatus,
     out: &mut Samples,
     value: impl Fn(&DescriptorStatus) -> Option<V>,

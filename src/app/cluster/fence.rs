@@ -6,8 +6,8 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 
 use super::LocalNode;
-use crate::cluster::command::{Name32, Refusal};
-use crate::cluster::life::Stage;
+use crate::cluster::command::{Name32, Rejection};
+use crate::cluster::life::LifeStage;
 use crate::cluster::member::MemberError;
 use crate::cluster::node::Node;
 use crate::onion::Service;
@@ -24,7 +24,7 @@ pub(super) struct NodeFence {
 impl NodeFence {
     /// Whether the node has lost the others, and clients find no descriptor.
     fn has_to_publish(&self) -> bool {
-        let is_alone = matches!(*self.place.life.stage().borrow(), Stage::Gathering);
+        let is_alone = matches!(*self.place.life.stage().borrow(), LifeStage::Gathering);
         is_alone && self.service.publish_right.is_unpublished()
     }
 }
@@ -75,7 +75,9 @@ impl Fence for NodeFence {
         async move {
             match done.await {
                 Ok(Ok(())) => Ok(()),
-                Ok(Err(MemberError::Refused(Refusal::OldCounter))) => Err(NotAnnounced::OldCounter),
+                Ok(Err(MemberError::Refused(Rejection::OldCounter))) => {
+                    Err(NotAnnounced::OldCounter)
+                }
                 Ok(Err(error)) => Err(NotAnnounced::NotNow(error.to_string())),
                 Err(error) => Err(NotAnnounced::NotNow(error.to_string())),
             }

@@ -22,7 +22,7 @@ use super::super::roster::{Roster, ServiceOptions, ServiceShared};
 use super::{LocalNode, is_shared, lock, referring};
 use crate::admin::ClusterGrant;
 use crate::base::whole_file;
-use crate::cluster::command::Refusal;
+use crate::cluster::command::Rejection;
 use crate::cluster::keys::{Handed, Keeper, NotGiven};
 use crate::cluster::life::OrderError;
 use crate::cluster::member::MemberError;
@@ -303,7 +303,7 @@ impl LocalNode {
         }
         let services = self.keys.names();
         if !grants || services.is_empty() {
-            let used = || OrderError::Member(Refusal::TicketUsed.into());
+            let used = || OrderError::Member(Rejection::TicketUsed.into());
             return if was_used { Err(used()) } else { Ok(()) };
         }
         let handed = self.life.ask_for_keys(ticket, services).await?;

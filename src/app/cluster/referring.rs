@@ -8,9 +8,9 @@ use crate::onion::Service;
 use crate::onion::referral::Taken;
 
 /// Has clients served here that wait for another node, once nothing asks one any more.
-struct Ending<'a>(&'a Service);
+struct ReferralGuard<'a>(&'a Service);
 
-impl Drop for Ending<'_> {
+impl Drop for ReferralGuard<'_> {
     fn drop(&mut self) {
         self.0.end_referrals();
     }
@@ -20,7 +20,7 @@ impl LocalNode {
     /// Have other nodes serve the clients of a service that this one cannot serve, for as long as
     /// the future is polled.
     pub(super) async fn refer(&self, service: &ServiceShared) {
-        let _ending = Ending(&service.service);
+        let _ending = ReferralGuard(&service.service);
         loop {
             let clients = service.service.next_referrals(REFERRALS_AT_ONCE).await;
             let left = match (self.life.node(), self.thread.get()) {

@@ -29,7 +29,7 @@ pub(super) struct Counts {
 
 /// What a look found.
 #[derive(Clone, Copy, Debug)]
-struct Look {
+struct FloodSample {
     /// When.
     at: Instant,
     /// What.
@@ -40,17 +40,17 @@ struct Look {
 #[derive(Clone, Debug)]
 pub(super) struct Detector {
     /// The last look.
-    last: Option<Look>,
+    last: Option<FloodSample>,
     /// Introductions a second that are usual.
     baseline: f64,
     /// The look since which there have been too many introductions, but for short pauses; and when
     /// there were last.
-    high: Option<(Look, Instant)>,
+    high: Option<(FloodSample, Instant)>,
     /// For how long there have been too many, less a part of the pauses: a flood that stops now and
     /// then is one. At most as long as a flood has to last.
     lasted: Duration,
     /// The look since which harm is looked for.
-    harm: Option<Look>,
+    harm: Option<FloodSample>,
     /// Since when all has been quiet.
     quiet: Option<Instant>,
     /// Whether the instance is flooded.
@@ -93,7 +93,7 @@ impl Detector {
 
     /// Take in what is counted now.
     pub(super) fn look(&mut self, counts: Counts, now: Instant, rules: &Hydra) {
-        let look = Look { at: now, counts };
+        let look = FloodSample { at: now, counts };
         let Some(last) = self.last.replace(look) else { return };
         let since_last = now.saturating_duration_since(last.at);
         let seconds = since_last.as_secs_f64();
@@ -130,7 +130,7 @@ impl Detector {
 
     /// Whether there have been too many introductions since a moment ago, and these make no sense
     /// or were dropped. What came before them would hide it.
-    fn begins_with_harm(&self, now: Look, rules: &Hydra) -> bool {
+    fn begins_with_harm(&self, now: FloodSample, rules: &Hydra) -> bool {
         self.high.as_ref().is_some_and(|(since, _)| {
             let window = now.at.saturating_duration_since(since.at);
             // Other harm needs a longer look: a queue that was empty grows with any client, and
@@ -142,7 +142,7 @@ impl Detector {
     }
 
     /// Whether introductions have done harm since harm has been looked for.
-    fn is_harmed(&mut self, now: Look, last: Look, rules: &Hydra) -> bool {
+    fn is_harmed(&mut self, now: FloodSample, last: FloodSample, rules: &Hydra) -> bool {
         let since = self.harm.get_or_insert(last);
         let window = now.at.saturating_duration_since(since.at);
         let harmed = window >= rules.hold && has_harmed(&since.counts, &now.counts, window, rules);

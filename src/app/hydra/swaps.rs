@@ -14,7 +14,7 @@ use crate::onion::Role;
 
 /// One in-process instance of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct SeenSeat {
     /// Its number.
     pub(super) number: usize,
     /// What it is to the descriptors.
@@ -88,7 +88,7 @@ struct Gone {
 }
 
 /// Roles that change now.
-pub(super) type Changes = Vec<(usize, Role)>;
+pub(super) type RoleChanges = Vec<(usize, Role)>;
 
 /// See the module.
 #[derive(Debug)]
@@ -121,10 +121,10 @@ impl Swaps {
     /// name this machine's instances at all.
     pub(super) fn look(
         &mut self,
-        (seen, named_here): (&[Seen], bool),
+        (seen, named_here): (&[SeenSeat], bool),
         rules: &Hydra,
         now: Instant,
-    ) -> (Changes, HydraState) {
+    ) -> (RoleChanges, HydraState) {
         let mut changes = self.go_on(seen, now);
         if changes.is_empty() {
             changes = name_more((seen, named_here), rules);
@@ -160,10 +160,10 @@ impl Swaps {
     pub(super) fn swap(
         &mut self,
         number: usize,
-        seen: &[Seen],
+        seen: &[SeenSeat],
         rules: &Hydra,
         now: Instant,
-    ) -> Result<Changes, Refused> {
+    ) -> Result<RoleChanges, Refused> {
         let heir = self.check(number, seen, rules, now)?;
         let since = self.since(now);
         self.allowance.note(since);
@@ -176,7 +176,7 @@ impl Swaps {
     pub(super) fn check(
         &mut self,
         number: usize,
-        seen: &[Seen],
+        seen: &[SeenSeat],
         rules: &Hydra,
         now: Instant,
     ) -> Result<usize, Refused> {
@@ -188,7 +188,7 @@ impl Swaps {
             return Err(Refused::NotNamed);
         }
         // Never fewer points than before.
-        let is_ready = |other: &&Seen| {
+        let is_ready = |other: &&SeenSeat| {
             other.role == Role::Standby && !other.flooded && other.points >= one.points.max(1)
         };
         let heir = seen.iter().find(is_ready).ok_or(Refused::NoStandby)?;
@@ -205,11 +205,11 @@ impl Swaps {
     }
 
     /// The next steps of those that were replaced.
-    fn go_on(&mut self, seen: &[Seen], now: Instant) -> Changes {
+    fn go_on(&mut self, seen: &[SeenSeat], now: Instant) -> RoleChanges {
         let find = |number: usize| seen.iter().find(|one| one.number == number);
-        let is_away = |one: &Seen| matches!(one.role, Role::Replaced | Role::Closed);
+        let is_away = |one: &SeenSeat| matches!(one.role, Role::Replaced | Role::Closed);
         self.gone.retain(|gone| find(gone.number).is_some_and(is_away));
-        let mut changes = Changes::new();
+        let mut changes = RoleChanges::new();
         for gone in &mut self.gone {
             let Some(one) = find(gone.number) else { continue };
             let waited = now.saturating_duration_since(gone.since).as_secs();
@@ -240,8 +240,8 @@ impl Swaps {
     }
 
     /// Have more stand by, if more shall.
-    fn name_fewer(&mut self, seen: &[Seen], rules: &Hydra, now: Instant) -> Changes {
-        let mut named: Vec<&Seen> = seen.iter().filter(|one| one.role == Role::Named).collect();
+    fn name_fewer(&mut self, seen: &[SeenSeat], rules: &Hydra, now: Instant) -> RoleChanges {
+        let mut named: Vec<&SeenSeat> = seen.iter().filter(|one| one.role == Role::Named).collect();
         let surplus = named.len().saturating_sub(wanted(seen, rules));
         // Those first of which clients have the least.
         named.sort_by_key(|one| (one.points > 0, !one.flooded, Reverse(one.number)));
@@ -249,7 +249,7 @@ impl Swaps {
     }
 
     /// Have these leave the descriptors, where no other takes their place.
-    fn replace(&mut self, surplus: Vec<usize>, now: Instant) -> Changes {
+    fn replace(&mut self, surplus: Vec<usize>, now: Instant) -> RoleChanges {
         let gone = |number: &usize| Gone { number: *number, heir: None, since: now };
         self.gone.extend(surplus.iter().map(gone));
         surplus.into_iter().map(|number| (number, Role::Replaced)).collect()
@@ -257,7 +257,7 @@ impl Swaps {
 }
 
 /// How many instances the descriptors shall name.
-fn wanted(seen: &[Seen], rules: &Hydra) -> usize {
+fn wanted(seen: &[SeenSeat], rules: &Hydra) -> usize {
     let standby = match rules.mode {
         HydraMode::Off => 0,
         _ => usize::from(rules.standby).min(seen.len().saturating_sub(1)),
@@ -266,27 +266,27 @@ fn wanted(seen: &[Seen], rules: &Hydra) -> usize {
 }
 
 /// Name more instances, if more shall be: those that stand by, or any where no other is left.
-fn name_more((seen, named_here): (&[Seen], bool), rules: &Hydra) -> Changes {
+fn name_more((seen, named_here): (&[SeenSeat], bool), rules: &Hydra) -> RoleChanges {
     let count = |role: Role| seen.iter().filter(|one| one.role == role).count();
     let named = count(Role::Named);
-    let is_able = |one: &&Seen| match one.role {
+    let is_able = |one: &&SeenSeat| match one.role {
         Role::Named => false,
         Role::Standby => true,
         Role::Replaced | Role::Closed => named_here && named + count(Role::Standby) == 0,
     };
-    let mut able: Vec<&Seen> = seen.iter().filter(is_able).collect();
+    let mut able: Vec<&SeenSeat> = seen.iter().filter(is_able).collect();
     able.sort_by_key(|one| (one.points == 0, one.number));
     let missing = wanted(seen, rules).saturating_sub(named);
     able.iter().take(missing).map(|one| (one.number, Role::Named)).collect()
 }
 
 /// Whether an instance is leaving the descriptors.
-fn is_swapping(seen: &[Seen]) -> bool {
+fn is_swapping(seen: &[SeenSeat]) -> bool {
     seen.iter().any(|one| one.role == Role::Replaced)
 }
 
 /// Whether there are several instances that clients find, and all of them are flooded.
-fn is_everywhere(seen: &[Seen]) -> bool {
+fn is_everywhere(seen: &[SeenSeat]) -> bool {
     let mut named = seen.iter().filter(|one| one.role == Role::Named);
     named.clone().count() > 1 && named.all(|one| one.flooded)
 }

@@ -5,19 +5,19 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use crate::base::whole_file;
-use crate::config::{Instances, Turbo};
+use crate::config::{InstanceCount, Turbo};
 use crate::limits;
 
 /// How many instances shall serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(in crate::app) struct Setting {
+pub(in crate::app) struct TurboSetting {
     /// Whether Turbo is on; without, one serves.
     pub(in crate::app) enabled: bool,
     /// Those that serve while it is on.
     pub(in crate::app) instances: u16,
 }
 
-impl Setting {
+impl TurboSetting {
     /// How many that is.
     pub(in crate::app) fn count(self) -> u16 {
         if self.enabled { self.instances } else { 1 }
@@ -26,7 +26,7 @@ impl Setting {
 
 /// What the configuration says of the number; the choice holds while that is the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(in crate::app) struct Written {
+pub(in crate::app) struct ConfiguredCount {
     /// `enabled`
     enabled: bool,
     /// `instances`; `None` for `"auto"`.
@@ -36,24 +36,24 @@ pub(in crate::app) struct Written {
     daemons: Option<u16>,
 }
 
-impl Written {
+impl ConfiguredCount {
     /// Take it from the configuration.
-    pub(in crate::app) fn of(turbo: &Turbo, daemons: Option<u16>) -> Written {
+    pub(in crate::app) fn of(turbo: &Turbo, daemons: Option<u16>) -> ConfiguredCount {
         let instances = match turbo.instances {
-            Instances::Auto => None,
-            Instances::Fixed(instances) => Some(instances),
+            InstanceCount::Auto => None,
+            InstanceCount::Fixed(instances) => Some(instances),
         };
-        Written { enabled: turbo.enabled, instances, daemons }
+        ConfiguredCount { enabled: turbo.enabled, instances, daemons }
     }
 }
 
 /// The file.
 #[derive(serde::Serialize, serde::Deserialize)]
-struct Saved {
+struct ChoiceFile {
     /// The choice.
-    chosen: Setting,
+    chosen: TurboSetting,
     /// In whose place it holds.
-    written: Written,
+    written: ConfiguredCount,
 }
 
 /// The file's path.
@@ -63,7 +63,7 @@ pub(super) fn path(state_dir: &Path) -> PathBuf {
 
 /// The choice that holds in place of `written`, if there is one. A file that makes no sense is
 /// reported, and none.
-pub(in crate::app) fn load(state_dir: &Path, written: Written) -> Option<Setting> {
+pub(in crate::app) fn load(state_dir: &Path, written: ConfiguredCount) -> Option<TurboSetting> {
     let path = path(state_dir);
     let bytes = match std::fs::read(&path) {
         Ok(bytes) => bytes,
@@ -73,8 +73,9 @@ pub(in crate::app) fn load(state_dir: &Path, written: Written) -> Option<Setting
             return None;
         }
     };
-    let in_bounds = |saved: &Saved| (1..=limits::INSTANCES_MAX).contains(&saved.chosen.instances);
-    match serde_json::from_slice::<Saved>(&bytes) {
+    let in_bounds =
+        |saved: &ChoiceFile| (1..=limits::INSTANCES_MAX).contains(&saved.chosen.instances);
+    match serde_json::from_slice::<ChoiceFile>(&bytes) {
         Ok(saved) if in_bounds(&saved) => Some(saved.chosen).filter(|_| saved.written == written),
         _ => {
             tracing::warn!("{} makes no sense; [turbo] holds", path.display());
@@ -84,10 +85,14 @@ pub(in crate::app) fn load(state_dir: &Path, written: Written) -> Option<Setting
 }
 
 /// Keep the choice, or have none.
-pub(super) fn save(path: &Path, chosen: Option<Setting>, written: Written) -> io::Result<()> {
+pub(super) fn save(
+    path: &Path,
+    chosen: Option<TurboSetting>,
+    written: ConfiguredCount,
+) -> io::Result<()> {
     match chosen {
         Some(chosen) => {
-            whole_file::replace(path, &serde_json::to_vec_pretty(&Saved { chosen, written })?)
+            whole_file::replace(path, &serde_json::to_vec_pretty(&ChoiceFile { chosen, written })?)
         }
         None => remove(path),
     }
@@ -103,8 +108,8 @@ fn remove(path: &Path) -> io::Result<()> {
 
 /// At a start that has the state directory to itself: say that a choice holds in place of
 /// `[turbo]`, or remove one that was made in place of something else.
-pub(in crate::app) fn settle(state_dir: &Path, chosen: Option<Setting>) {
-    match chosen.map(Setting::count) {
+pub(in crate::app) fn settle(state_dir: &Path, chosen: Option<TurboSetting>) {
+    match chosen.map(TurboSetting::count) {
         Some(instances) => tracing::info!(
             "instances: {instances}, as `rustbalance turbo` has set; [turbo] holds again after \
              `rustbalance turbo reset`"
@@ -123,19 +128,19 @@ pub(in crate::app) fn forget(state_dir: &Path) {
 
 #[cfg(test)]
 mod tests {
-    use super::{Setting, Written, load, path, save};
+    use super::{ConfiguredCount, TurboSetting, load, path, save};
 
     #[test]
     fn a_choice_holds_until_the_configuration_changes() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let at = directory.path();
-        let written = Written { enabled: true, instances: None, daemons: None };
+        let written = ConfiguredCount { enabled: true, instances: None, daemons: None };
         assert_eq!(load(at, written), None);
-        let chosen = Setting { enabled: false, instances: 3 };
+        let chosen = TurboSetting { enabled: false, instances: 3 };
         save(&path(at), Some(chosen), written).expect("the directory can be written");
         assert_eq!(load(at, written), Some(chosen));
-        assert_eq!(load(at, Written { instances: Some(2), ..written }), None);
-        assert_eq!(load(at, Written { enabled: false, ..written }), None);
+        assert_eq!(load(at, ConfiguredCount { instances: Some(2), ..written }), None);
+        assert_eq!(load(at, ConfiguredCount { enabled: false, ..written }), None);
         save(&path(at), None, written).expect("it can be removed");
         save(&path(at), None, written).expect("twice");
         assert_eq!(load(at, written), None);
@@ -145,13 +150,13 @@ mod tests {
     fn a_file_that_makes_no_sense_is_no_choice() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let at = directory.path();
-        let written = Written { enabled: true, instances: None, daemons: None };
+        let written = ConfiguredCount { enabled: true, instances: None, daemons: None };
         for text in ["", "{}", "{\"chosen\":{\"enabled\":true,\"instances\":0},\"written\":"] {
             std::fs::write(path(at), text).expect("a new file");
             assert_eq!(load(at, written), None, "{text}");
         }
         for instances in [0, u16::MAX] {
-            let chosen = Setting { enabled: true, instances };
+            let chosen = TurboSetting { enabled: true, instances };
             save(&path(at), Some(chosen), written).expect("the directory can be written");
             assert_eq!(load(at, written), None, "{instances}");
         }

@@ -8,7 +8,7 @@ use crate::onion::Stage;
 
 /// An in-process instance, as all services together see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct SeenInstance {
     /// Its number.
     pub(super) number: u16,
     /// Its data core.
@@ -27,7 +27,7 @@ pub(super) struct Seen {
 
 /// One change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum TurboStep {
     /// Add an instance on this core.
     Add(u16),
     /// Have this one leave its share to the others.
@@ -39,13 +39,14 @@ pub(super) enum Step {
 }
 
 /// The changes that can be made now, where data cores share `cpus` CPUs.
-pub(super) fn steps(wanted: u16, cpus: usize, seen: &[Seen]) -> Vec<Step> {
-    let mut serving: Vec<&Seen> = seen.iter().filter(|one| one.stage == Stage::Serves).collect();
-    let mut steps: Vec<Step> = seen
+pub(super) fn steps(wanted: u16, cpus: usize, seen: &[SeenInstance]) -> Vec<TurboStep> {
+    let mut serving: Vec<&SeenInstance> =
+        seen.iter().filter(|one| one.stage == Stage::Serves).collect();
+    let mut steps: Vec<TurboStep> = seen
         .iter()
         .filter_map(|one| match one.stage {
-            Stage::Drains if one.is_unnamed => Some(Step::Leave(one.number)),
-            Stage::Leaves if one.is_empty => Some(Step::Remove(one.number)),
+            Stage::Drains if one.is_unnamed => Some(TurboStep::Leave(one.number)),
+            Stage::Leaves if one.is_empty => Some(TurboStep::Remove(one.number)),
             _ => None,
         })
         .collect();
@@ -54,12 +55,12 @@ pub(super) fn steps(wanted: u16, cpus: usize, seen: &[Seen]) -> Vec<Step> {
     // then the newest.
     serving.sort_by_key(|one| (one.has_points, one.drives_a_link, Reverse(one.number)));
     let surplus = serving.len().saturating_sub(usize::from(wanted));
-    steps.extend(serving.iter().take(surplus).map(|one| Step::Drain(one.number)));
+    steps.extend(serving.iter().take(surplus).map(|one| TurboStep::Drain(one.number)));
     // Last: they need numbers and memory that others give back.
     while taken.len() < usize::from(wanted) {
         let Some(core) = next_core(&taken, cpus) else { break };
         taken.push(core);
-        steps.push(Step::Add(core));
+        steps.push(TurboStep::Add(core));
     }
     steps
 }
@@ -75,13 +76,13 @@ fn next_core(taken: &[u16], cpus: usize) -> Option<u16> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Seen, Step, steps};
+    use super::{SeenInstance, TurboStep, steps};
     use crate::limits;
     use crate::onion::Stage;
 
     /// An instance that serves, on the core of its own number.
-    fn serving(number: u16) -> Seen {
-        Seen {
+    fn serving(number: u16) -> SeenInstance {
+        SeenInstance {
             number,
             core: number,
             stage: Stage::Serves,
@@ -94,7 +95,8 @@ mod tests {
 
     #[test]
     fn new_ones_get_cores_of_their_own_and_share_cpus_evenly() {
-        let add = |cores: &[u16]| cores.iter().map(|core| Step::Add(*core)).collect::<Vec<_>>();
+        let add =
+            |cores: &[u16]| cores.iter().map(|core| TurboStep::Add(*core)).collect::<Vec<_>>();
         assert_eq!(steps(4, 4, &[serving(2)]), add(&[0, 1, 3]));
         assert_eq!(steps(5, 2, &[serving(0), serving(1)]), add(&[2, 3, 4]));
         assert_eq!(steps(2, 2, &[serving(1)]), add(&[0]), "not core 3, which has the same CPU");
@@ -105,25 +107,25 @@ mod tests {
 
     #[test]
     fn those_leave_first_that_cost_the_least() {
-        let without_points = Seen { has_points: false, ..serving(0) };
-        let with_a_link = Seen { drives_a_link: true, ..serving(3) };
+        let without_points = SeenInstance { has_points: false, ..serving(0) };
+        let with_a_link = SeenInstance { drives_a_link: true, ..serving(3) };
         let all = [without_points, serving(1), serving(2), with_a_link];
         let drain =
-            |numbers: &[u16]| numbers.iter().map(|one| Step::Drain(*one)).collect::<Vec<_>>();
+            |numbers: &[u16]| numbers.iter().map(|one| TurboStep::Drain(*one)).collect::<Vec<_>>();
         assert_eq!(steps(3, 4, &all), drain(&[0]));
         assert_eq!(steps(1, 4, &all), drain(&[0, 2, 1]), "the one with the link goes on");
     }
 
     #[test]
     fn one_that_leaves_goes_step_by_step_and_another_may_come_in_its_place() {
-        let drains = Seen { stage: Stage::Drains, ..serving(1) };
+        let drains = SeenInstance { stage: Stage::Drains, ..serving(1) };
         assert_eq!(steps(1, 2, &[serving(0), drains]), []);
-        let unnamed = Seen { is_unnamed: true, ..drains };
-        assert_eq!(steps(1, 2, &[serving(0), unnamed]), [Step::Leave(1)]);
-        let leaves = Seen { stage: Stage::Leaves, ..unnamed };
+        let unnamed = SeenInstance { is_unnamed: true, ..drains };
+        assert_eq!(steps(1, 2, &[serving(0), unnamed]), [TurboStep::Leave(1)]);
+        let leaves = SeenInstance { stage: Stage::Leaves, ..unnamed };
         assert_eq!(steps(1, 2, &[serving(0), leaves]), [], "its clients go on");
-        let empty = Seen { is_empty: true, ..leaves };
-        assert_eq!(steps(1, 2, &[serving(0), empty]), [Step::Remove(1)]);
-        assert_eq!(steps(2, 2, &[serving(0), leaves]), [Step::Add(1)], "on the same core");
+        let empty = SeenInstance { is_empty: true, ..leaves };
+        assert_eq!(steps(1, 2, &[serving(0), empty]), [TurboStep::Remove(1)]);
+        assert_eq!(steps(2, 2, &[serving(0), leaves]), [TurboStep::Add(1)], "on the same core");
     }
 }

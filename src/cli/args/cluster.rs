@@ -28,7 +28,7 @@ pub enum Grant {
 
 /// What to do with Roulette.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-pub enum Roulette {
+pub enum RouletteCommand {
     /// The descriptors name all nodes
     Off,
     /// They name other nodes after each epoch (`epoch_s` in [cluster.roulette])
@@ -180,7 +180,7 @@ pub enum ClusterCommand {
     Roulette {
         /// What to do
         #[arg(value_name = "LEVEL")]
-        command: Roulette,
+        command: RouletteCommand,
 
         /// Which running service is meant.
         #[command(flatten)]

@@ -59,7 +59,7 @@ pub enum KeyCommand {
         file: PathBuf,
         /// The program that has published under it: whether its descriptors give the key away
         #[arg(long, value_name = "PROGRAM")]
-        published_by: Option<Published>,
+        published_by: Option<PublishedBy>,
     },
     /// Derive credentials, with which a node publishes for some days and does not have the key;
     /// needs no network
@@ -111,13 +111,13 @@ pub enum KeyCommand {
         file: PathBuf,
         /// The program that has published under it: whether its descriptors give the key away
         #[arg(long, value_name = "PROGRAM")]
-        published_by: Option<Published>,
+        published_by: Option<PublishedBy>,
     },
 }
 
 /// A program that may have given a key away. A key does not say who has published under it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Published {
+pub enum PublishedBy {
     /// GoBalance, which signed with a nonce that is no secret.
     Gobalance,
 }

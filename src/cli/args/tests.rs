@@ -3,8 +3,8 @@
 use clap::{CommandFactory, Parser};
 
 use super::{
-    BackendCommand, Cli, Command, DescriptorCommand, EXIT_USAGE, KeyArgs, KeyCommand, TurboCommand,
-    exit_code,
+    BackendCommand, Cli, CliCommand, DescriptorCommand, EXIT_USAGE, KeyArgs, KeyCommand,
+    TurboCommand, exit_code,
 };
 use crate::runtime::IoChoice;
 
@@ -22,19 +22,19 @@ fn the_definition_is_consistent() {
 #[test]
 fn run_takes_backends_or_a_file_or_the_built_in_page() {
     let line = "run --backend 127.0.0.1:8080 --backend unix:/run/app.sock --instances 4 --io epoll";
-    let Ok(Cli { command: Command::Run(run) }) = read(line) else { panic!("run is read") };
+    let Ok(Cli { command: CliCommand::Run(run) }) = read(line) else { panic!("run is read") };
     let backends: Vec<_> = run.backend.iter().map(ToString::to_string).collect();
     assert_eq!(backends, ["127.0.0.1:8080", "unix:/run/app.sock"]);
     assert_eq!((run.instances, run.io, run.hello), (Some(4), IoChoice::Epoll, false));
     assert_eq!(run.overrides().instances, Some(4));
 
-    let Ok(Cli { command: Command::Run(run) }) = read("run --hello --state-dir /s") else {
+    let Ok(Cli { command: CliCommand::Run(run) }) = read("run --hello --state-dir /s") else {
         panic!("run --hello is read")
     };
     assert!(run.hello && run.backend.is_empty() && run.config.is_none());
     assert_eq!(run.overrides().state_dir.as_deref(), Some(std::path::Path::new("/s")));
 
-    let Ok(Cli { command: Command::Run(run) }) = read("run --config a.toml") else {
+    let Ok(Cli { command: CliCommand::Run(run) }) = read("run --config a.toml") else {
         panic!("run --config is read")
     };
     assert_eq!((run.config, run.io), (Some("a.toml".into()), IoChoice::Auto));
@@ -44,50 +44,50 @@ fn run_takes_backends_or_a_file_or_the_built_in_page() {
 fn the_other_commands_are_read() {
     assert!(matches!(
         read("check --config a.toml --explain"),
-        Ok(Cli { command: Command::Check(check) }) if check.explain
+        Ok(Cli { command: CliCommand::Check(check) }) if check.explain
     ));
-    assert!(matches!(read("doctor"), Ok(Cli { command: Command::Doctor(_) })));
+    assert!(matches!(read("doctor"), Ok(Cli { command: CliCommand::Doctor(_) })));
     assert!(matches!(
         read("key import a b"),
-        Ok(Cli { command: Command::Key(KeyArgs { command: KeyCommand::Import { .. }, .. }) })
+        Ok(Cli { command: CliCommand::Key(KeyArgs { command: KeyCommand::Import { .. }, .. }) })
     ));
     assert!(matches!(
         read("status --json --socket /run/a.sock"),
-        Ok(Cli { command: Command::Status(args) }) if args.json && args.target.socket.is_some()
+        Ok(Cli { command: CliCommand::Status(args) }) if args.json && args.target.socket.is_some()
     ));
     assert!(matches!(
         read("backend drain 127.0.0.1:80 --service a --port 80 --socket s"),
-        Ok(Cli { command: Command::Backend(args) })
+        Ok(Cli { command: CliCommand::Backend(args) })
             if matches!(&args.command, BackendCommand::Drain(one) if one.port == Some(80))
     ));
     assert!(matches!(
         read("backend list --json"),
-        Ok(Cli { command: Command::Backend(args) })
+        Ok(Cli { command: CliCommand::Backend(args) })
             if matches!(args.command, BackendCommand::List { json: true, .. })
     ));
     assert!(matches!(
         read("turbo set 4 --no-wait"),
-        Ok(Cli { command: Command::Turbo(args) })
+        Ok(Cli { command: CliCommand::Turbo(args) })
             if matches!(&args.command, TurboCommand::Set { instances: 4, change } if change.no_wait)
     ));
     assert!(matches!(
         read("events -f --last 20 --json"),
-        Ok(Cli { command: Command::Events(args) })
+        Ok(Cli { command: CliCommand::Events(args) })
             if args.follow && args.json && args.last == Some(20)
     ));
     assert!(matches!(
         read("log info,rustbalance=debug"),
-        Ok(Cli { command: Command::Log(args) })
+        Ok(Cli { command: CliCommand::Log(args) })
             if args.level.as_deref() == Some("info,rustbalance=debug")
     ));
     #[cfg(feature = "top")]
     assert!(matches!(
         read("top --once"),
-        Ok(Cli { command: Command::Top(args) }) if args.once && args.every == 1
+        Ok(Cli { command: CliCommand::Top(args) }) if args.once && args.every == 1
     ));
     assert!(matches!(
         read("descriptor show --json"),
-        Ok(Cli { command: Command::Descriptor(args) })
+        Ok(Cli { command: CliCommand::Descriptor(args) })
             if matches!(args.command, DescriptorCommand::Show { json: true, .. })
     ));
 }

@@ -4,7 +4,7 @@ use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use super::super::args::{KeyCommand, OpeningArgs, Published};
+use super::super::args::{KeyCommand, OpeningArgs, PublishedBy};
 use super::execute;
 
 fn directory() -> tempfile::TempDir {
@@ -129,11 +129,11 @@ fn a_key_that_gobalance_gave_away_is_told_of_and_no_other() {
     run(&KeyCommand::New { file: file.clone() }).expect("a new key");
     let from = |published_by| KeyCommand::Show { file: file.clone(), published_by };
     assert_eq!(run_both(&from(None)).expect("shown").1, "");
-    let (out, err) = run_both(&from(Some(Published::Gobalance))).expect("shown");
+    let (out, err) = run_both(&from(Some(PublishedBy::Gobalance))).expect("shown");
     assert_eq!(out.lines().count(), 2, "standard output is as ever: {out}");
     assert!(err.starts_with("warning: ") && err.contains("move to its address"), "{err}");
     let copy = directory.path().join("copy.key");
-    let published_by = Some(Published::Gobalance);
+    let published_by = Some(PublishedBy::Gobalance);
     let import = KeyCommand::Import { source: file.clone(), file: copy, published_by };
     let (out, err) = run_both(&import).expect("imported");
     assert!(out.lines().count() == 1 && err.contains("can compute the key"), "{out}{err}");

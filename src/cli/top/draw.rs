@@ -15,7 +15,7 @@ use super::look::Looks;
 use super::palette::Palette;
 use super::rows::TABLES;
 use super::text::{fit, width, wrap};
-use super::view::{Mode, View};
+use super::view::{InputMode, View};
 use crate::admin::status::EventStatus;
 use crate::admin::{BackendOrder, BackendRequest};
 
@@ -45,10 +45,10 @@ pub(super) fn draw(view: &mut View, palette: Palette, now: Instant, buffer: &mut
     for (line, (text, style)) in (body.bottom()..).zip(foot.iter().take(foot_lines.into())) {
         buffer.set_stringn(whole.x, line, text, whole.width.into(), *style);
     }
-    if matches!(view.mode, Mode::Watch) && view.notice.is_none() && view.filter.is_empty() {
+    if matches!(view.mode, InputMode::Watch) && view.notice.is_none() && view.filter.is_empty() {
         keys_in_foot(palette, Rect { y: body.bottom(), height: foot_lines, ..whole }, buffer);
     }
-    if view.mode == Mode::Help {
+    if view.mode == InputMode::Help {
         return help(palette, body, buffer);
     }
     // Taken out while the tables are drawn, which changes how they are scrolled.
@@ -179,15 +179,17 @@ fn foot(
     columns: usize,
 ) -> Vec<(String, ratatui_core::style::Style)> {
     let (text, style) = match (&view.mode, &view.notice) {
-        (Mode::Confirm(request), _) => (question(request), palette.selected()),
-        (Mode::Filter, _) => (format!("filter: {}_", view.filter), palette.key()),
-        (Mode::Help, _) => ("any key goes back".to_owned(), palette.quiet()),
-        (Mode::Watch, Some(Ok(text))) => (text.clone(), palette.key()),
-        (Mode::Watch, Some(Err(text))) => (text.clone(), palette.tone(super::cells::Tone::Bad)),
-        (Mode::Watch, None) if !view.filter.is_empty() => {
+        (InputMode::Confirm(request), _) => (question(request), palette.selected()),
+        (InputMode::Filter, _) => (format!("filter: {}_", view.filter), palette.key()),
+        (InputMode::Help, _) => ("any key goes back".to_owned(), palette.quiet()),
+        (InputMode::Watch, Some(Ok(text))) => (text.clone(), palette.key()),
+        (InputMode::Watch, Some(Err(text))) => {
+            (text.clone(), palette.tone(super::cells::Tone::Bad))
+        }
+        (InputMode::Watch, None) if !view.filter.is_empty() => {
             (format!("with {:?} alone; Esc shows all", view.filter), palette.key())
         }
-        (Mode::Watch, None) => (String::new(), palette.plain()),
+        (InputMode::Watch, None) => (String::new(), palette.plain()),
     };
     wrap(&text, columns).into_iter().map(|line| (line, style)).collect()
 }

@@ -10,7 +10,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use super::look::Look;
-use super::view::Event;
+use super::view::TopEvent;
 use crate::admin::client::{self, AskError};
 use crate::admin::status::EventStatus;
 use crate::admin::{BackendOrder, BackendRequest};
@@ -55,17 +55,17 @@ impl Looker {
         mut self,
         every: Duration,
         orders: &Receiver<BackendRequest>,
-        events: &SyncSender<Event>,
+        events: &SyncSender<TopEvent>,
     ) {
         loop {
             let begun = Instant::now();
             let look = self.look().map(Box::new).map_err(|error| error.to_string());
-            if events.send(Event::Look(look)).is_err() {
+            if events.send(TopEvent::Look(look)).is_err() {
                 return;
             }
             match orders.recv_timeout(every.saturating_sub(begun.elapsed())) {
                 Ok(order) => {
-                    if events.send(Event::Ordered(self.order(&order))).is_err() {
+                    if events.send(TopEvent::Ordered(self.order(&order))).is_err() {
                         return;
                     }
                 }
@@ -95,7 +95,7 @@ impl Looker {
 pub(super) fn start(
     looker: Looker,
     every: Duration,
-    events: SyncSender<Event>,
+    events: SyncSender<TopEvent>,
 ) -> std::io::Result<SyncSender<BackendRequest>> {
     let (order, orders) = sync_channel(1);
     let thread = std::thread::Builder::new().name("looker".to_owned());

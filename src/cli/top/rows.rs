@@ -10,7 +10,7 @@ use crate::cli::status::bytes;
 
 /// One table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Table {
+pub(super) enum TopTable {
     /// The instances of every service.
     Instances,
     /// The backends of every service.
@@ -20,9 +20,9 @@ pub(super) enum Table {
 }
 
 /// All, from the top of the screen to its foot.
-pub(super) const TABLES: [Table; 3] = [Table::Instances, Table::Backends, Table::Links];
+pub(super) const TABLES: [TopTable; 3] = [TopTable::Instances, TopTable::Backends, TopTable::Links];
 
-/// Columns of [`Table::Instances`].
+/// Columns of [`TopTable::Instances`].
 const INSTANCES: &[Column] = &[
     names("instance", 8, 0),
     names("service", 7, 3),
@@ -39,7 +39,7 @@ const INSTANCES: &[Column] = &[
     names("reason", 10, 8),
 ];
 
-/// Columns of [`Table::Backends`].
+/// Columns of [`TopTable::Backends`].
 const BACKENDS: &[Column] = &[
     names("backend", 15, 0),
     names("service", 7, 5),
@@ -51,7 +51,7 @@ const BACKENDS: &[Column] = &[
     names("check", 5, 6),
 ];
 
-/// Columns of [`Table::Links`].
+/// Columns of [`TopTable::Links`].
 const LINKS: &[Column] = &[
     words("link to guard", 13, 0),
     numbers("stack", 5, 6),
@@ -62,13 +62,13 @@ const LINKS: &[Column] = &[
     numbers("refused", 7, 5),
 ];
 
-impl Table {
+impl TopTable {
     /// Its columns.
     pub(super) fn columns(self) -> &'static [Column] {
         match self {
-            Table::Instances => INSTANCES,
-            Table::Backends => BACKENDS,
-            Table::Links => LINKS,
+            TopTable::Instances => INSTANCES,
+            TopTable::Backends => BACKENDS,
+            TopTable::Links => LINKS,
         }
     }
 
@@ -78,7 +78,7 @@ impl Table {
         let mut cells = rows.iter().filter_map(|row| row.cells.get(column));
         let title = self.columns()[column].title;
         match (self, title) {
-            (Table::Links, _) => false,
+            (TopTable::Links, _) => false,
             (_, "service") => {
                 let first = cells.next();
                 cells.all(|cell| Some(&cell.text) == first.map(|first| &first.text))
@@ -94,15 +94,15 @@ impl Table {
         let status = &looks.now.status;
         let services = status.services.iter();
         match self {
-            Table::Instances => services
+            TopTable::Instances => services
                 .flat_map(|service| service.instances.iter().map(move |one| (service, one)))
                 .map(|(service, one)| instance(looks, service, one))
                 .collect(),
-            Table::Backends => services
+            TopTable::Backends => services
                 .flat_map(|service| service.backends.iter().map(move |one| (service, one)))
                 .map(|(service, one)| backend(service, one))
                 .collect(),
-            Table::Links => (0..status.links.len()).map(|place| link(looks, place)).collect(),
+            TopTable::Links => (0..status.links.len()).map(|place| link(looks, place)).collect(),
         }
     }
 }

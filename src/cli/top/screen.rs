@@ -12,7 +12,7 @@ use ratatui_crossterm::crossterm::terminal::{
     EnterAlternateScreen, LeaveAlternateScreen, disable_raw_mode, enable_raw_mode,
 };
 
-use super::view::Event;
+use super::view::TopEvent;
 
 /// See the module.
 pub(super) struct Screen {
@@ -57,16 +57,16 @@ impl Drop for Screen {
     }
 }
 
-/// Have the signals that end a process reported as [`Event::End`]. Call it before any other thread
-/// is started: that thread would end the process.
+/// Have the signals that end a process reported as [`TopEvent::End`]. Call it before any other
+/// thread is started: that thread would end the process.
 ///
 /// # Errors
 /// When signals cannot be blocked, or no thread can be started.
-pub(super) fn catch_signals(events: SyncSender<Event>) -> io::Result<()> {
+pub(super) fn catch_signals(events: SyncSender<TopEvent>) -> io::Result<()> {
     let ending = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGQUIT];
     let ending: SigSet = ending.into_iter().collect();
     ending.thread_block()?;
     let thread = std::thread::Builder::new().name("signals".to_owned());
-    thread.spawn(move || while ending.wait().is_ok() && events.send(Event::End).is_ok() {})?;
+    thread.spawn(move || while ending.wait().is_ok() && events.send(TopEvent::End).is_ok() {})?;
     Ok(())
 }

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::look::Look;
 use super::palette::Palette;
-use super::view::{Event, Mode, Task, View};
+use super::view::{InputMode, Task, TopEvent, View};
 use super::{draw, picture};
 use crate::admin::BackendOrder;
 use crate::admin::status::{EventStatus, InstanceRole, ProcessStatus};
@@ -56,7 +56,7 @@ fn status(service: &str, instances: u64, seconds: u64) -> ProcessStatus {
 }
 
 /// A look of that time.
-fn look(begun: Instant, status: ProcessStatus, seconds: u64) -> Event {
+fn look(begun: Instant, status: ProcessStatus, seconds: u64) -> TopEvent {
     let event = |number: u64| EventStatus {
         number,
         at: format!("2026-01-01T00:00:{number:02}Z"),
@@ -65,7 +65,7 @@ fn look(begun: Instant, status: ProcessStatus, seconds: u64) -> Event {
         text: format!("event {number}"),
     };
     let events = (1..=5).map(event).collect();
-    Event::Look(Ok(Box::new(Look { at: begun + Duration::from_secs(seconds), status, events })))
+    TopEvent::Look(Ok(Box::new(Look { at: begun + Duration::from_secs(seconds), status, events })))
 }
 
 /// A view that has looked twice, two seconds apart.
@@ -96,7 +96,7 @@ fn frame(view: &mut View, now: Instant, palette: Palette, size: (u16, u16)) -> V
 
 /// Press a key.
 fn press(view: &mut View, code: KeyCode) -> Task {
-    view.apply(Event::Key(KeyEvent::new(code, KeyModifiers::NONE)))
+    view.apply(TopEvent::Key(KeyEvent::new(code, KeyModifiers::NONE)))
 }
 
 /// Press letters.
@@ -220,7 +220,7 @@ fn long_names_are_cut_and_numbers_stay() {
 #[test]
 fn without_a_service_it_waits_and_says_how_old_the_values_are() {
     let (begun, mut view) = (Instant::now(), View::new());
-    let trouble = || Event::Look(Err("no RustBalance answers on /run/admin.sock".to_owned()));
+    let trouble = || TopEvent::Look(Err("no RustBalance answers on /run/admin.sock".to_owned()));
     view.apply(trouble());
     for size in [(80, 24), (40, 10), (200, 50)] {
         let text = frame(&mut view, begun, PLAIN, size).join("\n");
@@ -274,7 +274,7 @@ fn one_picture_as_text_has_every_row_and_the_rates() {
 #[test]
 fn a_terminal_of_any_size_is_drawn_on() {
     let (mut view, now) = view("main", 5);
-    for mode in [Mode::Watch, Mode::Help, Mode::Filter] {
+    for mode in [InputMode::Watch, InputMode::Help, InputMode::Filter] {
         for size in (1..50).flat_map(|columns| (1..20).map(move |lines| (columns, lines))) {
             view.mode = mode.clone();
             view.active = usize::from(size.0) % 3;
@@ -313,7 +313,7 @@ fn rows_are_sorted_and_filtered_by_keys() {
 fn a_backend_is_drained_after_a_question_and_any_other_key_is_a_no() {
     let (mut view, now) = view("main", 4);
     press(&mut view, KeyCode::Char('d'));
-    assert_eq!(view.mode, Mode::Watch, "no backend was selected yet");
+    assert_eq!(view.mode, InputMode::Watch, "no backend was selected yet");
     press(&mut view, KeyCode::Down);
     press(&mut view, KeyCode::Char('d'));
     for size in [(80, 24), (40, 10)] {
@@ -322,12 +322,12 @@ fn a_backend_is_drained_after_a_question_and_any_other_key_is_a_no() {
         assert!(text.contains("y: yes"), "{text}");
     }
     assert_eq!(press(&mut view, KeyCode::Enter), Task::Nothing);
-    assert_eq!(view.mode, Mode::Watch);
+    assert_eq!(view.mode, InputMode::Watch);
     press(&mut view, KeyCode::Char('d'));
     let Task::Order(request) = press(&mut view, KeyCode::Char('y')) else { panic!("no order") };
     assert_eq!(request.address, "unix:/run/app/second.sock");
     assert_eq!((request.port, request.order), (Some(80), BackendOrder::Drain));
-    view.apply(Event::Ordered(Ok("it gets no new stream".to_owned())));
+    view.apply(TopEvent::Ordered(Ok("it gets no new stream".to_owned())));
     let lines = frame(&mut view, now, RICH, (80, 24));
     assert_eq!(lines[23], "it gets no new stream");
     press(&mut view, KeyCode::Char('r'));

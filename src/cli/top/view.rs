@@ -5,13 +5,13 @@ use ratatui_crossterm::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 
 use super::cells::{Row, Sort, arrange};
 use super::look::{Look, Looks};
-use super::rows::{TABLES, Table};
+use super::rows::{TABLES, TopTable};
 use crate::admin::{BackendOrder, BackendRequest};
 use crate::limits;
 
 /// What happens.
 #[derive(Debug)]
-pub(super) enum Event {
+pub(super) enum TopEvent {
     /// A look at the service, or why there is no answer.
     Look(Result<Box<Look>, String>),
     /// An order was carried out, or refused.
@@ -37,7 +37,7 @@ pub(super) enum Task {
 
 /// What keys mean.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Mode {
+pub(super) enum InputMode {
     /// Look around.
     Watch,
     /// Type a filter.
@@ -50,7 +50,7 @@ pub(super) enum Mode {
 
 /// How one table is looked at.
 #[derive(Debug, Default)]
-pub(super) struct Shown {
+pub(super) struct TableView {
     /// The order of its rows.
     pub(super) sort: Sort,
     /// The key of the selected row; the first one where it is not there.
@@ -66,12 +66,12 @@ pub(super) struct View {
     pub(super) looks: Option<Looks>,
     /// Why there is no newer look.
     pub(super) trouble: Option<String>,
-    /// See [`Mode`].
-    pub(super) mode: Mode,
+    /// See [`InputMode`].
+    pub(super) mode: InputMode,
     /// Which table keys are for.
     pub(super) active: usize,
     /// How the tables are looked at, as in [`TABLES`].
-    pub(super) shown: [Shown; TABLES.len()],
+    pub(super) shown: [TableView; TABLES.len()],
     /// What a row must contain.
     pub(super) filter: String,
     /// What the last order has led to.
@@ -84,7 +84,7 @@ impl View {
         View {
             looks: None,
             trouble: None,
-            mode: Mode::Watch,
+            mode: InputMode::Watch,
             active: 0,
             shown: Default::default(),
             filter: String::new(),
@@ -93,16 +93,16 @@ impl View {
     }
 
     /// Take what happens.
-    pub(super) fn apply(&mut self, event: Event) -> Task {
+    pub(super) fn apply(&mut self, event: TopEvent) -> Task {
         match event {
-            Event::Look(Ok(look)) => {
+            TopEvent::Look(Ok(look)) => {
                 self.looks = Some(Looks::after(self.looks.take(), *look));
                 self.trouble = None;
             }
-            Event::Look(Err(trouble)) => self.trouble = Some(trouble),
-            Event::Ordered(result) => self.notice = Some(result),
-            Event::Key(key) => return self.key(key),
-            Event::End => return Task::End,
+            TopEvent::Look(Err(trouble)) => self.trouble = Some(trouble),
+            TopEvent::Ordered(result) => self.notice = Some(result),
+            TopEvent::Key(key) => return self.key(key),
+            TopEvent::End => return Task::End,
         }
         Task::Nothing
     }
@@ -128,12 +128,12 @@ impl View {
             };
         }
         self.notice = None;
-        match std::mem::replace(&mut self.mode, Mode::Watch) {
-            Mode::Watch => return self.watch(key.code),
-            Mode::Filter => self.type_filter(key.code),
+        match std::mem::replace(&mut self.mode, InputMode::Watch) {
+            InputMode::Watch => return self.watch(key.code),
+            InputMode::Filter => self.type_filter(key.code),
             // Any key closes it.
-            Mode::Help => {}
-            Mode::Confirm(request) => {
+            InputMode::Help => {}
+            InputMode::Confirm(request) => {
                 if matches!(key.code, KeyCode::Char('y' | 'Y')) {
                     return Task::Order(request);
                 }
@@ -146,8 +146,8 @@ impl View {
     fn watch(&mut self, code: KeyCode) -> Task {
         match code {
             KeyCode::Char('q') => return Task::End,
-            KeyCode::Char('?' | 'h') | KeyCode::F(1) => self.mode = Mode::Help,
-            KeyCode::Char('/') => self.mode = Mode::Filter,
+            KeyCode::Char('?' | 'h') | KeyCode::F(1) => self.mode = InputMode::Help,
+            KeyCode::Char('/') => self.mode = InputMode::Filter,
             KeyCode::Esc => self.filter.clear(),
             KeyCode::Tab => self.active = (self.active + 1) % TABLES.len(),
             KeyCode::BackTab => self.active = (self.active + TABLES.len() - 1) % TABLES.len(),
@@ -181,7 +181,7 @@ impl View {
             }
             _ => {}
         }
-        self.mode = Mode::Filter;
+        self.mode = InputMode::Filter;
     }
 
     /// Select another row of the active table.
@@ -208,13 +208,13 @@ impl View {
         let rows = self.rows(self.active);
         let row = rows.get(self.selected(self.active, &rows));
         match row.and_then(|row| row.backend.clone()) {
-            Some(backend) => self.mode = Mode::Confirm(BackendRequest { order, ..backend }),
-            None if TABLES[self.active] == Table::Backends => {
+            Some(backend) => self.mode = InputMode::Confirm(BackendRequest { order, ..backend }),
+            None if TABLES[self.active] == TopTable::Backends => {
                 self.notice = Some(Err("there is no backend here".to_owned()));
             }
             // The next time it means the row that can be seen.
             None => {
-                let backends = TABLES.iter().position(|table| *table == Table::Backends);
+                let backends = TABLES.iter().position(|table| *table == TopTable::Backends);
                 self.active = backends.unwrap_or_default();
                 self.notice = Some(Ok("select a backend, then press the key again".to_owned()));
             }

@@ -9,8 +9,8 @@ use std::process::Command;
 use nix::sys::statvfs::{FsFlags, statvfs};
 
 use super::machine::{Card, Machine};
-use super::profile::{Kind, Setting};
-use super::value::{Form, Value, list_text};
+use super::profile::{Setting, SettingKind};
+use super::value::{Notation, Value, list_text};
 
 /// The file that tells irqbalance, until the machine starts anew (systemd.unit(5)).
 const IRQBALANCE: &str = "/run/systemd/system/irqbalance.service.d/60-rustbalance.conf";
@@ -53,38 +53,44 @@ pub(super) fn every(setting: &Setting, machine: &Machine) -> Vec<Attribute> {
         cards.map(|card| Attribute::Card { card: card.name, letters, name: name.clone() }).collect()
     };
     match setting.kind {
-        Kind::Sysctl | Kind::Listeners => {
+        SettingKind::Sysctl | SettingKind::Listeners => {
             vec![Attribute::File(format!("/proc/sys/{}", setting.name.replace('.', "/")))]
         }
-        Kind::File => matching(&setting.file, machine),
-        Kind::Limit if setting.name == "LimitMEMLOCK" => {
+        SettingKind::File => matching(&setting.file, machine),
+        SettingKind::Limit if setting.name == "LimitMEMLOCK" => {
             vec![Attribute::Limit("Max locked memory")]
         }
-        Kind::Limit => vec![Attribute::Limit("Max open files")],
-        Kind::Boot => vec![Attribute::Boot(setting.name.clone())],
-        Kind::Irqbalance => vec![Attribute::Irqbalance],
-        Kind::Ring => parameter(('g', 'G')),
-        Kind::Channels => parameter(('l', 'L')),
-        Kind::Interrupts | Kind::Receive | Kind::Transmit | Kind::Node => {
-            machine.cards().iter().flat_map(files).collect()
-        }
+        SettingKind::Limit => vec![Attribute::Limit("Max open files")],
+        SettingKind::Boot => vec![Attribute::Boot(setting.name.clone())],
+        SettingKind::Irqbalance => vec![Attribute::Irqbalance],
+        SettingKind::Ring => parameter(('g', 'G')),
+        SettingKind::Channels => parameter(('l', 'L')),
+        SettingKind::Interrupts
+        | SettingKind::Receive
+        | SettingKind::Transmit
+        | SettingKind::Node => machine.cards().iter().flat_map(files).collect(),
     }
 }
 
 /// The attributes in which a setting is wanted on a machine, and the values.
 pub(super) fn of(setting: &Setting, machine: &Machine) -> Vec<Wanted> {
     let value = match setting.kind {
-        Kind::Interrupts | Kind::Receive | Kind::Transmit | Kind::Node => {
+        SettingKind::Interrupts
+        | SettingKind::Receive
+        | SettingKind::Transmit
+        | SettingKind::Node => {
             return of_cards(setting.kind, machine);
         }
-        Kind::Listeners => {
+        SettingKind::Listeners => {
             (!machine.listeners.is_empty()).then(|| Value::Set(machine.listeners.clone()))
         }
-        Kind::Irqbalance => (machine.has_others() && machine.runs(IRQBALANCE_NAME))
+        SettingKind::Irqbalance => (machine.has_others() && machine.runs(IRQBALANCE_NAME))
             .then(|| Value::Set(machine.ours.clone())),
-        Kind::Boot => machine.has_others().then(|| Value::Set(machine.ours.clone())),
-        Kind::Channels => Some(Value::Numbers(vec![machine.others().len() as u64])),
-        Kind::Sysctl | Kind::File | Kind::Limit | Kind::Ring => setting.value.clone(),
+        SettingKind::Boot => machine.has_others().then(|| Value::Set(machine.ours.clone())),
+        SettingKind::Channels => Some(Value::Numbers(vec![machine.others().len() as u64])),
+        SettingKind::Sysctl | SettingKind::File | SettingKind::Limit | SettingKind::Ring => {
+            setting.value.clone()
+        }
     };
     let Some(value) = value else { return Vec::new() };
     let wanted = |attribute| Wanted { attribute, value: value.clone() };
@@ -92,21 +98,21 @@ pub(super) fn of(setting: &Setting, machine: &Machine) -> Vec<Wanted> {
 }
 
 /// See [`of`]; for what each network card has files for.
-fn of_cards(kind: Kind, machine: &Machine) -> Vec<Wanted> {
+fn of_cards(kind: SettingKind, machine: &Machine) -> Vec<Wanted> {
     // It places them itself.
-    if kind == Kind::Interrupts && machine.runs(IRQBALANCE_NAME) {
+    if kind == SettingKind::Interrupts && machine.runs(IRQBALANCE_NAME) {
         return Vec::new();
     }
     let (others, nodes) = (machine.others(), machine.nodes_of_ours());
     // Of `count` files of a card, that with the number `turn`.
     let value = |turn: usize, count: usize| match kind {
-        Kind::Interrupts => {
+        SettingKind::Interrupts => {
             let cpu = others.iter().nth(turn.checked_rem(others.len())?)?;
             Some([*cpu].into())
         }
         // Enough queues reach every CPU by themselves.
-        Kind::Receive => (count < machine.cpus.len()).then(|| others.clone()),
-        Kind::Transmit => (count > 1).then(|| {
+        SettingKind::Receive => (count < machine.cpus.len()).then(|| others.clone()),
+        SettingKind::Transmit => (count > 1).then(|| {
             let cpus = machine.cpus.iter().enumerate();
             cpus.filter(|(index, _)| index % count == turn).map(|(_, cpu)| *cpu).collect()
         }),
@@ -125,18 +131,18 @@ fn of_cards(kind: Kind, machine: &Machine) -> Vec<Wanted> {
 }
 
 /// The files that a network card has for a setting.
-fn files_of(card: &Card, kind: Kind) -> Vec<String> {
+fn files_of(card: &Card, kind: SettingKind) -> Vec<String> {
     let below = format!("/sys/class/net/{}", card.name);
     let queues = |queues: &[String], file: &str| {
         queues.iter().map(|queue| format!("{below}/queues/{queue}/{file}")).collect()
     };
     match kind {
-        Kind::Interrupts => {
+        SettingKind::Interrupts => {
             let file = |number| format!("/proc/irq/{number}/smp_affinity_list");
             card.interrupts.iter().map(file).collect()
         }
-        Kind::Receive => queues(&card.receive, "rps_cpus"),
-        Kind::Transmit => queues(&card.transmit, "xps_cpus"),
+        SettingKind::Receive => queues(&card.receive, "rps_cpus"),
+        SettingKind::Transmit => queues(&card.transmit, "xps_cpus"),
         _ => vec![format!("{below}/device/numa_node")],
     }
 }
@@ -289,7 +295,7 @@ fn run(program: &Path, arguments: &[impl AsRef<std::ffi::OsStr>]) -> io::Result<
 }
 
 /// A value as people read it.
-pub(super) fn shown(form: Form, value: &Value) -> String {
+pub(super) fn shown(form: Notation, value: &Value) -> String {
     match value {
         Value::Numbers(numbers) if numbers[..] == [u64::MAX] => "unlimited".to_owned(),
         Value::Set(set) if set.is_empty() => "none".to_owned(),

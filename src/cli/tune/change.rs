@@ -4,9 +4,9 @@
 use super::attribute::{self, Attribute};
 use super::machine::Machine;
 use super::originals::{Original, Originals, OriginalsError};
-use super::plan::{Change, PlanLine, Step};
+use super::plan::{Change, PlanLine, TuneStep};
 use super::profile::{Profile, Setting};
-use super::value::Form;
+use super::value::Notation;
 
 /// Make the changes of a plan; each line says what became of it.
 ///
@@ -32,7 +32,7 @@ pub(super) fn apply(
 }
 
 /// Make a change.
-fn make(change: &Change, machine: &Machine, originals: &mut Originals) -> (Step, String) {
+fn make(change: &Change, machine: &Machine, originals: &mut Originals) -> (TuneStep, String) {
     let Change { attribute, form, before, after } = change;
     let name = attribute.name();
     let written = attribute.write(machine, after);
@@ -41,15 +41,15 @@ fn make(change: &Change, machine: &Machine, originals: &mut Originals) -> (Step,
         originals.note(&name, before, now);
     }
     match written {
-        Ok(()) if now.as_ref() == Some(after) => (Step::Changed, String::new()),
+        Ok(()) if now.as_ref() == Some(after) => (TuneStep::Changed, String::new()),
         Ok(()) => {
             originals.refuse(&name);
             let now = now.unwrap_or_else(|| "nothing".to_owned());
-            (Step::Refused, format!("the kernel made {now} of {after}"))
+            (TuneStep::Refused, format!("the kernel made {now} of {after}"))
         }
         Err(error) => {
             originals.refuse(&name);
-            (Step::Refused, format!("the system does not take it: {error}"))
+            (TuneStep::Refused, format!("the system does not take it: {error}"))
         }
     }
 }
@@ -78,7 +78,7 @@ pub(super) fn rollback(
             Some((setting, attribute)) => restore(setting, attribute, &original, machine, force),
             None => unknown(&original, machine),
         };
-        if line.step != Step::Left {
+        if line.step != TuneStep::Left {
             originals.forget(&original.attribute);
         }
         lines.push(line);
@@ -104,30 +104,30 @@ fn restore(
     };
     // Another program may have written the file of originals.
     let Some(before) = form.read(&original.before) else {
-        return line(Step::Left, "its original makes no sense: restart the machine".to_owned());
+        return line(TuneStep::Left, "its original makes no sense: restart the machine".to_owned());
     };
     let Some(now) = present(attribute, form, machine) else {
-        return line(Step::Skipped, "it is not there any more".to_owned());
+        return line(TuneStep::Skipped, "it is not there any more".to_owned());
     };
     let before = form.text(&before);
     if now == before {
-        return line(Step::Ok, String::new());
+        return line(TuneStep::Ok, String::new());
     }
     if let Some(shared) = machine.shared.filter(|_| !attribute.is_namespaced()) {
-        return line(Step::Left, shared.to_owned());
+        return line(TuneStep::Left, shared.to_owned());
     }
     if !force && !original.after.contains(&now) {
         let ours = original.after.last().map_or("", String::as_str);
         let note = format!("somebody has changed it since, from {ours}: --force restores it");
-        return line(Step::Left, note);
+        return line(TuneStep::Left, note);
     }
     killed_here();
     match attribute.write(machine, &before) {
         Ok(()) if present(attribute, form, machine).as_ref() == Some(&before) => {
-            line(Step::Restored, String::new())
+            line(TuneStep::Restored, String::new())
         }
-        Ok(()) => line(Step::Left, "the kernel does not take its original".to_owned()),
-        Err(error) => line(Step::Left, format!("the system does not take it: {error}")),
+        Ok(()) => line(TuneStep::Left, "the kernel does not take its original".to_owned()),
+        Err(error) => line(TuneStep::Left, format!("the system does not take it: {error}")),
     }
 }
 
@@ -135,14 +135,14 @@ fn restore(
 fn unknown(original: &Original, machine: &Machine) -> PlanLine {
     let is_gone = !machine.path(&original.attribute).exists();
     let (step, note) = match is_gone {
-        true => (Step::Skipped, "it is not there any more"),
-        false => (Step::Left, "this profile does not have it: give the --profile of `apply`"),
+        true => (TuneStep::Skipped, "it is not there any more"),
+        false => (TuneStep::Left, "this profile does not have it: give the --profile of `apply`"),
     };
     PlanLine::unknown(original, step, note)
 }
 
 /// What an attribute says now, in the form in which we write it.
-fn present(attribute: &Attribute, form: Form, machine: &Machine) -> Option<String> {
+fn present(attribute: &Attribute, form: Notation, machine: &Machine) -> Option<String> {
     let (text, _) = attribute.read(machine).ok()?;
     Some(form.text(&form.read(&text)?))
 }

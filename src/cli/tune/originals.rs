@@ -69,7 +69,7 @@ pub(super) struct Original {
 
 /// What the file says.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Saved {
+struct OriginalsFile {
     /// The number that the kernel has given to this run of the machine.
     boot: String,
     /// In the order of the first writes.
@@ -84,9 +84,9 @@ pub(super) struct Originals {
     /// Where it is.
     path: PathBuf,
     /// What it says.
-    saved: Saved,
+    saved: OriginalsFile,
     /// What is on disk.
-    on_disk: Saved,
+    on_disk: OriginalsFile,
     /// The directory, locked; nothing for those that only read.
     _lock: Option<File>,
 }
@@ -139,12 +139,16 @@ impl Originals {
         let saved = match read {
             Ok(_) => serde_json::from_slice(&text)
                 .map_err(|source| OriginalsError::Broken { path: path.clone(), source })?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Saved::default(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => OriginalsFile::default(),
             Err(source) => return Err(OriginalsError::Io { action: "read", path, source }),
         };
         let on_disk = saved.clone();
         // What an earlier run of the machine had is forgotten.
-        let saved = if saved.boot == boot { saved } else { Saved { boot, ..Saved::default() } };
+        let saved = if saved.boot == boot {
+            saved
+        } else {
+            OriginalsFile { boot, ..OriginalsFile::default() }
+        };
         Ok(Originals { path, saved, on_disk, _lock: lock })
     }
 

@@ -9,14 +9,14 @@ use serde::Serialize;
 use super::attribute::{self, Attribute, Wanted, shown};
 use super::machine::Machine;
 use super::originals::Original;
-use super::profile::{Kind, Profile, Setting, Unit};
+use super::profile::{Profile, Setting, SettingKind, Unit};
 use super::sysctl_d::{self, Setter};
-use super::value::{Direction, Form, Value};
+use super::value::{AllowedChange, Notation, Value};
 
 /// What is to be done about an attribute, or was done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Step {
+pub(super) enum TuneStep {
     /// Nothing: it is as wanted.
     Ok,
     /// `apply` changes it.
@@ -41,7 +41,7 @@ pub(super) enum Step {
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct PlanLine {
     /// What is done.
-    pub(super) step: Step,
+    pub(super) step: TuneStep,
     /// The setting.
     pub(super) name: String,
     /// Where it is.
@@ -53,7 +53,7 @@ pub(super) struct PlanLine {
     /// What its numbers count.
     pub(super) unit: Unit,
     /// Which way it may be changed.
-    pub(super) direction: Direction,
+    pub(super) direction: AllowedChange,
     /// The file and line that set it when the machine starts.
     pub(super) set_by: Option<String>,
     /// Why this is done, where that is not plain.
@@ -77,7 +77,7 @@ pub(super) struct Change {
     /// Where.
     pub(super) attribute: Attribute,
     /// How its value is written.
-    pub(super) form: Form,
+    pub(super) form: Notation,
     /// The value now, as it is written.
     pub(super) before: String,
     /// The new one.
@@ -89,7 +89,7 @@ impl PlanLine {
     pub(super) fn of(
         setting: &Setting,
         attribute: &Attribute,
-        step: Step,
+        step: TuneStep,
         wanted: String,
         note: String,
     ) -> PlanLine {
@@ -112,7 +112,7 @@ impl PlanLine {
     }
 
     /// A line about an original that the profile does not have.
-    pub(super) fn unknown(original: &Original, step: Step, note: &str) -> PlanLine {
+    pub(super) fn unknown(original: &Original, step: TuneStep, note: &str) -> PlanLine {
         PlanLine {
             step,
             name: original.attribute.clone(),
@@ -120,7 +120,7 @@ impl PlanLine {
             now: None,
             wanted: original.before.clone(),
             unit: Unit::Word,
-            direction: Direction::Set,
+            direction: AllowedChange::Set,
             set_by: None,
             note: note.to_owned(),
             why: String::new(),
@@ -134,7 +134,7 @@ impl PlanLine {
 
 /// The whole plan. `with_links` allows changes that may drop a network card's link.
 pub(super) fn plan(profile: &Profile, machine: &Machine, with_links: bool) -> Vec<PlanLine> {
-    let look = Look { machine, with_links, setters: sysctl_d::setters(machine) };
+    let look = Survey { machine, with_links, setters: sysctl_d::setters(machine) };
     let of = |setting| {
         let wanted = attribute::of(setting, machine).into_iter();
         wanted.map(|wanted| look.line(setting, &wanted)).collect::<Vec<_>>()
@@ -143,7 +143,7 @@ pub(super) fn plan(profile: &Profile, machine: &Machine, with_links: bool) -> Ve
 }
 
 /// What a look at a machine needs.
-struct Look<'a> {
+struct Survey<'a> {
     /// The machine.
     machine: &'a Machine,
     /// See [`plan`].
@@ -153,15 +153,16 @@ struct Look<'a> {
 }
 
 /// What is to be done, and why.
-type Decision = (Step, String);
+type Decision = (TuneStep, String);
 
-impl Look<'_> {
+impl Survey<'_> {
     /// The line of an attribute.
     fn line(&self, setting: &Setting, wanted: &Wanted) -> PlanLine {
         let (form, attribute) = (setting.form(), &wanted.attribute);
         let setter = self.setters.get(&setting.name);
         let wanted_text = shown(form, &wanted.value);
-        let mut line = PlanLine::of(setting, attribute, Step::Skipped, wanted_text, String::new());
+        let mut line =
+            PlanLine::of(setting, attribute, TuneStep::Skipped, wanted_text, String::new());
         line.set_by = setter.map(|setter| setter.place.clone());
         let (text, most) = match attribute.read(self.machine) {
             Ok(read) => read,
@@ -182,7 +183,7 @@ impl Look<'_> {
         let aimed = aim(&now);
         line.wanted = shown(form, &aimed);
         if aimed == now || is_enough(setting, &now, &aimed) {
-            line.step = Step::Ok;
+            line.step = TuneStep::Ok;
             return line;
         }
         // What the administrator's file sets counts only where it is not what we want as well.
@@ -191,7 +192,7 @@ impl Look<'_> {
             setter.is_administrators() && theirs.is_none_or(|theirs| aim(&theirs) != theirs)
         };
         (line.step, line.note) = self.decide(setting, attribute, setter.filter(differs));
-        if line.step == Step::Change {
+        if line.step == TuneStep::Change {
             line.change = Some(Change {
                 attribute: attribute.clone(),
                 form,
@@ -209,31 +210,31 @@ impl Look<'_> {
         attribute: &Attribute,
         setter: Option<&Setter>,
     ) -> Decision {
-        if setting.direction == Direction::Report {
-            return (Step::Advice, advice(setting));
+        if setting.direction == AllowedChange::Report {
+            return (TuneStep::Advice, advice(setting));
         }
         if let Some(shared) = self.machine.shared.filter(|_| !attribute.is_namespaced()) {
-            return (Step::Skipped, shared.to_owned());
+            return (TuneStep::Skipped, shared.to_owned());
         }
         if let Some(setter) = setter {
-            return (Step::Kept, format!("{} sets {}, and wins", setter.place, setter.value));
+            return (TuneStep::Kept, format!("{} sets {}, and wins", setter.place, setter.value));
         }
         if attribute.is_read_only(self.machine) {
-            return (Step::Skipped, "it cannot be written here".to_owned());
+            return (TuneStep::Skipped, "it cannot be written here".to_owned());
         }
         if attribute.drops_link() && !self.with_links {
-            return (Step::Advice, "may drop the link: `tune apply --nic` does it".to_owned());
+            return (TuneStep::Advice, "may drop the link: `tune apply --nic` does it".to_owned());
         }
-        (Step::Change, String::new())
+        (TuneStep::Change, String::new())
     }
 }
 
 /// What is to be done by hand.
 fn advice(setting: &Setting) -> String {
     match setting.kind {
-        Kind::Boot => "a boot parameter: GRUB_CMDLINE_LINUX in /etc/default/grub".to_owned(),
-        Kind::Limit => format!("in the service's unit: {}", setting.name),
-        Kind::Node => "choose CPUs of that node in [turbo] cores".to_owned(),
+        SettingKind::Boot => "a boot parameter: GRUB_CMDLINE_LINUX in /etc/default/grub".to_owned(),
+        SettingKind::Limit => format!("in the service's unit: {}", setting.name),
+        SettingKind::Node => "choose CPUs of that node in [turbo] cores".to_owned(),
         _ => "yours to decide: `tune` never changes it".to_owned(),
     }
 }
@@ -242,7 +243,7 @@ fn advice(setting: &Setting) -> String {
 fn is_enough(setting: &Setting, now: &Value, wanted: &Value) -> bool {
     match (now, wanted) {
         (Value::Numbers(now), Value::Numbers(wanted)) => {
-            setting.kind == Kind::Limit && now >= wanted
+            setting.kind == SettingKind::Limit && now >= wanted
         }
         _ => false,
     }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use toml::Spanned;
 
-use super::value::{Direction, Form, Value};
+use super::value::{AllowedChange, Notation, Value};
 use crate::config::{ConfigError, Problem};
 use crate::limits;
 
@@ -27,7 +27,7 @@ const FILES: &[(&str, &str)] = &[
 /// What a setting is a setting of.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Kind {
+pub(super) enum SettingKind {
     /// A sysctl of that name.
     #[default]
     Sysctl,
@@ -87,15 +87,15 @@ pub(super) struct Setting {
     /// Its name: for a sysctl, the sysctl's.
     pub(super) name: String,
     /// What it is a setting of.
-    pub(super) kind: Kind,
-    /// The file, for [`Kind::File`].
+    pub(super) kind: SettingKind,
+    /// The file, for [`SettingKind::File`].
     pub(super) file: String,
     /// The value; `None` where it follows from the machine.
     pub(super) value: Option<Value>,
     /// What it counts.
     pub(super) unit: Unit,
     /// Which way it may be changed.
-    pub(super) direction: Direction,
+    pub(super) direction: AllowedChange,
     /// What it is good for.
     pub(super) why: String,
     /// What may go wrong.
@@ -130,11 +130,11 @@ struct RawFile {
 struct RawSetting {
     name: Spanned<String>,
     #[serde(default)]
-    kind: Kind,
+    kind: SettingKind,
     file: Option<Spanned<String>>,
     value: Spanned<toml::Value>,
     unit: Spanned<Unit>,
-    direction: Spanned<Direction>,
+    direction: Spanned<AllowedChange>,
     why: String,
     danger: String,
     source: String,
@@ -248,13 +248,13 @@ impl RawSetting {
         let is_path = |text: &str, separator| {
             text.split(separator).skip(1).all(|part| !part.is_empty() && part != "..")
         };
-        if self.kind == Kind::Sysctl && !(name.contains('.') && is_path(name, '.')) {
+        if self.kind == SettingKind::Sysctl && !(name.contains('.') && is_path(name, '.')) {
             let fix = "write one as net.core.somaxconn, or a `kind`".to_owned();
             return Err((self.name.span().start, "this is no name of a sysctl".to_owned(), fix));
         }
         let file = self.file.as_ref().map_or("", |file| file.get_ref().as_str());
         let is_kernels = file.starts_with("/sys/") || file.starts_with("/proc/");
-        let file_fits = if self.kind == Kind::File {
+        let file_fits = if self.kind == SettingKind::File {
             is_kernels && is_path(file, '/') && file.matches('*').count() <= 1
         } else {
             file.is_empty()
@@ -265,7 +265,8 @@ impl RawSetting {
             return Err((at, "its `file` does not fit".to_owned(), fix));
         }
         let value = self.value()?;
-        let compares = matches!(self.direction.get_ref(), Direction::Raise | Direction::Lower);
+        let compares =
+            matches!(self.direction.get_ref(), AllowedChange::Raise | AllowedChange::Lower);
         if compares && matches!(value, Some(Value::Word(_))) {
             let fix = "write direction = \"set\" or \"report\"".to_owned();
             let reason = "a word is neither above nor below another".to_owned();
@@ -300,7 +301,7 @@ impl RawSetting {
         }
         let numbers = match self.value.get_ref() {
             toml::Value::String(word) if unit == Unit::Word => {
-                let read = Form::Word.read(word).filter(|_| !word.contains('['));
+                let read = Notation::Word.read(word).filter(|_| !word.contains('['));
                 let wrong = || (at, "this is no word".into(), "write one without blanks".into());
                 return read.ok_or_else(wrong).map(Some);
             }
@@ -329,16 +330,20 @@ impl RawSetting {
     }
 }
 
-impl Kind {
+impl SettingKind {
     /// For what follows from the machine: the word that stands as its value, and its unit.
     fn computed(self) -> Option<(&'static str, Unit)> {
         match self {
-            Kind::Sysctl | Kind::File | Kind::Limit | Kind::Ring => None,
-            Kind::Listeners => Some(("listeners", Unit::Ports)),
-            Kind::Irqbalance | Kind::Boot => Some(("ours", Unit::Cpus)),
-            Kind::Interrupts | Kind::Receive | Kind::Channels => Some(("others", Unit::Cpus)),
-            Kind::Transmit => Some(("each", Unit::Cpus)),
-            Kind::Node => Some(("ours", Unit::Nodes)),
+            SettingKind::Sysctl | SettingKind::File | SettingKind::Limit | SettingKind::Ring => {
+                None
+            }
+            SettingKind::Listeners => Some(("listeners", Unit::Ports)),
+            SettingKind::Irqbalance | SettingKind::Boot => Some(("ours", Unit::Cpus)),
+            SettingKind::Interrupts | SettingKind::Receive | SettingKind::Channels => {
+                Some(("others", Unit::Cpus))
+            }
+            SettingKind::Transmit => Some(("each", Unit::Cpus)),
+            SettingKind::Node => Some(("ours", Unit::Nodes)),
         }
     }
 }
@@ -359,14 +364,14 @@ impl Unit {
 
 impl Setting {
     /// How its value is written.
-    pub(super) fn form(&self) -> Form {
+    pub(super) fn form(&self) -> Notation {
         match self.kind {
-            Kind::Receive | Kind::Transmit => Form::Mask,
-            Kind::Ring | Kind::Channels => Form::Numbers,
+            SettingKind::Receive | SettingKind::Transmit => Notation::Mask,
+            SettingKind::Ring | SettingKind::Channels => Notation::Numbers,
             _ => match self.value {
-                Some(Value::Numbers(_)) => Form::Numbers,
-                Some(Value::Word(_)) => Form::Word,
-                Some(Value::Set(_)) | None => Form::List,
+                Some(Value::Numbers(_)) => Notation::Numbers,
+                Some(Value::Word(_)) => Notation::Word,
+                Some(Value::Set(_)) | None => Notation::List,
             },
         }
     }

@@ -2,7 +2,7 @@
 
 use super::super::args::TuneCommand;
 use super::MEND;
-use super::plan::{PlanLine, Step};
+use super::plan::{PlanLine, TuneStep};
 
 /// A JSON list, an object for each line.
 pub(super) fn json(lines: &[PlanLine]) -> String {
@@ -24,7 +24,7 @@ pub(super) fn human(command: TuneCommand, lines: &[PlanLine]) -> String {
         let count = rest.iter().take_while(|line| alike(line)).count();
         rest = &rest[count..];
         // `verify` tells of drift alone.
-        if command != TuneCommand::Verify || first.step == Step::Change {
+        if command != TuneCommand::Verify || first.step == TuneStep::Change {
             text.push_str(&paragraph(first, count));
         }
     }
@@ -37,9 +37,9 @@ fn paragraph(line: &PlanLine, count: usize) -> String {
     let word = format!("{:?}", line.step).to_lowercase();
     let now = line.now.as_deref().unwrap_or("?");
     let values = match line.step {
-        Step::Ok | Step::Restored => now.to_owned(),
-        Step::Changed => format!("{now} -> {}, done", line.wanted),
-        Step::Skipped if line.now.is_none() => "?".to_owned(),
+        TuneStep::Ok | TuneStep::Restored => now.to_owned(),
+        TuneStep::Changed => format!("{now} -> {}, done", line.wanted),
+        TuneStep::Skipped if line.now.is_none() => "?".to_owned(),
         _ => format!("{now} -> {}", line.wanted),
     };
     let many = if count > 1 { format!(" ({count} times)") } else { String::new() };
@@ -50,7 +50,7 @@ fn paragraph(line: &PlanLine, count: usize) -> String {
         }
     };
     below(&line.note);
-    if line.step == Step::Ok || line.step == Step::Restored {
+    if line.step == TuneStep::Ok || line.step == TuneStep::Restored {
         return text;
     }
     if !line.attribute.ends_with(&line.name.replace('.', "/")) {
@@ -67,23 +67,23 @@ fn paragraph(line: &PlanLine, count: usize) -> String {
 fn summary(command: TuneCommand, lines: &[PlanLine]) -> String {
     let count = |step| lines.iter().filter(|line| line.step == step).count();
     let told = [
-        (Step::Ok, "as wanted"),
-        (Step::Change, "to change"),
-        (Step::Changed, "changed"),
-        (Step::Restored, "restored"),
-        (Step::Left, "left as somebody has set them"),
-        (Step::Kept, "kept as your own files say"),
-        (Step::Advice, "for you to decide"),
-        (Step::Refused, "refused by the system"),
-        (Step::Skipped, "skipped"),
+        (TuneStep::Ok, "as wanted"),
+        (TuneStep::Change, "to change"),
+        (TuneStep::Changed, "changed"),
+        (TuneStep::Restored, "restored"),
+        (TuneStep::Left, "left as somebody has set them"),
+        (TuneStep::Kept, "kept as your own files say"),
+        (TuneStep::Advice, "for you to decide"),
+        (TuneStep::Refused, "refused by the system"),
+        (TuneStep::Skipped, "skipped"),
     ];
     let told = told.into_iter().filter(|(step, _)| count(*step) > 0);
     let told: Vec<String> = told.map(|(step, words)| format!("{} {words}", count(step))).collect();
     let next = match command {
-        TuneCommand::Plan | TuneCommand::Verify if count(Step::Change) > 0 => {
+        TuneCommand::Plan | TuneCommand::Verify if count(TuneStep::Change) > 0 => {
             format!("; to change them: {MEND}")
         }
-        TuneCommand::Apply if count(Step::Changed) > 0 => {
+        TuneCommand::Apply if count(TuneStep::Changed) > 0 => {
             "; to put them back: sudo rustbalance tune rollback".to_owned()
         }
         _ => String::new(),

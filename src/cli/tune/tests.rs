@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use super::change::{apply, rollback};
 use super::machine::Machine;
 use super::originals::{Originals, OriginalsError};
-use super::plan::{PlanLine, Step, plan};
+use super::plan::{PlanLine, TuneStep, plan};
 use super::profile::Profile;
 use crate::config::Config;
 
@@ -168,7 +168,7 @@ fn a_machine_is_tuned_by_its_cores_and_put_back() {
     assert!(!tree.originals().exists());
     let applied = tree.apply();
     let changes = |lines: &[PlanLine], step| lines.iter().filter(|line| line.step == step).count();
-    assert_eq!(changes(&planned, Step::Change), changes(&applied, Step::Changed));
+    assert_eq!(changes(&planned, TuneStep::Change), changes(&applied, TuneStep::Changed));
     for (path, value) in [
         ("proc/sys/net/core/somaxconn", "16384"),
         ("proc/sys/net/ipv4/tcp_rmem", "4096 131072 33554432"),
@@ -189,9 +189,9 @@ fn a_machine_is_tuned_by_its_cores_and_put_back() {
         assert_eq!(tree.read(path), value, "{path}");
     }
     assert!((0..8).all(|cpu| tree.read(&governor(cpu)) == "performance"));
-    assert_eq!(changes(&tree.plan(), Step::Change), 0, "nothing is left to do");
+    assert_eq!(changes(&tree.plan(), TuneStep::Change), 0, "nothing is left to do");
     let restored = tree.rollback(false);
-    assert_eq!(changes(&restored, Step::Restored), changes(&applied, Step::Changed));
+    assert_eq!(changes(&restored, TuneStep::Restored), changes(&applied, TuneStep::Changed));
     let masks = |text: String| text.replace("00000000", "00");
     let after: BTreeMap<_, _> =
         tree.all().into_iter().map(|(path, text)| (path, masks(text))).collect();
@@ -209,11 +209,11 @@ fn advice_names_what_to_do_and_changes_nothing() {
         (line.step, line.now.clone().unwrap_or_default(), line.wanted.clone())
     };
     let expected = |step, now: &str, wanted: &str| (step, now.to_owned(), wanted.to_owned());
-    assert_eq!(told("transparent huge pages"), expected(Step::Advice, "always", "madvise"));
-    assert_eq!(told("LimitNOFILE"), expected(Step::Advice, "4096", "65536"));
-    assert_eq!(told("nohz_full"), expected(Step::Advice, "4-7", "0,4-7"));
-    assert_eq!(told("node of the network card"), expected(Step::Advice, "0", "0-1"));
-    assert_eq!(told("fs.nr_open").0, Step::Skipped, "the tree has none");
+    assert_eq!(told("transparent huge pages"), expected(TuneStep::Advice, "always", "madvise"));
+    assert_eq!(told("LimitNOFILE"), expected(TuneStep::Advice, "4096", "65536"));
+    assert_eq!(told("nohz_full"), expected(TuneStep::Advice, "4-7", "0,4-7"));
+    assert_eq!(told("node of the network card"), expected(TuneStep::Advice, "0", "0-1"));
+    assert_eq!(told("fs.nr_open").0, TuneStep::Skipped, "the tree has none");
 }
 
 /// Proves that without a configuration interrupts are spread over all CPUs: all are ours.
@@ -250,11 +250,11 @@ fn what_somebody_has_changed_since_is_left_until_it_is_forced() {
     for _ in 0..2 {
         let lines = tree.rollback(false);
         let left = line(&lines, "net.core.somaxconn");
-        assert_eq!((left.step, left.now.as_deref()), (Step::Left, Some("30000")));
+        assert_eq!((left.step, left.now.as_deref()), (TuneStep::Left, Some("30000")));
         assert!(left.note.contains("--force"), "{}", left.note);
         assert_eq!(tree.read("proc/sys/vm/swappiness"), "60", "the others are restored");
     }
-    assert_eq!(line(&tree.rollback(true), "net.core.somaxconn").step, Step::Restored);
+    assert_eq!(line(&tree.rollback(true), "net.core.somaxconn").step, TuneStep::Restored);
     assert_eq!(tree.read("proc/sys/net/core/somaxconn"), "4096");
 }
 
@@ -290,13 +290,13 @@ fn the_administrators_own_files_win_and_are_named() {
         let line = line(&lines, name);
         (line.step, line.set_by.clone().unwrap_or_default())
     };
-    let kept = |place: &str| (Step::Kept, place.to_owned());
+    let kept = |place: &str| (TuneStep::Kept, place.to_owned());
     assert_eq!(found("net.core.somaxconn"), kept("/etc/sysctl.d/70-ours.conf:2"));
     assert_eq!(found("net.ipv4.tcp_congestion_control"), kept("/etc/sysctl.d/70-ours.conf:3"));
     let default = "/usr/lib/sysctl.d/50-default.conf:1".to_owned();
-    assert_eq!(found("vm.swappiness"), (Step::Changed, default));
+    assert_eq!(found("vm.swappiness"), (TuneStep::Changed, default));
     // Theirs is wider than ours: both want a change.
-    assert_eq!(found("net.ipv4.ip_local_port_range").0, Step::Changed);
+    assert_eq!(found("net.ipv4.ip_local_port_range").0, TuneStep::Changed);
     assert_eq!(tree.read("proc/sys/net/core/somaxconn"), "4096");
 }
 
@@ -314,8 +314,8 @@ fn originals_lead_to_settings_of_the_profile_alone() {
     assert!(elsewhere.contains("core_pattern") && elsewhere.contains("|/tmp/x"), "{elsewhere}");
     std::fs::write(tree.originals(), elsewhere).expect("it is ours");
     let lines = tree.rollback(true);
-    assert_eq!(line(&lines, "/proc/sys/kernel/core_pattern").step, Step::Left);
-    assert_eq!(line(&lines, "net.core.somaxconn").step, Step::Left);
+    assert_eq!(line(&lines, "/proc/sys/kernel/core_pattern").step, TuneStep::Left);
+    assert_eq!(line(&lines, "net.core.somaxconn").step, TuneStep::Left);
     assert_eq!(tree.read("proc/sys/kernel/core_pattern"), "core");
     assert_eq!(tree.read("proc/sys/net/core/somaxconn"), "16384");
 }

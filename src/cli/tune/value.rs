@@ -17,7 +17,7 @@ pub(super) enum Value {
 
 /// How a value is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum Notation {
     /// Numbers with blanks between them.
     Numbers,
     /// A word; where a file lists all choices, the one in brackets.
@@ -31,7 +31,7 @@ pub(super) enum Form {
 /// Which way a setting may be changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Direction {
+pub(super) enum AllowedChange {
     /// Only up: a larger value stays. A range only grows, a set too; a mask is set where it is
     /// empty.
     Raise,
@@ -43,24 +43,24 @@ pub(super) enum Direction {
     Report,
 }
 
-impl Form {
+impl Notation {
     /// The value that a text says; `None` where it is none of this form.
     pub(super) fn read(self, text: &str) -> Option<Value> {
         let text = text.trim();
         match self {
-            Form::Numbers => {
+            Notation::Numbers => {
                 let numbers: Option<Vec<u64>> =
                     text.split_whitespace().map(|number| number.parse().ok()).collect();
                 numbers.filter(|numbers| !numbers.is_empty()).map(Value::Numbers)
             }
-            Form::Word => {
+            Notation::Word => {
                 let chosen = text.split_once('[').and_then(|(_, rest)| rest.split_once(']'));
                 let word = chosen.map_or(text, |(word, _)| word);
                 let is_word = !word.is_empty() && !word.contains(char::is_whitespace);
                 is_word.then(|| Value::Word(word.to_owned()))
             }
-            Form::List => list(text).map(Value::Set),
-            Form::Mask => mask(text).map(Value::Set),
+            Notation::List => list(text).map(Value::Set),
+            Notation::Mask => mask(text).map(Value::Set),
         }
     }
 
@@ -72,20 +72,20 @@ impl Form {
                 texts.join(" ")
             }
             Value::Word(word) => word.clone(),
-            Value::Set(set) if self == Form::Mask => mask_text(set),
+            Value::Set(set) if self == Notation::Mask => mask_text(set),
             Value::Set(set) => list_text(set),
         }
     }
 }
 
-impl Direction {
+impl AllowedChange {
     /// What is to hold where `now` holds and `wanted` is wanted. `is_range` is for two numbers that
     /// are the ends of a range.
-    pub(super) fn aim(self, form: Form, now: &Value, wanted: &Value, is_range: bool) -> Value {
+    pub(super) fn aim(self, form: Notation, now: &Value, wanted: &Value, is_range: bool) -> Value {
         let upwards = match self {
-            Direction::Raise => true,
-            Direction::Lower => false,
-            Direction::Set | Direction::Report => return wanted.clone(),
+            AllowedChange::Raise => true,
+            AllowedChange::Lower => false,
+            AllowedChange::Set | AllowedChange::Report => return wanted.clone(),
         };
         match (now, wanted) {
             (Value::Numbers(now), Value::Numbers(wanted)) if now.len() == wanted.len() => {
@@ -97,7 +97,7 @@ impl Direction {
                 Value::Numbers(aimed.collect())
             }
             (Value::Set(now), Value::Set(wanted)) => match form {
-                Form::Mask if !now.is_empty() => Value::Set(now.clone()),
+                Notation::Mask if !now.is_empty() => Value::Set(now.clone()),
                 _ => Value::Set(now | wanted),
             },
             _ => wanted.clone(),
@@ -156,10 +156,10 @@ fn mask_text(set: &BTreeSet<u16>) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{Direction, Form, Value};
+    use super::{AllowedChange, Notation, Value};
 
     /// What is to hold, as a text.
-    fn aim(direction: Direction, form: Form, now: &str, wanted: &str) -> String {
+    fn aim(direction: AllowedChange, form: Notation, now: &str, wanted: &str) -> String {
         let read = |text| form.read(text).unwrap_or_else(|| panic!("{text:?} is no {form:?}"));
         let is_range = wanted == "15000 64000";
         form.text(&direction.aim(form, &read(now), &read(wanted), is_range))
@@ -168,36 +168,39 @@ mod tests {
     /// Proves that a value that is already better than the profile's is never made worse.
     #[test]
     fn a_raise_never_lowers_and_a_range_only_grows() {
-        use Direction::{Lower, Raise, Set};
-        assert_eq!(aim(Raise, Form::Numbers, "4096", "16384"), "16384");
-        assert_eq!(aim(Raise, Form::Numbers, "65535", "16384"), "65535");
-        assert_eq!(aim(Raise, Form::Numbers, "4096\t131072\t100", "4096 1 200"), "4096 131072 200");
-        assert_eq!(aim(Raise, Form::Numbers, "32768\t60999", "15000 64000"), "15000 64000");
-        assert_eq!(aim(Raise, Form::Numbers, "1024 65000", "15000 64000"), "1024 65000");
-        assert_eq!(aim(Lower, Form::Numbers, "1", "10"), "1");
-        assert_eq!(aim(Set, Form::Numbers, "1", "10"), "10");
-        assert_eq!(aim(Raise, Form::List, "8080,9000-9001", "8081"), "8080-8081,9000-9001");
-        assert_eq!(aim(Raise, Form::Mask, "00000000", "f"), "0000000f");
-        assert_eq!(aim(Raise, Form::Mask, "2", "f"), "00000002", "somebody has chosen");
+        use AllowedChange::{Lower, Raise, Set};
+        assert_eq!(aim(Raise, Notation::Numbers, "4096", "16384"), "16384");
+        assert_eq!(aim(Raise, Notation::Numbers, "65535", "16384"), "65535");
+        assert_eq!(
+            aim(Raise, Notation::Numbers, "4096\t131072\t100", "4096 1 200"),
+            "4096 131072 200"
+        );
+        assert_eq!(aim(Raise, Notation::Numbers, "32768\t60999", "15000 64000"), "15000 64000");
+        assert_eq!(aim(Raise, Notation::Numbers, "1024 65000", "15000 64000"), "1024 65000");
+        assert_eq!(aim(Lower, Notation::Numbers, "1", "10"), "1");
+        assert_eq!(aim(Set, Notation::Numbers, "1", "10"), "10");
+        assert_eq!(aim(Raise, Notation::List, "8080,9000-9001", "8081"), "8080-8081,9000-9001");
+        assert_eq!(aim(Raise, Notation::Mask, "00000000", "f"), "0000000f");
+        assert_eq!(aim(Raise, Notation::Mask, "2", "f"), "00000002", "somebody has chosen");
     }
 
     /// Proves that what the kernel writes is read, and written as it takes it.
     #[test]
     fn lists_masks_and_choices_are_read_as_the_kernel_writes_them() {
         assert_eq!(
-            Form::Word.read("always [madvise] never\n"),
+            Notation::Word.read("always [madvise] never\n"),
             Some(Value::Word("madvise".into()))
         );
-        assert_eq!(Form::Word.read("two words"), None);
-        assert_eq!(Form::Numbers.read("-1"), None);
-        assert_eq!(Form::Numbers.read(""), None);
-        assert_eq!(Form::List.read("0-x"), None);
-        let high = Form::Mask.read("00000001,80000000,00000003").expect("a mask");
-        assert_eq!(Form::List.text(&high), "0-1,63-64");
-        assert_eq!(Form::Mask.text(&high), "00000001,80000000,00000003");
-        let empty = Form::List.read("\n").expect("an empty list");
+        assert_eq!(Notation::Word.read("two words"), None);
+        assert_eq!(Notation::Numbers.read("-1"), None);
+        assert_eq!(Notation::Numbers.read(""), None);
+        assert_eq!(Notation::List.read("0-x"), None);
+        let high = Notation::Mask.read("00000001,80000000,00000003").expect("a mask");
+        assert_eq!(Notation::List.text(&high), "0-1,63-64");
+        assert_eq!(Notation::Mask.text(&high), "00000001,80000000,00000003");
+        let empty = Notation::List.read("\n").expect("an empty list");
         assert_eq!(
-            (Form::List.text(&empty), Form::Mask.text(&empty)),
+            (Notation::List.text(&empty), Notation::Mask.text(&empty)),
             ("".into(), "00000000".into())
         );
     }

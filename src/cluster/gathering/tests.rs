@@ -7,13 +7,13 @@ use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::{Step, decide, is_better};
+use super::{GatherStep, decide, is_better};
 use crate::cluster::command::{Command, MemberId, Name32, Outcome, Written};
 use crate::cluster::files::Membership;
 use crate::cluster::link::ClusterId;
 use crate::cluster::member::Founding;
 use crate::cluster::protocol::Met;
-use crate::cluster::state::{Member, State};
+use crate::cluster::state::{MemberRecord, State};
 use crate::cluster::ticket::Door;
 use crate::limits::{
     CLUSTER_ISLAND_SECONDS_DEFAULT, CLUSTER_OTHERS_SECONDS, CLUSTER_VOTER_SILENCE_SECONDS,
@@ -186,14 +186,14 @@ impl World {
         let is_over = one.since.is_some_and(|since| self.now >= since + REFOUND);
         match decide(machine, &one.kept, &met, is_over) {
             None => {}
-            Some(Step::Stay) => panic!("none was evicted: {met:?}"),
-            Some(Step::Join(door)) => {
+            Some(GatherStep::Stay) => panic!("none was evicted: {met:?}"),
+            Some(GatherStep::Join(door)) => {
                 let Stage::Member(cluster, _) = self.machines[&door.machine].stage else {
                     panic!("a member has answered");
                 };
                 self.join(machine, cluster);
             }
-            Some(Step::Found(founding)) => self.found(machine, founding),
+            Some(GatherStep::Found(founding)) => self.found(machine, founding),
         }
     }
 
@@ -279,7 +279,7 @@ impl World {
     /// publishes.
     fn lead(&mut self, id: ClusterId) {
         let members = self.clusters[&id].state.members().clone();
-        let is_there = |(member, one): &(&MemberId, &Member)| {
+        let is_there = |(member, one): &(&MemberId, &MemberRecord)| {
             self.machines[&one.machine].stage == Stage::Member(id, **member)
         };
         let there = members.iter().filter(is_there);
@@ -287,7 +287,7 @@ impl World {
         else {
             return;
         };
-        let is_heard = |(member, one): &(&MemberId, &Member)| {
+        let is_heard = |(member, one): &(&MemberId, &MemberRecord)| {
             is_there(&(*member, *one))
                 && (one.machine == leader || self.reaches(leader, one.machine))
         };

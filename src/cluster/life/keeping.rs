@@ -37,8 +37,10 @@ fn store(
             names.extend(before_names.iter().find(|one| one.machine == away).cloned());
         }
     }
-    let name =
-        |one: &crate::cluster::state::Member| Away { machine: one.machine, name: one.name.clone() };
+    let name = |one: &crate::cluster::state::MemberRecord| Away {
+        machine: one.machine,
+        name: one.name.clone(),
+    };
     names.extend(state.members().values().map(name));
     let (known, lost) = (state.known().collect(), state.lost().to_vec());
     let changed = state.changed().max(state.votes_since());

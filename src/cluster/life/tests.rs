@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 use tokio::task::AbortHandle;
 
-use super::{Life, OrderError, Stage};
+use super::{Life, LifeStage, OrderError};
 use crate::cluster::command::{Command, Name32};
 use crate::cluster::files::Membership;
 use crate::cluster::gathering::share;
@@ -108,7 +108,7 @@ impl Machine {
 
     /// Whether it looks for the others.
     fn gathers(&self) -> bool {
-        matches!(*self.life().stage().borrow(), Stage::Gathering)
+        matches!(*self.life().stage().borrow(), LifeStage::Gathering)
     }
 
     /// A ticket of this machine's.
@@ -280,7 +280,7 @@ fn who_was_evicted_needs_a_ticket_and_who_has_left_looks_for_nobody() {
     run(async {
         let machines = cluster(3).await;
         let is_outside =
-            |at: usize| matches!(*machines[at].life().stage().borrow(), Stage::Outside);
+            |at: usize| matches!(*machines[at].life().stage().borrow(), LifeStage::Outside);
         machines[0].life().evict("node-2").await.expect("it is there");
         until("it is out", || is_outside(1)).await;
         let unknown = machines[0].life().evict("node-2").await;
@@ -314,7 +314,7 @@ fn who_is_away_can_be_evicted_by_name() {
         }
         machines[2].start();
         until("it needs a ticket", || {
-            matches!(*machines[2].life().stage().borrow(), Stage::Outside)
+            matches!(*machines[2].life().stage().borrow(), LifeStage::Outside)
         })
         .await;
         assert_eq!(machines[0].members(), 2);

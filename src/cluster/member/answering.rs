@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use super::{Heard, Member, MemberError, PATIENCE, RETRY, STRANGERS_BYTES_MAX, lock};
 use crate::base::repeats::Repeats;
 use crate::cluster::clock;
-use crate::cluster::command::{Command, MemberId, Name32, Outcome, Refusal, Written};
+use crate::cluster::command::{Command, MemberId, Name32, Outcome, Rejection, Written};
 use crate::cluster::keys::{KeyRequest, NotGiven, Sealed, hand_out};
 use crate::cluster::link::{Link, LinkError, Route};
 use crate::cluster::protocol::{Answer, Arrival, Committed, Met, Report, Request};
@@ -206,7 +206,7 @@ impl Member {
                 Request::Join(arrival) => {
                     let answer = match self.let_in(link.peer(), arrival).await {
                         Ok(welcome) => Answer::Welcome(welcome),
-                        Err(MemberError::Refused(Refusal::Stranger)) => Answer::Stranger,
+                        Err(MemberError::Refused(Rejection::Stranger)) => Answer::Stranger,
                         Err(
                             error @ (MemberError::Refused(_)
                             | MemberError::Ticket(_)
@@ -376,14 +376,14 @@ impl Member {
         if texts.map(String::len).max() > Some(CLUSTER_TEXT_BYTES_MAX)
             || addresses.len() > CLUSTER_ADDRESSES_MAX
         {
-            return Err(Refusal::TooLong.into());
+            return Err(Rejection::TooLong.into());
         }
         let ticket = match ticket {
             Some(text) => {
                 Some(Ticket::read(&text)?.check(cluster, &state, machine, SystemTime::now())?)
             }
             None if state.is_known(machine) => None,
-            None => return Err(Refusal::Stranger.into()),
+            None => return Err(Rejection::Stranger.into()),
         };
         let replaces = lives(&state);
         self.check_comer(&state, &replaces, (ticket.is_some(), &services)).await?;

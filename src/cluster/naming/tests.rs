@@ -6,7 +6,7 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::{Dealer, Kept, Level, Naming, Points, Pool, Rules};
+use super::{Dealer, Kept, Level, Naming, PointCounts, Pool, Rules};
 use crate::cluster::command::Name32;
 
 /// So many machines.
@@ -32,7 +32,7 @@ struct Table {
     /// Machines that are flooded.
     flooded: BTreeSet<Name32>,
     /// How many introduction points machines have.
-    points: Points,
+    points: PointCounts,
     /// No epoch ends before.
     shortest: Duration,
     /// Between two looks.
@@ -45,7 +45,7 @@ impl Table {
         let chance = StdRng::seed_from_u64(seed);
         let (dealer, naming, flooded) = (Dealer::new(rules), Naming::default(), BTreeSet::new());
         let (shortest, step) = (Duration::from_secs(598), Duration::from_secs(1));
-        let (now, points) = (Duration::ZERO, Points::new());
+        let (now, points) = (Duration::ZERO, PointCounts::new());
         Table { dealer, naming, now, chance, flooded, points, shortest, step }
     }
 

@@ -6,9 +6,9 @@ use std::time::SystemTime;
 
 use super::Node;
 use crate::cluster::clock;
-use crate::cluster::command::{Command, MemberId, Name32, Refusal};
+use crate::cluster::command::{Command, MemberId, Name32, Rejection};
 use crate::cluster::member::MemberError;
-use crate::cluster::naming::{Dealer, Kept, Level, Naming, Points, Pool};
+use crate::cluster::naming::{Dealer, Kept, Level, Naming, PointCounts, Pool};
 use crate::cluster::protocol::{Report, Served};
 use crate::cluster::state::State;
 
@@ -46,7 +46,7 @@ impl SeenNaming {
 
 impl Node {
     /// The machines of the cluster that live and have introduction points, and how many.
-    fn able(&self, state: &State) -> Points {
+    fn able(&self, state: &State) -> PointCounts {
         let (me, sisters) = (self.member.id(), self.sisters());
         let of = |all: &[Served]| -> usize {
             all.iter().filter(|one| one.percent > 0).map(|one| one.points.len()).sum()
@@ -172,7 +172,7 @@ impl Node {
     /// [`MemberError`]; nothing has changed then.
     pub async fn replace(&self, id: MemberId) -> Result<u64, MemberError> {
         let state = self.member.state().borrow().clone();
-        let machine = state.members().get(&id).ok_or(Refusal::NoMember)?.machine;
+        let machine = state.members().get(&id).ok_or(Rejection::NoMember)?.machine;
         let points = self.able(&state);
         let mut able: BTreeSet<Name32> = points.keys().copied().collect();
         // One that was replaced a moment ago still has its flooded points.

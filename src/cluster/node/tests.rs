@@ -7,7 +7,7 @@ use tokio::net::TcpSocket;
 use tokio::task::AbortHandle;
 
 use super::{Node, Waits};
-use crate::cluster::command::{Command, Name32, Refusal};
+use crate::cluster::command::{Command, Name32, Rejection};
 use crate::cluster::member::tests::{founder, join, run, ticket};
 use crate::cluster::member::{Member, MemberError};
 use crate::cluster::naming::{Kept, Rules};
@@ -45,7 +45,7 @@ impl Worker {
         loop {
             let done = self.node.announce(name(1), counter, vec![document]).await;
             match done {
-                Err(MemberError::Refused(Refusal::OldToken)) if begun.elapsed() < LONGEST => {}
+                Err(MemberError::Refused(Rejection::OldToken)) if begun.elapsed() < LONGEST => {}
                 done => return done,
             }
             tokio::task::yield_now().await;
@@ -119,13 +119,13 @@ fn one_member_publishes_and_another_one_when_it_dies() {
         workers[first].announce(10, 2).await.expect("it was announced");
         for other in workers.iter().filter(|other| !other.node.is_publisher()) {
             let refused = other.node.announce(name(1), 20, vec![3]).await;
-            assert!(matches!(refused, Err(MemberError::Refused(Refusal::OldToken))));
+            assert!(matches!(refused, Err(MemberError::Refused(Rejection::OldToken))));
         }
 
         workers[first].die().await;
         let second = publisher(&workers, Some(first)).await;
         let low = workers[second].announce(10, 4).await;
-        assert!(matches!(low, Err(MemberError::Refused(Refusal::OldCounter))), "{low:?}");
+        assert!(matches!(low, Err(MemberError::Refused(Rejection::OldCounter))), "{low:?}");
         workers[second].announce(11, 4).await.expect("it has the right, and the counter is new");
         until("the dead one's right ends", || !workers[first].node.is_publisher()).await;
     });

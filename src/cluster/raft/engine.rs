@@ -9,9 +9,9 @@ use openraft::errors::{ClientWriteError, ForwardToLeader, RaftError};
 use openraft::{ChangeMembers, Config, Instant as _, Raft, RaftMetrics, SnapshotPolicy};
 use tokio::sync::watch;
 
-use super::log::Log;
-use super::machine::Machine;
-use super::network::{Asker, MemberClients, Question};
+use super::log::MemoryLog;
+use super::machine::StateMachine;
+use super::network::{Asker, MemberClients, RaftQuestion};
 use super::{Peer, Types};
 use crate::cluster::command::{MemberId, Outcome, Written};
 use crate::cluster::link::{Link, LinkError, Route};
@@ -66,7 +66,7 @@ pub enum Wrote {
 #[derive(Clone)]
 pub struct RaftLog {
     /// The log.
-    raft: Raft<Types, Machine<Types>>,
+    raft: Raft<Types, StateMachine<Types>>,
     /// What members agree on.
     state: watch::Receiver<Arc<State>>,
 }
@@ -78,8 +78,8 @@ impl RaftLog {
     /// [`EngineError`].
     pub async fn start(asker: &Arc<Asker>, pace: Pace) -> Result<RaftLog, EngineError> {
         let config = Arc::new(config(pace).validate().map_err(|error| EngineError::new(&error))?);
-        let ((machine, state), lines) = (Machine::new(), MemberClients(Arc::clone(asker)));
-        let raft = Raft::new(asker.id, config, lines, Log::default(), machine).await;
+        let ((machine, state), lines) = (StateMachine::new(), MemberClients(Arc::clone(asker)));
+        let raft = Raft::new(asker.id, config, lines, MemoryLog::default(), machine).await;
         Ok(RaftLog { raft: raft.map_err(|error| EngineError::new(&error))?, state })
     }
 
@@ -124,7 +124,7 @@ impl RaftLog {
     /// [`LinkError`].
     pub async fn answer(
         &self,
-        question: Question,
+        question: RaftQuestion,
         link: &mut Link,
         route: Route,
     ) -> Result<(), LinkError> {

@@ -10,13 +10,13 @@ use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::type_config::alias::{EntryOf, LogIdOf, VoteOf};
 
-use super::Kind;
+use super::RaftTypes;
 
 /// See the module. Clones share it.
-pub struct Log<C: Kind>(Arc<Mutex<Contents<C>>>);
+pub struct MemoryLog<C: RaftTypes>(Arc<Mutex<Contents<C>>>);
 
-/// See [`Log`].
-struct Contents<C: Kind> {
+/// See [`MemoryLog`].
+struct Contents<C: RaftTypes> {
     /// The member's vote.
     vote: Option<VoteOf<C>>,
     /// The last entry that was dropped.
@@ -25,27 +25,27 @@ struct Contents<C: Kind> {
     entries: BTreeMap<u64, EntryOf<C>>,
 }
 
-impl<C: Kind> Default for Log<C> {
-    fn default() -> Log<C> {
+impl<C: RaftTypes> Default for MemoryLog<C> {
+    fn default() -> MemoryLog<C> {
         let contents = Contents { vote: None, dropped: None, entries: BTreeMap::new() };
-        Log(Arc::new(Mutex::new(contents)))
+        MemoryLog(Arc::new(Mutex::new(contents)))
     }
 }
 
-impl<C: Kind> Clone for Log<C> {
-    fn clone(&self) -> Log<C> {
-        Log(Arc::clone(&self.0))
+impl<C: RaftTypes> Clone for MemoryLog<C> {
+    fn clone(&self) -> MemoryLog<C> {
+        MemoryLog(Arc::clone(&self.0))
     }
 }
 
-impl<C: Kind> Log<C> {
+impl<C: RaftTypes> MemoryLog<C> {
     /// What is in it.
     fn lock(&self) -> MutexGuard<'_, Contents<C>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl<C: Kind> RaftLogReader<C> for Log<C> {
+impl<C: RaftTypes> RaftLogReader<C> for MemoryLog<C> {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
@@ -58,8 +58,8 @@ impl<C: Kind> RaftLogReader<C> for Log<C> {
     }
 }
 
-impl<C: Kind> RaftLogStorage<C> for Log<C> {
-    type LogReader = Log<C>;
+impl<C: RaftTypes> RaftLogStorage<C> for MemoryLog<C> {
+    type LogReader = MemoryLog<C>;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<C>> {
         let contents = self.lock();
@@ -68,7 +68,7 @@ impl<C: Kind> RaftLogStorage<C> for Log<C> {
         Ok(LogState { last_purged_log_id, last_log_id: last.or(last_purged_log_id) })
     }
 
-    async fn get_log_reader(&mut self) -> Log<C> {
+    async fn get_log_reader(&mut self) -> MemoryLog<C> {
         self.clone()
     }
 
@@ -107,16 +107,18 @@ mod tests {
     use openraft::StorageError;
     use openraft::testing::log::{StoreBuilder, Suite};
 
-    use super::Log;
+    use super::MemoryLog;
     use crate::cluster::raft::Types;
-    use crate::cluster::raft::machine::Machine;
+    use crate::cluster::raft::machine::StateMachine;
 
     /// Makes an empty log and an empty state.
     struct Empty;
 
-    impl StoreBuilder<Types, Log<Types>, Machine<Types>> for Empty {
-        async fn build(&self) -> Result<((), Log<Types>, Machine<Types>), StorageError<Types>> {
-            Ok(((), Log::default(), Machine::new().0))
+    impl StoreBuilder<Types, MemoryLog<Types>, StateMachine<Types>> for Empty {
+        async fn build(
+            &self,
+        ) -> Result<((), MemoryLog<Types>, StateMachine<Types>), StorageError<Types>> {
+            Ok(((), MemoryLog::default(), StateMachine::new().0))
         }
     }
 

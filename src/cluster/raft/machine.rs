@@ -9,12 +9,12 @@ use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMe
 use openraft::{EntryPayload, OptionalSend};
 use tokio::sync::watch;
 
-use super::Kind;
+use super::RaftTypes;
 use crate::cluster::command::Outcome;
 use crate::cluster::state::State;
 
 /// See the module.
-pub struct Machine<C: Kind> {
+pub struct StateMachine<C: RaftTypes> {
     /// The state, as everybody sees it.
     state: watch::Sender<Arc<State>>,
     /// The last entry in it.
@@ -22,37 +22,37 @@ pub struct Machine<C: Kind> {
     /// The members that vote and those that listen, as Raft has them.
     membership: StoredMembershipOf<C>,
     /// The last snapshot, made here or received.
-    snapshot: Kept<C>,
+    snapshot: LastSnapshot<C>,
 }
 
-impl<C: Kind> Machine<C> {
+impl<C: RaftTypes> StateMachine<C> {
     /// Nothing is agreed on yet. Also the reading end of the state.
-    pub fn new() -> (Machine<C>, watch::Receiver<Arc<State>>) {
+    pub fn new() -> (StateMachine<C>, watch::Receiver<Arc<State>>) {
         let (state, reader) = watch::channel(Arc::default());
         let membership = StoredMembershipOf::<C>::default();
-        (Machine { state, applied: None, membership, snapshot: Arc::default() }, reader)
+        (StateMachine { state, applied: None, membership, snapshot: Arc::default() }, reader)
     }
 }
 
 /// The last snapshot.
-type Kept<C> = Arc<Mutex<Option<SnapshotOf<C, Vec<u8>>>>>;
+type LastSnapshot<C> = Arc<Mutex<Option<SnapshotOf<C, Vec<u8>>>>>;
 
 /// Keep this snapshot in place of the last one.
-fn keep<C: Kind>(kept: &Kept<C>, snapshot: &SnapshotOf<C, Vec<u8>>) {
+fn keep<C: RaftTypes>(kept: &LastSnapshot<C>, snapshot: &SnapshotOf<C, Vec<u8>>) {
     *kept.lock().unwrap_or_else(PoisonError::into_inner) = Some(snapshot.clone());
 }
 
 /// Writes a state down.
-pub struct Writer<C: Kind> {
+pub struct Writer<C: RaftTypes> {
     /// Where the snapshot is kept.
-    kept: Kept<C>,
+    kept: LastSnapshot<C>,
     /// The state.
     state: Arc<State>,
     /// What it is.
     meta: SnapshotMetaOf<C>,
 }
 
-impl<C: Kind> RaftSnapshotBuilder<C> for Writer<C> {
+impl<C: RaftTypes> RaftSnapshotBuilder<C> for Writer<C> {
     type SnapshotData = Vec<u8>;
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<C, Vec<u8>>> {
@@ -63,7 +63,7 @@ impl<C: Kind> RaftSnapshotBuilder<C> for Writer<C> {
     }
 }
 
-impl<C: Kind> RaftStateMachine<C> for Machine<C> {
+impl<C: RaftTypes> RaftStateMachine<C> for StateMachine<C> {
     type SnapshotData = Vec<u8>;
     type SnapshotBuilder = Writer<C>;
 

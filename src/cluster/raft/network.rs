@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 
-use super::machine::Machine;
+use super::machine::StateMachine;
 use super::{Peer, Types};
 use crate::cluster::clock;
 use crate::cluster::command::MemberId;
@@ -33,7 +33,7 @@ const HEARTBEATS_PER_APPEND: u32 = 5;
 
 /// What a member's Raft asks another's.
 #[derive(Serialize, Deserialize)]
-pub enum Question {
+pub enum RaftQuestion {
     /// Take in these entries.
     Append(AppendEntriesRequest<Types>),
     /// Vote for us.
@@ -46,27 +46,29 @@ pub enum Question {
     Snapshot(VoteOf<Types>, SnapshotMetaOf<Types>, Vec<u8>),
 }
 
-impl Question {
+impl RaftQuestion {
     /// Answer it on the link that it came by.
     ///
     /// # Errors
     /// [`LinkError`]. Where our Raft has ended, nothing is answered, and the link is to be closed.
     pub async fn answer(
         self,
-        raft: &Raft<Types, Machine<Types>>,
+        raft: &Raft<Types, StateMachine<Types>>,
         link: &mut Link,
         route: Route,
     ) -> Result<(), LinkError> {
         match self {
-            Question::Append(request) => {
+            RaftQuestion::Append(request) => {
                 reply(link, route, raft.append_entries(request).await).await
             }
-            Question::Vote(request) => reply(link, route, raft.vote(request).await).await,
-            Question::PreVote(request) => reply(link, route, raft.pre_vote(request).await).await,
-            Question::Transfer(request) => {
+            RaftQuestion::Vote(request) => reply(link, route, raft.vote(request).await).await,
+            RaftQuestion::PreVote(request) => {
+                reply(link, route, raft.pre_vote(request).await).await
+            }
+            RaftQuestion::Transfer(request) => {
                 reply(link, route, raft.handle_transfer_leader(request).await).await
             }
-            Question::Snapshot(vote, meta, snapshot) => {
+            RaftQuestion::Snapshot(vote, meta, snapshot) => {
                 let snapshot = SnapshotOf::<Types, Vec<u8>> { meta, snapshot };
                 reply(link, route, raft.install_full_snapshot(vote, snapshot).await).await
             }
@@ -87,8 +89,8 @@ async fn reply<T: Serialize, E>(
 /// A question as a member reads it among all requests (`cluster::member::Request`).
 #[derive(Serialize)]
 enum RaftRequest {
-    /// See [`Question`].
-    Raft(Question),
+    /// See [`RaftQuestion`].
+    Raft(RaftQuestion),
 }
 
 /// Who asks.
@@ -177,7 +179,7 @@ impl MemberClient {
     /// [`MemberClient::ask`], for Raft.
     async fn ask_for_raft<T: DeserializeOwned>(
         &mut self,
-        question: Question,
+        question: RaftQuestion,
         patience: Duration,
     ) -> Result<T, Unreachable<Types>> {
         let asked = self.ask(&RaftRequest::Raft(question), patience).await;
@@ -222,7 +224,7 @@ impl RaftNetworkV2<Types> for MemberClient {
             true => option.hard_ttl(),
             false => option.hard_ttl() * HEARTBEATS_PER_APPEND,
         };
-        Ok(self.ask_for_raft(Question::Append(request), patience).await?)
+        Ok(self.ask_for_raft(RaftQuestion::Append(request), patience).await?)
     }
 
     async fn vote(
@@ -230,7 +232,7 @@ impl RaftNetworkV2<Types> for MemberClient {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        Ok(self.ask_for_raft(Question::Vote(request), option.hard_ttl()).await?)
+        Ok(self.ask_for_raft(RaftQuestion::Vote(request), option.hard_ttl()).await?)
     }
 
     async fn pre_vote(
@@ -238,7 +240,7 @@ impl RaftNetworkV2<Types> for MemberClient {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        Ok(self.ask_for_raft(Question::PreVote(request), option.hard_ttl()).await?)
+        Ok(self.ask_for_raft(RaftQuestion::PreVote(request), option.hard_ttl()).await?)
     }
 
     async fn full_snapshot(
@@ -248,7 +250,7 @@ impl RaftNetworkV2<Types> for MemberClient {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let question = Question::Snapshot(vote, snapshot.meta, snapshot.snapshot);
+        let question = RaftQuestion::Snapshot(vote, snapshot.meta, snapshot.snapshot);
         tokio::select! {
             answer = self.ask_for_raft(question, option.hard_ttl()) => Ok(answer?),
             closed = cancel => Err(closed.into()),
@@ -260,7 +262,7 @@ impl RaftNetworkV2<Types> for MemberClient {
         request: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        Ok(self.ask_for_raft(Question::Transfer(request), option.hard_ttl()).await?)
+        Ok(self.ask_for_raft(RaftQuestion::Transfer(request), option.hard_ttl()).await?)
     }
 }
 

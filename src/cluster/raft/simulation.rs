@@ -26,9 +26,9 @@ use tokio::sync::watch;
 
 use super::Peer;
 use super::engine::config;
-use super::log::Log;
-use super::machine::Machine;
-use crate::cluster::command::{Command, MemberId, Name32, Outcome, Token, Written};
+use super::log::MemoryLog;
+use super::machine::StateMachine;
+use crate::cluster::command::{Command, FencingToken, MemberId, Name32, Outcome, Written};
 use crate::cluster::pace::Pace;
 use crate::cluster::rotation::{Rotation, Tenure, Times};
 use crate::cluster::state::State;
@@ -48,7 +48,7 @@ openraft::declare_raft_types!(
 const TIMES: Times = Times { lease: Duration::from_secs(6), rotation: Duration::from_secs(20) };
 
 /// A member's Raft.
-type Member = Raft<Types, Machine<Types>>;
+type Member = Raft<Types, StateMachine<Types>>;
 
 /// What all share.
 #[derive(Default)]
@@ -58,7 +58,7 @@ struct World {
     /// Ways that are cut, from and to.
     cut: BTreeSet<(MemberId, MemberId)>,
     /// What the HSDir holds: counter, and the right with which it was published.
-    held: (u64, Token),
+    held: (u64, FencingToken),
     /// How many descriptors it has taken.
     taken: usize,
     /// How many it has refused.
@@ -195,9 +195,10 @@ impl Shared {
             ..config(Pace::LAN)
         };
         let config = Arc::new(config.validate().expect("it is right"));
-        let (machine, state) = Machine::new();
+        let (machine, state) = StateMachine::new();
         let lines = MemberClients(self.clone(), id);
-        let raft = Raft::new(id, config, lines, Log::default(), machine).await.expect("it starts");
+        let raft =
+            Raft::new(id, config, lines, MemoryLog::default(), machine).await.expect("it starts");
         self.lock().members.insert(id, (raft.clone(), state));
         drop(SimRuntime::spawn(lead(self.clone(), id, seed)));
         drop(SimRuntime::spawn(publish(self.clone(), id, seed)));
@@ -286,7 +287,7 @@ async fn publish(world: Shared, id: MemberId, seed: u64) {
 }
 
 /// The HSDir gets a descriptor.
-fn upload(world: &Shared, counter: u64, token: Token) {
+fn upload(world: &Shared, counter: u64, token: FencingToken) {
     let mut world = world.lock();
     if counter <= world.held.0 {
         world.refused += 1;
@@ -347,7 +348,7 @@ async fn kill(world: &Shared, id: MemberId) {
 
 /// Some minutes of five members, to which so many things happen: some die and are replaced, and
 /// ways are cut.
-async fn live(seed: u64, troubles: usize) -> (usize, usize, (u64, Token)) {
+async fn live(seed: u64, troubles: usize) -> (usize, usize, (u64, FencingToken)) {
     let mut chance = SmallRng::seed_from_u64(seed);
     let world = Shared::default();
     let founder = world.start(0, seed).await;
@@ -393,7 +394,11 @@ async fn live(seed: u64, troubles: usize) -> (usize, usize, (u64, Token)) {
 }
 
 /// One run with so many troubles, and everything that the runtime has done in it.
-fn run(seed: u64, troubles: usize, record: bool) -> ((usize, usize, (u64, Token)), Vec<String>) {
+fn run(
+    seed: u64,
+    troubles: usize,
+    record: bool,
+) -> ((usize, usize, (u64, FencingToken)), Vec<String>) {
     let mut runtime = SimRuntime::with_seed(seed);
     runtime.record_trace(record);
     let end = runtime.block_on(live(seed, troubles));

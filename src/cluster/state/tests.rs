@@ -7,7 +7,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::State;
 use crate::cluster::command::{
-    Away, Command, MemberId, Name32, Outcome, Refusal, Token, UsedTicket, Written,
+    Away, Command, FencingToken, MemberId, Name32, Outcome, Rejection, UsedTicket, Written,
 };
 use crate::cluster::naming::Naming;
 use crate::limits::{CLUSTER_COUNTER_LEAP_MAX, CLUSTER_KEYS_MAX, CLUSTER_MEMBERS_MAX};
@@ -51,7 +51,7 @@ fn with(machine: u8, used: UsedTicket) -> Command {
 }
 
 /// The right to publish, for this member.
-pub(in crate::cluster) fn assign(expect: Option<Token>, to: MemberId) -> Command {
+pub(in crate::cluster) fn assign(expect: Option<FencingToken>, to: MemberId) -> Command {
     Command::Assign { expect, to }
 }
 
@@ -66,7 +66,7 @@ fn again(machine: u8, replaces: &[MemberId]) -> Command {
     }
 }
 
-fn publish(token: Token, key: u8, counter: u64) -> Command {
+fn publish(token: FencingToken, key: u8, counter: u64) -> Command {
     Command::Publish { token, key: name(key), counter, documents: vec![key.into()] }
 }
 
@@ -80,19 +80,19 @@ fn only_who_has_the_right_publishes_and_counters_rise() {
     };
     assert_eq!(next(&admit(1)), Outcome::Admitted(1));
     assert_eq!(next(&admit(2)), Outcome::Admitted(2));
-    assert_eq!(next(&assign(None, 9)), Outcome::Refused(Refusal::NoMember));
+    assert_eq!(next(&assign(None, 9)), Outcome::Refused(Rejection::NoMember));
     assert_eq!(next(&assign(None, 1)), Outcome::Assigned(4));
     assert_eq!(next(&publish(4, 7, 10)), Outcome::Done);
-    assert_eq!(next(&publish(4, 7, 10)), Outcome::Refused(Refusal::OldCounter));
-    assert_eq!(next(&assign(None, 2)), Outcome::Refused(Refusal::OldToken), "somebody was first");
+    assert_eq!(next(&publish(4, 7, 10)), Outcome::Refused(Rejection::OldCounter));
+    assert_eq!(next(&assign(None, 2)), Outcome::Refused(Rejection::OldToken), "somebody was first");
     assert_eq!(next(&assign(Some(4), 2)), Outcome::Assigned(8));
-    assert_eq!(next(&publish(4, 7, 11)), Outcome::Refused(Refusal::OldToken));
-    assert_eq!(next(&Command::Renew { token: 4 }), Outcome::Refused(Refusal::OldToken));
+    assert_eq!(next(&publish(4, 7, 11)), Outcome::Refused(Rejection::OldToken));
+    assert_eq!(next(&Command::Renew { token: 4 }), Outcome::Refused(Rejection::OldToken));
     assert_eq!(next(&publish(8, 7, 11)), Outcome::Done);
     // One that was alone has published meanwhile.
     let confess = Command::Confess { key: name(7), counter: 20, documents: vec![9] };
     assert_eq!(next(&confess), Outcome::Done);
-    assert_eq!(next(&publish(8, 7, 20)), Outcome::Refused(Refusal::OldCounter));
+    assert_eq!(next(&publish(8, 7, 20)), Outcome::Refused(Rejection::OldCounter));
     assert_eq!(next(&publish(8, 7, 21)), Outcome::Done);
     // One alone cannot leave no counter for the others.
     let confess = Command::Confess { key: name(7), counter: u64::MAX, documents: vec![10] };
@@ -121,7 +121,7 @@ fn a_cluster_that_is_founded_anew_waits_for_the_machines_of_the_old_one() {
         lost: [2, 3].map(|one| Away { machine: name(one), name: one.to_string() }).into(),
     };
     assert_eq!(apply(&mut state, 1, &found), Outcome::Admitted(0));
-    assert_eq!(apply(&mut state, 2, &assign(None, 0)), Outcome::Refused(Refusal::TooFew));
+    assert_eq!(apply(&mut state, 2, &assign(None, 0)), Outcome::Refused(Rejection::TooFew));
     assert!(state.lacks_members() && state.is_known(name(3)) && !state.is_known(name(4)));
     assert_eq!(apply(&mut state, 3, &again(2, &[])), Outcome::Admitted(3));
     assert_eq!(apply(&mut state, 4, &assign(None, 0)), Outcome::Assigned(4));
@@ -132,14 +132,14 @@ fn a_cluster_that_is_founded_anew_waits_for_the_machines_of_the_old_one() {
     assert_eq!(state.lost().iter().map(|one| one.machine).collect::<Vec<_>>(), [name(3)]);
     let give_up = |machine| Command::GiveUp { machine };
     for other in [name(1), name(9)] {
-        assert_eq!(apply(&mut state, 7, &give_up(other)), Outcome::Refused(Refusal::NoMember));
+        assert_eq!(apply(&mut state, 7, &give_up(other)), Outcome::Refused(Rejection::NoMember));
     }
     assert_eq!(apply(&mut state, 8, &give_up(name(3))), Outcome::Done);
     assert!(state.lost().is_empty() && !state.is_known(name(3)));
     // One that was a member needs no ticket while it is away, until it is given up.
     assert!(state.is_known(name(2)));
     assert_eq!(apply(&mut state, 9, &give_up(name(2))), Outcome::Done);
-    assert_eq!(apply(&mut state, 10, &again(2, &[])), Outcome::Refused(Refusal::Stranger));
+    assert_eq!(apply(&mut state, 10, &again(2, &[])), Outcome::Refused(Rejection::Stranger));
 
     // One that was set up anew comes with a ticket, and by its old name.
     let mut state = State::default();
@@ -179,22 +179,22 @@ fn a_machine_is_there_once_and_comes_back_without_a_ticket() {
         index += 1;
         apply(&mut state, index, command)
     };
-    assert_eq!(next(&again(1, &[])), Outcome::Refused(Refusal::Stranger));
+    assert_eq!(next(&again(1, &[])), Outcome::Refused(Rejection::Stranger));
     assert_eq!(next(&admit(1)), Outcome::Admitted(2));
     assert_eq!(next(&assign(None, 2)), Outcome::Assigned(3));
-    assert_eq!(next(&again(1, &[])), Outcome::Refused(Refusal::AlreadyThere));
+    assert_eq!(next(&again(1, &[])), Outcome::Refused(Rejection::AlreadyThere));
     assert_eq!(next(&Command::Renew { token: 3 }), Outcome::Done);
     // It died, and is back.
     assert_eq!(next(&again(1, &[2])), Outcome::Admitted(6));
-    assert_eq!(next(&Command::Renew { token: 3 }), Outcome::Refused(Refusal::OldToken));
+    assert_eq!(next(&Command::Renew { token: 3 }), Outcome::Refused(Rejection::OldToken));
     assert_eq!(next(&Command::Remove { member: 6 }), Outcome::Done);
     assert_eq!(next(&again(1, &[])), Outcome::Admitted(9));
     // Who is evicted needs a ticket again.
     assert_eq!(next(&Command::Evict { member: 9 }), Outcome::Done);
-    assert_eq!(next(&again(1, &[])), Outcome::Refused(Refusal::Stranger));
+    assert_eq!(next(&again(1, &[])), Outcome::Refused(Rejection::Stranger));
     // One that was made before does not do.
     let made = |after| UsedTicket { nonce: name(9), until: 100, at: 1, after };
-    assert_eq!(next(&with(1, made(9))), Outcome::Refused(Refusal::TicketTooOld));
+    assert_eq!(next(&with(1, made(9))), Outcome::Refused(Rejection::TicketTooOld));
     assert_eq!(next(&with(1, made(10))), Outcome::Admitted(13));
 }
 
@@ -205,9 +205,9 @@ fn a_ticket_lets_one_machine_in_and_ends() {
         with(machine, UsedTicket { nonce: name(nonce), until, at, after: 0 })
     };
     assert_eq!(apply(&mut state, 1, &with(1, 1, 100, 1)), Outcome::Admitted(1));
-    let used = Outcome::Refused(Refusal::TicketUsed);
+    let used = Outcome::Refused(Rejection::TicketUsed);
     assert_eq!(apply(&mut state, 2, &with(2, 1, 100, 50)), used);
-    let expired = Outcome::Refused(Refusal::TicketExpired);
+    let expired = Outcome::Refused(Rejection::TicketExpired);
     assert_eq!(apply(&mut state, 3, &with(2, 1, 100, 100)), expired);
     assert_eq!(apply(&mut state, 4, &with(2, 2, 200, 100)), Outcome::Admitted(4));
     assert_eq!(state.tickets.len(), 1, "the first one has ended, and is forgotten");

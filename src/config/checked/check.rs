@@ -10,7 +10,7 @@ use super::admin::{self, check_admin};
 use super::cluster::check_cluster;
 use super::hydra::check_hydra;
 use super::service::{CLUSTERS_KEY, check_service};
-use super::{Config, Instances, Log, LogFormat, Service, Stacks, Turbo, Vault, listen};
+use super::{Config, InstanceCount, Log, LogFormat, Service, StackCount, Turbo, Vault, listen};
 use crate::config::address;
 use crate::config::keys::{RawConfig, RawLog, RawTurbo, RawVault};
 use crate::config::kinds::Scalar;
@@ -311,11 +311,11 @@ fn check_turbo(
     checker: &mut Checker<'_>,
 ) -> Option<Turbo> {
     let instances = match &raw.instances {
-        None => Instances::Auto,
+        None => InstanceCount::Auto,
         Some(typed) => check_instances(typed, elsewhere, checker)?,
     };
     let stacks = match &raw.stacks {
-        None => Stacks::Number(1),
+        None => StackCount::Number(1),
         Some(typed) => check_stacks(typed, instances, checker)?,
     };
     let source_addresses = raw.source_addresses.as_ref();
@@ -324,7 +324,7 @@ fn check_turbo(
     let cores = raw.cores.as_ref().map(|typed| check_cores(typed, checker));
     let spin_us = checker.number(raw.spin_us.as_ref(), 0..=SPIN_MICROSECONDS_MAX, 0);
     let enabled = raw.enabled.as_ref().is_none_or(|typed| typed.value);
-    if !enabled && services && matches!(instances, Instances::Fixed(2..)) {
+    if !enabled && services && matches!(instances, InstanceCount::Fixed(2..)) {
         let warning =
             "turbo.enabled is false, so turbo.instances has no effect and one instance runs";
         checker.warnings.push(warning.to_owned());
@@ -338,10 +338,10 @@ fn check_instances(
     typed: &At<Scalar>,
     elsewhere: bool,
     checker: &mut Checker<'_>,
-) -> Option<Instances> {
+) -> Option<InstanceCount> {
     match &typed.value {
-        Scalar::Text(text) if text == "auto" => Some(Instances::Auto),
-        Scalar::Integer(0) if elsewhere => Some(Instances::Fixed(0)),
+        Scalar::Text(text) if text == "auto" => Some(InstanceCount::Auto),
+        Scalar::Integer(0) if elsewhere => Some(InstanceCount::Fixed(0)),
         Scalar::Integer(0) => {
             let reason = "0 instances serve no client: a service has no remote instance";
             let fix = "write \"auto\" or a number from 1, or run daemons ([ctor]), or add a \
@@ -351,7 +351,7 @@ fn check_instances(
         }
         Scalar::Integer(number) => {
             let number = checker.number(Some(&typed.with(*number)), 1..=INSTANCES_MAX, 1);
-            Some(Instances::Fixed(number))
+            Some(InstanceCount::Fixed(number))
         }
         Scalar::Text(text) => {
             let fix = format!("write \"auto\" or a number from 1 to {INSTANCES_MAX}");
@@ -364,21 +364,21 @@ fn check_instances(
 /// `turbo.stacks`
 fn check_stacks(
     typed: &At<Scalar>,
-    instances: Instances,
+    instances: InstanceCount,
     checker: &mut Checker<'_>,
-) -> Option<Stacks> {
+) -> Option<StackCount> {
     match &typed.value {
-        Scalar::Text(text) if text == "per-instance" => Some(Stacks::PerInstance),
+        Scalar::Text(text) if text == "per-instance" => Some(StackCount::PerInstance),
         Scalar::Integer(number) => {
             let number = checker.number(Some(&typed.with(*number)), 1..=INSTANCES_MAX, 1);
-            if let Instances::Fixed(instances) = instances
+            if let InstanceCount::Fixed(instances) = instances
                 && number > instances.max(1)
             {
                 let reason = format!("{number} stacks are more than the {instances} instances");
                 let fix = "write \"per-instance\" or a smaller number";
                 checker.problems.push(typed.problem(reason, fix));
             }
-            Some(Stacks::Number(number))
+            Some(StackCount::Number(number))
         }
         Scalar::Text(text) => {
             let fix = "write \"per-instance\" or a number from 1";

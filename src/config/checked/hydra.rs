@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::check::Checker;
-use super::{Instances, Turbo};
+use super::{InstanceCount, Turbo};
 use crate::config::keys::RawHydra;
 use crate::config::reader::At;
 use crate::limits::{
@@ -89,9 +89,9 @@ pub(super) fn check_hydra(
     let standby = checker.number(raw.standby.as_ref(), 0..=INSTANCES_MAX - 1, default.standby);
     let instances = turbo.and_then(|turbo| match turbo.instances {
         _ if !turbo.enabled => Some(1),
-        Instances::Fixed(instances) => Some(instances),
+        InstanceCount::Fixed(instances) => Some(instances),
         // As many as the machine has cores, which the start looks at.
-        Instances::Auto => None,
+        InstanceCount::Auto => None,
     });
     if let (Some(typed), Some(instances)) = (&raw.standby, instances)
         && standby >= instances.max(1)

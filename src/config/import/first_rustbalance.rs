@@ -46,7 +46,7 @@ pub struct FirstRustBalance {
     /// Introduction points in a descriptor.
     intro_points_max: Option<u8>,
     /// The service behind it, unless there are remote instances alone.
-    target: Option<Target>,
+    target: Option<OldBackend>,
     /// The path and the seconds of health checks.
     check: Option<(String, i64)>,
     /// Instances whose descriptors it fetched.
@@ -57,7 +57,7 @@ pub struct FirstRustBalance {
 
 /// What each client was joined with.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Target {
+enum OldBackend {
     /// An onion service, as a backend of ours.
     Onion(BackendAddress),
     /// The same, but with TLS, which it spoke itself and we do not.
@@ -125,7 +125,7 @@ impl FirstRustBalance {
                 key,
                 onion,
                 intro_points_max,
-                target: target.or_else(|| remotes.is_empty().then_some(Target::Unknown)),
+                target: target.or_else(|| remotes.is_empty().then_some(OldBackend::Unknown)),
                 check,
                 remotes,
                 warnings,
@@ -173,15 +173,15 @@ impl FirstRustBalance {
     }
 
     /// `[[service.port]]`
-    fn write_port(&self, target: &Target, out: &mut String) -> std::fmt::Result {
+    fn write_port(&self, target: &OldBackend, out: &mut String) -> std::fmt::Result {
         writeln!(out, "\n[[service.port]]\nvirtual = {PORT_DEFAULT}")?;
         match target {
-            Target::Onion(address) => {
+            OldBackend::Onion(address) => {
                 out.push_str(ONION);
                 writeln!(out, "backends = [{}]", quoted(&address.to_string()))?;
             }
-            Target::Tls => out.push_str(TLS),
-            Target::Unknown => out.push_str(UNKNOWN),
+            OldBackend::Tls => out.push_str(TLS),
+            OldBackend::Unknown => out.push_str(UNKNOWN),
         }
         let Some((path, seconds)) = &self.check else { return Ok(()) };
         writeln!(out, "\n[service.port.check]\nkind = \"http\"\npath = {}", quoted(path))?;
@@ -189,7 +189,9 @@ impl FirstRustBalance {
         let seconds = (*seconds).clamp(1, most);
         match target {
             // Over Tor, that is shorter than a circuit takes.
-            Target::Onion(_) => writeln!(out, "# http_probe_timeout_secs was {seconds}; here 60"),
+            OldBackend::Onion(_) => {
+                writeln!(out, "# http_probe_timeout_secs was {seconds}; here 60")
+            }
             _ => writeln!(out, "timeout_s = {seconds}"),
         }
     }
@@ -304,7 +306,7 @@ impl Reader {
     }
 
     /// `[target]`
-    fn target(&mut self, warnings: &mut Vec<String>) -> Option<Target> {
+    fn target(&mut self, warnings: &mut Vec<String>) -> Option<OldBackend> {
         self.tables.get("target")?;
         let address = self.text("target", "onion_address");
         let port = match self.value("target", "port") {
@@ -319,16 +321,16 @@ impl Reader {
             let text = "target.use_tls: RustBalance passes bytes as they are and speaks no TLS; \
                         the printed file says what can be named in its place";
             warnings.push(text.to_owned());
-            return Some(Target::Tls);
+            return Some(OldBackend::Tls);
         }
         let typed = format!("{}:{port}", address.unwrap_or_default().to_lowercase());
         match parse_backend_argument(&typed) {
-            Ok(address @ BackendAddress::Onion { .. }) => Some(Target::Onion(address)),
+            Ok(address @ BackendAddress::Onion { .. }) => Some(OldBackend::Onion(address)),
             _ => {
                 let text = "target: onion_address and port are no onion address with a port; name \
                             the server itself in `backends`";
                 warnings.push(text.to_owned());
-                Some(Target::Unknown)
+                Some(OldBackend::Unknown)
             }
         }
     }

@@ -15,7 +15,7 @@
 use std::path::{Path, PathBuf};
 
 use super::beside;
-use super::yaml::{self, Entry, Node, Value};
+use super::yaml::{self, MapEntry, YamlNode, YamlValue};
 use crate::config::address::onion_alone;
 use crate::config::checked::{self, Config, read_file};
 use crate::config::explain::{quoted, quoted_path};
@@ -56,7 +56,7 @@ pub struct Frontend {
 
 /// What in-process instances beside those of the file shall serve, on virtual port 80.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Served {
+pub enum LocalPorts {
     /// These servers.
     Backends(Vec<BackendAddress>),
     /// The built-in page.
@@ -69,7 +69,7 @@ pub struct InProcess {
     /// How many; `None`: one for each core.
     pub instances: Option<u16>,
     /// What they serve.
-    pub target: Served,
+    pub target: LocalPorts,
 }
 
 /// Reads the document, noting everything that is wrong.
@@ -178,8 +178,8 @@ impl Reader<'_> {
     }
 
     /// The entries of a map; each unknown key gets a warning.
-    fn map<'n>(&mut self, node: &'n Node, key: &str, known: &[&str]) -> Option<&'n [Entry]> {
-        let Value::Map(entries) = &node.value else {
+    fn map<'n>(&mut self, node: &'n YamlNode, key: &str, known: &[&str]) -> Option<&'n [MapEntry]> {
+        let YamlValue::Map(entries) = &node.value else {
             let reason = format!("there is {} and no map", node.value.kind());
             let fix = format!("write the keys {}", known.join(", "));
             self.problems.push(Problem::at(node.line, key, reason, fix));
@@ -195,18 +195,18 @@ impl Reader<'_> {
     /// A text with its line; a `needed` text that is missing is a problem.
     fn text<'n>(
         &mut self,
-        entries: &'n [Entry],
+        entries: &'n [MapEntry],
         key: &str,
         name: &str,
         needed: bool,
     ) -> Option<(usize, &'n str)> {
         let entry = entries.iter().find(|entry| entry.key == name)?;
         match &entry.value.value {
-            Value::Text(text) if !text.is_empty() => return Some((entry.line, text)),
-            Value::Null | Value::Text(_) if !needed => return None,
+            YamlValue::Text(text) if !text.is_empty() => return Some((entry.line, text)),
+            YamlValue::Null | YamlValue::Text(_) if !needed => return None,
             other => {
                 let kind = match other {
-                    Value::Text(_) => "an empty text",
+                    YamlValue::Text(_) => "an empty text",
                     other => other.kind(),
                 };
                 let reason = format!("there is {kind} where a text should be");
@@ -220,11 +220,11 @@ impl Reader<'_> {
     /// A list with at least one element, which has to be there.
     fn list<'n>(
         &mut self,
-        place: &Node,
-        entries: &'n [Entry],
+        place: &YamlNode,
+        entries: &'n [MapEntry],
         key: &str,
         name: &str,
-    ) -> &'n [Node] {
+    ) -> &'n [YamlNode] {
         let key = path(key, name);
         let Some(entry) = entries.iter().find(|entry| entry.key == name) else {
             let fix = "was this file made for OnionBalance or GoBalance?";
@@ -232,7 +232,7 @@ impl Reader<'_> {
             return &[];
         };
         match &entry.value.value {
-            Value::List(list) if !list.is_empty() => list,
+            YamlValue::List(list) if !list.is_empty() => list,
             other => {
                 let reason = format!("there is {} and no list with an element", other.kind());
                 let fix = "write a line for each, with a dash in front";
@@ -243,7 +243,7 @@ impl Reader<'_> {
     }
 
     /// `services`
-    fn services(&mut self, document: &Node, top: &[Entry]) -> Vec<Frontend> {
+    fn services(&mut self, document: &YamlNode, top: &[MapEntry]) -> Vec<Frontend> {
         let list = self.list(document, top, "", "services");
         if let Some(beyond) = list.get(SERVICES_MAX) {
             let fix = format!("keep {SERVICES_MAX} of them");
@@ -277,7 +277,12 @@ impl Reader<'_> {
     }
 
     /// `services[n].instances`
-    fn instances(&mut self, place: &Node, entries: &[Entry], key: &str) -> Vec<RemoteConfig> {
+    fn instances(
+        &mut self,
+        place: &YamlNode,
+        entries: &[MapEntry],
+        key: &str,
+    ) -> Vec<RemoteConfig> {
         let list = self.list(place, entries, key, "instances");
         let key = path(key, "instances");
         if let Some(beyond) = list.get(REMOTES_MAX) {

@@ -10,71 +10,71 @@ use crate::limits::YAML_DEPTH_MAX;
 
 /// A value and where it begins.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Node {
+pub(super) struct YamlNode {
     /// Line in the file, from 1.
     pub line: usize,
     /// What stands there.
-    pub value: Value,
+    pub value: YamlValue,
 }
 
 /// What can stand in a document.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Value {
+pub(super) enum YamlValue {
     /// Nothing, or a word for it.
     Null,
     /// A text, a number, a truth value: as it was typed.
     Text(String),
     /// A list.
-    List(Vec<Node>),
+    List(Vec<YamlNode>),
     /// A map, in the order of the file.
-    Map(Vec<Entry>),
+    Map(Vec<MapEntry>),
 }
 
 /// A key of a map with its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Entry {
+pub(super) struct MapEntry {
     /// The key.
     pub key: String,
     /// Its line.
     pub line: usize,
     /// Its value.
-    pub value: Node,
+    pub value: YamlNode,
 }
 
-impl Value {
+impl YamlValue {
     /// What it is, for a sentence.
     pub(super) fn kind(&self) -> &'static str {
         match self {
-            Value::Null => "nothing",
-            Value::Text(_) => "a text",
-            Value::List(_) => "a list",
-            Value::Map(_) => "a map",
+            YamlValue::Null => "nothing",
+            YamlValue::Text(_) => "a text",
+            YamlValue::List(_) => "a list",
+            YamlValue::Map(_) => "a map",
         }
     }
 }
 
 /// A list or map whose end has not come yet.
-enum Open {
+enum OpenCollection {
     /// A list.
-    List(usize, Vec<Node>),
+    List(usize, Vec<YamlNode>),
     /// A map, and the key whose value comes next.
-    Map(usize, Vec<Entry>, Option<(String, usize)>),
+    Map(usize, Vec<MapEntry>, Option<(String, usize)>),
 }
 
 /// What has been read so far.
 #[derive(Default)]
 struct Tree {
     /// From the outermost inwards.
-    open: Vec<Open>,
+    open: Vec<OpenCollection>,
     /// The document, once it is there.
-    root: Option<Node>,
+    root: Option<YamlNode>,
 }
 
-/// Read a text with one document. An empty one is [`Value::Null`].
+/// Read a text with one document. An empty one is [`YamlValue::Null`].
 ///
 /// # Errors
 /// The first mistake.
-pub(super) fn read(text: &str) -> Result<Node, Problem> {
+pub(super) fn read(text: &str) -> Result<YamlNode, Problem> {
     let mut tree = Tree::default();
     for event in Parser::new_from_str(text) {
         let (event, span) = event.map_err(|error| {
@@ -83,7 +83,7 @@ pub(super) fn read(text: &str) -> Result<Node, Problem> {
         })?;
         tree.take(event, span)?;
     }
-    Ok(tree.root.unwrap_or(Node { line: 1, value: Value::Null }))
+    Ok(tree.root.unwrap_or(YamlNode { line: 1, value: YamlValue::Null }))
 }
 
 impl Tree {
@@ -108,17 +108,21 @@ impl Tree {
             Event::Scalar(text, style, ..) => {
                 let plain = matches!(style, ScalarStyle::Plain);
                 let value = match &*text {
-                    "" | "~" | "null" | "Null" | "NULL" if plain => Value::Null,
-                    text => Value::Text(text.to_owned()),
+                    "" | "~" | "null" | "Null" | "NULL" if plain => YamlValue::Null,
+                    text => YamlValue::Text(text.to_owned()),
                 };
-                return self.put(Node { line, value });
+                return self.put(YamlNode { line, value });
             }
-            Event::SequenceStart(..) => self.open.push(Open::List(line, Vec::new())),
-            Event::MappingStart(..) => self.open.push(Open::Map(line, Vec::new(), None)),
+            Event::SequenceStart(..) => self.open.push(OpenCollection::List(line, Vec::new())),
+            Event::MappingStart(..) => self.open.push(OpenCollection::Map(line, Vec::new(), None)),
             Event::SequenceEnd | Event::MappingEnd => {
                 let node = match self.open.pop() {
-                    Some(Open::List(line, list)) => Node { line, value: Value::List(list) },
-                    Some(Open::Map(line, map, _)) => Node { line, value: Value::Map(map) },
+                    Some(OpenCollection::List(line, list)) => {
+                        YamlNode { line, value: YamlValue::List(list) }
+                    }
+                    Some(OpenCollection::Map(line, map, _)) => {
+                        YamlNode { line, value: YamlValue::Map(map) }
+                    }
                     None => return refused("something ends here that has not begun", "correct it"),
                 };
                 return self.put(node);
@@ -136,16 +140,16 @@ impl Tree {
     }
 
     /// A value is complete: it goes where one is expected.
-    fn put(&mut self, node: Node) -> Result<(), Problem> {
-        let Node { line, .. } = node;
+    fn put(&mut self, node: YamlNode) -> Result<(), Problem> {
+        let YamlNode { line, .. } = node;
         match self.open.last_mut() {
             None => self.root = Some(node),
-            Some(Open::List(_, list)) => list.push(node),
-            Some(Open::Map(_, map, key)) => match (key.take(), node.value) {
+            Some(OpenCollection::List(_, list)) => list.push(node),
+            Some(OpenCollection::Map(_, map, key)) => match (key.take(), node.value) {
                 (Some((key, line)), value) => {
-                    map.push(Entry { key, line, value: Node { line: node.line, value } });
+                    map.push(MapEntry { key, line, value: YamlNode { line: node.line, value } });
                 }
-                (None, Value::Text(text)) => {
+                (None, YamlValue::Text(text)) => {
                     if map.iter().any(|entry| entry.key == text) {
                         let reason = "this key is in the map already";
                         return Err(Problem::at(line, &text, reason, "write it once"));
@@ -164,21 +168,21 @@ impl Tree {
 
 #[cfg(test)]
 mod tests {
-    use super::{Value, read};
+    use super::{YamlValue, read};
     use crate::limits::YAML_DEPTH_MAX;
 
     #[test]
     fn values_know_their_lines() {
         let node = read("# a comment\nservices:\n- key: a.key\n  n: ~\n- 'x: y'\n").expect("YAML");
-        let Value::Map(map) = node.value else { panic!("a map") };
+        let YamlValue::Map(map) = node.value else { panic!("a map") };
         assert_eq!((map[0].key.as_str(), map[0].line), ("services", 2));
-        let Value::List(list) = &map[0].value.value else { panic!("a list") };
+        let YamlValue::List(list) = &map[0].value.value else { panic!("a list") };
         assert_eq!([list[0].line, list[1].line], [3, 5]);
-        let Value::Map(first) = &list[0].value else { panic!("a map") };
-        assert_eq!(first[0].value.value, Value::Text("a.key".to_owned()));
-        assert_eq!((first[1].line, &first[1].value.value), (4, &Value::Null));
-        assert_eq!(list[1].value, Value::Text("x: y".to_owned()));
-        assert_eq!(read("").expect("nothing").value, Value::Null);
+        let YamlValue::Map(first) = &list[0].value else { panic!("a map") };
+        assert_eq!(first[0].value.value, YamlValue::Text("a.key".to_owned()));
+        assert_eq!((first[1].line, &first[1].value.value), (4, &YamlValue::Null));
+        assert_eq!(list[1].value, YamlValue::Text("x: y".to_owned()));
+        assert_eq!(read("").expect("nothing").value, YamlValue::Null);
     }
 
     #[test]

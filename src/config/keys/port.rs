@@ -5,7 +5,7 @@ use crate::config::explain::{Shown, backends, names, word};
 use crate::config::kinds::{Number, PortOrRange, Switch, Text, Texts};
 use crate::config::reader::{At, Document, TableReader, TextOrTable};
 use crate::config::schema::{
-    Kind, RawTable, Table, absent, needed, number, switch, table, text, unset,
+    KeyType, RawTable, Table, absent, needed, number, switch, table, text, unset,
 };
 use crate::limits::{
     BACKEND_CONNECT_SECONDS_DEFAULT, BACKEND_QUEUE_DEFAULT, BACKEND_QUEUE_SECONDS_DEFAULT,
@@ -197,7 +197,7 @@ table! {
 /// A list of addresses, and of tables in their place.
 pub(in crate::config) struct Backends;
 
-impl Kind for Backends {
+impl KeyType for Backends {
     type Raw = Option<At<Vec<RawBackend>>>;
 
     const INNER: Option<&'static Table> = Some(RawBackend::TABLE);

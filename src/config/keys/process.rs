@@ -5,11 +5,11 @@ use std::path::Path;
 
 use super::{RawCluster, RawHydra, RawService};
 use crate::config::checked::{
-    ADMIN_SOCKET_DEFAULT, Config, Instances, LOG_LEVEL_DEFAULT, LogFormat, Stacks,
+    ADMIN_SOCKET_DEFAULT, Config, InstanceCount, LOG_LEVEL_DEFAULT, LogFormat, StackCount,
 };
 use crate::config::explain::{Shown, word};
 use crate::config::kinds::{
-    Foreign, Number, NumberOrAuto, NumberOrPerInstance, Numbers, Switch, Text, Texts,
+    Number, NumberOrAuto, NumberOrPerInstance, Numbers, OpaqueTable, Switch, Text, Texts,
 };
 use crate::config::schema::{absent, foreign, needed, number, switch, table, text, unset, written};
 use crate::limits::{CREDENTIALS_WARN_DAYS_DEFAULT, DRAIN_SECONDS_DEFAULT, LISTEN_BACKLOG_DEFAULT};
@@ -54,7 +54,7 @@ table! {
         /// arti's own configuration, as in `arti.toml`, without its storage table, which is
         /// `state_dir`'s. Unknown keys are errors. Nothing has to be here; the public Tor network
         /// is the default.
-        arti: Foreign = foreign("[arti]
+        arti: OpaqueTable = foreign("[arti]
 # [arti.vanguards]
 # mode = \"full\"    # \"lite\" builds circuits faster and is easier to trace to a guard
 # [arti.system.memory]
@@ -110,8 +110,8 @@ table! {
         /// A service without any instance on this machine needs no port.
         instances: NumberOrAuto = text("auto"), "\"auto\": one for each core", Reload,
             |config| match config.turbo.instances {
-                Instances::Auto => Shown::from("auto"),
-                Instances::Fixed(instances) => Shown::from(instances),
+                InstanceCount::Auto => Shown::from("auto"),
+                InstanceCount::Fixed(instances) => Shown::from(instances),
             };
 
         /// Tor stacks that the instances share: a number up to that of the instances, or
@@ -119,8 +119,8 @@ table! {
         /// which is what guards expect of one address. More stacks have disjoint guards: some 10 %
         /// less CPU for a byte, but more relays that know the service's address.
         stacks: NumberOrPerInstance = number(1), Restart, |config| match config.turbo.stacks {
-            Stacks::PerInstance => Shown::from("per-instance"),
-            Stacks::Number(stacks) => Shown::from(stacks),
+            StackCount::PerInstance => Shown::from("per-instance"),
+            StackCount::Number(stacks) => Shown::from(stacks),
         };
 
         /// IPv4 addresses of this machine that links to relays go out from: stack 0 takes the

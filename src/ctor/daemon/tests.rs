@@ -7,7 +7,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::{Carried, Close, DaemonSettings, Heard, run};
+use super::{Carried, Close, DaemonReport, DaemonSettings, run};
 use crate::ctor::torrc::{HiddenPort, HiddenService};
 
 /// An address with a valid checksum, which tor verifies.
@@ -42,12 +42,12 @@ fn carried(settings: &DaemonSettings, name: &str) -> Carried {
 }
 
 /// A report as text.
-fn told(heard: &Heard<'_>) -> String {
+fn told(heard: &DaemonReport<'_>) -> String {
     match heard {
-        Heard::Descriptor { name, .. } => format!("descriptor {name}"),
-        Heard::NoDescriptor { name } => format!("none {name}"),
-        Heard::Guards { guards } => format!("{} guards", guards.len()),
-        Heard::Down { reason } => format!("down {reason}"),
+        DaemonReport::Descriptor { name, .. } => format!("descriptor {name}"),
+        DaemonReport::NoDescriptor { name } => format!("none {name}"),
+        DaemonReport::Guards { guards } => format!("{} guards", guards.len()),
+        DaemonReport::Down { reason } => format!("down {reason}"),
     }
 }
 
@@ -85,7 +85,7 @@ async fn a_daemon_that_is_killed_comes_back_and_one_that_is_told_to_stop_ends() 
     let (hear, mut heard) = mpsc::channel(1000);
     let (close, closes) = mpsc::channel(10);
     let (stop, mut stopped) = watch::channel(false);
-    let hear = move |one: Heard<'_>| {
+    let hear = move |one: DaemonReport<'_>| {
         // The receiver is gone when the test has failed.
         let _ = hear.try_send(told(&one));
     };
@@ -132,7 +132,7 @@ async fn a_daemon_that_refuses_its_configuration_says_why() {
     let (_services, seen) = watch::channel(vec![carried(&settings, "a")]);
     let (hear, mut heard) = mpsc::channel(1000);
     let (_close, closes) = mpsc::channel(10);
-    let hear = move |one: Heard<'_>| {
+    let hear = move |one: DaemonReport<'_>| {
         let _ = hear.try_send(told(&one));
     };
     let running = run(&settings, seen, closes, hear, std::future::pending());

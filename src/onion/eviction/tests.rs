@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use tokio::sync::Semaphore;
 
-use super::{Turn, evict, make_room_at, seats};
+use super::{EvictionRank, evict, make_room_at, seats};
 use crate::base::overload::{ClosedFor, Overload, Shortage};
 use crate::limits;
 use crate::onion::{Service, ServiceSettings};
@@ -35,7 +35,7 @@ fn as_many_close_as_give_back_what_is_wanted_the_oldest_first_and_not_all_at_onc
     };
     let places: Vec<_> = (0..400).map(place).collect();
     let closed = || places.iter().map(|one| one.circuit.close_wanted().now_or_never().is_some());
-    let unused = Turn::Unused..=Turn::Young;
+    let unused = EvictionRank::Unused..=EvictionRank::Young;
     let wanted = (3 * limits::CIRCUIT_BYTES - 1, 0);
     let now = (LATER_MS, Shortage::Short);
     assert_eq!(evict(&seats, now, unused.clone(), wanted), 3);
@@ -81,7 +81,7 @@ fn what_moves_closes_only_for_what_is_above_the_budget() {
             (place, flow)
         })
         .collect();
-    let holding = || Turn::Stuck..=Turn::Moving;
+    let holding = || EvictionRank::Stuck..=EvictionRank::Moving;
     let full = |ms| (ms, Shortage::Full);
     // The bytes of one of them move all the time.
     assert_eq!(evict(&seats, full(1000), holding(), (u64::MAX, 0)), 0);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use tokio::sync::Semaphore;
 
-use super::{Flow, ListedCircuit, OpenCircuits, Turn};
+use super::{EvictionRank, Flow, ListedCircuit, OpenCircuits};
 use crate::base::overload::Shortage;
 use crate::limits;
 
@@ -27,7 +27,7 @@ fn turns(
     places: &[ListedCircuit<'_>],
     now_ms: u64,
     shortage: Shortage,
-) -> Vec<(Turn, u32)> {
+) -> Vec<(EvictionRank, u32)> {
     let mut all = list.candidates(now_ms, shortage);
     all.sort_by_key(|one| (one.turn, one.order));
     let serial = |one: &super::Candidate| {
@@ -69,29 +69,34 @@ fn who_never_had_a_stream_goes_first_then_the_longest_idle_and_the_busiest_last(
     // The first look at streams. The last bytes of those that have ended are on their way.
     assert_eq!(at(4_000, Scarce), []);
     let first = at(2_000 + limits::CIRCUIT_ENDED_MS, Scarce);
-    assert_eq!(first[..2], [(Turn::Idle, 4), (Turn::Young, 2)]);
-    assert_eq!(at(4_000, Full)[..2], [(Turn::Idle, 4), (Turn::Idle, 3)]);
+    assert_eq!(first[..2], [(EvictionRank::Idle, 4), (EvictionRank::Young, 2)]);
+    assert_eq!(at(4_000, Full)[..2], [(EvictionRank::Idle, 4), (EvictionRank::Idle, 3)]);
     assert_eq!(at(9_000, Short), []);
     busy.iter().for_each(|flow| download(flow, 1000));
     let now = limits::CIRCUIT_UNUSED_MS + 500;
-    assert_eq!(at(now, Short), [(Turn::Unused, 2)]);
-    let idle = [(Turn::Unused, 2), (Turn::Idle, 4), (Turn::Idle, 3), (Turn::Young, 1)];
+    assert_eq!(at(now, Short), [(EvictionRank::Unused, 2)]);
+    let idle = [
+        (EvictionRank::Unused, 2),
+        (EvictionRank::Idle, 4),
+        (EvictionRank::Idle, 3),
+        (EvictionRank::Young, 1),
+    ];
     assert_eq!(at(now, Scarce), idle);
     let now = 4_000 + limits::STREAM_STUCK_MS;
-    let unused = [(Turn::Unused, 2), (Turn::Unused, 1)];
+    let unused = [(EvictionRank::Unused, 2), (EvictionRank::Unused, 1)];
     assert_eq!(at(now, Short), unused);
-    let idle = [(Turn::Idle, 4), (Turn::Idle, 3)];
-    let scarce = [&unused[..], &idle, &[(Turn::Stuck, 5)]].concat();
+    let idle = [(EvictionRank::Idle, 4), (EvictionRank::Idle, 3)];
+    let scarce = [&unused[..], &idle, &[(EvictionRank::Stuck, 5)]].concat();
     assert_eq!(at(now, Scarce), scarce);
     busy.iter().for_each(|flow| download(flow, 1000));
-    let full = [&scarce[..], &[(Turn::Quiet, 6), (Turn::Moving, 0)]].concat();
+    let full = [&scarce[..], &[(EvictionRank::Quiet, 6), (EvictionRank::Moving, 0)]].concat();
     assert_eq!(at(now, Full), full);
     // After a while all of them have been idle for longer than they may.
     let late = now + limits::CIRCUIT_IDLE_MS_MAX;
     busy.iter().for_each(|flow| download(flow, 1000));
     let scarce = at(late, Scarce);
     assert!(
-        scarce.contains(&(Turn::Quiet, 6)),
+        scarce.contains(&(EvictionRank::Quiet, 6)),
         "a stream that moves nothing keeps none: {scarce:?}"
     );
     assert!(
@@ -128,7 +133,7 @@ fn streams_that_wait_for_a_backend_keep_no_circuit_for_ever() {
     let places = [enter(&list, 0, 1, 1)];
     let at = |now_ms| turns(&list, &places, now_ms, Shortage::Scarce);
     assert_eq!(at(limits::CIRCUIT_IDLE_MS_MIN), []);
-    assert_eq!(at(limits::CIRCUIT_IDLE_MS_MAX + 1), [(Turn::Quiet, 0)]);
+    assert_eq!(at(limits::CIRCUIT_IDLE_MS_MAX + 1), [(EvictionRank::Quiet, 0)]);
 }
 
 #[test]
@@ -141,7 +146,7 @@ fn a_circuit_is_told_once_and_leaves_the_list_when_it_ends() {
     assert!(closing(&places[0]) && !closing(&places[1]));
     assert!(!places[0].circuit.tell_to_close());
     let left = turns(&list, &places, 100_000, Shortage::Full);
-    assert_eq!(left, [(Turn::Unused, 1)]);
+    assert_eq!(left, [(EvictionRank::Unused, 1)]);
     list.close_all();
     assert!(closing(&places[1]));
     assert_eq!(list.len(), 2);

@@ -7,7 +7,7 @@ use crate::limits;
 
 /// The outcome of an attempt, of a point's life or of a wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Event {
+pub(super) enum PointEvent {
     /// The directory has no relay for the point.
     NoRelay,
     /// The point could not be established.
@@ -40,27 +40,27 @@ impl Course {
     }
 
     /// Take in an event; returns whether the slot waits before its next attempt.
-    pub(super) fn apply(&mut self, event: Event) -> bool {
+    pub(super) fn apply(&mut self, event: PointEvent) -> bool {
         let steady = Duration::from_secs(limits::POINT_STEADY_SECONDS);
         match event {
-            Event::NoRelay | Event::NotAsked => true,
-            Event::Refused => {
+            PointEvent::NoRelay | PointEvent::NotAsked => true,
+            PointEvent::Refused => {
                 self.failures += 1;
                 true
             }
-            Event::Lost(up_for) if up_for < steady => {
+            PointEvent::Lost(up_for) if up_for < steady => {
                 self.failures += 1;
                 true
             }
-            Event::Lost(_) | Event::Spent => {
+            PointEvent::Lost(_) | PointEvent::Spent => {
                 *self = Course::new();
                 false
             }
-            Event::Waited => {
+            PointEvent::Waited => {
                 self.backoff_ms = (self.backoff_ms * 2).min(limits::POINT_BACKOFF_MS_MAX);
                 false
             }
-            Event::NetworkBack => {
+            PointEvent::NetworkBack => {
                 self.backoff_ms = limits::POINT_BACKOFF_MS_MIN;
                 false
             }
@@ -91,14 +91,14 @@ impl Course {
 mod tests {
     use std::time::Duration;
 
-    use super::{Course, Event};
+    use super::{Course, PointEvent};
     use crate::limits;
 
     /// Up for so long, a point is steady.
     const STEADY: Duration = Duration::from_secs(limits::POINT_STEADY_SECONDS);
 
     /// Whether the relay is given up after these.
-    fn gives_up_after(events: &[Event]) -> bool {
+    fn gives_up_after(events: &[PointEvent]) -> bool {
         let mut course = Course::new();
         for event in events {
             course.apply(*event);
@@ -108,36 +108,48 @@ mod tests {
 
     #[test]
     fn a_relay_has_three_attempts_and_short_lives_count_as_failed_ones() {
-        let short = Event::Lost(STEADY - Duration::from_millis(1));
-        for failed in [Event::Refused, short] {
+        let short = PointEvent::Lost(STEADY - Duration::from_millis(1));
+        for failed in [PointEvent::Refused, short] {
             let mut events = vec![failed; limits::POINT_RETRIES_SAME_RELAY as usize];
             assert!(gives_up_after(&events), "{failed:?}");
             events.pop();
             assert!(!gives_up_after(&events), "{failed:?}");
         }
-        assert!(gives_up_after(&[Event::Refused, short, Event::Waited, Event::Refused]));
+        assert!(gives_up_after(&[
+            PointEvent::Refused,
+            short,
+            PointEvent::Waited,
+            PointEvent::Refused
+        ]));
     }
 
     #[test]
     fn what_is_no_fault_of_the_relay_costs_it_no_attempt() {
-        for harmless in [Event::NotAsked, Event::NoRelay, Event::Waited, Event::NetworkBack] {
+        for harmless in
+            [PointEvent::NotAsked, PointEvent::NoRelay, PointEvent::Waited, PointEvent::NetworkBack]
+        {
             assert!(!gives_up_after(&[harmless; 10]), "{harmless:?}");
-            assert!(!gives_up_after(&[Event::Refused, harmless, Event::Refused]), "{harmless:?}");
+            assert!(
+                !gives_up_after(&[PointEvent::Refused, harmless, PointEvent::Refused]),
+                "{harmless:?}"
+            );
         }
     }
 
     #[test]
     fn a_point_that_was_up_for_long_has_all_its_attempts_again_and_comes_back_at_once() {
-        for good in [Event::Lost(STEADY), Event::Spent] {
+        for good in [PointEvent::Lost(STEADY), PointEvent::Spent] {
             let mut course = Course::new();
-            for event in [Event::Refused, Event::Waited, Event::Refused, Event::Waited] {
+            for event in
+                [PointEvent::Refused, PointEvent::Waited, PointEvent::Refused, PointEvent::Waited]
+            {
                 course.apply(event);
             }
             assert!(course.has_waited());
             assert!(!course.apply(good), "no wait after {good:?}");
             assert!(!course.has_waited());
-            assert!(course.apply(Event::Refused));
-            assert!(course.apply(Event::Refused));
+            assert!(course.apply(PointEvent::Refused));
+            assert!(course.apply(PointEvent::Refused));
             assert!(!course.gives_up());
         }
     }
@@ -146,8 +158,8 @@ mod tests {
     fn another_relay_begins_with_all_attempts_and_the_waits_go_on() {
         let mut course = Course::new();
         for _ in 0..limits::POINT_RETRIES_SAME_RELAY {
-            assert!(course.apply(Event::Refused));
-            course.apply(Event::Waited);
+            assert!(course.apply(PointEvent::Refused));
+            course.apply(PointEvent::Waited);
         }
         assert!(course.gives_up());
         assert!(!course.gives_up(), "said once");
@@ -160,13 +172,13 @@ mod tests {
         let mut course = Course::new();
         let mut before = 0;
         for _ in 0..20 {
-            assert!(course.apply(Event::NoRelay));
+            assert!(course.apply(PointEvent::NoRelay));
             assert!(before < course.backoff_ms() || before == limits::POINT_BACKOFF_MS_MAX);
             before = course.backoff_ms();
-            course.apply(Event::Waited);
+            course.apply(PointEvent::Waited);
         }
         assert_eq!(course.backoff_ms(), limits::POINT_BACKOFF_MS_MAX);
-        course.apply(Event::NetworkBack);
+        course.apply(PointEvent::NetworkBack);
         assert_eq!(course.backoff_ms(), limits::POINT_BACKOFF_MS_MIN);
     }
 }

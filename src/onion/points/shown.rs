@@ -9,7 +9,7 @@ use crate::onion::Service;
 use crate::onion::service::Seat;
 
 /// See the module. Tells the service each time that the points have changed.
-pub(super) struct Shown {
+pub(super) struct ShownPoints {
     /// The service.
     service: Arc<Service>,
     /// The instance's seat.
@@ -18,11 +18,11 @@ pub(super) struct Shown {
     up: Mutex<Vec<Option<IntroPointDesc>>>,
 }
 
-impl Shown {
+impl ShownPoints {
     /// So many slots, none of them up.
-    pub(super) fn new(service: &Arc<Service>, seat: &Arc<Seat>, slots: usize) -> Shown {
+    pub(super) fn new(service: &Arc<Service>, seat: &Arc<Seat>, slots: usize) -> ShownPoints {
         let up = Mutex::new(vec![None; slots]);
-        Shown { service: Arc::clone(service), seat: Arc::clone(seat), up }
+        ShownPoints { service: Arc::clone(service), seat: Arc::clone(seat), up }
     }
 
     /// Set what is up in a slot; tells the service if that has changed.
@@ -62,7 +62,7 @@ mod tests {
 
     use futures::FutureExt as _;
 
-    use super::Shown;
+    use super::ShownPoints;
     use crate::onion::Service;
     use crate::onion::descriptor::point_name;
     use crate::onion::descriptor::tests::point;
@@ -77,7 +77,7 @@ mod tests {
     fn the_publisher_hears_of_what_is_news_and_of_every_slot_that_is_up() {
         let service = service(1);
         let seat = Arc::clone(&service.seats()[0]);
-        let shown = Shown::new(&service, &seat, 3);
+        let shown = ShownPoints::new(&service, &seat, 3);
         let names = || seat.points().iter().map(point_name).collect::<Vec<_>>();
         let (first, second) = (point(1), point(2));
         shown.announce(2, None);
@@ -99,7 +99,7 @@ mod tests {
     fn a_point_leaves_the_descriptor_unless_it_still_answers() {
         let service = service(1);
         let seat = Arc::clone(&service.seats()[0]);
-        let shown = Shown::new(&service, &seat, 2);
+        let shown = ShownPoints::new(&service, &seat, 2);
         let old = point(1);
         shown.withdraw(0, |_| panic!("there is nothing to ask about"));
         shown.announce(0, Some(old.clone()));

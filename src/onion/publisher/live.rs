@@ -9,7 +9,7 @@ use tor_hscrypto::pk::HsBlindId;
 use tor_netdir::NetDir;
 
 use super::outside::Now;
-use super::round::{Attempt, Round, RoundError, Sequel, UploadDone};
+use super::round::{DueUpload, Round, RoundError, Sequel, UploadDone};
 use super::timetable::{Timetable, Urgency};
 use crate::limits;
 use crate::onion::hash_ring::live_rings;
@@ -282,7 +282,7 @@ impl Periods {
     }
 
     /// The next upload that is due; it counts as under way from now on.
-    pub(super) fn take_upload(&mut self, now: Instant) -> Option<Attempt> {
+    pub(super) fn take_upload(&mut self, now: Instant) -> Option<DueUpload> {
         self.rounds_mut().find_map(|round| round.take_due(now))
     }
 

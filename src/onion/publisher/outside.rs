@@ -18,7 +18,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tor_netdir::{NetDir, Timeliness};
 
 use super::announcing::{Announcement, AnnouncementDone};
-use super::round::{Attempt, UploadDone, UploadEnd};
+use super::round::{DueUpload, UploadDone, UploadEnd};
 use super::verification::{HsdirAnswer, Question};
 use super::witness::{Inquiry, Testimony};
 use super::{Event, Publisher};
@@ -104,7 +104,7 @@ pub(super) enum Deed {
     /// Ask an HSDir what clients get from it.
     Inquire(Inquiry),
     /// Upload a descriptor to an HSDir. The permit is given back when the upload has ended.
-    Upload(Box<Attempt>, OwnedSemaphorePermit),
+    Upload(Box<DueUpload>, OwnedSemaphorePermit),
     /// Ask an HSDir what it holds. The permit is given back when it has answered.
     Ask(Box<Question>, ToAnswer, OwnedSemaphorePermit),
 }
@@ -245,8 +245,8 @@ impl Network {
     }
 
     /// Upload once; after a refusal or a lost receipt, ask the HSDir what it holds.
-    async fn upload(&self, attempt: Attempt, slot: OwnedSemaphorePermit) -> UploadDone {
-        let Attempt { name, hsdir, text, keys } = attempt;
+    async fn upload(&self, attempt: DueUpload, slot: OwnedSemaphorePermit) -> UploadDone {
+        let DueUpload { name, hsdir, text, keys } = attempt;
         let wanted = || !self.service.publish_right.is_elsewhere();
         // Looked at each time that the upload goes a step further: a process that was stopped, and
         // has lost its right meanwhile, sends nothing.

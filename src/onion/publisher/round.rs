@@ -60,7 +60,7 @@ pub(super) struct UploadName {
 }
 
 /// An upload that is due.
-pub(super) struct Attempt {
+pub(super) struct DueUpload {
     /// Its name, for [`UploadDone`].
     pub(super) name: UploadName,
     /// The HSDir that gets the document.
@@ -123,7 +123,7 @@ pub(super) struct UploadDone {
 
 /// Where the upload to one HSDir stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Progress {
+enum UploadProgress {
     /// To be tried at this time.
     Waiting(Instant),
     /// Under way.
@@ -133,7 +133,7 @@ enum Progress {
 }
 
 /// One HSDir of one descriptor.
-struct Target {
+struct UploadTarget {
     /// The relay.
     hsdir: OwnedCircTarget,
     /// Its identities.
@@ -143,7 +143,7 @@ struct Target {
     /// Which of the documents it gets.
     variant: usize,
     /// Where the upload stands.
-    progress: Progress,
+    progress: UploadProgress,
     /// The wait after the next failure.
     backoff_ms: u64,
     /// Attempts so far.
@@ -154,7 +154,7 @@ struct Target {
     error: Option<String>,
 }
 
-impl Target {
+impl UploadTarget {
     /// Where the HSDir stands, for status.
     fn position(&self) -> Position {
         let identity = self.hsdir.rsa_identity();
@@ -172,10 +172,10 @@ impl Target {
             hsdir: self.position(),
             variant: self.variant,
             state: match self.progress {
-                Progress::Done => UploadState::Ok,
-                Progress::Running => UploadState::Running,
-                Progress::Waiting(_) if self.error.is_some() => UploadState::Failed,
-                Progress::Waiting(_) => UploadState::Waiting,
+                UploadProgress::Done => UploadState::Ok,
+                UploadProgress::Running => UploadState::Running,
+                UploadProgress::Waiting(_) if self.error.is_some() => UploadState::Failed,
+                UploadProgress::Waiting(_) => UploadState::Waiting,
             },
             attempts: self.attempts,
             uploaded_at: self.uploaded_at.map(crate::base::clock::rfc3339),
@@ -197,7 +197,7 @@ pub(super) struct Round {
     /// The documents.
     variants: Vec<Descriptor>,
     /// The HSDirs that it is uploaded to.
-    targets: Vec<Target>,
+    targets: Vec<UploadTarget>,
     /// The points in its documents, with the numbers of their instances.
     spread: Spread<IntroPointDesc>,
     /// When it was built.
@@ -265,12 +265,12 @@ impl Round {
             descriptor::build(&period.keys, set, revision, offer, params, wall, chance)
         };
         let variants = spread.sets.iter().map(document).collect::<Result<_, _>>()?;
-        let target = |(index, hsdir): (usize, OwnedCircTarget)| Target {
+        let target = |(index, hsdir): (usize, OwnedCircTarget)| UploadTarget {
             ids: RelayIds::from_relay_ids(&hsdir),
             hsdir,
             place: RingPosition::of(index, netdir),
             variant: variant(&spread, RingPosition::of(index, netdir)),
-            progress: Progress::Waiting(instant),
+            progress: UploadProgress::Waiting(instant),
             backoff_ms: limits::UPLOAD_BACKOFF_MS_MIN,
             attempts: 0,
             uploaded_at: None,
@@ -309,7 +309,7 @@ impl Round {
 
     /// Whether all its HSDirs have it.
     pub(super) fn is_done(&self) -> bool {
-        self.targets.iter().all(|target| target.progress == Progress::Done)
+        self.targets.iter().all(|target| target.progress == UploadProgress::Done)
     }
 
     /// The blinded key of its period.
@@ -398,14 +398,14 @@ impl Round {
 
     /// Every HSDir, to be asked what it holds.
     pub(super) fn questions(&self) -> Vec<Question> {
-        let question = |(hsdir, target): (usize, &Target)| Question {
+        let question = |(hsdir, target): (usize, &UploadTarget)| Question {
             name: UploadName { round: self.number, hsdir },
             period: self.period,
             hsdir: target.hsdir.clone(),
             position: target.position(),
             keys: self.keys,
             revision: self.revision,
-            has_taken: target.progress == Progress::Done,
+            has_taken: target.progress == UploadProgress::Done,
         };
         self.targets.iter().enumerate().map(question).collect()
     }
@@ -419,15 +419,15 @@ impl Round {
     /// on its way.
     pub(super) fn note_lost(&mut self, name: UploadName, now: Instant) {
         if let Some(target) = self.target(name)
-            && target.progress == Progress::Done
+            && target.progress == UploadProgress::Done
         {
-            target.progress = Progress::Waiting(now);
+            target.progress = UploadProgress::Waiting(now);
             target.uploaded_at = None;
         }
     }
 
     /// The HSDir of an upload of this round.
-    fn target(&mut self, name: UploadName) -> Option<&mut Target> {
+    fn target(&mut self, name: UploadName) -> Option<&mut UploadTarget> {
         self.targets.get_mut(name.hsdir).filter(|_| name.round == self.number)
     }
 
@@ -451,17 +451,17 @@ impl Round {
     }
 
     /// The next upload that is due; it counts as under way from now on.
-    pub(super) fn take_due(&mut self, now: Instant) -> Option<Attempt> {
+    pub(super) fn take_due(&mut self, now: Instant) -> Option<DueUpload> {
         if self.announcing != Announcing::Done {
             return None;
         }
         let is_due =
-            |target: &Target| matches!(target.progress, Progress::Waiting(at) if at <= now);
+            |one: &UploadTarget| matches!(one.progress, UploadProgress::Waiting(at) if at <= now);
         let (hsdir, target) =
             self.targets.iter_mut().enumerate().find(|(_, target)| is_due(target))?;
-        target.progress = Progress::Running;
+        target.progress = UploadProgress::Running;
         target.attempts = target.attempts.saturating_add(1);
-        Some(Attempt {
+        Some(DueUpload {
             name: UploadName { round: self.number, hsdir },
             hsdir: target.hsdir.clone(),
             text: Arc::clone(&self.variants[target.variant].text),
@@ -477,8 +477,8 @@ impl Round {
             Announcing::Done => {}
         }
         let waiting = self.targets.iter().filter_map(|target| match target.progress {
-            Progress::Waiting(at) => Some(at),
-            Progress::Running | Progress::Done => None,
+            UploadProgress::Waiting(at) => Some(at),
+            UploadProgress::Running | UploadProgress::Done => None,
         });
         waiting.min()
     }
@@ -500,14 +500,14 @@ impl Round {
         let first = !self.refused;
         let Some(target) = self.target(done.name) else { return Sequel::None };
         if matches!(done.end, UploadEnd::Taken) || holds_ours {
-            target.progress = Progress::Done;
+            target.progress = UploadProgress::Done;
             target.uploaded_at = Some(now.wall);
             target.error = None;
             return Sequel::None;
         }
         let jitter_ms = chance.random_range(0..=target.backoff_ms / 2);
         let wait = Duration::from_millis(target.backoff_ms + jitter_ms);
-        target.progress = Progress::Waiting(now.instant + wait);
+        target.progress = UploadProgress::Waiting(now.instant + wait);
         target.backoff_ms = (target.backoff_ms * 2).min(limits::UPLOAD_BACKOFF_MS_MAX);
         target.error = Some(done.error.unwrap_or_else(|| "it failed".to_owned()));
         let relay = target.position().relay;
@@ -542,7 +542,7 @@ impl Round {
     /// What status shows, but for the next round.
     pub(super) fn status(&self) -> DescriptorStatus {
         let (intro_points, instances) = self.count();
-        let done = |target: &&Target| target.progress == Progress::Done;
+        let done = |target: &&UploadTarget| target.progress == UploadProgress::Done;
         DescriptorStatus {
             period: self.period,
             revision: self.revision,
@@ -554,7 +554,7 @@ impl Round {
             replaced_at: None,
             instances,
             variants: self.variants(),
-            uploads: self.targets.iter().map(Target::status).collect(),
+            uploads: self.targets.iter().map(UploadTarget::status).collect(),
         }
     }
 }

@@ -15,7 +15,7 @@ const LIFETIME: Duration = Duration::from_secs(limits::DESCRIPTOR_LIFETIME_MINUT
 
 /// What is known of one remote instance.
 #[derive(Debug, Default)]
-pub(super) struct View {
+pub(super) struct RemoteView {
     /// Its descriptor.
     known: Option<FetchedDescriptor>,
     /// Whether a relay has confirmed one of its points since the last failed fetch.
@@ -42,9 +42,9 @@ struct FetchedDescriptor {
 }
 
 /// Which points may be published, or why none may.
-pub(super) type Verdict<'a> = Result<(Vec<IntroPointDesc>, Option<NonZeroU8>), &'a str>;
+pub(super) type Publishable<'a> = Result<(Vec<IntroPointDesc>, Option<NonZeroU8>), &'a str>;
 
-impl View {
+impl RemoteView {
     /// A descriptor was fetched; returns whether it names other points. A copy that is older than
     /// the known one comes from an HSDir that has not got the newer: it is ignored.
     pub(super) fn note_descriptor(&mut self, period: u64, found: Foreign, now: Instant) -> bool {
@@ -115,7 +115,7 @@ impl View {
     }
 
     /// What may be published, after `failures` fetches that have failed in a row.
-    pub(super) fn verdict(&self, failures: u32, now: Instant) -> Verdict<'_> {
+    pub(super) fn verdict(&self, failures: u32, now: Instant) -> Publishable<'_> {
         let Some(known) = &self.known else {
             return Err(self.failed.as_deref().unwrap_or("its descriptor is being fetched"));
         };

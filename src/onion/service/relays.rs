@@ -12,9 +12,9 @@ use crate::onion::descriptor::relay_of;
 
 /// The relays of one day.
 #[derive(Debug, Default)]
-pub(super) struct Relays(Mutex<Day>);
+pub(super) struct DailyRelays(Mutex<Day>);
 
-/// See [`Relays`].
+/// See [`DailyRelays`].
 #[derive(Debug, Default)]
 struct Day {
     /// Which day it is (UTC), since 1970.

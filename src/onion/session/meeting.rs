@@ -31,7 +31,7 @@ use tor_protover::Protocols;
 use super::{Session, StreamLimit};
 use crate::onion::intro::PointKeys;
 use crate::tor::circuits::CircuitError;
-use crate::tor::load::OpenCircuit;
+use crate::tor::load::CountedCircuit;
 use crate::tor::stack::CircuitPool;
 
 /// Bytes of the virtual hop's keys: a digest's seed and a cipher's key for each direction
@@ -118,7 +118,7 @@ pub(in crate::onion) struct RendezvousCircuit {
     /// The consensus's parameters for the virtual hop.
     params: CircParameters,
     /// Counts the circuit.
-    open: OpenCircuit,
+    open: CountedCircuit,
 }
 
 impl RendezvousCircuit {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Bucket, Gates, Refused, SEARCH_US, now_us};
+use super::{Bucket, GateRefusal, Gates, SEARCH_US, now_us};
 use crate::base::stream::CircuitId;
 use crate::limits;
 use crate::plane::config::{CircuitLimits, OverLimit, Rate};
@@ -49,7 +49,7 @@ fn a_circuit_has_so_many_streams_and_others_are_not_concerned() {
     let first = gates.enter(circuit(1), false).expect("there is room");
     let _second = gates.enter(circuit(1), false).expect("there is room");
     let refused = gates.enter(circuit(1), false).expect_err("there is none");
-    assert_eq!(refused, Refused { close: false });
+    assert_eq!(refused, GateRefusal { close: false });
     let _other = gates.enter(circuit(2), false).expect("another circuit");
     drop(first);
     let _third = gates.enter(circuit(1), false).expect("there is room again");
@@ -66,7 +66,7 @@ fn who_sends_too_much_is_told_and_its_circuit_closes_where_that_is_wanted() {
     let (one, two) = (gates.enter(circuit(1), false), gates.enter(circuit(1), false));
     let (one, two) = (one.expect("it may"), two.expect("it may"));
     assert_eq!(one.note(3000), Ok(()));
-    assert_eq!(two.note(3000), Err(Refused { close: true }));
+    assert_eq!(two.note(3000), Err(GateRefusal { close: true }));
     assert_eq!(gates.status().ended_bytes_total, 1);
 }
 

@@ -47,7 +47,7 @@ pub(crate) enum Extent {
 
 /// What a header says.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Facts {
+pub(crate) struct HeaderFacts {
     /// The client's circuit, with the number that the writer of the header gave it.
     pub(crate) circuit: Option<CircuitId>,
     /// The port that the client asked for.
@@ -89,21 +89,21 @@ pub(crate) fn extent(bytes: &[u8]) -> Result<Extent, HeaderError> {
 ///
 /// # Errors
 /// [`HeaderError::Malformed`].
-pub(crate) fn parse(header: &[u8]) -> Result<Facts, HeaderError> {
+pub(crate) fn parse(header: &[u8]) -> Result<HeaderFacts, HeaderError> {
     match HeaderResult::parse(header) {
         HeaderResult::V1(Ok(header)) => Ok(match header.addresses {
-            v1::Addresses::Unknown => Facts::default(),
+            v1::Addresses::Unknown => HeaderFacts::default(),
             v1::Addresses::Tcp4(all) => facts(all.source_address.into(), all.destination_port),
             v1::Addresses::Tcp6(all) => facts(all.source_address.into(), all.destination_port),
         }),
         HeaderResult::V2(Ok(header)) if header.command == v2::Command::Local => {
-            Ok(Facts::default())
+            Ok(HeaderFacts::default())
         }
         HeaderResult::V2(Ok(header)) => {
             let mut said = match header.addresses {
                 v2::Addresses::IPv4(all) => facts(all.source_address.into(), all.destination_port),
                 v2::Addresses::IPv6(all) => facts(all.source_address.into(), all.destination_port),
-                v2::Addresses::Unspecified | v2::Addresses::Unix(_) => Facts::default(),
+                v2::Addresses::Unspecified | v2::Addresses::Unix(_) => HeaderFacts::default(),
             };
             let ids = header.tlvs().filter_map(Result::ok).filter(|tlv| tlv.kind == UNIQUE_ID);
             let circuit = ids.last().and_then(|tlv| unique_id(&tlv.value));
@@ -122,7 +122,7 @@ fn unique_id(value: &[u8]) -> Option<CircuitId> {
 
 /// The facts in addresses and ports; the client's port has none. An address that names no circuit
 /// is the client's own: streams with the same address are the same client's.
-fn facts(source: IpAddr, destination_port: u16) -> Facts {
+fn facts(source: IpAddr, destination_port: u16) -> HeaderFacts {
     let named = match source {
         IpAddr::V6(address) => CircuitId::of_address(address),
         IpAddr::V4(_) => None,
@@ -132,7 +132,7 @@ fn facts(source: IpAddr, destination_port: u16) -> Facts {
         source.hash(&mut hasher);
         CircuitId { instance: 0, serial: hasher.finish() as u32 }
     };
-    Facts { circuit: Some(named.unwrap_or_else(of_client)), port: Some(destination_port) }
+    HeaderFacts { circuit: Some(named.unwrap_or_else(of_client)), port: Some(destination_port) }
 }
 
 #[cfg(test)]
@@ -140,14 +140,14 @@ mod tests {
     use rand::rngs::SmallRng;
     use rand::{Rng as _, RngExt as _, SeedableRng as _};
 
-    use super::{Extent, Facts, HeaderError, extent, parse};
+    use super::{Extent, HeaderError, HeaderFacts, extent, parse};
     use crate::base::stream::CircuitId;
     use crate::plane::config::ProxyProtocol;
     use crate::plane::proxy_protocol::{header, header_of_our_own};
 
     /// A circuit, and a port.
-    fn says(instance: u16, serial: u32, port: u16) -> Facts {
-        Facts { circuit: Some(CircuitId { instance, serial }), port: Some(port) }
+    fn says(instance: u16, serial: u32, port: u16) -> HeaderFacts {
+        HeaderFacts { circuit: Some(CircuitId { instance, serial }), port: Some(port) }
     }
 
     #[test]
@@ -174,7 +174,7 @@ mod tests {
             assert_eq!(extent(&header), Ok(Extent::Whole(header.len())));
             assert_eq!(parse(&header), Ok(says(7, 0xfedc_ba98, 8080)));
             let check = header_of_our_own(version);
-            assert_eq!(parse(&check), Ok(Facts::default()));
+            assert_eq!(parse(&check), Ok(HeaderFacts::default()));
             for end in 0..header.len() {
                 assert_eq!(extent(&header[..end]), Ok(Extent::Partial), "{end}");
             }
@@ -187,8 +187,8 @@ mod tests {
         let one = of("PROXY TCP4 192.0.2.1 192.0.2.9 1000 80\r\n");
         assert_eq!(one, of("PROXY TCP4 192.0.2.1 192.0.2.9 2000 80\r\n"));
         assert_ne!(one, of("PROXY TCP4 192.0.2.2 192.0.2.9 1000 80\r\n"));
-        assert_eq!(of("PROXY UNKNOWN\r\n"), Facts::default());
-        assert_eq!(of("PROXY UNKNOWN ffff::1 what ever\r\n"), Facts::default());
+        assert_eq!(of("PROXY UNKNOWN\r\n"), HeaderFacts::default());
+        assert_eq!(of("PROXY UNKNOWN ffff::1 what ever\r\n"), HeaderFacts::default());
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 
-use super::{Queue, Standing, Verdict, Waiting};
+use super::{Queue, Verdict, WaitState, Waiting};
 use crate::base::stream::{CircuitId, Party};
 use crate::limits;
 
@@ -67,7 +67,7 @@ async fn places_go_round_the_circuits() {
     while !lines.is_empty() {
         let called = lines
             .iter_mut()
-            .position(|(_, waiting)| *waiting.ticket.standing() == Standing::Called);
+            .position(|(_, waiting)| *waiting.ticket.standing() == WaitState::Called);
         let (serial, served) = lines.remove(called.expect("one of them is called"));
         order.push(serial);
         // This stream has its place; the next is called when it leaves the queue.

@@ -9,7 +9,7 @@ use nix::sched::{CloneFlags, unshare};
 
 use crate::limits::KEY_FILE_BYTES_MAX;
 use crate::vault::file::read_beside;
-use crate::vault::guard::{Facts, Guard, Node, Volume, decide};
+use crate::vault::guard::{Facts, Guard, Inode, Volume, decide};
 use crate::vault::{KeyError, MasterKey};
 
 /// The disk, and the tmpfs of a secret.
@@ -17,8 +17,8 @@ const DISK: u64 = 1;
 const TMPFS: u64 = 2;
 
 /// A node of root's on a tmpfs.
-fn node(mode: u32) -> Node {
-    Node { is_file: false, owner: 0, group: 0, mode, device: TMPFS, in_memory: true }
+fn node(mode: u32) -> Inode {
+    Inode { is_file: false, owner: 0, group: 0, mode, device: TMPFS, in_memory: true }
 }
 
 /// A file of root's on a tmpfs, read by an unprivileged user.
@@ -26,7 +26,7 @@ fn facts(file: u32, directory: u32) -> Facts {
     Facts {
         us: 1000,
         our_group: 1000,
-        file: Node { is_file: true, ..node(file) },
+        file: Inode { is_file: true, ..node(file) },
         directory: node(directory),
         is_credential: false,
         run_device: None,
@@ -46,7 +46,7 @@ fn docker() -> Facts {
 fn kubernetes() -> Facts {
     let volume = Volume {
         root: node(0o1777),
-        above: Node { device: DISK, in_memory: false, ..node(0o755) },
+        above: Inode { device: DISK, in_memory: false, ..node(0o755) },
         link_owners: [0, 0],
         inside: vec![node(0o755)],
     };

@@ -10,7 +10,7 @@ use super::core::CoreGroup;
 
 /// The result of one connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum ConnectOutcome {
     /// The relay, or a middlebox in its place, accepted the connection.
     Connected,
     /// The kernel has no route to the relay.
@@ -53,19 +53,19 @@ pub struct Attempts {
 
 impl Attempts {
     /// A connection attempt has ended.
-    pub fn note(&mut self, outcome: Outcome) {
+    pub fn note(&mut self, outcome: ConnectOutcome) {
         let failures = &mut self.failures;
         let count = match outcome {
-            Outcome::Connected => {
+            ConnectOutcome::Connected => {
                 *failures = Failures::default();
                 self.connected_total += 1;
                 return;
             }
-            Outcome::NoRoute => &mut failures.no_route,
-            Outcome::Refused => &mut failures.refused,
-            Outcome::Silent => &mut failures.silent,
-            Outcome::Forbidden => &mut failures.forbidden,
-            Outcome::Other => &mut failures.other,
+            ConnectOutcome::NoRoute => &mut failures.no_route,
+            ConnectOutcome::Refused => &mut failures.refused,
+            ConnectOutcome::Silent => &mut failures.silent,
+            ConnectOutcome::Forbidden => &mut failures.forbidden,
+            ConnectOutcome::Other => &mut failures.other,
         };
         *count += 1;
         self.failed_total += 1;
@@ -73,18 +73,20 @@ impl Attempts {
 }
 
 /// The meaning of an error of `connect(2)`.
-fn outcome(error: &io::Error) -> Outcome {
+fn outcome(error: &io::Error) -> ConnectOutcome {
     match error.kind() {
         // ENETUNREACH, EHOSTUNREACH, ENETDOWN, and an address that this machine cannot use.
         io::ErrorKind::NetworkUnreachable
         | io::ErrorKind::HostUnreachable
         | io::ErrorKind::NetworkDown
-        | io::ErrorKind::AddrNotAvailable => Outcome::NoRoute,
-        io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset => Outcome::Refused,
-        io::ErrorKind::TimedOut => Outcome::Silent,
+        | io::ErrorKind::AddrNotAvailable => ConnectOutcome::NoRoute,
+        io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset => {
+            ConnectOutcome::Refused
+        }
+        io::ErrorKind::TimedOut => ConnectOutcome::Silent,
         // A rule of the packet filter, or of the service manager (`IPAddressDeny`).
-        io::ErrorKind::PermissionDenied => Outcome::Forbidden,
-        _ => Outcome::Other,
+        io::ErrorKind::PermissionDenied => ConnectOutcome::Forbidden,
+        _ => ConnectOutcome::Other,
     }
 }
 
@@ -94,7 +96,7 @@ pub(super) struct Record(Mutex<Attempts>);
 
 impl Record {
     /// One has ended.
-    fn note(&self, outcome: Outcome) {
+    fn note(&self, outcome: ConnectOutcome) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).note(outcome);
     }
 
@@ -117,7 +119,7 @@ impl Attempt {
     pub(super) fn end<T>(mut self, result: &io::Result<T>) {
         if let Some(group) = self.0.take() {
             group.attempts_record().note(match result {
-                Ok(_) => Outcome::Connected,
+                Ok(_) => ConnectOutcome::Connected,
                 Err(error) => outcome(error),
             });
         }
@@ -129,7 +131,7 @@ impl Drop for Attempt {
         if let Some(group) = self.0.take() {
             // A relay has several addresses: it may have answered at another one. The next
             // connection that is established clears the count.
-            group.attempts_record().note(Outcome::Silent);
+            group.attempts_record().note(ConnectOutcome::Silent);
         }
     }
 }
@@ -138,32 +140,32 @@ impl Drop for Attempt {
 mod tests {
     use std::io;
 
-    use super::{Attempts, Failures, Outcome, outcome};
+    use super::{Attempts, ConnectOutcome, Failures, outcome};
 
     #[test]
     fn each_error_of_the_kernel_has_its_meaning() {
         let meaning = |number| outcome(&io::Error::from_raw_os_error(number));
         use nix::errno::Errno;
         for number in [Errno::ENETUNREACH, Errno::EHOSTUNREACH, Errno::ENETDOWN] {
-            assert_eq!(meaning(number as i32), Outcome::NoRoute, "{number}");
+            assert_eq!(meaning(number as i32), ConnectOutcome::NoRoute, "{number}");
         }
-        assert_eq!(meaning(Errno::EADDRNOTAVAIL as i32), Outcome::NoRoute);
-        assert_eq!(meaning(Errno::ECONNREFUSED as i32), Outcome::Refused);
-        assert_eq!(meaning(Errno::ETIMEDOUT as i32), Outcome::Silent);
+        assert_eq!(meaning(Errno::EADDRNOTAVAIL as i32), ConnectOutcome::NoRoute);
+        assert_eq!(meaning(Errno::ECONNREFUSED as i32), ConnectOutcome::Refused);
+        assert_eq!(meaning(Errno::ETIMEDOUT as i32), ConnectOutcome::Silent);
         for number in [Errno::EPERM, Errno::EACCES] {
-            assert_eq!(meaning(number as i32), Outcome::Forbidden, "{number}");
+            assert_eq!(meaning(number as i32), ConnectOutcome::Forbidden, "{number}");
         }
-        assert_eq!(meaning(Errno::EMFILE as i32), Outcome::Other);
+        assert_eq!(meaning(Errno::EMFILE as i32), ConnectOutcome::Other);
     }
 
     #[test]
     fn what_failed_is_forgotten_with_the_next_that_connects() {
         let mut attempts = Attempts::default();
-        for outcome in [Outcome::Refused, Outcome::Silent, Outcome::Refused] {
+        for outcome in [ConnectOutcome::Refused, ConnectOutcome::Silent, ConnectOutcome::Refused] {
             attempts.note(outcome);
         }
         assert_eq!((attempts.failures.refused, attempts.failures.silent), (2, 1));
-        attempts.note(Outcome::Connected);
+        attempts.note(ConnectOutcome::Connected);
         assert_eq!(attempts.failures, Failures::default());
         assert_eq!((attempts.connected_total, attempts.failed_total), (1, 3));
     }

@@ -17,7 +17,7 @@ use crate::limits;
 type Job = Box<dyn FnOnce() + Send>;
 
 /// What the threads share.
-struct Pool {
+struct ThreadPool {
     /// Jobs that wait.
     jobs: VecDeque<Job>,
     /// Threads that wait.
@@ -27,7 +27,8 @@ struct Pool {
 }
 
 /// The only pool of the process.
-static POOL: Mutex<Pool> = Mutex::new(Pool { jobs: VecDeque::new(), idle: 0, threads: 0 });
+static POOL: Mutex<ThreadPool> =
+    Mutex::new(ThreadPool { jobs: VecDeque::new(), idle: 0, threads: 0 });
 
 /// Signalled when there is a job.
 static NEWS: Condvar = Condvar::new();
@@ -36,7 +37,7 @@ static NEWS: Condvar = Condvar::new();
 static NO_THREAD: Repeats = Repeats::new();
 
 /// The pool, locked.
-fn pool() -> MutexGuard<'static, Pool> {
+fn pool() -> MutexGuard<'static, ThreadPool> {
     POOL.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

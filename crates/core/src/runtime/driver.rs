@@ -83,13 +83,13 @@ impl std::fmt::Display for Io {
 /// The driver of one core: sockets and timers, and the executor above them.
 pub struct Driver {
     /// What does the operations.
-    kind: Kind,
+    kind: IoKind,
     /// How long a core that has nothing to do polls before it sleeps.
     spin: Duration,
 }
 
 /// See [`Io`].
-enum Kind {
+enum IoKind {
     /// tokio's.
     Tokio(tokio::runtime::Runtime),
     /// Ours.
@@ -108,7 +108,7 @@ impl Driver {
             // For tokio a "task" is a batch of the executor's.
             .event_interval(1)
             .build()?;
-        Ok(Driver { kind: Kind::Tokio(tokio), spin: Duration::ZERO })
+        Ok(Driver { kind: IoKind::Tokio(tokio), spin: Duration::ZERO })
     }
 
     /// Make a driver for a data core, on the core's own thread. When memory for a ring is short
@@ -128,7 +128,7 @@ impl Driver {
                 made => break made?,
             }
         };
-        Ok(Driver { kind: Kind::Ring(Box::new(ring)), spin: Duration::ZERO })
+        Ok(Driver { kind: IoKind::Ring(Box::new(ring)), spin: Duration::ZERO })
     }
 
     /// Poll for this long before sleeping: work that comes within that time is served without a
@@ -145,7 +145,7 @@ impl Driver {
     /// When the kernel takes no submissions any more: the core cannot go on.
     pub fn block_on<F: Future>(self, main: F) -> F::Output {
         match self.kind {
-            Kind::Tokio(tokio) => {
+            IoKind::Tokio(tokio) => {
                 let output = tokio.block_on(async {
                     let _executor = Executor::start();
                     main.await
@@ -153,7 +153,7 @@ impl Driver {
                 tokio.shutdown_background();
                 output
             }
-            Kind::Ring(ring) => block_on_ring(*ring, self.spin, main),
+            IoKind::Ring(ring) => block_on_ring(*ring, self.spin, main),
         }
     }
 }

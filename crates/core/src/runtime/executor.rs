@@ -63,7 +63,7 @@ impl std::fmt::Debug for RunQueue {
 }
 
 /// The run queue of this thread.
-struct Local {
+struct ThreadRunQueue {
     /// The queue that other threads see.
     queue: Arc<RunQueue>,
     /// Tasks that were woken here.
@@ -74,7 +74,7 @@ struct Local {
     to_ring: Vec<Arc<RunQueue>>,
 }
 
-impl Local {
+impl ThreadRunQueue {
     /// Ring that core at the end of the batch. `false` when no batch runs.
     fn ring_later(&mut self, queue: &Arc<RunQueue>) -> bool {
         if self.in_batch && !self.to_ring.iter().any(|known| Arc::ptr_eq(known, queue)) {
@@ -86,7 +86,7 @@ impl Local {
 
 thread_local! {
     /// Set while this thread has an [`Executor`].
-    static LOCAL: RefCell<Option<Local>> = const { RefCell::new(None) };
+    static LOCAL: RefCell<Option<ThreadRunQueue>> = const { RefCell::new(None) };
 }
 
 /// Takes a task off the list when it ends or is dropped.
@@ -346,7 +346,7 @@ impl Executor {
     fn start_idle() -> Executor {
         let queue = Arc::new(RunQueue::default());
         *queue.tasks() = Some(Slab::new());
-        let local = Local {
+        let local = ThreadRunQueue {
             queue: Arc::clone(&queue),
             ready: VecDeque::new(),
             in_batch: false,

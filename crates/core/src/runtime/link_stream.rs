@@ -32,7 +32,7 @@ use super::ring;
 use crate::limits;
 
 /// The socket, on the driver of a data core or of the control core.
-enum Socket {
+enum LinkSocket {
     /// On tokio, registered with the driver of this core.
     Tokio(TcpStream, Option<CoreId>),
     /// On a ring.
@@ -42,7 +42,7 @@ enum Socket {
 /// A TCP connection to a relay, polled on one core at a time.
 pub struct LinkStream {
     /// The socket; `None` only while it moves, or after a move failed.
-    socket: Option<Socket>,
+    socket: Option<LinkSocket>,
     /// Bytes that tokio has received and that are not read yet: `ahead[start..end]`.
     ahead: Box<[u8]>,
     /// Start of the unread part.
@@ -95,17 +95,19 @@ impl LinkStream {
         let group = current_group();
         let socket = unconnected(peer, group.as_ref().and_then(|group| group.source()))?;
         let socket = match ring::current_office() {
-            Some(office) => Socket::Ring(ring::connect_socket(office, socket, peer.into()).await?),
+            Some(office) => {
+                LinkSocket::Ring(ring::connect_socket(office, socket, peer.into()).await?)
+            }
             None => {
                 socket.set_nonblocking(true)?;
                 let socket = TcpSocket::from_std_stream(socket.into());
-                Socket::Tokio(socket.connect(peer).await?, current_core())
+                LinkSocket::Tokio(socket.connect(peer).await?, current_core())
             }
         };
         // Cells are batched above this layer; flushed bytes shall leave at once.
         match &socket {
-            Socket::Tokio(socket, _) => socket.set_nodelay(true)?,
-            Socket::Ring(socket) => socket2::SockRef::from(socket).set_tcp_nodelay(true)?,
+            LinkSocket::Tokio(socket, _) => socket.set_nodelay(true)?,
+            LinkSocket::Ring(socket) => socket2::SockRef::from(socket).set_tcp_nodelay(true)?,
         }
         Ok(LinkStream {
             socket: Some(socket),
@@ -117,9 +119,9 @@ impl LinkStream {
     }
 
     /// The socket, on the calling core's driver.
-    fn socket(&mut self) -> io::Result<&mut Socket> {
+    fn socket(&mut self) -> io::Result<&mut LinkSocket> {
         let here = current_core();
-        if let Some(Socket::Tokio(_, registered)) = &self.socket
+        if let Some(LinkSocket::Tokio(_, registered)) = &self.socket
             && here.is_some()
             && *registered != here
         {
@@ -130,11 +132,11 @@ impl LinkStream {
 
     /// Take a tokio socket from the core that it is registered with.
     fn move_here(&mut self, here: Option<CoreId>) -> io::Result<()> {
-        let Some(Socket::Tokio(socket, _)) = self.socket.take() else { return Ok(()) };
+        let Some(LinkSocket::Tokio(socket, _)) = self.socket.take() else { return Ok(()) };
         let socket = socket.into_std()?;
         self.socket = Some(match ring::current_office() {
-            Some(_) => Socket::Ring(ring::Socket::adopt(socket.into())?),
-            None => Socket::Tokio(TcpStream::from_std(socket)?, here),
+            Some(_) => LinkSocket::Ring(ring::Socket::adopt(socket.into())?),
+            None => LinkSocket::Tokio(TcpStream::from_std(socket)?, here),
         });
         if let (Some(record), Some(core)) = (&self.record, here) {
             record.core.store(core.index(), Ordering::Relaxed);
@@ -178,7 +180,7 @@ impl AsyncRead for LinkStream {
         }
         let mut ahead = std::mem::take(&mut this.ahead);
         let polled = match this.socket() {
-            Ok(Socket::Ring(socket)) => {
+            Ok(LinkSocket::Ring(socket)) => {
                 // What was read ahead before a move is used up; from now on there is none.
                 let polled = socket.poll_receive(cx, wanted);
                 if let Poll::Ready(Ok(length)) = &polled {
@@ -186,7 +188,7 @@ impl AsyncRead for LinkStream {
                 }
                 return polled;
             }
-            Ok(Socket::Tokio(socket, _)) => {
+            Ok(LinkSocket::Tokio(socket, _)) => {
                 if ahead.is_empty() {
                     ahead = vec![0; limits::LINK_READ_AHEAD_BYTES].into_boxed_slice();
                 }
@@ -220,8 +222,8 @@ impl AsyncWrite for LinkStream {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let polled = match this.socket()? {
-            Socket::Ring(socket) => socket.poll_send(cx, slices),
-            Socket::Tokio(socket, _) => {
+            LinkSocket::Ring(socket) => socket.poll_send(cx, slices),
+            LinkSocket::Tokio(socket, _) => {
                 tokio::io::AsyncWrite::poll_write_vectored(Pin::new(socket), cx, slices)
             }
         };
@@ -231,15 +233,17 @@ impl AsyncWrite for LinkStream {
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut().socket()? {
             // Written bytes are sent at the end of the batch: there is nothing to wait for.
-            Socket::Ring(_) => Poll::Ready(Ok(())),
-            Socket::Tokio(socket, _) => tokio::io::AsyncWrite::poll_flush(Pin::new(socket), cx),
+            LinkSocket::Ring(_) => Poll::Ready(Ok(())),
+            LinkSocket::Tokio(socket, _) => tokio::io::AsyncWrite::poll_flush(Pin::new(socket), cx),
         }
     }
 
     fn poll_close(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut().socket()? {
-            Socket::Ring(socket) => socket.poll_shutdown(cx),
-            Socket::Tokio(socket, _) => tokio::io::AsyncWrite::poll_shutdown(Pin::new(socket), cx),
+            LinkSocket::Ring(socket) => socket.poll_shutdown(cx),
+            LinkSocket::Tokio(socket, _) => {
+                tokio::io::AsyncWrite::poll_shutdown(Pin::new(socket), cx)
+            }
         }
     }
 }

@@ -61,13 +61,13 @@ pub use self::socket::Socket;
 pub use self::watch::{Interest, Watched};
 
 use self::accept::Accept;
-use self::buffers::Pools;
+use self::buffers::BufferPools;
 use self::connect::Connect;
 use self::op::{Completion, Next, Op, Tick};
 use self::readiness::Readiness;
 use self::receive::Receive;
 use self::send::Send;
-use self::slots::{Key, Slots};
+use self::slots::{OpKey, OpSlots};
 use self::uring::Uring;
 use self::wake::{Bell, Wake};
 use self::watch::Watch;
@@ -91,7 +91,7 @@ enum Errand {
     /// Watch a socket, unless it is watched.
     Watch(Arc<watch::WatchedSocket>),
     /// Cancel an operation.
-    Cancel(Key),
+    Cancel(OpKey),
 }
 
 // A socket's errands take less memory than the socket keeps anyway.
@@ -168,17 +168,17 @@ pub(super) struct Ring {
     /// Does the operations. Dropped before the buffers.
     engine: Poller,
     /// The operations in flight.
-    slots: Slots<Op>,
+    slots: OpSlots<Op>,
     /// Sockets that have something to send.
     dirty: Vec<Arc<socket::ConnectedSocket>>,
     /// The buffers that bytes are received into.
-    buffers: Pools,
+    buffers: BufferPools,
     /// Sockets without a handle that may still send, and until when; oldest first.
     lingering: VecDeque<(Instant, Weak<socket::ConnectedSocket>)>,
     /// Completions that were taken out of the queue. The vector is kept for its memory.
     seen: Vec<(u64, Completion)>,
     /// Cancellations that completions have asked for. Kept for its memory, as the next two.
-    cancel: Vec<Key>,
+    cancel: Vec<OpKey>,
     /// Receives that found no buffer.
     starved: Vec<Errand>,
     /// Other errands that completions have asked for.
@@ -211,7 +211,7 @@ impl Ring {
     /// # Errors
     /// See [`Ring::new`].
     fn of_size(io: Io, entries: u32, long: (u16, usize), short: (u16, usize)) -> io::Result<Ring> {
-        let mut buffers = Pools::new(long, short)?;
+        let mut buffers = BufferPools::new(long, short)?;
         let bell = Bell::new()?;
         let engine = match io {
             Io::Uring => {
@@ -230,7 +230,7 @@ impl Ring {
         };
         let mut ring = Ring {
             engine,
-            slots: Slots::default(),
+            slots: OpSlots::default(),
             dirty: Vec::new(),
             buffers,
             lingering: VecDeque::new(),
@@ -257,7 +257,7 @@ impl Ring {
     }
 
     /// Begin an operation, which may need its key. `None` begins nothing.
-    fn start(&mut self, operation: impl FnOnce(Key) -> Option<Op>) {
+    fn start(&mut self, operation: impl FnOnce(OpKey) -> Option<Op>) {
         let key = self.slots.reserve();
         let Some(operation) = operation(key) else { return self.slots.free(key) };
         self.submit(key, &operation);
@@ -265,7 +265,7 @@ impl Ring {
     }
 
     /// Have an operation done, with the next turn.
-    fn submit(&mut self, key: Key, operation: &Op) {
+    fn submit(&mut self, key: OpKey, operation: &Op) {
         #[cfg(test)]
         if let Some(faults) = &mut self.faults
             && faults.instead_of(key, operation)
@@ -279,7 +279,7 @@ impl Ring {
     }
 
     /// Have an operation cancelled. It ends with a completion of its own.
-    fn cancel(&mut self, key: Key) {
+    fn cancel(&mut self, key: OpKey) {
         match &mut self.engine {
             Poller::Uring(uring) => uring.cancel(key),
             Poller::Readiness(readiness) => readiness.cancel(key),
@@ -434,7 +434,7 @@ impl Ring {
             faults.add_to(&mut seen, &self.slots, &mut self.cancel);
         }
         for (user_data, completion) in seen.drain(..) {
-            if user_data == Key::NONE {
+            if user_data == OpKey::NONE {
                 continue;
             }
             // A completion of an operation that has ended carries nothing of ours.

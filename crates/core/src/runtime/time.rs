@@ -59,11 +59,11 @@ impl Drop for Clock {
 /// A future that is ready at a time, and on a data core not before [`now`] has reached that time.
 /// It may be polled and dropped on another core than the one that made it.
 #[derive(Debug)]
-pub struct Sleep(Kind);
+pub struct Sleep(TimerKind);
 
 /// The timer behind it.
 #[derive(Debug)]
-enum Kind {
+enum TimerKind {
     /// The core's own timers.
     Core(Timer),
     /// tokio's.
@@ -78,9 +78,9 @@ pub struct Elapsed;
 /// Sleep until `at`.
 pub fn sleep_until(at: Instant) -> Sleep {
     if timers::are_here() {
-        return Sleep(Kind::Core(Timer::new(at)));
+        return Sleep(TimerKind::Core(Timer::new(at)));
     }
-    Sleep(Kind::Tokio(Box::pin(tokio::time::sleep_until(at.into()))))
+    Sleep(TimerKind::Tokio(Box::pin(tokio::time::sleep_until(at.into()))))
 }
 
 /// Sleep for `duration`.
@@ -94,8 +94,8 @@ impl Sleep {
     /// Be ready at another time.
     pub fn reset(&mut self, at: Instant) {
         match &mut self.0 {
-            Kind::Core(timer) => timer.reset(at),
-            Kind::Tokio(sleep) => sleep.as_mut().reset(at.into()),
+            TimerKind::Core(timer) => timer.reset(at),
+            TimerKind::Tokio(sleep) => sleep.as_mut().reset(at.into()),
         }
     }
 }
@@ -104,16 +104,16 @@ impl Future for Sleep {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        if let Kind::Core(timer) = &self.0
+        if let TimerKind::Core(timer) = &self.0
             && !timers::are_here()
         {
             // It was moved to a core without timers of ours.
             let at = timer.at();
-            self.0 = Kind::Tokio(Box::pin(tokio::time::sleep_until(at.into())));
+            self.0 = TimerKind::Tokio(Box::pin(tokio::time::sleep_until(at.into())));
         }
         match &mut self.0 {
-            Kind::Core(timer) => Pin::new(timer).poll(cx),
-            Kind::Tokio(sleep) => sleep.as_mut().poll(cx),
+            TimerKind::Core(timer) => Pin::new(timer).poll(cx),
+            TimerKind::Tokio(sleep) => sleep.as_mut().poll(cx),
         }
     }
 }

@@ -31,7 +31,7 @@ const NONE: usize = usize::MAX;
 
 /// A timer that is set.
 #[derive(Debug)]
-struct Entry {
+struct TimerEntry {
     /// Tells the timer from an earlier one at the same place.
     serial: u64,
     /// When it is due, in milliseconds of the wheel.
@@ -48,7 +48,7 @@ struct Entry {
 
 /// One level.
 #[derive(Debug)]
-struct Level {
+struct WheelLevel {
     /// A bit for each slot that holds timers.
     used: u64,
     /// The first timer of each slot.
@@ -63,9 +63,9 @@ struct Wheel {
     /// All timers that were due until this millisecond have been woken.
     now: u64,
     /// The levels, finest first.
-    levels: [Level; LEVELS],
+    levels: [WheelLevel; LEVELS],
     /// The timers.
-    entries: Slab<Entry>,
+    entries: Slab<TimerEntry>,
     /// Timers set so far.
     serial: u64,
 }
@@ -73,7 +73,7 @@ struct Wheel {
 impl Wheel {
     /// A wheel without timers.
     fn new(epoch: Instant) -> Wheel {
-        let levels = std::array::from_fn(|_| Level { used: 0, first: [NONE; 64] });
+        let levels = std::array::from_fn(|_| WheelLevel { used: 0, first: [NONE; 64] });
         Wheel { epoch, now: 0, levels, entries: Slab::new(), serial: 0 }
     }
 
@@ -88,7 +88,7 @@ impl Wheel {
         let due = self.due(at).max(self.now + 1);
         self.serial += 1;
         let serial = self.serial;
-        let index = self.entries.insert(Entry {
+        let index = self.entries.insert(TimerEntry {
             serial,
             due,
             waker,
@@ -117,7 +117,7 @@ impl Wheel {
     }
 
     /// The entry, if it is still the one of this serial number.
-    fn entry(&mut self, (index, serial): (usize, u64)) -> Option<&mut Entry> {
+    fn entry(&mut self, (index, serial): (usize, u64)) -> Option<&mut TimerEntry> {
         self.entries.get_mut(index).filter(|entry| entry.serial == serial)
     }
 
@@ -192,7 +192,7 @@ impl Wheel {
 type Dropped = SegQueue<(usize, u64)>;
 
 /// The timers of a thread.
-struct Local {
+struct ThreadTimers {
     /// The wheel.
     wheel: Wheel,
     /// Timers that other threads have dropped.
@@ -201,7 +201,7 @@ struct Local {
 
 thread_local! {
     /// Set while this thread has timers.
-    static LOCAL: RefCell<Option<Local>> = const { RefCell::new(None) };
+    static LOCAL: RefCell<Option<ThreadTimers>> = const { RefCell::new(None) };
 }
 
 /// The timers of the calling thread, for as long as this lives.
@@ -210,7 +210,7 @@ pub(super) struct Timers(());
 impl Timers {
     /// Give the calling thread timers.
     pub(super) fn start() -> Timers {
-        let local = Local { wheel: Wheel::new(Instant::now()), dropped: Arc::default() };
+        let local = ThreadTimers { wheel: Wheel::new(Instant::now()), dropped: Arc::default() };
         LOCAL.with_borrow_mut(|place| *place = Some(local));
         Timers(())
     }
@@ -232,7 +232,7 @@ pub(super) fn are_here() -> bool {
 pub(super) fn advance(now: Instant, wake: &mut Vec<Waker>) -> Option<Duration> {
     let mut gone = Vec::new();
     let wait = LOCAL.with_borrow_mut(|local| {
-        let Local { wheel, dropped } = local.as_mut()?;
+        let ThreadTimers { wheel, dropped } = local.as_mut()?;
         while let Some(place) = dropped.pop() {
             gone.extend(wheel.cancel(place));
         }

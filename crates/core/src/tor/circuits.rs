@@ -19,7 +19,7 @@ use tor_netdir::{NetDir, Timeliness, VerbatimCircTargetDecodeError};
 
 pub use self::directory::{DirCircuit, RequestError};
 pub use self::point::PointCircuit;
-use super::load::LaunchError;
+use super::load::CircuitLaunchError;
 use super::stack::CircuitPool;
 
 /// Why a circuit could not be built or used.
@@ -36,7 +36,7 @@ pub enum CircuitError {
     Parameters,
     /// It could not be built.
     #[error("cannot build the circuit: {0}")]
-    Launch(#[source] Box<LaunchError>),
+    Launch(#[source] Box<CircuitLaunchError>),
     /// It was built and then failed.
     #[error("cannot {action}: {error}")]
     Failed {
@@ -65,8 +65,8 @@ pub enum CircuitError {
     Closed(&'static str),
 }
 
-impl From<LaunchError> for CircuitError {
-    fn from(error: LaunchError) -> CircuitError {
+impl From<CircuitLaunchError> for CircuitError {
+    fn from(error: CircuitLaunchError) -> CircuitError {
         CircuitError::Launch(Box::new(error))
     }
 }
@@ -84,7 +84,7 @@ impl CircuitError {
 
     /// Whether no circuit was asked for, because too many requests wait.
     pub fn is_braked(&self) -> bool {
-        matches!(self, CircuitError::Launch(error) if matches!(**error, LaunchError::Braked))
+        matches!(self, CircuitError::Launch(error) if matches!(**error, CircuitLaunchError::Braked))
     }
 }
 

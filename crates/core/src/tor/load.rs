@@ -27,7 +27,7 @@ use crate::runtime;
 
 /// Why there is no circuit.
 #[derive(Debug, thiserror::Error)]
-pub enum LaunchError {
+pub enum CircuitLaunchError {
     /// It was not asked for: a relay refuses circuits, or another process has a link to it, and too
     /// many requests wait.
     #[error("circuits are asked for slowly now, and too many wait for one")]
@@ -57,9 +57,9 @@ struct Links {
 
 /// Counts a circuit as open until dropped.
 #[derive(Debug)]
-pub struct OpenCircuit(Option<Arc<LinkLoad>>);
+pub struct CountedCircuit(Option<Arc<LinkLoad>>);
 
-impl Drop for OpenCircuit {
+impl Drop for CountedCircuit {
     fn drop(&mut self) {
         if let Some(link) = &self.0 {
             link.open.fetch_sub(1, Ordering::Relaxed);
@@ -141,12 +141,12 @@ impl Load {
     }
 
     /// Count a circuit as open until the returned value is dropped.
-    pub(super) fn open(&self, circuit: &UniqId) -> OpenCircuit {
+    pub(super) fn open(&self, circuit: &UniqId) -> CountedCircuit {
         let link = self.link_of(circuit);
         if let Some(link) = &link {
             link.open.fetch_add(1, Ordering::Relaxed);
         }
-        OpenCircuit(link)
+        CountedCircuit(link)
     }
 
     /// Whether points or uploads wait for their turn.
@@ -160,7 +160,7 @@ impl Load {
         &self,
         purpose: Purpose,
         circuit: impl Future<Output = Result<T, ArtiError>>,
-    ) -> Result<T, LaunchError> {
+    ) -> Result<T, CircuitLaunchError> {
         self.turn(purpose).await?;
         self.build(circuit).await
     }
@@ -169,7 +169,7 @@ impl Load {
     pub(super) async fn build<T>(
         &self,
         circuit: impl Future<Output = Result<T, ArtiError>>,
-    ) -> Result<T, LaunchError> {
+    ) -> Result<T, CircuitLaunchError> {
         let built = circuit.await;
         match &built {
             Ok(_) => self.turns().brake.note_built(Instant::now()),
@@ -180,12 +180,12 @@ impl Load {
 
     /// Wait for a turn. Each waiting task, when it wakes, also gives due turns to the first in the
     /// queue.
-    pub(super) async fn turn(&self, purpose: Purpose) -> Result<(), LaunchError> {
+    pub(super) async fn turn(&self, purpose: Purpose) -> Result<(), CircuitLaunchError> {
         let begun = Instant::now();
         let mut told = match self.turns().ask(purpose, begun) {
             Turn::Now => return Ok(()),
             Turn::Later(told) => told,
-            Turn::Full => return Err(LaunchError::Braked),
+            Turn::Full => return Err(CircuitLaunchError::Braked),
         };
         let until = purpose.patience().map(|patience| begun + patience);
         loop {
@@ -193,13 +193,13 @@ impl Load {
             let wake = until.map_or(next, |until| until.min(next));
             tokio::select! {
                 biased;
-                told = &mut told => return told.map_err(|_| LaunchError::Braked),
+                told = &mut told => return told.map_err(|_| CircuitLaunchError::Braked),
                 () = runtime::sleep_until(wake) => {}
             }
             let now = Instant::now();
             if until.is_some_and(|until| until <= now) {
                 // A turn that arrived at the last moment is used.
-                return told.try_recv().map_err(|_| LaunchError::Braked);
+                return told.try_recv().map_err(|_| CircuitLaunchError::Braked);
             }
             self.turns().advance(now);
         }
@@ -259,7 +259,7 @@ mod tests {
     use tor_circmgr::Error as ArtiError;
     use tor_proto::Error as ProtocolError;
 
-    use super::{LaunchError, Load, Purpose, Turn, number_after};
+    use super::{CircuitLaunchError, Load, Purpose, Turn, number_after};
     use crate::limits;
 
     /// A circuit that ended so at the first hop.
@@ -287,7 +287,7 @@ mod tests {
         for _ in 0..limits::REFUSED_MAX {
             assert!(!load.is_refused());
             let error = load.launch(purpose, refuse()).await.expect_err("it is refused");
-            assert!(matches!(error, LaunchError::Circuit(_)));
+            assert!(matches!(error, CircuitLaunchError::Circuit(_)));
         }
         assert!(load.is_refused());
         load.launch(purpose, async { Ok(()) }).await.expect("the first waits for nothing");
@@ -297,7 +297,7 @@ mod tests {
         }
         assert_eq!(waiting.len(), limits::RENDEZVOUS_TURNS_MAX);
         let error = load.launch(purpose, async { Ok(()) }).await.expect_err("too many wait");
-        assert!(matches!(error, LaunchError::Braked));
+        assert!(matches!(error, CircuitLaunchError::Braked));
         // A point has its turn before all of them.
         load.launch(Purpose::Point, async { Ok(()) }).await.expect("it waits for one pause");
         assert!(waiting.iter_mut().all(|told| told.try_recv().is_err()), "one came first");

@@ -47,21 +47,21 @@ impl GuardPlan {
     }
 
     /// The share of a stack.
-    pub(super) fn share(self, stack: u16) -> Share {
-        Share { number: stack / self.sources, of: self.stacks.div_ceil(self.sources) }
+    pub(super) fn share(self, stack: u16) -> RelayShare {
+        RelayShare { number: stack / self.sources, of: self.stacks.div_ceil(self.sources) }
     }
 }
 
 /// One share of the relays among several.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Share {
+pub(super) struct RelayShare {
     /// Its number, from 0.
     pub(super) number: u16,
     /// How many shares there are.
     pub(super) of: u16,
 }
 
-impl Share {
+impl RelayShare {
     /// Whether a relay with this identity belongs to this share.
     fn owns(self, identity: &[u8]) -> bool {
         let hash: [u8; 32] =
@@ -105,7 +105,7 @@ impl Share {
 
 #[cfg(test)]
 mod tests {
-    use super::{GuardPlan, Share};
+    use super::{GuardPlan, RelayShare};
 
     #[test]
     fn stacks_with_different_source_addresses_have_the_same_guards() {
@@ -129,7 +129,7 @@ mod tests {
             for relay in 0..4000_u32 {
                 let identity = relay.to_be_bytes();
                 let owners: Vec<u16> = (0..of)
-                    .filter(|number| Share { number: *number, of }.owns(&identity))
+                    .filter(|number| RelayShare { number: *number, of }.owns(&identity))
                     .collect();
                 assert_eq!(owners.len(), 1);
                 sizes[usize::from(owners[0])] += 1;

@@ -10,7 +10,7 @@ use tor_rtcompat::scheduler::TaskHandle;
 use super::turns::GuardShare;
 
 /// The schedules of the pools of a stack, by pool; a pool that is gone has none.
-type Pools = Vec<Weak<Vec<TaskHandle>>>;
+type PoolSchedules = Vec<Weak<Vec<TaskHandle>>>;
 
 /// See the module.
 #[derive(Debug)]
@@ -18,7 +18,7 @@ pub(super) struct Unasked {
     /// Schedules of the circuit manager. Kept for their `Drop` as well, which ends its tasks.
     manager: Vec<TaskHandle>,
     /// The share in force, and the pools that it applies to.
-    state: Mutex<(Option<GuardShare>, Pools)>,
+    state: Mutex<(Option<GuardShare>, PoolSchedules)>,
 }
 
 /// Suspend schedules, or resume them.

@@ -35,7 +35,7 @@ use tor_rtcompat::scheduler::TaskHandle;
 
 use super::config::{ArtiSettings, report};
 use super::directory::Directory;
-use super::load::{LaunchError, Load, OpenCircuit};
+use super::load::{CircuitLaunchError, CountedCircuit, Load};
 use super::network::{self, DirectoryReport};
 use super::partition::GuardPlan;
 use super::sharing::Unasked;
@@ -539,12 +539,12 @@ impl CircuitPool {
     /// large, and the tasks that ask for them live on with what is built.
     ///
     /// # Errors
-    /// [`LaunchError`].
+    /// [`CircuitLaunchError`].
     pub async fn launch<T>(
         &self,
         purpose: Purpose,
         circuit: Pin<Box<impl Future<Output = tor_circmgr::Result<T>>>>,
-    ) -> Result<T, LaunchError> {
+    ) -> Result<T, CircuitLaunchError> {
         self.load.launch(purpose, circuit).await
     }
 
@@ -552,24 +552,24 @@ impl CircuitPool {
     /// deadline begins with the turn.
     ///
     /// # Errors
-    /// [`LaunchError`].
-    pub async fn turn(&self, purpose: Purpose) -> Result<(), LaunchError> {
+    /// [`CircuitLaunchError`].
+    pub async fn turn(&self, purpose: Purpose) -> Result<(), CircuitLaunchError> {
         self.load.turn(purpose).await
     }
 
     /// Ask for a circuit whose turn has come; see [`Self::launch`] for the box.
     ///
     /// # Errors
-    /// [`LaunchError`].
+    /// [`CircuitLaunchError`].
     pub async fn build<T>(
         &self,
         circuit: Pin<Box<impl Future<Output = tor_circmgr::Result<T>>>>,
-    ) -> Result<T, LaunchError> {
+    ) -> Result<T, CircuitLaunchError> {
         self.load.build(circuit).await
     }
 
     /// Count a circuit as open until the returned value is dropped.
-    pub fn count_open(&self, circuit: &UniqId) -> OpenCircuit {
+    pub fn count_open(&self, circuit: &UniqId) -> CountedCircuit {
         self.load.open(circuit)
     }
 

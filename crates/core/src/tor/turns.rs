@@ -91,7 +91,7 @@ pub(super) struct Turns {
     /// Slows requests down after refusals.
     pub(super) brake: Brake,
     /// Slows requests down while another process has links to our guards.
-    pace: Option<Pace>,
+    pace: Option<CircuitRate>,
     /// The waiting requests, by [`Purpose`].
     waiting: [VecDeque<oneshot::Sender<()>>; 4],
     /// Turns of other purposes since the last look.
@@ -166,9 +166,9 @@ impl Turns {
         self.pace = share.map(|share| match (self.pace.take(), share) {
             (Some(pace), GuardShare::Serving | GuardShare::Leaving) => pace.slowed(share, now),
             (_, GuardShare::Old(creates) | GuardShare::New(creates)) => {
-                Pace::new(creates, share, now)
+                CircuitRate::new(creates, share, now)
             }
-            (None, _) => Pace::new(0, share, now),
+            (None, _) => CircuitRate::new(0, share, now),
         });
         self.advance(now);
     }
@@ -176,7 +176,7 @@ impl Turns {
 
 /// So many circuits at once, and then one after each pause.
 #[derive(Debug)]
-struct Pace {
+struct CircuitRate {
     /// Circuits that may be asked for now.
     left: u64,
     /// The upper bound of `left`.
@@ -187,16 +187,16 @@ struct Pace {
     pause: Duration,
 }
 
-impl Pace {
+impl CircuitRate {
     /// With so many circuits at once.
-    fn new(creates: u64, share: GuardShare, now: Instant) -> Pace {
-        Pace { left: creates, left_max: creates.max(1), since: now, pause: share.pause() }
+    fn new(creates: u64, share: GuardShare, now: Instant) -> CircuitRate {
+        CircuitRate { left: creates, left_max: creates.max(1), since: now, pause: share.pause() }
     }
 
     /// The same circuits with another share's pause.
-    fn slowed(mut self, share: GuardShare, now: Instant) -> Pace {
+    fn slowed(mut self, share: GuardShare, now: Instant) -> CircuitRate {
         self.fill(now);
-        Pace { pause: share.pause(), ..self }
+        CircuitRate { pause: share.pause(), ..self }
     }
 
     /// When the next may be asked for.

@@ -42,15 +42,15 @@ impl std::fmt::Debug for OnionClient {
 }
 
 /// arti's numbers of attempts.
-struct Timing(CircuitTiming);
+struct RetryCounts(CircuitTiming);
 
-impl AsRef<CircuitTiming> for Timing {
+impl AsRef<CircuitTiming> for RetryCounts {
     fn as_ref(&self) -> &CircuitTiming {
         &self.0
     }
 }
 
-impl HsClientConnectorConfig for Timing {}
+impl HsClientConnectorConfig for RetryCounts {}
 
 /// Streams with equal values share a circuit.
 #[derive(Clone, Copy, Debug)]
@@ -81,7 +81,7 @@ impl OnionClient {
         let connector = HsClientConnector::new(
             CoreRuntime,
             Arc::clone(pool.circuits()),
-            &Timing(timing.clone()),
+            &RetryCounts(timing.clone()),
             events.boxed(),
         )
         .map_err(|error| StackError::Manager {
@@ -111,7 +111,7 @@ impl OnionClient {
         let stream = tunnel.begin_stream(host, port, Some(parameters)).await;
         let stream = stream.map_err(|error| io::Error::other(report(&error)))?;
         let (read, write) = stream.split();
-        let write = Prompt { inner: write, taken: None };
+        let write = FlushingWriter { inner: write, taken: None };
         Ok(OnionStream { read: Box::new(read), write: Box::new(write) })
     }
 }
@@ -119,7 +119,7 @@ impl OnionClient {
 /// A writer that sends the bytes of each write: arti's writer keeps those of a cell that is not
 /// full until it is flushed.
 #[derive(Debug)]
-struct Prompt {
+struct FlushingWriter {
     /// arti's writer.
     inner: DataWriter,
     /// Bytes of the current write that arti's writer has taken and is still sending. A caller that
@@ -127,7 +127,7 @@ struct Prompt {
     taken: Option<usize>,
 }
 
-impl AsyncWrite for Prompt {
+impl AsyncWrite for FlushingWriter {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,

@@ -5,7 +5,7 @@ use axum::extract::State;
 use axum::http::StatusCode;
 
 use super::document::Refusals;
-use super::{Asked, JsonResult, Said};
+use super::{Asked, JsonBody, JsonResult};
 use crate::admin::http::access::Operator;
 use crate::admin::http::refusal::Refusal;
 use crate::admin::{SwapAnswer, SwapRefused, SwapRequest};
@@ -24,7 +24,7 @@ use crate::admin::{SwapAnswer, SwapRefused, SwapRequest};
 pub(super) async fn swap(
     _: Operator,
     State(site): Asked,
-    Said(request): Said<SwapRequest>,
+    JsonBody(request): JsonBody<SwapRequest>,
 ) -> JsonResult<SwapAnswer> {
     site.source.swap(&request).map(Json).map_err(|refused| {
         let status = match refused {

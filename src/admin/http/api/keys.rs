@@ -5,8 +5,8 @@ use axum::extract::State;
 use axum::http::StatusCode;
 
 use super::document::Refusals;
-use super::{Asked, JsonResult, Said};
-use crate::admin::http::local::Local;
+use super::{Asked, JsonBody, JsonResult};
+use crate::admin::http::local::LocalRequest;
 use crate::admin::http::refusal::Refusal;
 use crate::admin::{ClusterAnswer, ClusterOrder, VaultAnswer, VaultOrder};
 
@@ -26,9 +26,9 @@ pub(in super::super) const CLUSTER: &str = "/api/v1/cluster/order";
             content_type = "application/problem+json"),
         Refusals))]
 pub(super) async fn order_vault(
-    _: Local,
+    _: LocalRequest,
     State(site): Asked,
-    Said(order): Said<VaultOrder>,
+    JsonBody(order): JsonBody<VaultOrder>,
 ) -> JsonResult<VaultAnswer> {
     let done = site.source.order_vault(order).await;
     done.map(Json).map_err(|refused| Refusal::new(StatusCode::CONFLICT, refused.to_string()))
@@ -43,9 +43,9 @@ pub(super) async fn order_vault(
             content_type = "application/problem+json"),
         Refusals))]
 pub(super) async fn order_cluster(
-    _: Local,
+    _: LocalRequest,
     State(site): Asked,
-    Said(order): Said<ClusterOrder>,
+    JsonBody(order): JsonBody<ClusterOrder>,
 ) -> JsonResult<ClusterAnswer> {
     let done = site.source.order_cluster(order).await;
     done.map(Json).map_err(|refused| Refusal::new(StatusCode::CONFLICT, refused.to_string()))

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use super::history::{Kind, Series};
+use super::history::{Series, SeriesKind};
 use super::words::{bytes, count};
 use crate::limits;
 
@@ -27,9 +27,9 @@ pub(super) fn row(series: &Series) -> Markup {
     html! {
         div .row {
             (traffic(series))
-            (counted(series, "Introductions", Kind::Introductions))
-            (counted(series, "Rendezvous", Kind::Rendezvous))
-            (counted(series, "Failures", Kind::Failures))
+            (counted(series, "Introductions", SeriesKind::Introductions))
+            (counted(series, "Rendezvous", SeriesKind::Rendezvous))
+            (counted(series, "Failures", SeriesKind::Failures))
         }
         details .numbers {
             summary { "The charts as a table" }
@@ -41,7 +41,7 @@ pub(super) fn row(series: &Series) -> Markup {
 /// Bytes to clients above the line, bytes from clients below it.
 fn traffic(series: &Series) -> Markup {
     // Both halves have one scale, so the line stands where the two peaks meet.
-    let (out, back) = (series.peak(Kind::BytesOut), series.peak(Kind::BytesIn));
+    let (out, back) = (series.peak(SeriesKind::BytesOut), series.peak(SeriesKind::BytesIn));
     let above = scaled(out, out.saturating_add(back), HEIGHT).clamp(2, HEIGHT - 2);
     let a_second = |kind| format!("{}/s", bytes(series.last(kind) / 60));
     html! {
@@ -49,17 +49,17 @@ fn traffic(series: &Series) -> Markup {
             figcaption {
                 h3 { "Traffic" }
                 p {
-                    b { (a_second(Kind::BytesOut)) } " to clients, "
-                    b { (a_second(Kind::BytesIn)) } " from them"
+                    b { (a_second(SeriesKind::BytesOut)) } " to clients, "
+                    b { (a_second(SeriesKind::BytesIn)) } " from them"
                 }
             }
-            (columns(series, Kind::BytesOut, above))
-            (columns(series, Kind::BytesIn, HEIGHT - above))
+            (columns(series, SeriesKind::BytesOut, above))
+            (columns(series, SeriesKind::BytesIn, HEIGHT - above))
             p .axis {
                 span { "1 h ago" }
                 span {
-                    (bytes(series.sum(Kind::BytesOut))) " out, "
-                    (bytes(series.sum(Kind::BytesIn))) " in"
+                    (bytes(series.sum(SeriesKind::BytesOut))) " out, "
+                    (bytes(series.sum(SeriesKind::BytesIn))) " in"
                 }
                 span { "now" }
             }
@@ -68,9 +68,9 @@ fn traffic(series: &Series) -> Markup {
 }
 
 /// A number a minute.
-fn counted(series: &Series, title: &str, kind: Kind) -> Markup {
+fn counted(series: &Series, title: &str, kind: SeriesKind) -> Markup {
     html! {
-        figure .chart.failures[kind == Kind::Failures] {
+        figure .chart.failures[kind == SeriesKind::Failures] {
             figcaption {
                 h3 { (title) }
                 p { b { (count(series.last(kind))) } "\u{a0}/min" }
@@ -87,7 +87,7 @@ fn counted(series: &Series, title: &str, kind: Kind) -> Markup {
 
 /// A column for each minute, the newest at the right edge, the largest of them so tall. The style
 /// sheet has a class for each height: neither `style` attributes nor SVG work everywhere.
-fn columns(series: &Series, kind: Kind, tall: u64) -> Markup {
+fn columns(series: &Series, kind: SeriesKind, tall: u64) -> Markup {
     let peak = series.peak(kind);
     let missing = limits::PAGES_HISTORY_MINUTES.saturating_sub(series.minutes().len());
     let heights = series.minutes().map(|minute| match minute.of(kind) {
@@ -112,7 +112,7 @@ fn scaled(number: u64, most: u64, room: u64) -> u64 {
 /// The numbers, a row for a few minutes, the newest first.
 fn table(series: &Series) -> Markup {
     let minutes: Vec<_> = series.minutes().rev().collect();
-    let kinds = [Kind::Introductions, Kind::Rendezvous, Kind::Failures];
+    let kinds = [SeriesKind::Introductions, SeriesKind::Rendezvous, SeriesKind::Failures];
     html! {
         div .scroll {
             table {
@@ -133,8 +133,8 @@ fn table(series: &Series) -> Markup {
                             th scope="row" {
                                 (row * ROW_MINUTES) " to " (row * ROW_MINUTES + some.len())
                             }
-                            td .n { (bytes(sum(Kind::BytesOut))) }
-                            td .n { (bytes(sum(Kind::BytesIn))) }
+                            td .n { (bytes(sum(SeriesKind::BytesOut))) }
+                            td .n { (bytes(sum(SeriesKind::BytesIn))) }
                             @for kind in kinds { td .n { (count(sum(kind))) } }
                         }
                     }

@@ -7,7 +7,7 @@ use maud::{Markup, html};
 use super::token;
 use super::words::{Tone, UNKNOWN, ahead, count, cut, known, state};
 use crate::admin::status::{
-    HydraState, NodeState, NodeStatus, NodesHydraStatus, ProcessStatus, Role, RouletteLevel,
+    HydraState, NodeRole, NodeState, NodeStatus, NodesHydraStatus, ProcessStatus, RouletteLevel,
     RouletteState, RouletteStatus,
 };
 
@@ -17,11 +17,11 @@ pub(super) fn nodes(status: &ProcessStatus, csrf: &str, now: SystemTime) -> Mark
     html! {
         h2 { "Cluster" }
         @match (cluster.role, &cluster.publisher) {
-            (Role::Outside, _) => p .quiet {
+            (NodeRole::Outside, _) => p .quiet {
                 "This node is in none. " code { "rustbalance cluster init" } " founds one, "
                 code { "cluster join" } " enters one."
             },
-            (Role::Island, _) => p .quiet {
+            (NodeRole::Island, _) => p .quiet {
                 "More than half of the nodes that vote do not answer."
             },
             (_, Some(publisher)) => p .quiet {

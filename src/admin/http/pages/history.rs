@@ -13,7 +13,7 @@ use crate::limits;
 
 /// What is counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum SeriesKind {
     /// Introductions that arrived.
     Introductions,
     /// Rendezvous that were built.
@@ -34,33 +34,33 @@ pub(super) enum Kind {
     Refused,
 }
 
-/// Number of [`Kind`]s.
-const KINDS: usize = Kind::Refused as usize + 1;
+/// Number of [`SeriesKind`]s.
+const KINDS: usize = SeriesKind::Refused as usize + 1;
 
 /// A number of each kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Counts([u64; KINDS]);
+pub(super) struct SeriesCounts([u64; KINDS]);
 
-impl Counts {
+impl SeriesCounts {
     /// The number of this kind.
-    pub(super) fn of(&self, kind: Kind) -> u64 {
+    pub(super) fn of(&self, kind: SeriesKind) -> u64 {
         self.0[kind as usize]
     }
 
     /// With this number of this kind.
-    fn with(mut self, kind: Kind, number: u64) -> Counts {
+    fn with(mut self, kind: SeriesKind, number: u64) -> SeriesCounts {
         self.0[kind as usize] = number;
         self
     }
 
     /// Add these.
-    fn add(&mut self, other: &Counts) {
+    fn add(&mut self, other: &SeriesCounts) {
         self.0.iter_mut().zip(other.0).for_each(|(sum, one)| *sum = sum.saturating_add(one));
     }
 
     /// What came since `before`; nothing for a counter that went back.
-    fn since(&self, before: &Counts) -> Counts {
-        Counts(std::array::from_fn(|kind| self.0[kind].saturating_sub(before.0[kind])))
+    fn since(&self, before: &SeriesCounts) -> SeriesCounts {
+        SeriesCounts(std::array::from_fn(|kind| self.0[kind].saturating_sub(before.0[kind])))
     }
 }
 
@@ -71,18 +71,18 @@ const MINUTES_MAX: usize = limits::PAGES_HISTORY_MINUTES + 1;
 #[derive(Clone, Debug, Default)]
 pub(super) struct Series {
     /// At most [`MINUTES_MAX`].
-    minutes: VecDeque<Counts>,
+    minutes: VecDeque<SeriesCounts>,
 }
 
 impl Series {
     /// Add to the newest minute, after so many minutes have begun.
-    fn add(&mut self, counts: &Counts, begun: usize) {
+    fn add(&mut self, counts: &SeriesCounts, begun: usize) {
         let begun = if self.minutes.is_empty() { 1 } else { begun };
         for _ in 0..begun.min(MINUTES_MAX) {
             if self.minutes.len() == MINUTES_MAX {
                 self.minutes.pop_front();
             }
-            self.minutes.push_back(Counts::default());
+            self.minutes.push_back(SeriesCounts::default());
         }
         if let Some(newest) = self.minutes.back_mut() {
             newest.add(counts);
@@ -90,28 +90,30 @@ impl Series {
     }
 
     /// The minutes that have ended, the newest last.
-    pub(super) fn minutes(&self) -> impl DoubleEndedIterator<Item = &Counts> + ExactSizeIterator {
+    pub(super) fn minutes(
+        &self,
+    ) -> impl DoubleEndedIterator<Item = &SeriesCounts> + ExactSizeIterator {
         self.minutes.range(..self.minutes.len().saturating_sub(1))
     }
 
     /// The number of this kind in the whole hour and the minute that has not ended.
-    pub(super) fn sum(&self, kind: Kind) -> u64 {
+    pub(super) fn sum(&self, kind: SeriesKind) -> u64 {
         self.minutes.iter().map(|minute| minute.of(kind)).sum()
     }
 
     /// The largest number of this kind in a minute that has ended.
-    pub(super) fn peak(&self, kind: Kind) -> u64 {
+    pub(super) fn peak(&self, kind: SeriesKind) -> u64 {
         self.minutes().map(|minute| minute.of(kind)).max().unwrap_or_default()
     }
 
     /// The number of this kind in the last minute that has ended.
-    pub(super) fn last(&self, kind: Kind) -> u64 {
+    pub(super) fn last(&self, kind: SeriesKind) -> u64 {
         self.minutes().next_back().map_or(0, |minute| minute.of(kind))
     }
 
     /// The usual number of this kind in a minute: the median of those before the last few; `None`
     /// while there are too few to tell.
-    pub(super) fn usual(&self, kind: Kind) -> Option<u64> {
+    pub(super) fn usual(&self, kind: SeriesKind) -> Option<u64> {
         let mut before: Vec<u64> =
             self.minutes().rev().skip(RECENT_MINUTES).map(|minute| minute.of(kind)).collect();
         before.sort_unstable();
@@ -127,7 +129,7 @@ const USUAL_MINUTES_MIN: usize = 10;
 
 /// The latest pace of an instance.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Pace {
+pub(super) struct InstanceRates {
     /// Payload from clients, in bytes a second.
     pub(super) bytes_in: Option<u64>,
     /// Payload to clients, in bytes a second.
@@ -140,11 +142,11 @@ pub(super) struct Pace {
 #[derive(Clone, Debug, Default)]
 struct InstancePast {
     /// Its counters.
-    counted: Counts,
+    counted: SeriesCounts,
     /// The CPU time of its core, in milliseconds.
     cpu_ms: Option<u64>,
     /// Its pace since the time before.
-    pace: Pace,
+    pace: InstanceRates,
 }
 
 /// One service.
@@ -153,7 +155,7 @@ struct ServicePast {
     /// Its last hour.
     series: Series,
     /// Its own counters, those of no instance.
-    counted: Option<Counts>,
+    counted: Option<SeriesCounts>,
     /// Its instances by number.
     instances: BTreeMap<u16, InstancePast>,
 }
@@ -166,7 +168,7 @@ pub struct History {
     /// All services together, those that have gone as well.
     process: Series,
     /// The process's own counters.
-    counted: Option<Counts>,
+    counted: Option<SeriesCounts>,
     /// Services by name: those of the last status.
     services: BTreeMap<String, ServicePast>,
 }
@@ -180,7 +182,8 @@ impl History {
     /// Note the status at this time. The charts are right if this happens several times a minute.
     pub fn note(&mut self, at: SystemTime, status: &ProcessStatus) {
         let (begun, passed) = self.turn_to(at);
-        let own = Counts::default().with(Kind::Closed, status.memory.circuits_closed_total);
+        let own =
+            SeriesCounts::default().with(SeriesKind::Closed, status.memory.circuits_closed_total);
         let mut gained = own.since(&self.counted.replace(own).unwrap_or(own));
         let mut before = std::mem::take(&mut self.services);
         for service in &status.services {
@@ -219,7 +222,7 @@ impl History {
     }
 
     /// The latest pace of an instance of a service.
-    pub(super) fn pace(&self, service: &str, instance: u16) -> Pace {
+    pub(super) fn pace(&self, service: &str, instance: u16) -> InstanceRates {
         let past = self.services.get(service).and_then(|past| past.instances.get(&instance));
         past.map(|past| past.pace).unwrap_or_default()
     }
@@ -227,7 +230,12 @@ impl History {
 
 impl ServicePast {
     /// Note the status of the service after so much time: what it has counted since.
-    fn note(&mut self, now: &ServiceStatus, cores: &[CoreStatus], passed: Duration) -> Counts {
+    fn note(
+        &mut self,
+        now: &ServiceStatus,
+        cores: &[CoreStatus],
+        passed: Duration,
+    ) -> SeriesCounts {
         let limits = &now.circuits;
         let refused = [
             limits.refused_streams_total,
@@ -235,7 +243,7 @@ impl ServicePast {
             limits.refused_banned_total,
             limits.ended_bytes_total,
         ];
-        let own = Counts::default().with(Kind::Refused, refused.iter().sum());
+        let own = SeriesCounts::default().with(SeriesKind::Refused, refused.iter().sum());
         let mut gained = own.since(&self.counted.replace(own).unwrap_or(own));
         let mut before = std::mem::take(&mut self.instances);
         for instance in &now.instances {
@@ -258,11 +266,11 @@ impl InstancePast {
         before: Option<&InstancePast>,
         (now, cpu_ms): (&InstanceStatus, Option<u64>),
         passed: Duration,
-        gained: &mut Counts,
+        gained: &mut SeriesCounts,
     ) -> InstancePast {
         let counted = counts(now);
         let Some(before) = before else {
-            return InstancePast { counted, cpu_ms, pace: Pace::default() };
+            return InstancePast { counted, cpu_ms, pace: InstanceRates::default() };
         };
         let since = counted.since(&before.counted);
         gained.add(&since);
@@ -273,9 +281,9 @@ impl InstancePast {
         let in_a = |unit, number| in_a(unit, number).and_then(|pace| u64::try_from(pace).ok());
         let bytes = |total: Option<u64>, kind| total.and_then(|_| in_a(1000, since.of(kind)));
         let busy_ms = cpu_ms.zip(before.cpu_ms).map(|(now, before)| now.saturating_sub(before));
-        let pace = Pace {
-            bytes_in: bytes(now.bytes_in_total, Kind::BytesIn),
-            bytes_out: bytes(now.bytes_out_total, Kind::BytesOut),
+        let pace = InstanceRates {
+            bytes_in: bytes(now.bytes_in_total, SeriesKind::BytesIn),
+            bytes_out: bytes(now.bytes_out_total, SeriesKind::BytesOut),
             cpu_percent: busy_ms.and_then(|busy| in_a(100, busy)).map(|share| share.min(100)),
         };
         InstancePast { counted, cpu_ms, pace }
@@ -283,7 +291,7 @@ impl InstancePast {
 }
 
 /// The counters of an instance, by kind.
-fn counts(now: &InstanceStatus) -> Counts {
+fn counts(now: &InstanceStatus) -> SeriesCounts {
     let sum = |parts: &[Option<u64>]| parts.iter().flatten().sum();
     let failures = [
         now.rendezvous_failed_total,
@@ -291,14 +299,14 @@ fn counts(now: &InstanceStatus) -> Counts {
         now.introductions_no_directory_total,
         now.introductions_panicked_total,
     ];
-    Counts::default()
-        .with(Kind::Introductions, sum(&[now.introductions_total]))
-        .with(Kind::Rendezvous, sum(&[now.rendezvous_total]))
-        .with(Kind::Failures, sum(&failures))
-        .with(Kind::BytesIn, sum(&[now.bytes_in_total]))
-        .with(Kind::BytesOut, sum(&[now.bytes_out_total]))
-        .with(Kind::Invalid, sum(&[now.introductions_invalid_total]))
-        .with(Kind::Replays, sum(&[now.replays_refused_total]))
+    SeriesCounts::default()
+        .with(SeriesKind::Introductions, sum(&[now.introductions_total]))
+        .with(SeriesKind::Rendezvous, sum(&[now.rendezvous_total]))
+        .with(SeriesKind::Failures, sum(&failures))
+        .with(SeriesKind::BytesIn, sum(&[now.bytes_in_total]))
+        .with(SeriesKind::BytesOut, sum(&[now.bytes_out_total]))
+        .with(SeriesKind::Invalid, sum(&[now.introductions_invalid_total]))
+        .with(SeriesKind::Replays, sum(&[now.replays_refused_total]))
 }
 
 #[cfg(test)]

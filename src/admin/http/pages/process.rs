@@ -4,8 +4,8 @@ use std::time::SystemTime;
 
 use maud::{Markup, html};
 
-use super::View;
-use super::history::{Kind, Series};
+use super::PageView;
+use super::history::{Series, SeriesKind};
 use super::words::{Tone, UNKNOWN, ahead, bytes, count, cut, known, plural, state};
 use crate::admin::status::{EventStatus, ProcessStatus};
 use crate::limits;
@@ -55,20 +55,20 @@ struct Sign {
 }
 
 /// Signs of an attack in the last hour.
-pub(super) fn signs(view: &View<'_>) -> Markup {
+pub(super) fn signs(view: &PageView<'_>) -> Markup {
     let series = view.history.process();
     let banned = view.status.services.iter().map(|service| service.circuits.banned).sum();
-    let introductions = series.sum(Kind::Introductions);
+    let introductions = series.sum(SeriesKind::Introductions);
     let in_hour = |title, kind, least: u64| {
         let number = series.sum(kind);
         Sign { title, number: count(number), high: number > least }
     };
     let signs = [
         introductions_sign(series),
-        in_hour("Failed decryptions", Kind::Invalid, STRAY_MIN.max(introductions / 20)),
-        in_hour("Replays", Kind::Replays, STRAY_MIN.max(introductions / 20)),
-        in_hour("Circuits closed for memory", Kind::Closed, 0),
-        in_hour("Streams refused by limits", Kind::Refused, STRAY_MIN),
+        in_hour("Failed decryptions", SeriesKind::Invalid, STRAY_MIN.max(introductions / 20)),
+        in_hour("Replays", SeriesKind::Replays, STRAY_MIN.max(introductions / 20)),
+        in_hour("Circuits closed for memory", SeriesKind::Closed, 0),
+        in_hour("Streams refused by limits", SeriesKind::Refused, STRAY_MIN),
         Sign { title: "Circuits banned now", number: count(banned), high: false },
     ];
     html! {
@@ -99,8 +99,8 @@ pub(super) fn signs(view: &View<'_>) -> Markup {
 
 /// Introductions, compared with the usual number.
 fn introductions_sign(series: &Series) -> Sign {
-    let now = series.last(Kind::Introductions);
-    let usual = series.usual(Kind::Introductions);
+    let now = series.last(SeriesKind::Introductions);
+    let usual = series.usual(SeriesKind::Introductions);
     let high = usual.is_some_and(|usual| now > FLOOD_MIN.max(usual.saturating_mul(FLOOD_TIMES)));
     let number = match usual {
         Some(usual) => format!("{}, usually {}", count(now), count(usual)),

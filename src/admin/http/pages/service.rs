@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use maud::{Markup, html};
 
 use super::words::{Tone, UNKNOWN, ahead, count, cut, known, pace, plural, state};
-use super::{View, charts, descriptor, token, turbo};
+use super::{PageView, charts, descriptor, token, turbo};
 use crate::admin::status::{
     Engine, HydraState, HydraStatus, InstanceRole, InstanceState, InstanceStatus, KeysKind,
     KeysState, Protection, ServiceState, ServiceStatus, VaultStatus,
@@ -17,7 +17,7 @@ use crate::plane::status::{BackendState, BackendStatus};
 const ROWS_BESIDE_MAX: usize = 12;
 
 /// All services; if there are many, only those that are not ready are unfolded.
-pub(super) fn sections(view: &View<'_>, csrf: &str, now: SystemTime) -> Markup {
+pub(super) fn sections(view: &PageView<'_>, csrf: &str, now: SystemTime) -> Markup {
     let services = &view.status.services;
     let few = services.len() <= limits::PAGES_SERVICES_OPEN_MAX;
     html! {
@@ -50,7 +50,7 @@ pub(super) fn sections(view: &View<'_>, csrf: &str, now: SystemTime) -> Markup {
 }
 
 /// What a folded service shows.
-fn heading(view: &View<'_>, service: &ServiceStatus, at: usize) -> Markup {
+fn heading(view: &PageView<'_>, service: &ServiceStatus, at: usize) -> Markup {
     let serving = service.instances.iter().filter(|one| one.state == InstanceState::Serving);
     let streams = service.instances.iter().filter_map(|one| one.streams_open).sum();
     let paces = service.instances.iter().map(|one| view.history.pace(&service.name, one.id));
@@ -102,7 +102,7 @@ fn keys(vault: &VaultStatus, now: SystemTime) -> Markup {
 }
 
 /// The instances, a row each.
-fn instances(view: &View<'_>, service: &ServiceStatus, csrf: &str) -> Markup {
+fn instances(view: &PageView<'_>, service: &ServiceStatus, csrf: &str) -> Markup {
     html! {
         h3 { "Instances" }
         (flood(&service.hydra))
@@ -168,7 +168,12 @@ fn role(service: &ServiceStatus, one: &InstanceStatus, csrf: &str) -> Markup {
 }
 
 /// One instance.
-fn instance(view: &View<'_>, service: &ServiceStatus, one: &InstanceStatus, csrf: &str) -> Markup {
+fn instance(
+    view: &PageView<'_>,
+    service: &ServiceStatus,
+    one: &InstanceStatus,
+    csrf: &str,
+) -> Markup {
     let now = view.history.pace(&service.name, one.id);
     let (engine, word) = (
         match one.engine {

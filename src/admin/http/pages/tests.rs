@@ -5,7 +5,9 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 
-use super::{History, Notice, Question, SCRIPT, STYLE, View, confirm, dashboard, live, login};
+use super::{
+    ActionNotice, Confirmation, History, PageView, SCRIPT, STYLE, confirm, dashboard, live, login,
+};
 use crate::admin::status::{EventStatus, ProcessStatus, PublishedStatus};
 use crate::limits;
 
@@ -71,14 +73,15 @@ fn dashboard_of(text: &str, services: usize) -> String {
         text: text.to_owned(),
     };
     let history = History::new();
-    let view = View { status: &status, published: &published, history: &history, events: &[event] };
-    dashboard(&view, text, Some(&Notice::Refused(text.to_owned()))).into_string()
+    let view =
+        PageView { status: &status, published: &published, history: &history, events: &[event] };
+    dashboard(&view, text, Some(&ActionNotice::Refused(text.to_owned()))).into_string()
 }
 
 /// Every page, with every text from outside being this.
 fn pages(text: &str) -> Vec<String> {
     let fields = [("csrf", text), ("address", text), (text, text)];
-    let question = Question { text, action: "/actions/backend", fields: &fields };
+    let question = Confirmation { text, action: "/actions/backend", fields: &fields };
     vec![
         dashboard_of(text, 1),
         dashboard_of(text, 5),
@@ -146,7 +149,7 @@ fn every_form_that_changes_something_has_its_csrf_token() {
 #[test]
 fn live_updates_hold_no_csrf_token_and_are_the_dashboards_content() {
     let (status, history) = (status("plain", 1), History::new());
-    let view = View { status: &status, published: &[], history: &history, events: &[] };
+    let view = PageView { status: &status, published: &[], history: &history, events: &[] };
     let inner = live(&view);
     assert!(inner.contains("name=\"csrf\" value=\"\""), "{inner}");
     let page = dashboard(&view, "t0ken", None).into_string();
@@ -160,7 +163,7 @@ fn a_process_that_just_starts_has_a_dashboard() {
     let status = json!({ "version": "1", "turbo": true, "io": "uring", "clock_skew_ms": null,
         "links": [], "services": [] });
     let status: ProcessStatus = serde_json::from_value(status).expect("it has the form");
-    let view = View { status: &status, published: &[], history: &History::new(), events: &[] };
+    let view = PageView { status: &status, published: &[], history: &History::new(), events: &[] };
     let page = dashboard(&view, "t0ken", None).into_string();
     assert!(page.contains("No service yet"), "{page}");
     assert!(!page.contains("/actions/turbo"), "the number cannot change: {page}");
@@ -173,7 +176,7 @@ fn services_that_stand_alike_share_a_status_line() {
         service.name = format!("s{at}");
         service.summary = format!("Aggregating {}/4 Instances. Master Onion: x.onion", 4 - at / 4);
     }
-    let view = View { status: &status, published: &[], history: &History::new(), events: &[] };
+    let view = PageView { status: &status, published: &[], history: &History::new(), events: &[] };
     let page = live(&view);
     assert!(page.contains("Aggregating 4/4 Instances. 4\u{a0}services."), "{page}");
     assert!(page.contains("Aggregating 3/4 Instances. 1\u{a0}service: s4."), "{page}");
@@ -190,7 +193,7 @@ fn a_page_shows_a_bounded_number_of_events() {
     };
     let events: Vec<EventStatus> = (0..1000).map(event).collect();
     let (status, history) = (status("plain", 1), History::new());
-    let view = View { status: &status, published: &[], history: &history, events: &events };
+    let view = PageView { status: &status, published: &[], history: &history, events: &events };
     let page = live(&view);
     assert_eq!(page.matches("<time").count(), limits::PAGES_EVENTS_MAX);
     assert!(page.contains("data-key=\"999\"") && !page.contains("data-key=\"899\""));
@@ -209,7 +212,7 @@ fn charts_show_what_was_noted() {
         }
         history.note(begin + Duration::from_secs(tick * 10), &status);
     }
-    let view = View { status: &status, published: &[], history: &history, events: &[] };
+    let view = PageView { status: &status, published: &[], history: &history, events: &[] };
     let page = live(&view);
     assert!(page.contains("<b>180</b>\u{a0}/min"), "3 instances, 6 notes of 10: {page}");
     assert!(page.contains("<b>1.50\u{a0}MB/s</b> to clients"), "{page}");

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::{Changes, Left, Refused, Seen, Swaps};
+use super::{Left, Refused, RoleChanges, SeenSeat, Swaps};
 use crate::admin::status::HydraState;
 use crate::config::{Hydra, HydraMode};
 use crate::limits;
@@ -16,7 +16,7 @@ struct World {
     /// What is tested.
     swaps: Swaps,
     /// The instances.
-    seen: Vec<Seen>,
+    seen: Vec<SeenSeat>,
     /// The configuration.
     rules: Hydra,
     /// The time.
@@ -28,9 +28,17 @@ struct World {
 }
 
 /// An instance that stands by and has three points.
-fn standby(number: usize) -> Seen {
+fn standby(number: usize) -> SeenSeat {
     let (role, left) = (Role::Standby, Left::Half);
-    Seen { number, role, points: 3, keeps_points: true, flooded: false, left, announced_at: None }
+    SeenSeat {
+        number,
+        role,
+        points: 3,
+        keeps_points: true,
+        flooded: false,
+        left,
+        announced_at: None,
+    }
 }
 
 impl World {
@@ -43,7 +51,7 @@ impl World {
     }
 
     /// Change roles as the service does.
-    fn apply(&mut self, changes: Changes) {
+    fn apply(&mut self, changes: RoleChanges) {
         for (number, role) in changes {
             let one = self.seen.iter_mut().find(|one| one.number == number).expect("it is there");
             one.role = role;

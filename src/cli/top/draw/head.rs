@@ -12,7 +12,7 @@ use super::super::palette::Palette;
 use super::super::rows::{amount, frequency};
 use super::super::text::{facts, fit, fit_middle, width};
 use crate::admin::status::{
-    ClusterStatus, KeysState, NodeState, ProcessStatus, Role, ServiceState, ServiceStatus,
+    ClusterStatus, KeysState, NodeRole, NodeState, ProcessStatus, ServiceState, ServiceStatus,
 };
 use crate::cli::status::bytes;
 use crate::limits;
@@ -160,7 +160,7 @@ fn process(status: &ProcessStatus) -> Vec<String> {
 /// What is to be known of the cluster.
 fn cluster(cluster: &ClusterStatus) -> Vec<String> {
     let ClusterStatus { role, publisher, members, node, .. } = cluster;
-    if *role == Role::Outside {
+    if *role == NodeRole::Outside {
         return vec![format!("{node} is in no cluster")];
     }
     let serving = members.iter().filter(|one| one.state == NodeState::Serving).count();

@@ -5,8 +5,8 @@
 use std::path::Path;
 
 use super::super::attribute::shown;
-use super::super::profile::{Kind, Profile, Setting};
-use super::super::value::Direction;
+use super::super::profile::{Profile, Setting, SettingKind};
+use super::super::value::AllowedChange;
 
 /// What the file for sysctl.d(5) begins with.
 const HEAD: &str = "\
@@ -41,7 +41,8 @@ fn the_file_for_sysctl_d_and_the_page_say_what_the_data_says() {
 
 /// The sysctls, for sysctl.d(5).
 fn sysctl_file(profile: &Profile) -> String {
-    let is_set = |one: &&Setting| one.kind == Kind::Sysctl && one.direction != Direction::Report;
+    let is_set =
+        |one: &&Setting| one.kind == SettingKind::Sysctl && one.direction != AllowedChange::Report;
     let line = |one: &Setting| {
         let value = one.value.as_ref().map(|value| one.form().text(value));
         format!("\n# {}\n-{} = {}\n", one.why, one.name, value.expect("a sysctl has one"))
@@ -58,9 +59,11 @@ fn with_table(page: &str, profile: &Profile) -> String {
     let row = |one: &Setting| {
         let value = match (&one.value, one.kind) {
             (Some(value), _) => format!("`{}`", shown(one.form(), value)),
-            (None, Kind::Irqbalance | Kind::Boot | Kind::Node) => "our CPUs".to_owned(),
-            (None, Kind::Listeners) => "ports of `[[listen]]`".to_owned(),
-            (None, Kind::Transmit) => "each CPU its queue".to_owned(),
+            (None, SettingKind::Irqbalance | SettingKind::Boot | SettingKind::Node) => {
+                "our CPUs".to_owned()
+            }
+            (None, SettingKind::Listeners) => "ports of `[[listen]]`".to_owned(),
+            (None, SettingKind::Transmit) => "each CPU its queue".to_owned(),
             (None, _) => "the other CPUs".to_owned(),
         };
         let direction = format!("{:?}", one.direction).to_lowercase();

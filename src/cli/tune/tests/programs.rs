@@ -3,7 +3,7 @@
 
 use super::super::change::{apply, rollback};
 use super::super::machine::{Machine, Programs};
-use super::super::plan::{PlanLine, Step, plan};
+use super::super::plan::{PlanLine, TuneStep, plan};
 use super::super::profile::Profile;
 use super::{Tree, line, take};
 
@@ -66,12 +66,12 @@ fn rolled_back(tree: &Tree) -> Vec<PlanLine> {
 fn rings_of_a_card_change_only_when_asked_for() {
     let tree = Tree::new();
     let lines = applied(&tree, false);
-    assert_eq!(line(&lines, "rx").step, Step::Advice);
+    assert_eq!(line(&lines, "rx").step, TuneStep::Advice);
     let calls = || tree.read("ethtool.calls");
     assert!(!calls().contains("-G"), "{}", calls());
     let lines = applied(&tree, true);
-    assert_eq!((line(&lines, "rx").step, &*line(&lines, "rx").wanted), (Step::Changed, "2048"));
-    assert_eq!(line(&lines, "combined").step, Step::Ok, "never fewer");
+    assert_eq!((line(&lines, "rx").step, &*line(&lines, "rx").wanted), (TuneStep::Changed, "2048"));
+    assert_eq!(line(&lines, "combined").step, TuneStep::Ok, "never fewer");
     assert_eq!([tree.read("ethtool.rx"), tree.read("ethtool.tx")], ["2048", "4096"]);
     assert!(calls().contains("-G eth0 rx 2048"), "{}", calls());
     rolled_back(&tree);
@@ -85,7 +85,7 @@ fn irqbalance_is_told_of_our_cpus_and_told_back() {
     let tree = Tree::new();
     tree.write("proc/77/comm", "irqbalance");
     let lines = applied(&tree, false);
-    assert_eq!(line(&lines, "irqbalance").step, Step::Changed);
+    assert_eq!(line(&lines, "irqbalance").step, TuneStep::Changed);
     assert_eq!(tree.read("proc/irq/30/smp_affinity_list"), "0-7");
     let file = "run/systemd/system/irqbalance.service.d/60-rustbalance.conf";
     let told = "[Service]\nEnvironment=IRQBALANCE_BANNED_CPULIST=0,4-7";
@@ -93,7 +93,7 @@ fn irqbalance_is_told_of_our_cpus_and_told_back() {
     let calls = "daemon-reload\ntry-restart irqbalance.service";
     assert_eq!(tree.read("systemctl.calls"), calls);
     let again = applied(&tree, false);
-    assert_eq!(line(&again, "irqbalance").step, Step::Ok);
+    assert_eq!(line(&again, "irqbalance").step, TuneStep::Ok);
     rolled_back(&tree);
     assert!(!tree.root.path().join(file).exists());
     assert_eq!(tree.read("systemctl.calls"), format!("{calls}\n{calls}"));

@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{InProcess, OnionBalance, Served};
-use crate::config::{Config, Instances};
+use super::{InProcess, LocalPorts, OnionBalance};
+use crate::config::{Config, InstanceCount};
 use crate::limits::{REMOTES_MAX, SERVICES_MAX};
 
 /// Addresses of services that exist nowhere.
@@ -47,7 +47,7 @@ fn services_have_their_keys_and_instances_and_no_instance_of_this_process() {
         .collect();
     assert_eq!(remotes, [(FIRST.to_owned(), "node1"), (SECOND.to_owned(), "remote-1")]);
     assert!(service.ports.is_empty());
-    assert_eq!(config.turbo.instances, Instances::Fixed(0));
+    assert_eq!(config.turbo.instances, InstanceCount::Fixed(0));
     assert_eq!(config.file.as_deref(), Some(Path::new("/etc/onionbalance/config.yaml")));
 }
 
@@ -57,7 +57,7 @@ fn the_printed_configuration_is_the_one_that_is_run() {
     let text = format!("{}status-socket-location: /run/onionbalance/control\n", plain());
     let in_process = InProcess {
         instances: Some(2),
-        target: Served::Backends(vec!["127.0.0.1:8080".parse().map(tcp).expect("an address")]),
+        target: LocalPorts::Backends(vec!["127.0.0.1:8080".parse().map(tcp).expect("an address")]),
     };
     for in_process in [None, Some(&in_process)] {
         let found = read(&text).expect("it is right");
@@ -89,7 +89,7 @@ fn a_base_says_everything_but_the_services() {
     let joined = config(&base).expect("both are right");
     assert_eq!(joined.state_dir, directory.path().join("state"));
     assert_eq!((joined.log.level.as_str(), joined.services.len()), ("info", 1));
-    assert_eq!(joined.turbo.instances, Instances::Fixed(0));
+    assert_eq!(joined.turbo.instances, InstanceCount::Fixed(0));
     assert_eq!(joined.admin.socket, PathBuf::from("a.sock"));
 
     write("\n[[service]]\n[[service.port]]\nvirtual = 80\nhello = true\n");

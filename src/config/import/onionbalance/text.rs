@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use super::{Frontend, InProcess, OnionBalance, Served, quoted, quoted_path};
+use super::{Frontend, InProcess, LocalPorts, OnionBalance, quoted, quoted_path};
 
 /// What every reader of the file has to know.
 const HEAD: &str = "\
@@ -61,17 +61,17 @@ impl OnionBalance {
 /// `[[service]]`
 fn write_service(
     service: &Frontend,
-    target: Option<&Served>,
+    target: Option<&LocalPorts>,
     out: &mut String,
 ) -> std::fmt::Result {
     writeln!(out, "\n[[service]]")?;
     writeln!(out, "name = {}  # in log, status and file names", quoted(&service.name))?;
     writeln!(out, "key = {}", quoted_path(&service.key))?;
     match target {
-        Some(Served::Hello) => {
+        Some(LocalPorts::Hello) => {
             writeln!(out, "\n[[service.port]]\nvirtual = 80\nhello = true")?;
         }
-        Some(Served::Backends(backends)) => {
+        Some(LocalPorts::Backends(backends)) => {
             let backends: Vec<String> =
                 backends.iter().map(|backend| quoted(&backend.to_string())).collect();
             writeln!(out, "\n[[service.port]]\nvirtual = 80")?;

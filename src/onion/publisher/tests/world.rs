@@ -20,7 +20,7 @@ use tor_netdoc::types::relay_flags::RelayFlag;
 use self::ledger::{Apart, Ledger, Machine};
 use super::super::announcing::Announcement;
 use super::super::outside::{Deed, Now, Outlook, ToAnswer};
-use super::super::round::{Attempt, UploadDone, UploadEnd};
+use super::super::round::{DueUpload, UploadDone, UploadEnd};
 use super::super::verification::Question;
 use super::super::witness::Inquiry;
 use super::super::{Event, Publisher};
@@ -94,7 +94,7 @@ pub(super) struct Process {
 /// What happens at a time.
 enum Happening {
     /// An upload of a process ends.
-    Uploaded(usize, Box<Attempt>, OwnedSemaphorePermit),
+    Uploaded(usize, Box<DueUpload>, OwnedSemaphorePermit),
     /// An HSDir answers a process.
     Asked(usize, Box<Question>, ToAnswer, OwnedSemaphorePermit),
     /// An HSDir answers a process that is alone.
@@ -402,7 +402,7 @@ impl World {
 
     /// An upload reaches its HSDir, or does not. As in C tor, an HSDir refuses a counter that is
     /// not higher than that of what it holds.
-    fn upload(&mut self, attempt: &Attempt) -> UploadEnd {
+    fn upload(&mut self, attempt: &DueUpload) -> UploadEnd {
         let drawn = self.chance.random_range(0..100);
         if drawn < self.weather.uploads_fail {
             self.count("failed uploads");

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
-use super::{Foreign, LIFETIME, Presence, View};
+use super::{Foreign, LIFETIME, Presence, RemoteView};
 use crate::limits;
 use crate::onion::descriptor::tests::point;
 
@@ -15,13 +15,13 @@ fn found(revision: u64, points: &[IntroPointDesc]) -> Foreign {
 }
 
 /// How many points may be published.
-fn published(view: &View, failures: u32, now: Instant) -> usize {
+fn published(view: &RemoteView, failures: u32, now: Instant) -> usize {
     view.verdict(failures, now).map(|(points, _)| points.len()).unwrap_or_default()
 }
 
 #[test]
 fn an_older_copy_says_nothing_and_a_newer_one_brings_news() {
-    let (now, mut view) = (Instant::now(), View::default());
+    let (now, mut view) = (Instant::now(), RemoteView::default());
     let old: Vec<IntroPointDesc> = (0..3).map(point).collect();
     let new: Vec<IntroPointDesc> = (3..6).map(point).collect();
     assert!(view.verdict(0, now).is_err());
@@ -41,7 +41,7 @@ fn an_older_copy_says_nothing_and_a_newer_one_brings_news() {
 
 #[test]
 fn points_that_are_gone_leave_and_come_back_when_their_relay_has_them_again() {
-    let (now, mut view) = (Instant::now(), View::default());
+    let (now, mut view) = (Instant::now(), RemoteView::default());
     let points: Vec<IntroPointDesc> = (0..3).map(point).collect();
     view.note_descriptor(1, found(10, &points), now);
     assert!(view.note_presence(&points[0], Presence::Gone));
@@ -62,7 +62,7 @@ fn points_that_are_gone_leave_and_come_back_when_their_relay_has_them_again() {
 
 #[test]
 fn without_a_fresh_descriptor_it_serves_while_relays_confirm_its_points() {
-    let (now, mut view) = (Instant::now(), View::default());
+    let (now, mut view) = (Instant::now(), RemoteView::default());
     let points: Vec<IntroPointDesc> = (0..3).map(point).collect();
     view.note_descriptor(1, found(10, &points), now);
     let enough = limits::REMOTE_FAILURES_MAX;
@@ -77,7 +77,7 @@ fn without_a_fresh_descriptor_it_serves_while_relays_confirm_its_points() {
 
 #[test]
 fn every_point_has_its_turn_and_no_more_are_asked_for_at_a_time() {
-    let (now, mut view) = (Instant::now(), View::default());
+    let (now, mut view) = (Instant::now(), RemoteView::default());
     assert!(view.take_probes().is_empty());
     let points: Vec<IntroPointDesc> = (0..20).map(point).collect();
     view.note_descriptor(1, found(10, &points), now);

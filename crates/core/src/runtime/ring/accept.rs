@@ -10,8 +10,8 @@ use io_uring::{opcode, squeue, types};
 use nix::sys::socket::{self, SockFlag};
 use socket2::SockRef;
 
-use super::op::{Attempt, Completion, Next, Op, Tick};
-use super::slots::Key;
+use super::op::{Completion, Next, Op, OpAttempt, Tick};
+use super::slots::OpKey;
 use super::socket::{Socket, error};
 use super::{Errand, Office};
 use crate::limits;
@@ -24,12 +24,12 @@ pub(super) struct ListeningSocket {
     /// The flags of its connections, as for `accept4(2)`.
     flags: SockFlag,
     /// The rest.
-    state: Mutex<State>,
+    state: Mutex<AcceptState>,
 }
 
 /// See [`ListeningSocket`].
 #[derive(Debug, Default)]
-struct State {
+struct AcceptState {
     /// Connections that were accepted and not polled for yet.
     waiting: VecDeque<io::Result<OwnedFd>>,
     /// The task that waits for one.
@@ -37,7 +37,7 @@ struct State {
     /// Whether the ring was asked for the operation and has not begun it yet.
     asked: bool,
     /// The operation, while it is in flight.
-    key: Option<Key>,
+    key: Option<OpKey>,
     /// Whether the operation is being cancelled.
     stopping: bool,
     /// Whether the listener is gone.
@@ -46,12 +46,12 @@ struct State {
 
 impl ListeningSocket {
     /// The state.
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, AcceptState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Note the key of the operation. `false` when there is one already, or none is needed.
-    pub(super) fn starts(&self, key: Key) -> bool {
+    pub(super) fn starts(&self, key: OpKey) -> bool {
         let mut state = self.state();
         state.asked = false;
         if state.key.is_some() || state.closed {
@@ -83,14 +83,14 @@ impl Accept {
     }
 
     /// Take one connection. `accept4(2)` has no flag that keeps it from waiting.
-    pub(super) fn attempt(&self) -> Attempt {
+    pub(super) fn attempt(&self) -> OpAttempt {
         // At each accept: another process with the listener, as in an upgrade, may change its mode.
         if let Err(error) = SockRef::from(&self.listener.fd).set_nonblocking(true) {
-            return Attempt::Ended(Err(error.raw_os_error().unwrap_or(libc::EIO)));
+            return OpAttempt::Ended(Err(error.raw_os_error().unwrap_or(libc::EIO)));
         }
         match socket::accept4(self.fd(), self.listener.flags) {
-            Ok(number) => Attempt::GoesOn { result: number as u32, all: false },
-            Err(error) => Attempt::failed(error),
+            Ok(number) => OpAttempt::GoesOn { result: number as u32, all: false },
+            Err(error) => OpAttempt::failed(error),
         }
     }
 

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use io_uring::Submitter;
 use io_uring::types::BufRingEntry;
 
-use super::bytes::Bytes;
+use super::bytes::ByteQueue;
 
 /// The number under which the long buffers are registered.
 pub(super) const LONG: u16 = 0;
@@ -28,21 +28,21 @@ pub(super) const SHORT: u16 = 1;
 
 /// Both kinds of a core's buffers.
 #[derive(Debug)]
-pub(super) struct Pools {
+pub(super) struct BufferPools {
     /// For single receives.
     pub(super) long: Buffers,
     /// For multishot receives: a burst fills some of them before it can be stopped.
     pub(super) short: Buffers,
 }
 
-impl Pools {
+impl BufferPools {
     /// Buffers of both kinds, as (number, bytes), that the kernel does not know of yet.
     ///
     /// # Errors
     /// Out of memory.
-    pub(super) fn new(long: (u16, usize), short: (u16, usize)) -> io::Result<Pools> {
+    pub(super) fn new(long: (u16, usize), short: (u16, usize)) -> io::Result<BufferPools> {
         let (long, short) = (Buffers::new(LONG, long)?, Buffers::new(SHORT, short)?);
-        Ok(Pools { long, short })
+        Ok(BufferPools { long, short })
     }
 
     /// Register them with the kernel, and provide all of them.
@@ -127,7 +127,7 @@ impl Buffers {
         unsafe { self.memory.as_ptr().add(offset) }
     }
 
-    /// Write an entry for buffer `number`; the kernel sees it after [`Pools::publish`].
+    /// Write an entry for buffer `number`; the kernel sees it after [`BufferPools::publish`].
     fn provide(&mut self, number: u16) {
         let place = usize::from(self.tail & (self.count - 1));
         let start = self.start(number) as u64;
@@ -140,7 +140,7 @@ impl Buffers {
         self.tail = self.tail.wrapping_add(1);
     }
 
-    /// See [`Pools::publish`].
+    /// See [`BufferPools::publish`].
     fn publish(&self) {
         // SAFETY: the pointer is to the first entry of a ring that lives; the field that the tail
         // overlays is 16 bits wide and aligned, and only written here, by the one thread that owns
@@ -152,7 +152,7 @@ impl Buffers {
         tail.store(self.tail, Ordering::Release);
     }
 
-    /// See [`Pools::keep`].
+    /// See [`BufferPools::keep`].
     fn keep(&mut self) {
         self.kept = true;
     }
@@ -176,8 +176,8 @@ impl Buffers {
     }
 
     /// Append what was received into buffer `number` to `bytes`, and provide the buffer again. The
-    /// kernel sees that after [`Pools::publish`].
-    pub(super) fn take(&mut self, number: u16, length: usize, bytes: &mut Bytes) {
+    /// kernel sees that after [`BufferPools::publish`].
+    pub(super) fn take(&mut self, number: u16, length: usize, bytes: &mut ByteQueue) {
         assert!(length <= self.bytes, "as the kernel was told");
         // SAFETY: a completion has named the buffer, so the kernel has written `length` bytes there
         // and will not touch it again before it is provided again.

@@ -51,7 +51,7 @@ pub(super) fn drop_spare() {
 
 /// Bytes in the order in which they came.
 #[derive(Debug, Default)]
-pub(super) struct Bytes {
+pub(super) struct ByteQueue {
     /// All of them. One of them may be empty: a small one that an idle socket keeps.
     pieces: VecDeque<Vec<u8>>,
     /// How many bytes of the first piece were read.
@@ -60,7 +60,7 @@ pub(super) struct Bytes {
     left: usize,
 }
 
-impl Bytes {
+impl ByteQueue {
     /// Append these bytes.
     pub(super) fn append(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
@@ -136,11 +136,11 @@ impl Bytes {
 
 #[cfg(test)]
 mod tests {
-    use super::{Bytes, PIECE_BYTES, SPARE, Spare};
+    use super::{ByteQueue, PIECE_BYTES, SPARE, Spare};
     use crate::limits;
 
     /// Room that it holds.
-    fn room(bytes: &Bytes) -> usize {
+    fn room(bytes: &ByteQueue) -> usize {
         bytes.pieces.iter().map(Vec::capacity).sum()
     }
 
@@ -150,7 +150,7 @@ mod tests {
     }
 
     /// Read all of it, so many at a time.
-    fn read_all(bytes: &mut Bytes, at_once: usize) -> Vec<u8> {
+    fn read_all(bytes: &mut ByteQueue, at_once: usize) -> Vec<u8> {
         let mut all = Vec::new();
         let mut wanted = vec![0; at_once];
         loop {
@@ -165,7 +165,7 @@ mod tests {
     fn whatever_is_appended_is_read_in_order() {
         for (appended, read) in [(1, 1), (7, 3), (498, 4096), (32_768, 20_000), (50_000, 131_072)] {
             let sent = some(300_000);
-            let mut bytes = Bytes::default();
+            let mut bytes = ByteQueue::default();
             for part in sent.chunks(appended) {
                 bytes.append(part);
             }
@@ -178,7 +178,7 @@ mod tests {
     #[test]
     fn reading_and_appending_may_take_turns() {
         let sent = some(200_000);
-        let (mut bytes, mut received) = (Bytes::default(), Vec::new());
+        let (mut bytes, mut received) = (ByteQueue::default(), Vec::new());
         let mut wanted = [0; 900];
         for part in sent.chunks(1000) {
             bytes.append(part);
@@ -192,7 +192,7 @@ mod tests {
 
     #[test]
     fn an_idle_socket_holds_little() {
-        let mut bytes = Bytes::default();
+        let mut bytes = ByteQueue::default();
         bytes.append(&some(500));
         assert_eq!(room(&bytes), 512);
         assert_eq!(read_all(&mut bytes, 4096).len(), 500);
@@ -205,7 +205,7 @@ mod tests {
 
     #[test]
     fn little_that_waits_takes_little_room() {
-        let mut bytes = Bytes::default();
+        let mut bytes = ByteQueue::default();
         for _ in 0..40 {
             bytes.append(&some(100));
         }
@@ -214,11 +214,11 @@ mod tests {
 
     #[test]
     fn large_pieces_are_used_again_and_only_so_many_are_kept() {
-        let mut bytes = Bytes::default();
+        let mut bytes = ByteQueue::default();
         bytes.append(&some(PIECE_BYTES));
         let address = bytes.pieces[0].as_ptr();
         assert_eq!(read_all(&mut bytes, PIECE_BYTES).len(), PIECE_BYTES);
-        let mut other = Bytes::default();
+        let mut other = ByteQueue::default();
         other.append(&some(PIECE_BYTES));
         assert_eq!(other.pieces[0].as_ptr(), address);
         let many = 2 * limits::RING_SPARE_PIECES_MAX * PIECE_BYTES;

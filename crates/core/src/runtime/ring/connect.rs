@@ -9,8 +9,8 @@ use std::task::{Context, Poll, Waker};
 use io_uring::{opcode, squeue, types};
 use socket2::{SockAddr, SockRef};
 
-use super::op::{Attempt, Completion, Next, Op, Tick};
-use super::slots::Key;
+use super::op::{Completion, Next, Op, OpAttempt, Tick};
+use super::slots::OpKey;
 use super::socket::{Socket, error};
 use super::{Errand, Office};
 
@@ -22,7 +22,7 @@ struct ConnectState {
     /// The task that waits.
     waker: Option<Waker>,
     /// Its operation, while it is in flight.
-    key: Option<Key>,
+    key: Option<OpKey>,
     /// Whether the future was dropped.
     given_up: bool,
 }
@@ -52,21 +52,21 @@ impl Connect {
 
     /// Begin, or get the result. The socket stays in non-blocking mode, which does not matter for
     /// its later use.
-    pub(super) fn attempt(&self, first: bool) -> Attempt {
+    pub(super) fn attempt(&self, first: bool) -> OpAttempt {
         let socket = SockRef::from(&self.fd);
         let result = match first {
             true => socket.set_nonblocking(true).and_then(|()| socket.connect(&self.peer)),
             false => socket.take_error().and_then(|error| error.map_or(Ok(()), Err)),
         };
         match result.map_err(|error| error.raw_os_error().unwrap_or(libc::EIO)) {
-            Ok(()) => Attempt::Ended(Ok(0)),
-            Err(libc::EINPROGRESS) => Attempt::WouldWait,
-            Err(number) => Attempt::Ended(Err(number)),
+            Ok(()) => OpAttempt::Ended(Ok(0)),
+            Err(libc::EINPROGRESS) => OpAttempt::WouldWait,
+            Err(number) => OpAttempt::Ended(Err(number)),
         }
     }
 
     /// Note the key of the operation. `false` when the future was dropped.
-    pub(super) fn starts(&self, key: Key) -> bool {
+    pub(super) fn starts(&self, key: OpKey) -> bool {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.key = Some(key);
         !state.given_up

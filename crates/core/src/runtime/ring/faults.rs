@@ -12,7 +12,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
 use super::op::{Completion, Op};
-use super::slots::{Key, Slots};
+use super::slots::{OpKey, OpSlots};
 
 /// Operations that have ended whose keys are remembered.
 const ENDED_MAX: usize = 64;
@@ -25,7 +25,7 @@ pub(super) struct Faults {
     /// Answers that the kernel never gave.
     answers: Vec<(u64, Completion)>,
     /// Keys that were in flight at some time, oldest first.
-    known: VecDeque<Key>,
+    known: VecDeque<OpKey>,
     /// How many there were.
     pub(super) total: u64,
 }
@@ -45,7 +45,7 @@ impl Faults {
     }
 
     /// Whether an operation is answered here and not submitted.
-    pub(super) fn instead_of(&mut self, key: Key, operation: &Op) -> bool {
+    pub(super) fn instead_of(&mut self, key: OpKey, operation: &Op) -> bool {
         self.known.push_back(key);
         if self.known.len() > ENDED_MAX {
             self.known.pop_front();
@@ -74,12 +74,12 @@ impl Faults {
     pub(super) fn add_to(
         &mut self,
         seen: &mut Vec<(u64, Completion)>,
-        slots: &Slots<Op>,
-        cancel: &mut Vec<Key>,
+        slots: &OpSlots<Op>,
+        cancel: &mut Vec<OpKey>,
     ) {
         seen.append(&mut self.answers);
-        let in_flight: Vec<Key> = slots.iter_with_keys().map(|(key, _)| key).collect();
-        let ended: Vec<Key> =
+        let in_flight: Vec<OpKey> = slots.iter_with_keys().map(|(key, _)| key).collect();
+        let ended: Vec<OpKey> =
             self.known.iter().copied().filter(|key| !in_flight.contains(key)).collect();
         if !ended.is_empty() && self.happens(4) {
             // As if it had a buffer and went on: code that believed it would read rubbish.
@@ -88,7 +88,7 @@ impl Faults {
         }
         let goes_on =
             |operation: &Op| matches!(operation, Op::Receive(_) | Op::Accept(_) | Op::Watch(_));
-        let multishot: Vec<Key> = slots
+        let multishot: Vec<OpKey> = slots
             .iter_with_keys()
             .filter_map(|(key, operation)| goes_on(operation).then_some(key))
             .collect();

@@ -7,11 +7,11 @@ use io_uring::{cqueue, squeue};
 
 use super::Errand;
 use super::accept::Accept;
-use super::buffers::Pools;
+use super::buffers::BufferPools;
 use super::connect::Connect;
 use super::receive::Receive;
 use super::send::Send;
-use super::slots::Key;
+use super::slots::OpKey;
 use super::wake::Wake;
 use super::watch::Watch;
 
@@ -69,7 +69,7 @@ impl Completion {
 
 /// The result of trying an operation without waiting, where this thread does it itself.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Attempt {
+pub(super) enum OpAttempt {
     /// It would have to wait.
     WouldWait,
     /// It has ended.
@@ -83,13 +83,13 @@ pub(super) enum Attempt {
     },
 }
 
-impl Attempt {
+impl OpAttempt {
     /// The meaning of an error of a system call.
-    pub(super) fn failed(error: nix::Error) -> Attempt {
+    pub(super) fn failed(error: nix::Error) -> OpAttempt {
         match error {
             // epoll tells again: the descriptor stays ready.
-            nix::Error::EAGAIN | nix::Error::EINTR => Attempt::WouldWait,
-            other => Attempt::Ended(Err(other as i32)),
+            nix::Error::EAGAIN | nix::Error::EINTR => OpAttempt::WouldWait,
+            other => OpAttempt::Ended(Err(other as i32)),
         }
     }
 }
@@ -97,11 +97,11 @@ impl Attempt {
 /// What is left to do once all completions of a turn have been seen.
 pub(super) struct Tick<'a> {
     /// The core's buffers.
-    pub(super) buffers: &'a mut Pools,
+    pub(super) buffers: &'a mut BufferPools,
     /// The tasks to wake.
     pub(super) wake: &'a mut Vec<Waker>,
     /// The operations to cancel.
-    pub(super) cancel: &'a mut Vec<Key>,
+    pub(super) cancel: &'a mut Vec<OpKey>,
     /// The errands to do next: receives that found no buffer.
     pub(super) starved: &'a mut Vec<Errand>,
     /// The errands to do after them.
@@ -137,7 +137,7 @@ impl Op {
     }
 
     /// Take in a completion.
-    pub(super) fn complete(self, key: Key, completion: Completion, tick: &mut Tick<'_>) -> Next {
+    pub(super) fn complete(self, key: OpKey, completion: Completion, tick: &mut Tick<'_>) -> Next {
         match self {
             Op::Accept(accept) => accept.complete(completion, tick),
             Op::Connect(connect) => connect.complete(completion, tick),

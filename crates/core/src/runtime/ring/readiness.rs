@@ -13,8 +13,8 @@ use std::time::Duration;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
 
 use super::buffers::Buffers;
-use super::op::{Attempt, Completion, Op};
-use super::slots::{Key, Slots};
+use super::op::{Completion, Op, OpAttempt};
+use super::slots::{OpKey, OpSlots};
 
 /// Events that one `epoll_wait(2)` brings at most; the next call brings the others.
 const EVENTS_MAX: usize = 256;
@@ -26,11 +26,11 @@ pub(super) struct Readiness {
     /// The epoll instance.
     epoll: Epoll,
     /// The watches, by the descriptor's number.
-    watches: Vec<Watch>,
+    watches: Vec<FdWaiters>,
     /// Operations to try.
-    begun: Vec<Key>,
+    begun: Vec<OpKey>,
     /// Operations that were cancelled before they could be done.
-    cancelled: Vec<Key>,
+    cancelled: Vec<OpKey>,
     /// What `epoll_wait(2)` writes.
     events: Vec<EpollEvent>,
     /// Receive buffers that are in use until the turn's completions are taken in.
@@ -39,21 +39,21 @@ pub(super) struct Readiness {
 
 /// The operations that wait for a descriptor.
 #[derive(Clone, Copy, Debug)]
-struct Watch {
+struct FdWaiters {
     /// The operation that waits until it can be read.
-    reader: Option<Key>,
+    reader: Option<OpKey>,
     /// The one that waits until it can be written.
-    writer: Option<Key>,
+    writer: Option<OpKey>,
     /// Edge-triggered: told once for each event, as for a bell, which is never read.
     edge: bool,
     /// The events that the kernel looks for; none while no operation waits.
     armed: EpollFlags,
 }
 
-impl Watch {
+impl FdWaiters {
     /// No operation waits.
-    const NONE: Watch =
-        Watch { reader: None, writer: None, edge: false, armed: EpollFlags::empty() };
+    const NONE: FdWaiters =
+        FdWaiters { reader: None, writer: None, edge: false, armed: EpollFlags::empty() };
 
     /// The events that its operations need.
     fn wanted(&self) -> EpollFlags {
@@ -84,12 +84,12 @@ impl Readiness {
     }
 
     /// Have an operation tried in the next turn.
-    pub(super) fn begin(&mut self, key: Key) {
+    pub(super) fn begin(&mut self, key: OpKey) {
         self.begun.push(key);
     }
 
     /// Have an operation end without being done.
-    pub(super) fn cancel(&mut self, key: Key) {
+    pub(super) fn cancel(&mut self, key: OpKey) {
         self.cancelled.push(key);
     }
 
@@ -101,7 +101,7 @@ impl Readiness {
     pub(super) fn turn(
         &mut self,
         patience: Option<Duration>,
-        slots: &Slots<Op>,
+        slots: &OpSlots<Op>,
         buffers: &mut Buffers,
         seen: &mut Vec<(u64, Completion)>,
     ) -> io::Result<()> {
@@ -141,7 +141,7 @@ impl Readiness {
     fn ready(
         &mut self,
         event: &EpollEvent,
-        slots: &Slots<Op>,
+        slots: &OpSlots<Op>,
         buffers: &mut Buffers,
         seen: &mut Vec<(u64, Completion)>,
     ) {
@@ -177,7 +177,7 @@ impl Readiness {
     /// Do an operation as far as it goes without waiting.
     fn attempt(
         &mut self,
-        key: Key,
+        key: OpKey,
         operation: &Op,
         first: bool,
         buffers: &mut Buffers,
@@ -196,13 +196,13 @@ impl Readiness {
                 Op::Watch(_) => break,
             };
             match attempt {
-                Attempt::WouldWait => break,
-                Attempt::Ended(result) => {
+                OpAttempt::WouldWait => break,
+                OpAttempt::Ended(result) => {
                     self.forget(operation.fd(), key);
                     seen.push((key.user_data(), Completion::last(result)));
                     return;
                 }
-                Attempt::GoesOn { result, all } => {
+                OpAttempt::GoesOn { result, all } => {
                     let buffer = buffer.filter(|_| matches!(operation, Op::Receive(_)));
                     self.buffers_used += u16::from(buffer.is_some());
                     let completion = Completion { result: Ok(result), more: true, buffer };
@@ -220,7 +220,7 @@ impl Readiness {
     }
 
     /// Watch an operation's descriptor for it; fails with the error's number.
-    fn wait_for(&mut self, key: Key, operation: &Op) -> Result<(), i32> {
+    fn wait_for(&mut self, key: OpKey, operation: &Op) -> Result<(), i32> {
         let fd = operation.fd();
         let watch = self.watch(fd);
         match operation {
@@ -240,7 +240,7 @@ impl Readiness {
     }
 
     /// An operation no longer waits.
-    fn forget(&mut self, fd: RawFd, key: Key) {
+    fn forget(&mut self, fd: RawFd, key: OpKey) {
         let watch = self.watch(fd);
         watch.reader = watch.reader.filter(|reader| *reader != key);
         watch.writer = watch.writer.filter(|writer| *writer != key);
@@ -274,10 +274,10 @@ impl Readiness {
     }
 
     /// The watch of a descriptor.
-    fn watch(&mut self, fd: RawFd) -> &mut Watch {
+    fn watch(&mut self, fd: RawFd) -> &mut FdWaiters {
         let index = usize::try_from(fd).unwrap_or_default();
         if index >= self.watches.len() {
-            self.watches.resize(index + 1, Watch::NONE);
+            self.watches.resize(index + 1, FdWaiters::NONE);
         }
         &mut self.watches[index]
     }

@@ -24,9 +24,9 @@ use nix::sys::socket::{self, MsgFlags};
 
 use super::Errand;
 use super::buffers::{self, Buffers};
-use super::op::{Attempt, Completion, Next, Op, Tick};
-use super::slots::Key;
-use super::socket::{ConnectedSocket, End, State};
+use super::op::{Completion, Next, Op, OpAttempt, Tick};
+use super::slots::OpKey;
+use super::socket::{ConnectedSocket, ReceiveEnd, SocketState};
 use crate::base::overload;
 use crate::limits;
 
@@ -35,13 +35,13 @@ use crate::limits;
 pub(super) struct Receive {
     /// The socket.
     pub(super) socket: Arc<ConnectedSocket>,
-    /// See [`Mode`].
-    mode: Mode,
+    /// See [`ReceiveMode`].
+    mode: ReceiveMode,
 }
 
 /// How it receives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Mode {
+enum ReceiveMode {
     /// By the kernel, over and over (multishot), into short buffers.
     GoesOn,
     /// By the kernel, once, into a long buffer.
@@ -53,7 +53,7 @@ enum Mode {
 /// Operations of this thread that were begun, and their completions.
 #[cfg(test)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Counts {
+pub(super) struct ReceiveCounts {
     /// Operations that were begun.
     pub(super) begun: u64,
     /// Completions.
@@ -63,8 +63,8 @@ pub(super) struct Counts {
 #[cfg(test)]
 thread_local! {
     /// The counts since the thread began.
-    pub(super) static COUNTS: std::cell::Cell<Counts> = const {
-        std::cell::Cell::new(Counts { begun: 0, completed: 0 })
+    pub(super) static COUNTS: std::cell::Cell<ReceiveCounts> = const {
+        std::cell::Cell::new(ReceiveCounts { begun: 0, completed: 0 })
     };
 }
 
@@ -78,7 +78,11 @@ pub(super) fn waiting_max() -> usize {
 
 impl Receive {
     /// Receive for a socket under this key, unless it receives already or no more bytes will come.
-    pub(super) fn next(socket: Arc<ConnectedSocket>, key: Key, by_kernel: bool) -> Option<Receive> {
+    pub(super) fn next(
+        socket: Arc<ConnectedSocket>,
+        key: OpKey,
+        by_kernel: bool,
+    ) -> Option<Receive> {
         let mut state = socket.state();
         state.asked = false;
         if state.receiving.is_some() || state.closed || state.end.is_some() {
@@ -86,20 +90,20 @@ impl Receive {
         }
         (state.receiving, state.full_in_a_row) = (Some(key), 0);
         let mode = match by_kernel {
-            false => Mode::Attempted,
-            true if state.receives_once == 0 && !overload::is_scarce() => Mode::GoesOn,
-            true => Mode::Once,
+            false => ReceiveMode::Attempted,
+            true if state.receives_once == 0 && !overload::is_scarce() => ReceiveMode::GoesOn,
+            true => ReceiveMode::Once,
         };
         drop(state);
         #[cfg(test)]
-        COUNTS.with(|counts| counts.update(|one| Counts { begun: one.begun + 1, ..one }));
+        COUNTS.with(|counts| counts.update(|one| ReceiveCounts { begun: one.begun + 1, ..one }));
         Some(Receive { socket, mode })
     }
 
     /// For the submission queue.
     pub(super) fn entry(&self) -> squeue::Entry {
         let fd = types::Fd(self.socket.fd());
-        if self.mode == Mode::GoesOn {
+        if self.mode == ReceiveMode::GoesOn {
             return opcode::RecvMulti::new(fd, buffers::SHORT).build();
         }
         // The kernel chooses the buffer; this bounds the number of bytes.
@@ -110,35 +114,37 @@ impl Receive {
     }
 
     /// Receive what is there into buffer `number`.
-    pub(super) fn attempt(&self, number: u16, buffers: &mut Buffers) -> Attempt {
+    pub(super) fn attempt(&self, number: u16, buffers: &mut Buffers) -> OpAttempt {
         let room = buffers.room(number);
         match socket::recv(self.socket.fd(), room, MsgFlags::MSG_DONTWAIT) {
-            Ok(0) => Attempt::Ended(Ok(0)),
-            Ok(length) => Attempt::GoesOn { result: length as u32, all: length < room.len() },
-            Err(error) => Attempt::failed(error),
+            Ok(0) => OpAttempt::Ended(Ok(0)),
+            Ok(length) => OpAttempt::GoesOn { result: length as u32, all: length < room.len() },
+            Err(error) => OpAttempt::failed(error),
         }
     }
 
     /// The kernel has received bytes, or will receive no more.
-    pub(super) fn complete(self, key: Key, completion: Completion, tick: &mut Tick<'_>) -> Next {
+    pub(super) fn complete(self, key: OpKey, completion: Completion, tick: &mut Tick<'_>) -> Next {
         #[cfg(test)]
-        COUNTS.with(|counts| counts.update(|one| Counts { completed: one.completed + 1, ..one }));
+        COUNTS.with(|counts| {
+            counts.update(|one| ReceiveCounts { completed: one.completed + 1, ..one })
+        });
         let mut state = self.socket.state();
         match completion.result {
-            Ok(0) => state.end = Some(End::Done),
+            Ok(0) => state.end = Some(ReceiveEnd::Done),
             Ok(length) => match completion.buffer {
                 Some(number) => self.take(number, length as usize, &mut state, tick),
-                None => state.end = Some(End::Failed(libc::EIO)),
+                None => state.end = Some(ReceiveEnd::Failed(libc::EIO)),
             },
             // Cancelled by us, or no buffer: see below.
             Err(libc::ECANCELED | libc::ENOBUFS | libc::EINTR) => {}
-            Err(number) => state.end = Some(End::Failed(number)),
+            Err(number) => state.end = Some(ReceiveEnd::Failed(number)),
         }
         tick.wake.extend(state.reader.take());
         if completion.more {
             let stop = match self.mode {
-                Mode::GoesOn => state.receives_once > 0,
-                Mode::Once | Mode::Attempted => state.received.len() > waiting_max(),
+                ReceiveMode::GoesOn => state.receives_once > 0,
+                ReceiveMode::Once | ReceiveMode::Attempted => state.received.len() > waiting_max(),
             };
             if stop && !state.stopping {
                 state.stopping = true;
@@ -160,17 +166,17 @@ impl Receive {
     }
 
     /// Take the received bytes, and decide how to receive next.
-    fn take(&self, number: u16, length: usize, state: &mut State, tick: &mut Tick<'_>) {
+    fn take(&self, number: u16, length: usize, state: &mut SocketState, tick: &mut Tick<'_>) {
         let short_bytes = tick.buffers.short.bytes();
         let before = state.received.len();
         let buffers = match self.mode {
-            Mode::GoesOn => &mut tick.buffers.short,
-            Mode::Once | Mode::Attempted => &mut tick.buffers.long,
+            ReceiveMode::GoesOn => &mut tick.buffers.short,
+            ReceiveMode::Once | ReceiveMode::Attempted => &mut tick.buffers.long,
         };
         buffers.take(number, length, &mut state.received);
         self.socket.note_received(length);
         match self.mode {
-            Mode::GoesOn => {
+            ReceiveMode::GoesOn => {
                 let full = length == short_bytes;
                 state.full_in_a_row = if full { state.full_in_a_row.saturating_add(1) } else { 0 };
                 if state.full_in_a_row >= limits::RING_FULL_IN_A_ROW
@@ -179,11 +185,11 @@ impl Receive {
                     state.receives_once = limits::RING_RECEIVES_ONCE;
                 }
             }
-            Mode::Once if before == 0 && length < short_bytes => {
+            ReceiveMode::Once if before == 0 && length < short_bytes => {
                 state.receives_once = state.receives_once.saturating_sub(1);
             }
-            Mode::Once => state.receives_once = limits::RING_RECEIVES_ONCE,
-            Mode::Attempted => {}
+            ReceiveMode::Once => state.receives_once = limits::RING_RECEIVES_ONCE,
+            ReceiveMode::Attempted => {}
         }
     }
 }

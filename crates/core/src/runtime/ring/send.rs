@@ -13,8 +13,8 @@ use std::sync::Arc;
 use io_uring::{opcode, squeue, types};
 use nix::sys::socket::{self, MsgFlags};
 
-use super::op::{Attempt, Completion, Next, Op, Tick};
-use super::slots::Key;
+use super::op::{Completion, Next, Op, OpAttempt, Tick};
+use super::slots::OpKey;
 use super::socket::ConnectedSocket;
 use crate::limits;
 use crate::runtime::spare::Spare;
@@ -55,7 +55,7 @@ pub(super) struct Send {
 
 impl Send {
     /// Send the socket's outgoing bytes under this key, unless it sends already or has failed.
-    pub(super) fn next(socket: &Arc<ConnectedSocket>, key: Key) -> Option<Send> {
+    pub(super) fn next(socket: &Arc<ConnectedSocket>, key: OpKey) -> Option<Send> {
         let mut state = socket.state();
         state.dirty = false;
         if state.sending.is_some() || state.outgoing.is_empty() || state.send_failed.is_some() {
@@ -82,11 +82,11 @@ impl Send {
     }
 
     /// Send as many bytes as the kernel takes.
-    pub(super) fn attempt(&self) -> Attempt {
+    pub(super) fn attempt(&self) -> OpAttempt {
         let flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL;
         match socket::send(self.fd(), &self.bytes[self.sent..], flags) {
-            Ok(length) => Attempt::Ended(Ok(length as u32)),
-            Err(error) => Attempt::failed(error),
+            Ok(length) => OpAttempt::Ended(Ok(length as u32)),
+            Err(error) => OpAttempt::failed(error),
         }
     }
 

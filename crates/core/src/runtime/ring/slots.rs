@@ -9,9 +9,9 @@ use slab::Slab;
 
 /// Names an operation in flight. The lower half is the slot's index, the upper its generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Key(u64);
+pub(super) struct OpKey(u64);
 
-impl Key {
+impl OpKey {
     /// Names no operation: cancellations have it, and their completions are ignored.
     pub(super) const NONE: u64 = u64::MAX;
 
@@ -33,40 +33,40 @@ impl Key {
 
 /// The slots. `T` is an operation.
 #[derive(Debug)]
-pub(super) struct Slots<T> {
+pub(super) struct OpSlots<T> {
     /// The operations. While an operation is being worked on its slot is empty.
     used: Slab<Option<T>>,
     /// How often each slot was used.
     generations: Vec<u32>,
 }
 
-impl<T> Default for Slots<T> {
-    fn default() -> Slots<T> {
-        Slots { used: Slab::new(), generations: Vec::new() }
+impl<T> Default for OpSlots<T> {
+    fn default() -> OpSlots<T> {
+        OpSlots { used: Slab::new(), generations: Vec::new() }
     }
 }
 
-impl<T> Slots<T> {
-    /// A slot for an operation that will be put there with [`Slots::put_back`].
-    pub(super) fn reserve(&mut self) -> Key {
+impl<T> OpSlots<T> {
+    /// A slot for an operation that will be put there with [`OpSlots::put_back`].
+    pub(super) fn reserve(&mut self) -> OpKey {
         let index = self.used.insert(None);
         if index == self.generations.len() {
             self.generations.push(0);
         }
-        // All ones would make `Key::NONE`.
+        // All ones would make `OpKey::NONE`.
         assert!(index < u32::MAX as usize, "a ring has fewer operations in flight");
         self.key(index)
     }
 
     /// The name of what is in a slot.
-    fn key(&self, index: usize) -> Key {
-        Key(u64::from(self.generations[index]) << 32 | index as u64)
+    fn key(&self, index: usize) -> OpKey {
+        OpKey(u64::from(self.generations[index]) << 32 | index as u64)
     }
 
     /// Take the operation of `user_data` to work on it; its slot stays reserved. `None` when it has
     /// ended already.
-    pub(super) fn take(&mut self, user_data: u64) -> Option<(Key, T)> {
-        let key = Key(user_data);
+    pub(super) fn take(&mut self, user_data: u64) -> Option<(OpKey, T)> {
+        let key = OpKey(user_data);
         if self.generations.get(key.index()) != Some(&key.generation()) {
             return None;
         }
@@ -74,18 +74,18 @@ impl<T> Slots<T> {
     }
 
     /// An operation; `None` when it has ended.
-    pub(super) fn get(&self, key: Key) -> Option<&T> {
+    pub(super) fn get(&self, key: OpKey) -> Option<&T> {
         let current = self.generations.get(key.index()) == Some(&key.generation());
         self.used.get(key.index()).filter(|_| current)?.as_ref()
     }
 
     /// Put an operation into its slot.
-    pub(super) fn put_back(&mut self, key: Key, operation: T) {
+    pub(super) fn put_back(&mut self, key: OpKey, operation: T) {
         self.used[key.index()] = Some(operation);
     }
 
     /// The operation has ended: the slot is free for another.
-    pub(super) fn free(&mut self, key: Key) {
+    pub(super) fn free(&mut self, key: OpKey) {
         self.used.remove(key.index());
         let generation = &mut self.generations[key.index()];
         *generation = generation.wrapping_add(1);
@@ -102,7 +102,7 @@ impl<T> Slots<T> {
     }
 
     /// What is in flight, and under which key.
-    pub(super) fn iter_with_keys(&self) -> impl Iterator<Item = (Key, &T)> {
+    pub(super) fn iter_with_keys(&self) -> impl Iterator<Item = (OpKey, &T)> {
         self.used.iter().filter_map(|(index, operation)| {
             operation.as_ref().map(|operation| (self.key(index), operation))
         })
@@ -111,11 +111,11 @@ impl<T> Slots<T> {
 
 #[cfg(test)]
 mod tests {
-    use super::Slots;
+    use super::OpSlots;
 
     #[test]
     fn a_late_completion_does_not_reach_the_next_owner_of_the_slot() {
-        let mut slots = Slots::default();
+        let mut slots = OpSlots::default();
         let first = slots.reserve();
         slots.put_back(first, "first");
         assert_eq!(slots.take(first.user_data()), Some((first, "first")));
@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn an_operation_that_is_worked_on_keeps_its_slot() {
-        let mut slots = Slots::default();
+        let mut slots = OpSlots::default();
         let first = slots.reserve();
         slots.put_back(first, 1);
         assert_eq!(slots.take(first.user_data()), Some((first, 1)));
@@ -140,8 +140,8 @@ mod tests {
 
     #[test]
     fn nothing_is_named_like_nothing() {
-        let mut slots: Slots<()> = Slots::default();
-        assert_eq!(slots.take(super::Key::NONE), None);
-        assert_ne!(slots.reserve().user_data(), super::Key::NONE);
+        let mut slots: OpSlots<()> = OpSlots::default();
+        assert_eq!(slots.take(super::OpKey::NONE), None);
+        assert_ne!(slots.reserve().user_data(), super::OpKey::NONE);
     }
 }

@@ -21,14 +21,14 @@ use std::task::{Context, Poll, Waker};
 
 use futures::io::{AsyncRead, AsyncWrite};
 
-use super::bytes::Bytes;
-use super::slots::Key;
+use super::bytes::ByteQueue;
+use super::slots::OpKey;
 use super::{Errand, Office, receive, send};
 use crate::limits;
 
 /// How receiving ended.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum End {
+pub(super) enum ReceiveEnd {
     /// The peer has sent all it will send.
     Done,
     /// An error of this number.
@@ -37,13 +37,13 @@ pub(super) enum End {
 
 /// What handle and operations share.
 #[derive(Debug, Default)]
-pub(super) struct State {
+pub(super) struct SocketState {
     /// Received and not read yet.
-    pub(super) received: Bytes,
+    pub(super) received: ByteQueue,
     /// Whether the ring was asked to receive and has not begun yet.
     pub(super) asked: bool,
     /// The operation that receives, while there is one.
-    pub(super) receiving: Option<Key>,
+    pub(super) receiving: Option<OpKey>,
     /// Whether that operation is being cancelled.
     pub(super) stopping: bool,
     /// Single receives that are left before the next multishot one.
@@ -51,13 +51,13 @@ pub(super) struct State {
     /// Buffers that the multishot receive has filled, in a row.
     pub(super) full_in_a_row: u8,
     /// Set when nothing more will be received.
-    pub(super) end: Option<End>,
+    pub(super) end: Option<ReceiveEnd>,
     /// The task that waits for bytes.
     pub(super) reader: Option<Waker>,
     /// Written and not given to the kernel yet.
     pub(super) outgoing: Vec<u8>,
     /// The operation that sends, while there is one.
-    pub(super) sending: Option<Key>,
+    pub(super) sending: Option<OpKey>,
     /// Whether the ring knows that there is something to send.
     pub(super) dirty: bool,
     /// Set when nothing more can be sent.
@@ -68,7 +68,7 @@ pub(super) struct State {
     pub(super) closed: bool,
 }
 
-impl State {
+impl SocketState {
     /// Whether the kernel has taken everything that was written.
     fn is_sent(&self) -> bool {
         self.outgoing.is_empty() && self.sending.is_none()
@@ -83,12 +83,12 @@ pub(super) struct ConnectedSocket {
     /// Where errands for its ring go.
     office: Arc<Office>,
     /// The rest.
-    state: Mutex<State>,
+    state: Mutex<SocketState>,
 }
 
 impl ConnectedSocket {
     /// The state.
-    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+    pub(super) fn state(&self) -> MutexGuard<'_, SocketState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -180,8 +180,8 @@ impl Socket {
             return Poll::Ready(Ok(given));
         }
         match state.end {
-            Some(End::Done) => return Poll::Ready(Ok(0)),
-            Some(End::Failed(number)) => return Poll::Ready(Err(error(number))),
+            Some(ReceiveEnd::Done) => return Poll::Ready(Ok(0)),
+            Some(ReceiveEnd::Failed(number)) => return Poll::Ready(Err(error(number))),
             None if self.shared.office.has_ended() => {
                 return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
             }

@@ -112,12 +112,12 @@ fn a_reader_that_does_not_read_stops_the_sender_and_starves_nobody() {
 }
 
 /// How many receives `work` took.
-async fn cost_of(work: impl Future<Output = ()>) -> super::receive::Counts {
+async fn cost_of(work: impl Future<Output = ()>) -> super::receive::ReceiveCounts {
     let now = || super::receive::COUNTS.with(std::cell::Cell::get);
     let before = now();
     work.await;
     let after = now();
-    super::receive::Counts {
+    super::receive::ReceiveCounts {
         begun: after.begun - before.begun,
         completed: after.completed - before.completed,
     }

@@ -9,9 +9,9 @@ use std::time::Duration;
 use io_uring::types::{SubmitArgs, Timespec};
 use io_uring::{IoUring, Submitter, opcode, squeue, types};
 
-use super::buffers::Pools;
+use super::buffers::BufferPools;
 use super::op::Completion;
-use super::slots::Key;
+use super::slots::OpKey;
 
 /// See the module.
 pub(super) struct Uring {
@@ -43,7 +43,7 @@ impl Uring {
     ///
     /// # Errors
     /// What `io_uring_register(2)` says.
-    pub(super) fn register(&self, buffers: &mut Pools) -> io::Result<()> {
+    pub(super) fn register(&self, buffers: &mut BufferPools) -> io::Result<()> {
         buffers.register(&self.submitter)
     }
 
@@ -54,15 +54,15 @@ impl Uring {
     }
 
     /// Have an operation cancelled. It ends with a completion of its own.
-    pub(super) fn cancel(&mut self, key: Key) {
+    pub(super) fn cancel(&mut self, key: OpKey) {
         let entry = opcode::AsyncCancel::new(key.user_data()).build();
-        self.entries.push_back(entry.user_data(Key::NONE));
+        self.entries.push_back(entry.user_data(OpKey::NONE));
     }
 
     /// Have all of them cancelled.
     pub(super) fn cancel_all(&mut self) {
         let all = opcode::AsyncCancel2::new(types::CancelBuilder::any()).build();
-        self.entries.push_back(all.user_data(Key::NONE));
+        self.entries.push_back(all.user_data(OpKey::NONE));
     }
 
     /// Entries that are not in the submission queue yet.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use io_uring::{opcode, squeue, types};
 
-use super::op::{Attempt, Completion, Next, Op};
+use super::op::{Completion, Next, Op, OpAttempt};
 
 /// The eventfd that other threads write to.
 #[derive(Debug)]
@@ -68,8 +68,8 @@ impl Wake {
     }
 
     /// Whether another thread has rung.
-    pub(super) fn attempt(&self, first: bool) -> Attempt {
-        if first { Attempt::WouldWait } else { Attempt::GoesOn { result: 1, all: true } }
+    pub(super) fn attempt(&self, first: bool) -> OpAttempt {
+        if first { OpAttempt::WouldWait } else { OpAttempt::GoesOn { result: 1, all: true } }
     }
 
     /// Another thread has rung: the core looks at its queues in any case.

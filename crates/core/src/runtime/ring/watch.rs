@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker};
 use io_uring::{opcode, squeue, types};
 
 use super::op::{Completion, Next, Op, Tick};
-use super::slots::Key;
+use super::slots::OpKey;
 use super::socket::error;
 use super::{Errand, Office};
 
@@ -54,12 +54,12 @@ pub(super) struct WatchedSocket {
     /// The socket.
     fd: OwnedFd,
     /// The rest.
-    state: Mutex<State>,
+    state: Mutex<WatchState>,
 }
 
 /// See [`WatchedSocket`].
 #[derive(Debug)]
-struct State {
+struct WatchState {
     /// What it is ready for, as far as is known.
     ready: u32,
     /// What the waker waits for.
@@ -69,7 +69,7 @@ struct State {
     /// Whether the ring was asked for the operation and has not begun it yet.
     asked: bool,
     /// The operation, while it is in flight.
-    key: Option<Key>,
+    key: Option<OpKey>,
     /// Set when the kernel does not watch it.
     failed: Option<i32>,
     /// Whether the handle is gone.
@@ -78,12 +78,12 @@ struct State {
 
 impl WatchedSocket {
     /// The state.
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, WatchState> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Note the key of the operation. `false` when there is one already, or none is needed.
-    pub(super) fn starts(&self, key: Key) -> bool {
+    pub(super) fn starts(&self, key: OpKey) -> bool {
         let mut state = self.state();
         state.asked = false;
         if state.closed || state.key.is_some() || state.failed.is_some() {
@@ -157,7 +157,7 @@ impl Watched {
     pub fn adopt(fd: OwnedFd) -> io::Result<Watched> {
         let office = super::current_office().ok_or(io::ErrorKind::NotConnected)?;
         // Before the kernel has told, it counts as ready and is tried.
-        let state = State {
+        let state = WatchState {
             ready: bits(libc::POLLIN | libc::POLLOUT),
             wanted: 0,
             waker: None,

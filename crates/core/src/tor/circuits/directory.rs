@@ -13,7 +13,7 @@ use tor_proto::client::stream::DataStream;
 
 use crate::limits;
 use crate::runtime::{self, CoreRuntime};
-use crate::tor::load::LaunchError;
+use crate::tor::load::CircuitLaunchError;
 use crate::tor::stack::CircuitPool;
 
 /// What kind of circuit a request goes over.
@@ -34,7 +34,7 @@ pub enum RequestError {
     Directory(#[source] tor_netdir::Error),
     /// No circuit.
     #[error("cannot reach the HSDir: {0}")]
-    Circuit(#[from] LaunchError),
+    Circuit(#[from] CircuitLaunchError),
     /// The circuit closed before the request.
     #[error("the request failed: {0}")]
     Closed(#[source] tor_proto::Error),
@@ -130,7 +130,7 @@ impl CircuitPool {
         let _open = self.count_open(&tunnel.as_ref().unique_id());
         drop(netdir);
         let source = SourceInfo::from_tunnel(&tunnel).map_err(RequestError::Closed)?;
-        let mut stream = tunnel.begin().await.map_err(LaunchError::from)?;
+        let mut stream = tunnel.begin().await.map_err(CircuitLaunchError::from)?;
         sent.store(true, Ordering::Relaxed);
         send_request(&CoreRuntime, request, &mut stream, source)
             .await

@@ -18,7 +18,7 @@ use tor_proto::{MetaCellDisposition, MsgHandler, TargetHop};
 use super::CircuitError;
 use crate::limits;
 use crate::runtime;
-use crate::tor::load::OpenCircuit;
+use crate::tor::load::CountedCircuit;
 use crate::tor::stack::CircuitPool;
 use crate::tor::turns::Purpose;
 
@@ -27,7 +27,7 @@ pub struct PointCircuit {
     /// The circuit.
     tunnel: ServiceOnionServiceIntroTunnel,
     /// Counts it.
-    _open: OpenCircuit,
+    _open: CountedCircuit,
 }
 
 impl PointCircuit {

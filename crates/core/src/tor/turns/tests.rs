@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
-use super::{Brake, GuardAllowance, GuardShare, Pace, Purpose, Turn, Turns};
+use super::{Brake, CircuitRate, GuardAllowance, GuardShare, Purpose, Turn, Turns};
 use crate::limits;
 
 /// A request that has to wait.
@@ -137,7 +137,7 @@ fn several_refusals_in_a_short_time_slow_down_and_it_passes() {
 }
 
 /// Circuits that this share allows from `from` on, if each is asked for as soon as possible.
-fn greedy(pace: &mut Pace, from: Instant, seconds: u64) -> Vec<Instant> {
+fn greedy(pace: &mut CircuitRate, from: Instant, seconds: u64) -> Vec<Instant> {
     let mut at = from;
     let end = from + Duration::from_secs(seconds);
     std::iter::from_fn(|| {
@@ -153,7 +153,8 @@ fn two_processes_that_share_a_guard_stay_below_what_it_allows() {
     let start = Instant::now();
     let burst = (limits::GUARD_CREATES_BURST - limits::GUARD_CREATES_RESERVE) / 2;
     let (old, new) = (GuardShare::Old(burst), GuardShare::New(burst));
-    let (mut old, mut new) = (Pace::new(burst, old, start), Pace::new(burst, new, start));
+    let (mut old, mut new) =
+        (CircuitRate::new(burst, old, start), CircuitRate::new(burst, new, start));
     let mut asked = greedy(&mut old, start, 60);
     asked.extend(greedy(&mut new, start, 60));
     assert!(asked.iter().filter(|at| **at == start).count() as u64 == 2 * burst, "at once");

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::json;
 
-use super::{Counts, History, Kind, MINUTES_MAX, Pace};
+use super::{History, InstanceRates, MINUTES_MAX, SeriesCounts, SeriesKind};
 use crate::admin::status::{CoreStatus, ProcessStatus};
 
 /// Services by name with their instances: number, introductions, bytes to clients, CPU time.
@@ -48,8 +48,8 @@ fn a_day_is_as_large_as_an_hour() {
     assert_eq!(series.minutes.len(), MINUTES_MAX);
     assert_eq!(history.process().minutes.len(), MINUTES_MAX);
     assert_eq!(series.minutes().len(), 60);
-    assert!(series.minutes().all(|minute| minute.of(Kind::Introductions) == 6));
-    assert_eq!(series.usual(Kind::Introductions), Some(6));
+    assert!(series.minutes().all(|minute| minute.of(SeriesKind::Introductions) == 6));
+    assert_eq!(series.usual(SeriesKind::Introductions), Some(6));
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn what_was_counted_before_the_first_note_is_in_no_minute() {
     let mut history = History::new();
     history.note(at(0), &status(&[("main", &[(0, 1_000_000, 0, 0)])]));
     history.note(at(10), &status(&[("main", &[(0, 1_000_003, 0, 0)])]));
-    assert_eq!(history.process().sum(Kind::Introductions), 3);
+    assert_eq!(history.process().sum(SeriesKind::Introductions), 3);
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn counters_that_go_back_add_nothing_and_go_on_from_there() {
     history.note(at(20), &status(&[("main", &[(0, 102, 0, 0), (1, 5, 0, 0)])]));
     history.note(at(30), &status(&[("main", &[(0, 50, 0, 0), (1, 7, 0, 0)])]));
     history.note(at(40), &status(&[("main", &[(0, 51, 0, 0), (1, 7, 0, 0)])]));
-    assert_eq!(history.process().sum(Kind::Introductions), 1 + 1 + 2 + 1);
+    assert_eq!(history.process().sum(SeriesKind::Introductions), 1 + 1 + 2 + 1);
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn a_service_that_has_gone_stays_in_the_hour_of_the_process_alone() {
     history.note(at(0), &status(&[("a", &[(0, 0, 0, 0)]), ("b", &[(0, 0, 0, 0)])]));
     history.note(at(10), &status(&[("a", &[(0, 1, 0, 0)]), ("b", &[(0, 5, 0, 0)])]));
     history.note(at(20), &status(&[("a", &[(0, 1, 0, 0)])]));
-    assert_eq!(history.process().sum(Kind::Introductions), 6);
+    assert_eq!(history.process().sum(SeriesKind::Introductions), 6);
     assert!(history.service("b").is_none());
     assert_eq!(history.services.len(), 1);
 }
@@ -91,21 +91,25 @@ fn a_clock_that_jumps_neither_loses_nor_repeats_a_count() {
         history.note(at(seconds), &status(&[("main", &[(0, count, 0, 0)])]));
         assert!(history.process().minutes.len() <= MINUTES_MAX);
     }
-    let last = Counts::default().with(Kind::Introductions, 1);
+    let last = SeriesCounts::default().with(SeriesKind::Introductions, 1);
     assert_eq!(history.process().minutes.back(), Some(&last));
-    assert_eq!(history.process().sum(Kind::Introductions), 1, "the rest is older than an hour");
+    assert_eq!(
+        history.process().sum(SeriesKind::Introductions),
+        1,
+        "the rest is older than an hour"
+    );
 }
 
 #[test]
 fn the_pace_of_an_instance_is_that_since_the_last_note() {
     let mut history = History::new();
     history.note(at(0), &status(&[("main", &[(0, 0, 1000, 500)])]));
-    assert_eq!(history.pace("main", 0), Pace::default());
+    assert_eq!(history.pace("main", 0), InstanceRates::default());
     history.note(at(10), &status(&[("main", &[(0, 0, 51_000, 3_000)])]));
     let pace = history.pace("main", 0);
     assert_eq!((pace.bytes_out, pace.cpu_percent), (Some(5000), Some(25)));
     assert_eq!(pace.bytes_in, None, "it is not counted for this instance");
-    assert_eq!(history.pace("main", 7), Pace::default());
+    assert_eq!(history.pace("main", 7), InstanceRates::default());
     // Two notes at the same moment: no division by nothing.
     history.note(at(10), &status(&[("main", &[(0, 0, 52_000, 3_000)])]));
     assert_eq!(history.pace("main", 0).bytes_out, None);
