@@ -19,6 +19,7 @@ use std::ffi::c_void;
 use std::fmt;
 use std::io;
 use std::num::NonZeroUsize;
+use std::ops::Range;
 use std::os::fd::{FromRawFd as _, OwnedFd, RawFd};
 use std::ptr::NonNull;
 use std::sync::OnceLock;
@@ -228,11 +229,35 @@ fn map_file(fd: &OwnedFd, length: usize) -> Result<NonNull<c_void>, Errno> {
     unsafe { mmap(None, length, protection, MapFlags::MAP_SHARED, fd, 0) }
 }
 
+/// Give a new file in memory so many bytes, all zero, and map it. The pages in `used` are there.
+///
+/// Some kernels (seen: Linux 7.3) charge a page of memfd_secret(2) to `RLIMIT_MEMLOCK` at its first
+/// use and not at mmap(2), and answer with SIGBUS where the limit is reached. So the kernel itself
+/// writes to each page first: that fails with EFAULT. `MADV_POPULATE_WRITE` refuses such pages.
+fn map_new(fd: &OwnedFd, length: usize, used: Range<usize>) -> Result<NonNull<c_void>, Errno> {
+    assert!(used.end <= length, "what is used is part of the file");
+    ftruncate(fd, i64::try_from(length).map_err(|_| Errno::EINVAL)?)?;
+    let start = map_file(fd, length)?;
+    for offset in used.step_by(PAGE_BYTES_MIN) {
+        // SAFETY: the byte is in the new mapping, whose address no other code has. It is written
+        // here only after the kernel could write it; after munmap(2) nothing is touched.
+        unsafe {
+            let byte = start.byte_add(offset).cast::<u8>();
+            // Not the C library's function, which may write from user space.
+            let written = libc::syscall(libc::SYS_getrandom, byte.as_ptr(), 1_usize, 0_usize);
+            if let Err(error) = Errno::result(written) {
+                munmap(start, length)?;
+                return Err(error);
+            }
+            byte.write(0);
+        }
+    }
+    Ok(start)
+}
+
 /// Three pages that only this process can read.
 fn map_secret(page: usize) -> Result<NonNull<c_void>, Errno> {
-    let fd = secret_file()?;
-    ftruncate(&fd, i64::try_from(3 * page).map_err(|_| Errno::EINVAL)?)?;
-    map_file(&fd, 3 * page)
+    map_new(&secret_file()?, 3 * page, page..2 * page)
 }
 
 /// A descriptor of a file in memory with these bytes, for a child of this process. Where the kernel
@@ -242,8 +267,7 @@ fn map_secret(page: usize) -> Result<NonNull<c_void>, Errno> {
 /// What the system says.
 pub(super) fn share(bytes: &[u8]) -> io::Result<OwnedFd> {
     let fill = |fd: OwnedFd| {
-        ftruncate(&fd, i64::try_from(bytes.len()).map_err(|_| Errno::EINVAL)?)?;
-        let mapped = map_file(&fd, bytes.len())?;
+        let mapped = map_new(&fd, bytes.len(), 0..bytes.len())?;
         // SAFETY: the new mapping has as many bytes, and no other code has its address; it is gone
         // afterwards.
         unsafe {

@@ -1,5 +1,6 @@
 //! Secrets in memory: what guards them, and what happens to a program that runs past them.
 
+use std::os::unix::fs::FileExt as _;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, ExitStatus};
 
@@ -47,7 +48,15 @@ fn each_kind_is_what_it_says() {
         let flags = flags_of(secret.expose().as_ptr() as usize);
         let has = |flag: &str| flags.split_whitespace().any(|one| one == flag);
         assert!(has("dd") && has("dc"), "not dumped, not inherited: {flags}");
-        assert_eq!(has("lo"), protection != Protection::Plain, "{protection:?}: {flags}");
+        // Secret pages are never swapped, but not every kernel marks them as locked.
+        let is_secret = protection == Protection::Secret;
+        assert!(
+            is_secret || has("lo") == (protection == Protection::Locked),
+            "{protection:?}: {flags}"
+        );
+        let memory = std::fs::File::open("/proc/self/mem").expect("Linux has it");
+        let read = memory.read_exact_at(&mut [0], secret.expose().as_ptr() as u64);
+        assert_eq!(read.is_err(), is_secret, "{protection:?}: {read:?}");
     }
 }
 
@@ -75,6 +84,8 @@ fn a_process_that_does_harm() {
             setrlimit(Resource::RLIMIT_MEMLOCK, 0, 0).expect("less is allowed");
             let secret = SecretMemory::copied_from(&[7; 64]);
             assert_eq!((secret.expose(), secret.protection()), (&[7; 64], Protection::Plain));
+            let passed = super::share(&[7; 10_000]).and_then(|file| super::shared(&file));
+            assert_eq!(*passed.expect("a common file takes them"), [7; 10_000]);
         }
         other => panic!("what is {other:?}?"),
     }
