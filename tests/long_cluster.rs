@@ -64,6 +64,8 @@ fn kill(nodes: &mut Vec<Node>, is_meant: impl Fn(&Node) -> bool) -> Vec<Node> {
 /// Start nodes again that were killed.
 fn start_again(lab: &Lab, nodes: &mut Vec<Node>, dead: Vec<Node>) {
     nodes.extend(dead.into_iter().map(|Node { mut service, spec }| {
+        // Until it has ended, it holds the lock of its state directory.
+        service.wait(10);
         let service = Service::start_in(lab, &spec, service.take_dir());
         Node { service, spec }
     }));
