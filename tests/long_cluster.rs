@@ -85,6 +85,8 @@ fn published(nodes: &[Node]) -> Duration {
 /// gives up by itself, as its log says.
 fn loses_no_request<T>(lab: &Lab, name: &str, onion: &str, work: impl FnOnce() -> T) -> T {
     let logged = LoggedClient::start(lab, name, "");
+    // So that relays tell each other at once which points are gone.
+    let _stirring = logged.client.stirring(lab.relays()).expect("tor answers");
     let (done, (fetched, failed)) = under_requests(&logged.client, onion, |_| work());
     let given_up = logged.count(GIVEN_UP);
     println!("{fetched} requests, {failed:?} failed, {given_up} given up by the client");

@@ -168,6 +168,9 @@ fn upgrade_under_requests(
     // The daemons end with the old process, and clients that hold its descriptors go on with the
     // other instances' points.
     assert!(fetched > 5 && failed.len() * 4 <= fetched, "{failed:?}\n{}", service.log());
+    let log = service.log();
+    let since = log.split_once("a new process starts").expect("the old one says so").1;
+    assert!(!since.contains("starting anew"), "the two processes fight for the daemons\n{since}");
     let now = daemon::processes(service);
     assert!(now.len() == 2 && now.iter().all(|one| !before.contains(one)), "{before:?} {now:?}");
     let last = upgrading::serving(service).expect("it answers");

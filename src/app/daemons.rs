@@ -226,11 +226,9 @@ impl Daemons {
         stop: watch::Receiver<bool>,
     ) {
         if !*owner.borrow() {
-            let reason = "the process before this one still has the daemons";
-            self.numbers().into_iter().for_each(|number| {
-                let heard = DaemonReport::Down { reason };
-                self.hear(number, &heard, &mut HashMap::new(), stack);
-            });
+            for number in self.numbers() {
+                self.hear(number, &DaemonReport::WITH_PREDECESSOR, &mut HashMap::new(), stack);
+            }
         }
         let mut stopped = stop.clone();
         tokio::select! {

@@ -12,7 +12,7 @@
 //! which passes them on to be merged. tor closes all of the points at once when the shared random
 //! value changes; the next query, within a second, finds the new ones.
 
-use std::fs::{DirBuilder, OpenOptions};
+use std::fs::{DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
@@ -78,6 +78,12 @@ pub enum DaemonReport<'a> {
         /// A sentence without addresses.
         reason: &'a str,
     },
+}
+
+impl DaemonReport<'_> {
+    /// The daemon cannot start yet, in an upgrade.
+    pub const WITH_PREDECESSOR: DaemonReport<'static> =
+        DaemonReport::Down { reason: "the process before this one still has the daemons" };
 }
 
 /// A request to close a client's circuit.
@@ -180,6 +186,10 @@ pub async fn run(
     stop: impl Future<Output = ()>,
 ) {
     let mut stop = std::pin::pin!(stop);
+    let _locked = tokio::select! {
+        locked = lock(&settings.directory, &mut hear) => locked,
+        () = stop.as_mut() => return,
+    };
     let mut wait = Duration::from_millis(limits::CTOR_RESTART_MS_MIN);
     loop {
         let started = Instant::now();
@@ -196,6 +206,22 @@ pub async fn run(
             () = stop.as_mut() => return,
         }
         wait = (wait * 2).min(Duration::from_millis(limits::CTOR_RESTART_MS_MAX));
+    }
+}
+
+/// Lock a daemon's directory (flock(2)). In an upgrade this waits until the old process has ended
+/// its daemon: a second tor there would exit, and we would end the first one by its control port.
+/// `None` where the directory cannot be locked at all; the start reports what is wrong with it.
+async fn lock(directory: &Path, hear: &mut impl FnMut(DaemonReport<'_>)) -> Option<File> {
+    make_directory(directory).ok()?;
+    let directory = File::open(directory).ok()?;
+    loop {
+        match directory.try_lock() {
+            Ok(()) => return Some(directory),
+            Err(TryLockError::Error(_)) => return None,
+            Err(TryLockError::WouldBlock) => hear(DaemonReport::WITH_PREDECESSOR),
+        }
+        tokio::time::sleep(Duration::from_millis(limits::CTOR_LOOK_MS)).await;
     }
 }
 

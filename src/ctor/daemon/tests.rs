@@ -144,3 +144,25 @@ async fn a_daemon_that_refuses_its_configuration_says_why() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_daemon_waits_until_the_one_before_it_has_left_its_directory() {
+    let root = tempfile::tempdir().expect("a temporary directory");
+    let Some(settings) = settings(root.path(), "") else { return };
+    let (_services, seen) = watch::channel(vec![carried(&settings, "a")]);
+    let start = || {
+        let ((hear, heard), (stop, stopped)) = (mpsc::channel(1000), oneshot::channel::<()>());
+        let (settings, seen) = (settings.clone(), seen.clone());
+        let hear = move |one: DaemonReport<'_>| drop(hear.try_send(told(&one)));
+        tokio::spawn(async move {
+            run(&settings, seen, mpsc::channel(1).1, hear, async { drop(stopped.await) }).await;
+        });
+        (stop, heard)
+    };
+    let (old, mut of_old) = start();
+    wait_for(&mut of_old, "none a").await;
+    let (_new, mut of_new) = start();
+    assert_eq!(wait_for(&mut of_new, "").await, told(&DaemonReport::WITH_PREDECESSOR));
+    drop(old);
+    wait_for(&mut of_new, "none a").await;
+}
