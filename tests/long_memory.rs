@@ -4,7 +4,7 @@
 #[expect(dead_code, reason = "shared with the end-to-end tests, which use all of it")]
 mod service;
 
-use std::io::{Read as _, Write as _};
+use std::io::{Read, Write};
 
 use rustbalance_lab::{Lab, Size, backend, wait_until};
 use service::{Service, Spec, echo, reaches};
@@ -29,7 +29,9 @@ fn near_the_memory_budget_new_clients_are_refused_and_the_largest_circuits_close
     // Room for a few dozen clients, or for as many as the smallest budget has, below the 90 % at
     // which new ones are refused.
     let max = ((held + 6_000_000) / 9 * 10).max(rustbalance::limits::MEMORY_BYTES_MIN);
-    let top_lines = format!("memory_max = \"{max} B\"");
+    // arti has a quota of its own for its queues, and tells at this level when it is reached.
+    let level = "warn,rustbalance=info,tor_netdir=error,tor_memquota=info";
+    let top_lines = format!("memory_max = \"{max} B\"\nlog.level = {level:?}");
     let service = Service::start(&lab, &Spec { top_lines, ..spec });
     let impatient = client.clone().with_timeout(std::time::Duration::from_secs(10));
     let (mut users, mut open, mut unread) = (Vec::new(), Vec::new(), Vec::new());
@@ -50,18 +52,10 @@ fn near_the_memory_budget_new_clients_are_refused_and_the_largest_circuits_close
         (memory(&service)["circuits_closed_total"].as_u64() > Some(0)).then_some(())
     })
     .unwrap_or_else(|error| panic!("{error}: {}\n{}", memory(&service), service.log()));
-    // All at once: each second that passes may close more.
     let opened = open.len();
-    let survived: usize = std::thread::scope(|scope| {
-        let answers = open.into_iter().map(|mut stream| {
-            scope.spawn(move || {
-                stream.write_all(b"hello")?;
-                stream.read_exact(&mut [0; 5])
-            })
-        });
-        let answers: Vec<_> = answers.collect();
-        answers.into_iter().filter_map(|one| one.join().expect("no panic").ok()).count()
-    });
+    let survived = still_open(open);
+    let reclaimed = service.log().matches("reclamation started").count();
+    println!("{survived} of {opened} are open; arti's quota was reached {reclaimed} times");
     assert!(
         (1..opened).contains(&survived),
         "{survived} of {opened} are open: {}\n{}",
@@ -84,6 +78,20 @@ fn near_the_memory_budget_new_clients_are_refused_and_the_largest_circuits_close
     .unwrap_or_else(|error| panic!("{error}: {}\n{}", memory(&service), service.log()));
     wait_until("new clients are served", 60, || reaches(client, &service.onion).then_some(()))
         .unwrap_or_else(|error| panic!("{error}: {}\n{}", memory(&service), service.log()));
+}
+
+/// How many of these streams answer. All at once: each second that passes may close more.
+fn still_open(open: Vec<impl Read + Write + Send>) -> usize {
+    std::thread::scope(|scope| {
+        let answers = open.into_iter().map(|mut stream| {
+            scope.spawn(move || {
+                stream.write_all(b"hello")?;
+                stream.read_exact(&mut [0; 5])
+            })
+        });
+        let answers: Vec<_> = answers.collect();
+        answers.into_iter().filter_map(|one| one.join().expect("no panic").ok()).count()
+    })
 }
 
 /// Close every circuit of the client, as when its user ends it.

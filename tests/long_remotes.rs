@@ -113,9 +113,12 @@ fn remote_instances_serve_one_address_leave_when_they_die_and_come_back_with_new
     }
     reach(&lab, &onion, &["here", "first", "second"]);
 
+    let client = lab.client("remotes").expect("a client starts");
     // Killed: HSDirs still have its descriptor.
     let pid = nix::unistd::Pid::from_raw(i32::try_from(first.pid).expect("pids are small"));
     nix::sys::signal::kill(pid, Signal::SIGKILL).expect("it runs");
+    // So that relays tell each other at once which points are gone.
+    let _stirring = client.stirring(lab.relays()).expect("tor answers");
     let took = published(&service, 2, 60);
     eprintln!("a killed remote instance was out of every descriptor after {took:?}");
     let status = service.service_status();

@@ -123,6 +123,9 @@ fn with_a_full_disk_only_what_would_run_out_is_published() {
         let late = |pair: &&[Duration]| pair[0] > HOUR * 3 && pair[1] - pair[0] < longest;
         assert_eq!(rounds.windows(2).find(late), None);
     }
+    // A change that waits for room: the first one was published with a renewal long ago.
+    world.set_points(0, 1, 2);
+    world.pass(SECOND * 5);
     std::fs::remove_file(&new).expect("it is there");
     let before = world.begun.len();
     world.pass(MINUTE * 2);
