@@ -217,10 +217,7 @@ fn vault(keys: &ServiceKeys, told: &KeysStatus) -> VaultStatus {
 fn aggregated(publisher: &PublisherStatus, service: &Service) -> (usize, usize) {
     let (seats, named_here) = (service.seats(), service.is_named_here());
     let guests = service.guests();
-    // Daemons are on this machine.
-    let is_named = |guest: &Arc<Guest>| {
-        guest.is_named() && (named_here || guest.config.engine != Engine::Ctor)
-    };
+    let is_named = |guest: &Arc<Guest>| service.names_guest(guest);
     let guests = || guests.iter().filter(|guest| is_named(guest));
     let counts = |seat: &&Arc<Seat>| seat.role() == Role::Named && named_here;
     let at =

@@ -76,13 +76,14 @@ pub(super) fn follow_hsdirs(
 ) {
     let Some((node, state)) = cluster else { return service.elsewhere.note_hsdirs(None, false) };
     let naming = state.naming();
-    let last_round = state.published().last_round(&service.publisher.borrow().live_keys);
-    let is_accepted =
-        last_round > naming.changed && node.is_accepted(&service.onion, naming.changed);
+    let is_accepted = || {
+        let last_round = state.published().last_round(&service.publisher.borrow().live_keys);
+        last_round > naming.changed && node.is_accepted(&service.onion, naming.changed)
+    };
     let visibility = match is_named(state, node.member().id()) {
         true => Visibility::Named,
         // Where the named nodes have no points, descriptors have this node's.
-        false if is_accepted && !service.service.is_found_here() => Visibility::Left,
+        false if is_accepted() && !service.service.is_found_here() => Visibility::Left,
         false => Visibility::Leaving,
     };
     let accepted = has_uploaded(service, state).then_some(naming.changed);

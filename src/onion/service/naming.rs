@@ -59,12 +59,16 @@ impl Service {
         }
     }
 
+    /// Whether the descriptors shall name a guest. Daemons are on this machine.
+    pub fn names_guest(&self, guest: &Guest) -> bool {
+        guest.is_named() && (self.is_named_here() || guest.config.engine != Engine::Ctor)
+    }
+
     /// Whether the descriptors shall name the machine of the instance with this number; `false`
     /// for an instance that is gone.
     pub fn names_machine_of(&self, instance: usize) -> bool {
         match self.guests().iter().find(|guest| guest.number == instance) {
-            Some(guest) if guest.config.engine != Engine::Ctor => guest.is_named(),
-            Some(_) => self.is_named_here(),
+            Some(guest) => self.names_guest(guest),
             None => self.is_named_here() && self.seat(instance).is_some(),
         }
     }
