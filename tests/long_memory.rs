@@ -9,6 +9,15 @@ use std::io::{Read, Write};
 use rustbalance_lab::{Lab, Size, backend, wait_until};
 use service::{Service, Spec, echo, reaches};
 
+/// What arti logs when its own quota for queues is reached.
+const QUOTA_REACHED: &str = "reclamation started";
+
+/// The top of a configuration with this `memory_max`, and a log level for [`QUOTA_REACHED`].
+fn budget(max_bytes: u64) -> String {
+    let level = "warn,rustbalance=info,tor_netdir=error,tor_memquota=info";
+    format!("memory_max = \"{max_bytes} B\"\nlog.level = {level:?}")
+}
+
 /// A backend that sends for as long as the client receives. Ends with the test's process.
 fn flood() -> String {
     backend(|mut stream| while stream.write_all(&[0; 4096]).is_ok() {}).expect("loopback has ports")
@@ -29,10 +38,7 @@ fn near_the_memory_budget_new_clients_are_refused_and_the_largest_circuits_close
     // Room for a few dozen clients, or for as many as the smallest budget has, below the 90 % at
     // which new ones are refused.
     let max = ((held + 6_000_000) / 9 * 10).max(rustbalance::limits::MEMORY_BYTES_MIN);
-    // arti has a quota of its own for its queues, and tells at this level when it is reached.
-    let level = "warn,rustbalance=info,tor_netdir=error,tor_memquota=info";
-    let top_lines = format!("memory_max = \"{max} B\"\nlog.level = {level:?}");
-    let service = Service::start(&lab, &Spec { top_lines, ..spec });
+    let service = Service::start(&lab, &Spec { top_lines: budget(max), ..spec });
     let impatient = client.clone().with_timeout(std::time::Duration::from_secs(10));
     let (mut users, mut open, mut unread) = (Vec::new(), Vec::new(), Vec::new());
     wait_until("new clients are refused", 240, || {
@@ -54,8 +60,8 @@ fn near_the_memory_budget_new_clients_are_refused_and_the_largest_circuits_close
     .unwrap_or_else(|error| panic!("{error}: {}\n{}", memory(&service), service.log()));
     let opened = open.len();
     let survived = still_open(open);
-    let reclaimed = service.log().matches("reclamation started").count();
-    println!("{survived} of {opened} are open; arti's quota was reached {reclaimed} times");
+    println!("{survived} of {opened} are open");
+    assert!(!service.log().contains(QUOTA_REACHED), "{}", service.log());
     assert!(
         (1..opened).contains(&survived),
         "{survived} of {opened} are open: {}\n{}",
@@ -78,6 +84,34 @@ fn near_the_memory_budget_new_clients_are_refused_and_the_largest_circuits_close
     .unwrap_or_else(|error| panic!("{error}: {}\n{}", memory(&service), service.log()));
     wait_until("new clients are served", 60, || reaches(client, &service.onion).then_some(()))
         .unwrap_or_else(|error| panic!("{error}: {}\n{}", memory(&service), service.log()));
+}
+
+/// Proves that a client with many streams that hold no data cuts no other client off. arti's quota
+/// counts 32 KiB and more for each, which is more than the whole budget here.
+#[test]
+fn idle_streams_within_the_memory_budget_close_no_link() {
+    const MAX_BYTES: u64 = 96 << 20;
+    let lab = Lab::shared(Size::Small).expect("a lab can be had");
+    let client = &lab.client("idle").expect("a client starts");
+    let service_lines = format!("[[service.port]]\nvirtual = 9\nbackends = [\"{}\"]", flood());
+    let top_lines = budget(MAX_BYTES);
+    let spec = Spec { backends: vec![echo()], service_lines, top_lines, ..Spec::default() };
+    let service = Service::start(&lab, &spec);
+    let open = |port, user: &str| {
+        let stream = client.stream(&service.onion, port, user);
+        stream.unwrap_or_else(|error| panic!("{error:#}\n{}", service.log()))
+    };
+    let (bystander, mut download, mut idle) = (open(80, "rests"), open(9, "loads"), Vec::new());
+    for number in 0..MAX_BYTES / (32 << 10) {
+        idle.push(open(80, &format!("idle-{}", number / 1000)));
+        // So that cells wait in the queue of the link.
+        download
+            .read_exact(&mut [0; 4096])
+            .unwrap_or_else(|error| panic!("{error} beside {number} streams\n{}", service.log()));
+    }
+    println!("{} idle streams: {}", idle.len(), service.status()["memory"]);
+    assert_eq!(still_open(vec![bystander]), 1, "{}", service.log());
+    assert!(!service.log().contains(QUOTA_REACHED), "{}", service.log());
 }
 
 /// How many of these streams answer. All at once: each second that passes may close more.

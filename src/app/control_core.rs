@@ -137,7 +137,7 @@ impl ControlCore {
         let ended = tokio::select! {
             ended = publish => ended,
             () = watch => Ok(()),
-            () = memory.watch(roster, fronts, cores) => Ok(()),
+            () = memory.watch(roster, fronts, cores, stack.queue_quota()) => Ok(()),
             () = turbo.run() => Ok(()),
             () = be_node => Ok(()),
             () = number_of_daemons => Ok(()),

@@ -23,6 +23,7 @@ use crate::limits;
 use crate::onion::{Service, eviction};
 use crate::plane::buffers;
 use crate::runtime::memory;
+use crate::tor::QueueQuota;
 
 /// Memory that a process may hold.
 #[derive(Clone, Copy, Debug, Default)]
@@ -163,7 +164,13 @@ impl Memory {
 
     /// Keep the process within its budget, and room on its cores, for as long as the future is
     /// polled.
-    pub(super) async fn watch(&self, roster: &Roster, fronts: &Fronts, cores: &Cores) {
+    pub(super) async fn watch(
+        &self,
+        roster: &Roster,
+        fronts: &Fronts,
+        cores: &Cores,
+        queues: &QueueQuota,
+    ) {
         let mut watch = self.budget.max.map(MemoryWatch::new);
         let mut ticks = tokio::time::interval(Duration::from_millis(limits::MEMORY_LOOK_MS));
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -180,6 +187,8 @@ impl Memory {
             if let Some(watch) = &mut watch
                 && let Some(held) = memory::held_bytes()
             {
+                let is_overrun = watch.above(held, limits::MEMORY_OVERRUN_PERCENT) > 0;
+                queues.follow(eviction::circuits_and_streams(&services), is_overrun);
                 let clients = fronts.handoff.is_busy()
                     || services.iter().any(|service| service.open_circuits() > 0);
                 self.bound(held, watch, &services, clients, cores);

@@ -81,6 +81,12 @@ fn make_room_at(services: &[Arc<Service>], now_ms: u64) -> u64 {
     closed
 }
 
+/// How many client circuits and streams there are, together; with those that are still opening.
+pub fn circuits_and_streams(services: &[Arc<Service>]) -> u64 {
+    let of = |seat: &Seat| seat.circuits_now() + seat.circuits.streams() as u64;
+    seats(services).iter().map(|(_, seat)| of(seat)).sum()
+}
+
 /// Every seat with its service.
 fn seats(services: &[Arc<Service>]) -> Vec<(&Service, Arc<Seat>)> {
     let mut all = Vec::new();

@@ -316,6 +316,11 @@ impl OpenCircuits {
         self.lock().len()
     }
 
+    /// How many streams they have, with those that wait for a backend.
+    pub(super) fn streams(&self) -> usize {
+        self.lock().values().map(|circuit| circuit.streams()).sum()
+    }
+
     /// Whether the circuit with this serial is open.
     pub(super) fn has(&self, serial: u32) -> bool {
         self.lock().contains_key(&serial)

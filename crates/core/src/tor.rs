@@ -11,6 +11,7 @@ mod directory;
 pub mod load;
 pub mod network;
 mod partition;
+mod quota;
 mod sharing;
 mod skew;
 pub mod stack;
@@ -21,6 +22,7 @@ mod visit;
 
 pub use self::config::{ArtiSettings, ArtiSettingsError};
 pub use self::partition::GuardPlan;
+pub use self::quota::QueueQuota;
 pub use self::stack::{StackError, TorStack};
 pub use self::turns::GuardShare;
 pub use self::visit::OnionClient;

@@ -18,6 +18,18 @@ pub const SHORT_GOAL_PERCENT: u64 = 72;
 /// full vanguards.
 pub const CIRCUIT_BYTES: u64 = 107_000;
 
+/// What arti's quota counts for a circuit or a stream whose queues are empty, at most: 16 KiB for
+/// each end of a queue (`MAX_CACHE` in tor-memquota). A stream has two queues; a circuit has two,
+/// and an end of its link's.
+pub const QUEUE_ADVANCES_BYTES_MAX: u64 = 5 * 16 * 1024;
+
+/// The same for a new one, in whose two queues only one end has an advance.
+pub const QUEUE_ADVANCES_BYTES_NEW: u64 = 2 * 16 * 1024;
+
+/// From this part of the memory budget on, closing circuits by our estimates has not been enough,
+/// and arti's quota is as tight as it can be: to lose a link costs less than to be killed.
+pub const MEMORY_OVERRUN_PERCENT: u64 = 110;
+
 /// A circuit that never had a stream may be closed after this long, ...
 pub const CIRCUIT_UNUSED_MS: u64 = 10_000;
 

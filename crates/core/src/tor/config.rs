@@ -66,6 +66,8 @@ pub struct ArtiSettings {
     memory: tor_memquota::Config,
     /// Whether the user has set `memory`.
     memory_is_set: bool,
+    /// Bytes of data in queues that `memory` was made for, by [`ArtiSettings::bounded`].
+    queued_bytes_max: Option<u64>,
     /// Whether another process may hold arti's state.
     shares_state: bool,
 }
@@ -125,13 +127,17 @@ impl ArtiSettings {
     /// number.
     #[must_use]
     pub fn bounded(mut self, bytes: u64) -> ArtiSettings {
-        let bytes = usize::try_from(bytes).unwrap_or(usize::MAX - 1);
         if !self.memory_is_set
-            && let Ok(memory) = tor_memquota::ConfigBuilder::default().max(bytes).build()
+            && let Some(memory) = super::quota::quota(bytes, 0)
         {
-            self.memory = memory;
+            (self.memory, self.queued_bytes_max) = (memory, Some(bytes));
         }
         self
+    }
+
+    /// The bytes of [`Self::bounded`], where they hold.
+    pub(super) fn queued_bytes_max(&self) -> Option<u64> {
+        self.queued_bytes_max
     }
 
     /// The configuration in the form that arti's managers take.
@@ -222,7 +228,15 @@ fn resolve(table: &toml::Table) -> Result<ArtiSettings, Vec<ArtiSettingsError>> 
     let directory = config.dir_mgr_config().map_err(|error| refused(report(&error)))?;
     let override_net_params = directory.override_net_params;
     let shares_state = false;
-    Ok(ArtiSettings { config, override_net_params, reachable, memory, memory_is_set, shares_state })
+    Ok(ArtiSettings {
+        config,
+        override_net_params,
+        reachable,
+        memory,
+        memory_is_set,
+        queued_bytes_max: None,
+        shares_state,
+    })
 }
 
 /// The user's `system.memory`, which arti has checked and does not show, and whether it was set; by

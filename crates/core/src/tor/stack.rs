@@ -25,7 +25,6 @@ use tor_circmgr::hspool::HsCircPool;
 use tor_dirmgr::DirProvider;
 use tor_guardmgr::GuardMgr;
 use tor_linkspec::{HasAddrs as _, HasRelayIds as _, OwnedChanTarget};
-use tor_memquota::MemoryQuotaTracker;
 use tor_netdir::params::NetParameters;
 use tor_netdir::{NetDirProvider, Timeliness};
 use tor_netdoc::types::policy::AddrPortPattern;
@@ -38,6 +37,7 @@ use super::directory::Directory;
 use super::load::{CircuitLaunchError, CountedCircuit, Load};
 use super::network::{self, DirectoryReport};
 use super::partition::GuardPlan;
+use super::quota::QueueQuota;
 use super::sharing::Unasked;
 use super::skew::{FastProof, Skews};
 use super::state::StateFiles;
@@ -100,7 +100,7 @@ impl Managers {
     fn new(
         settings: &ArtiSettings,
         (plan, number): (GuardPlan, u16),
-        memory: &Arc<MemoryQuotaTracker>,
+        memory: &QueueQuota,
     ) -> Result<Managers, StackError> {
         let (runtime, config) = (CoreRuntime, settings.config());
         let directory = config.dir_mgr_config().map_err(manager("read arti's configuration"))?;
@@ -130,7 +130,7 @@ impl Managers {
             ChanMgrConfig::new(Default::default()),
             Dormancy::Active,
             &params,
-            Arc::clone(memory),
+            Arc::clone(&memory.tracker),
         )
         .map_err(manager("start the link manager"))?;
         let chanmgr = Arc::new(chanmgr);
@@ -183,7 +183,7 @@ pub struct TorStack {
     /// Bounds what circuits and streams of all stacks hold in their queues: above `[arti]
     /// system.memory.max` arti closes the circuit whose data has waited longest. Without the bound
     /// a client could make one stream's queue grow to a gigabyte.
-    memory: Arc<MemoryQuotaTracker>,
+    memory: QueueQuota,
     /// Schedules of the managers' tasks: dropping one stops it.
     #[expect(dead_code, reason = "kept for its Drop")]
     tasks: Vec<TaskHandle>,
@@ -225,8 +225,7 @@ impl TorStack {
     ) -> Result<Arc<TorStack>, StackError> {
         let config = settings.config();
         let directory = config.dir_mgr_config().map_err(manager("read arti's configuration"))?;
-        let memory = MemoryQuotaTracker::new(&CoreRuntime, settings.memory().clone())
-            .map_err(manager("account for memory"))?;
+        let memory = QueueQuota::new(settings).map_err(manager("account for memory"))?;
         let managers = Managers::new(settings, (plan, 0), &memory)?;
         let fetched = Directory::new(directory, Arc::clone(&managers.circmgr))?;
         let provider: Arc<dyn NetDirProvider> = Arc::clone(&fetched) as _;
@@ -258,7 +257,7 @@ impl TorStack {
         number: u16,
         share: Option<GuardShare>,
     ) -> Result<Arc<TorStack>, StackError> {
-        let memory = Arc::clone(&first.memory);
+        let memory = first.memory.clone();
         let plan = first.plan;
         let managers = Managers::new(settings, (plan, number), &memory)?;
         let directory = first.directory();
@@ -405,6 +404,11 @@ impl TorStack {
     /// The network's directory: current consensus, parameters, and events when they change.
     pub fn directory(&self) -> Arc<dyn NetDirProvider> {
         Arc::clone(&self.directory)
+    }
+
+    /// The quota for the queues of all stacks.
+    pub fn queue_quota(&self) -> &QueueQuota {
+        &self.memory
     }
 
     /// A circuit pool for the calling core: circuits asked of it run there.
