@@ -391,6 +391,40 @@ fn old_points_answer_for_the_grace_and_then_close() {
     });
 }
 
+/// Proves that the next epoch waits for a node that has no introduction points, that every other
+/// node's status says so, and that the draws go on without it after half an epoch.
+#[test]
+fn an_epoch_is_put_off_for_a_node_without_points() {
+    let lab = Lab::shared(Size::Full).expect("a lab can be had");
+    let lines = "[cluster.roulette]\nlevel = \"calm\"\ndraw = 2\n".to_owned();
+    let more = Spec { turbo_lines: lines, fault: Some("epoch:90".to_owned()), ..Spec::default() };
+    let (mut nodes, _kept) = cluster_with(&lab, &vec![Vec::new(); 4], Keys::Copied, &more);
+    let told = |node: &Node, what: &str| node.service.service_status()["roulette"][what].clone();
+    named(&nodes, 2);
+    // In the second epoch all have been up for long, and the two that are not named come next.
+    let first = told(&nodes[0], "epoch");
+    wait_until("the next epoch", 150, || (told(&nodes[0], "epoch") != first).then_some(()))
+        .unwrap_or_else(|error| panic!("{error}\n{}", nodes[0].service.log()));
+    let (begun, epoch, drawn) = (Instant::now(), told(&nodes[0], "epoch"), named(&nodes, 2));
+    let next = (0..nodes.len()).find(|at| !drawn.contains(at)).expect("two are not named");
+    let dead = nodes.remove(next);
+    dead.service.signal(Signal::SIGKILL);
+    let logs = || nodes.iter().map(|node| node.service.log()).collect::<String>();
+    let all_say = |state: &str| {
+        let is_said = || nodes.iter().all(|node| told(node, "state") == state).then_some(());
+        wait_until(state, 120, is_said).unwrap_or_else(|error| panic!("{error}\n{}", logs()));
+        begun.elapsed()
+    };
+    let put_off = all_say("put_off");
+    assert_eq!(told(&nodes[0], "epoch"), epoch);
+    assert!(logs().contains("the next draw of nodes is put off"), "{}", logs());
+    fetch(&lab.client("put-off").expect("a client starts"), &nodes);
+    let drawn = all_say("running");
+    println!("an epoch of 90 s: put off after {put_off:.0?}, over after {drawn:.0?}");
+    assert!(drawn > Duration::from_secs(125), "the node was waited for until {drawn:?}");
+    agreed(&nodes, "others are drawn", || (told(&nodes[0], "epoch") != epoch).then_some(()));
+}
+
 /// Proves that nodes on several continents are one cluster: with half a second from a question to
 /// its answer none is taken for dead, and a publisher that dies is replaced.
 #[test]

@@ -367,6 +367,7 @@ fn served(service: &Arc<ServiceShared>, hydra: &Hydra) -> Served {
         congestion_control: own.congestion_control,
         usual_introductions: hydra.usual(service),
         accepted: service.elsewhere.accepted(),
+        lacks_points: own.lacks_points,
         points: own.points.iter().filter_map(point_text::write).collect(),
     }
 }

@@ -116,7 +116,7 @@ fn drawn(roulette: &RouletteStatus) -> String {
              so all are named: {named}\n"
         ),
         RouletteState::PutOff => format!(
-            "the next draw is put off, since too few nodes have introduction points; named: \
+            "the next draw is put off until its nodes have their introduction points; named: \
              {named}\n"
         ),
         RouletteState::Running => {

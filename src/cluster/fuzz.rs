@@ -56,6 +56,7 @@ fn ticket() -> (String, Vec<Vec<u8>>) {
         percent: 100,
         congestion_control: true,
         usual_introductions: 4,
+        lacks_points: true,
         accepted: Some(7),
         points: vec!["point".to_owned()],
     };

@@ -8,6 +8,7 @@
 //!
 //! Roulette's draws are cards without replacement: each machine is named before any is named again,
 //! and no machine in two epochs in a row. The next epoch's machines are known to members alone.
+//! Their introduction points must have been up since 80 % of an epoch, or the next one is put off.
 //! Knows no clock and no chance but what it is given, so that a test can drive it.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +22,7 @@ use super::command::Name32;
 use crate::base::allowance::Allowance;
 use crate::limits::{
     CLUSTER_MEMBERS_MAX, CLUSTER_RETURN_SECONDS, HYDRA_SWAP_SECONDS, HYDRA_SWAPS_BURST,
-    ROULETTE_PANIC_SECONDS,
+    ROULETTE_PANIC_SECONDS, ROULETTE_PUT_OFF_PERCENT_MAX, ROULETTE_READY_PERCENT,
 };
 
 /// How often other machines are named.
@@ -155,6 +156,8 @@ pub struct Pool<'a> {
     pub members: &'a BTreeSet<Name32>,
     /// Those that live and have introduction points.
     pub able: &'a BTreeSet<Name32>,
+    /// Those of them that are not still setting up their points.
+    pub ready: &'a BTreeSet<Name32>,
     /// Those whose introduction points are flooded.
     pub flooded: &'a BTreeSet<Name32>,
     /// How many introduction points each has.
@@ -185,13 +188,15 @@ pub struct Dealer {
     seen: Option<(u64, Duration, f64)>,
     /// When each machine was a member last.
     there: BTreeMap<Name32, Duration>,
+    /// When each of them was last seen not [ready](Pool::ready), while this member led.
+    unready: BTreeMap<Name32, Duration>,
     /// How many machines may be replaced.
     allowance: Allowance,
     /// How many were, when it looked last.
     swaps: Option<u64>,
     /// Why one was not, at the last look.
     kept: Option<Kept>,
-    /// Whether an epoch is over, and too few machines could be drawn for the next.
+    /// Whether an epoch is over, and the machines of the next one are not ready, or too few.
     is_put_off: bool,
 }
 
@@ -201,8 +206,9 @@ impl Dealer {
     pub fn new(rules: Rules) -> Dealer {
         let apart = Duration::from_secs(HYDRA_SWAP_SECONDS);
         let allowance = Allowance::new(HYDRA_SWAPS_BURST, apart);
-        let there = BTreeMap::new();
-        Dealer { rules, seen: None, there, allowance, swaps: None, kept: None, is_put_off: false }
+        let (there, unready) = (BTreeMap::new(), BTreeMap::new());
+        let (seen, swaps, kept) = (None, None, None);
+        Dealer { rules, seen, there, unready, allowance, swaps, kept, is_put_off: false }
     }
 
     /// Whether the next epoch waits for machines that can be drawn.
@@ -253,11 +259,12 @@ impl Dealer {
         pool: Pool<'_>,
         chance: &mut dyn CryptoRng,
     ) -> Option<Naming> {
-        let Pool { members, able, flooded, points } = pool;
+        let Pool { members, able, ready, flooded, points } = pool;
         let since = self.look(now, (naming, members), chance);
         self.is_put_off = false;
-        let members = &self.there.keys().copied().collect();
-        // None that is flooded, unless there are too few others.
+        let members: &BTreeSet<Name32> = &self.there.keys().copied().collect();
+        self.unready.retain(|one, _| members.contains(one));
+        self.unready.extend(members.difference(ready).map(|one| (*one, now)));
         let calm: BTreeSet<Name32> = able.difference(flooded).copied().collect();
         if let Some(replaced) = self.replace(now, naming, (&calm, flooded, points), chance) {
             return Some(replaced);
@@ -265,19 +272,27 @@ impl Dealer {
         let (_, Some(length)) = self.rules.level(naming) else {
             return self.balance(naming, (members, able), chance);
         };
-        // Draws that follow each other have no machine in common.
-        let from = if calm.len() < 2 * self.rules.draw { able } else { &calm };
-        let draw = self.rules.draw.min(from.len() / 2);
         if members.len() < MEMBERS_MIN.max(2 * self.rules.draw) {
             let all = Naming { named: Vec::new(), next: Vec::new(), ..naming.clone() };
             return (all != *naming).then_some(all);
         }
-        let part = self.seen.map_or(1.0, |(_, _, part)| part);
+        let ahead = length * (100 - ROULETTE_READY_PERCENT) / 100;
+        let is_late = |one: &Name32| self.unready.get(one).is_some_and(|at| now < *at + ahead);
+        let settled = calm.iter().filter(|one| !is_late(one)).copied().collect();
+        // None that is late or flooded, unless there are too few others: draws that follow each
+        // other have no machine in common.
+        let from = [&settled, &calm].into_iter().find(|some| some.len() >= 2 * self.rules.draw);
+        let from = from.unwrap_or(able);
+        let draw = self.rules.draw.min(from.len() / 2);
+        let end = since + length.mul_f64(self.seen.map_or(1.0, |(_, _, part)| part));
+        let waits = now < end + length * ROULETTE_PUT_OFF_PERCENT_MAX / 100
+            && naming.named.iter().all(|one| calm.contains(one))
+            && naming.next.iter().any(|one| is_late(one) && !flooded.contains(one));
         let is_first = naming.next.is_empty();
         let lives = naming.named.iter().any(|one| able.contains(one));
-        let is_over = is_first || !lives || now >= since + length.mul_f64(part);
+        let is_over = is_first || !lives || now >= end && !waits;
+        self.is_put_off = !is_first && (is_over || now >= end);
         if draw == 0 {
-            self.is_put_off = is_over && !is_first;
             return None;
         }
         let mut played = naming.played.clone();
@@ -290,17 +305,16 @@ impl Dealer {
             let named = [&naming.named[..], &more].concat();
             return Some(Naming { named, played, ..naming.clone() });
         }
-        let mut named = naming.next.clone();
-        // Those that have died since they were drawn.
-        named.retain(|one| from.contains(one));
-        named.truncate(draw);
+        let others =
+            |some: &BTreeSet<Name32>| some.iter().filter(|one| !naming.named.contains(one)).count();
+        let best = [&settled, &calm].into_iter().find(|some| others(some) >= draw).unwrap_or(from);
         // After an order, those that are named may be too many for others to come.
-        let others = from.iter().filter(|one| !naming.named.contains(one)).count();
-        let before = if others < draw { &[][..] } else { &naming.named };
-        let taken = [before, &named].concat();
-        let missing = draw - named.len();
-        self.is_put_off = !is_first;
-        named.extend(deal(from, &mut played, &taken, missing, chance)?);
+        let before = if others(best) < draw { &[][..] } else { &naming.named };
+        // Without those that have died since they were drawn, are flooded, or are still late.
+        let mut named: Vec<Name32> =
+            naming.next.iter().filter(|one| best.contains(one)).take(draw).copied().collect();
+        let (taken, missing) = ([before, &named].concat(), draw - named.len());
+        named.extend(deal(best, &mut played, &taken, missing, chance)?);
         let next = deal(from, &mut played, &named, draw, chance)?;
         self.is_put_off = false;
         Some(Naming { epoch: naming.epoch + 1, named, next, played, ..naming.clone() })

@@ -78,6 +78,9 @@ pub struct Served {
     /// descriptors: the change of the named machines that these follow, by its place in the log.
     #[serde(default)]
     pub accepted: Option<u64>,
+    /// Whether too many of their introduction points are still being set up.
+    #[serde(default)]
+    pub lacks_points: bool,
     /// Their introduction points. What is in them is for the publisher to read.
     pub points: Vec<String>,
 }

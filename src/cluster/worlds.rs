@@ -218,7 +218,13 @@ impl World {
         self.flooded.retain(|_, until| *until > self.now);
         let flooded = self.flooded.keys().copied().collect();
         let points = BTreeMap::new();
-        let pool = Pool { members: &members, able: &able, flooded: &flooded, points: &points };
+        let pool = Pool {
+            members: &members,
+            able: &able,
+            ready: &able,
+            flooded: &flooded,
+            points: &points,
+        };
         let one = self.members.get_mut(&id).expect("it lives");
         let decided = one.dealer.decide(clock, state.naming(), pool, &mut self.chance);
         let Some(naming) = decided else { return };

@@ -133,6 +133,6 @@ pub enum RouletteState {
     Running,
     /// All are named: there are fewer than twice as many as are drawn.
     PoolTooSmall,
-    /// The epoch is over, and the next one waits: too few nodes have introduction points.
+    /// The epoch is over, and the next one waits for the introduction points of its nodes.
     PutOff,
 }

@@ -31,6 +31,8 @@ struct Table {
     chance: StdRng,
     /// Machines that are flooded.
     flooded: BTreeSet<Name32>,
+    /// Machines that are still setting up points.
+    lacking: BTreeSet<Name32>,
     /// How many introduction points machines have.
     points: PointCounts,
     /// No epoch ends before.
@@ -46,13 +48,15 @@ impl Table {
         let (dealer, naming, flooded) = (Dealer::new(rules), Naming::default(), BTreeSet::new());
         let (shortest, step) = (Duration::from_secs(598), Duration::from_secs(1));
         let (now, points) = (Duration::ZERO, PointCounts::new());
-        Table { dealer, naming, now, chance, flooded, points, shortest, step }
+        let lacking = BTreeSet::new();
+        Table { dealer, naming, now, chance, flooded, lacking, points, shortest, step }
     }
 
     /// A second passes; whether something has changed.
     fn pass(&mut self, members: &BTreeSet<Name32>, able: &BTreeSet<Name32>) -> bool {
         self.now += self.step;
-        let pool = Pool { members, able, flooded: &self.flooded, points: &self.points };
+        let ready = &able.difference(&self.lacking).copied().collect();
+        let pool = Pool { members, able, ready, flooded: &self.flooded, points: &self.points };
         let decided = self.dealer.decide(self.now, &self.naming, pool, &mut self.chance);
         let Some(decided) = decided else { return false };
         assert!(decided.is_bounded() && decided != self.naming);
@@ -113,6 +117,63 @@ fn epochs_are_as_long_as_configured_or_a_tenth_longer_and_shorter_in_a_panic() {
     assert!((300..=331).contains(&length(Some(Level::Panic))));
 }
 
+/// A machine of the next epoch has its points only from this second of an epoch of 600 on. Returns
+/// how many seconds the epoch lasts, for how many of them the next one is put off, and whether the
+/// machine is named then.
+fn with_points_from(second: u64, seed: u64) -> (u64, u64, bool) {
+    let all = machines(9);
+    let mut table = Table::new(rules(3), seed);
+    table.turn(&all);
+    let (late, mut put_off) = (table.naming.next[0], 0);
+    let lasted = (0..2000).find(|now| {
+        table.lacking = BTreeSet::from_iter((*now < second).then_some(late));
+        let has_changed = table.pass(&all, &all);
+        put_off += u64::from(table.dealer.is_put_off());
+        has_changed
+    });
+    assert!(table.naming.named.len() == 3 && !table.dealer.is_put_off(), "seed {seed}");
+    (lasted.expect("an epoch ends"), put_off, table.naming.names(late))
+}
+
+#[test]
+fn an_epoch_is_put_off_where_its_points_are_not_up_at_four_fifths_of_the_one_before() {
+    for seed in 0..20 {
+        let (usual, put_off, is_named) = with_points_from(480, seed);
+        assert!((600..=660).contains(&usual) && put_off == 0 && is_named, "seed {seed}");
+        assert_eq!(with_points_from(581, seed), (700, 700 - usual, true), "seed {seed}");
+        // It is not waited for without end.
+        assert_eq!(with_points_from(u64::MAX, seed), (usual + 300, 300, false), "seed {seed}");
+    }
+}
+
+#[test]
+fn no_epoch_waits_for_a_flooded_machine_or_while_no_named_one_lives() {
+    let all = machines(9);
+    let mut table = Table::new(rules(2), 1);
+    table.turn(&all);
+    let late = table.naming.next[0];
+    (table.lacking, table.flooded) = (BTreeSet::from([late]), BTreeSet::from([late]));
+    let named = table.turn(&all);
+    assert!(!named.contains(&late));
+    let late = table.naming.next[0];
+    table.lacking = BTreeSet::from([late]);
+    let able = all.iter().filter(|one| !named.contains(one)).copied().collect();
+    assert!(table.pass(&all, &able) && table.naming.epoch == 3 && !table.naming.names(late));
+}
+
+#[test]
+fn flooded_machines_give_way_on_time_to_the_few_that_are_ready() {
+    let all = machines(9);
+    for seed in 0..20 {
+        let mut table = Table::new(rules(3), seed);
+        table.flooded = table.turn(&all).into_iter().collect();
+        table.lacking = BTreeSet::from([table.naming.next[0]]);
+        let named = BTreeSet::from_iter(table.turn(&all));
+        assert_eq!(named.len(), 3);
+        assert!(named.is_disjoint(&(&table.flooded | &table.lacking)), "seed {seed}");
+    }
+}
+
 #[test]
 fn machines_that_come_and_go_break_no_epoch() {
     for seed in 0..200 {
@@ -153,7 +214,7 @@ fn where_there_are_too_few_machines_all_are_named() {
     table.turn(&machines(6));
     // One is away: the draws go on, with as many as there can be.
     assert!(!table.pass(&machines(6), &machines(5)));
-    table.now += Duration::from_secs(700);
+    table.now += Duration::from_secs(1000);
     assert!(!table.pass(&machines(6), &machines(1)) && table.dealer.is_put_off());
     assert!(table.pass(&machines(6), &machines(5)) && table.naming.named.len() == 2);
     assert!(!table.dealer.is_put_off());

@@ -59,6 +59,15 @@ impl Node {
         members.map(|(id, one)| (one.machine, points(id))).filter(|(_, count)| *count > 0).collect()
     }
 
+    /// Those of the `able` machines that are not still setting up points, for any service.
+    fn ready(&self, state: &State, able: &BTreeSet<Name32>) -> BTreeSet<Name32> {
+        let mut serves = self.sisters();
+        serves.insert(self.member.id(), self.serves());
+        let lacks = |id| serves.get(id).is_some_and(|all| all.iter().any(|one| one.lacks_points));
+        let members = state.members().iter().filter(|(id, _)| !lacks(*id));
+        members.map(|(_, one)| one.machine).filter(|one| able.contains(one)).collect()
+    }
+
     /// What draws machines.
     fn dealer(&self) -> MutexGuard<'_, Dealer> {
         self.dealer.lock().unwrap_or_else(PoisonError::into_inner)
@@ -120,19 +129,23 @@ impl Node {
         let is_flooded = |id: &MemberId| heard.get(id).is_some_and(|report| report.flooded);
         let flooded = state.members().iter().filter(|(id, _)| is_flooded(id));
         let flooded = flooded.map(|(_, one)| one.machine).collect();
-        let pool = Pool { members: &members, able: &able, flooded: &flooded, points: &points };
-        let (before, decided, kept) = {
+        let ready = &self.ready(state, &able);
+        let pool =
+            Pool { members: &members, able: &able, ready, flooded: &flooded, points: &points };
+        let (before, decided, kept, puts_off) = {
             let mut dealer = self.dealer();
-            let (before, was_put_off) = (dealer.kept(), dealer.is_put_off());
+            let before = dealer.kept();
             let decided = dealer.decide(clock::now(), state.naming(), pool, &mut rand::rng());
-            if dealer.is_put_off() && !was_put_off {
-                tracing::warn!(
-                    "the next draw of nodes is put off: too few have introduction points"
-                );
-            }
-            (before, decided, dealer.kept())
+            (before, decided, dealer.kept(), dealer.is_put_off())
         };
-        self.note_dealt(kept, self.dealer().is_put_off());
+        if puts_off && !self.report(self.member.id()).puts_off {
+            let lacking = state.members().values().filter(|one| !ready.contains(&one.machine));
+            tracing::warn!(
+                lacking = ?lacking.map(|one| &one.name).collect::<Vec<_>>(),
+                "the next draw of nodes is put off: their introduction points were not up in time"
+            );
+        }
+        self.note_dealt(kept, puts_off);
         if let Some(why) = kept.filter(|why| Some(*why) != before) {
             let why = match why {
                 Kept::All => "all that are named are",
@@ -188,12 +201,13 @@ impl Node {
         self.name(&state, naming).await
     }
 
-    /// The level that holds, and when other machines are drawn at the latest.
+    /// The level that holds, and when other machines are drawn at the latest, unless that is put
+    /// off.
     pub fn level(&self) -> (Level, Option<SystemTime>) {
         let state = self.member.state().borrow().clone();
         let (level, length) = self.waits.naming.level(state.naming());
         let seen = self.see_naming(&state).epoch;
-        let length = length.filter(|_| !state.naming().named.is_empty());
+        let length = length.filter(|_| !state.naming().named.is_empty() && !self.is_put_off());
         (level, length.zip(seen).map(|(length, (_, since))| since + length.mul_f64(1.1)))
     }
 }

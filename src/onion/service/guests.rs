@@ -6,6 +6,7 @@ use std::sync::{Arc, PoisonError};
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::{Seat, Service};
+use crate::limits;
 use crate::onion::descriptor::{at_same_relay, point_name};
 use crate::onion::guest::{Guest, GuestConfig};
 use crate::onion::status::{Engine, GuestState};
@@ -19,6 +20,8 @@ pub struct OwnPoints {
     pub percent: u8,
     /// Whether all of them do congestion control, with the consensus's `cc_sendme_inc`.
     pub congestion_control: bool,
+    /// Whether too many of their points are still being set up for this machine to be drawn.
+    pub lacks_points: bool,
     /// Their points.
     pub points: Vec<IntroPointDesc>,
 }
@@ -58,8 +61,11 @@ impl Service {
         let guests = self.guests();
         let daemons = guests.iter().filter(|one| one.config.engine == Engine::Ctor);
         let daemons: Vec<_> = daemons.filter(|one| !one.leaves() && one.percent() > 0).collect();
-        let all = seats.chain(daemons.iter().map(|one| one.points()));
-        let all: Vec<_> = all.filter(|points| !points.is_empty()).collect();
+        let mut all: Vec<_> = seats.chain(daemons.iter().map(|one| one.points())).collect();
+        let each = usize::from(self.settings.intro_points_per_instance);
+        let up: usize = all.iter().map(|points| points.len().min(each)).sum();
+        let lacks_points = 100 * up < all.len() * each * limits::ROULETTE_POINTS_PERCENT_MIN;
+        all.retain(|points| !points.is_empty());
         // Another node is about to publish them.
         if self.is_found_here() {
             self.note_named(all.iter().flat_map(|points| points.iter()));
@@ -71,6 +77,7 @@ impl Service {
                 let now = one.now();
                 now.points.is_empty() || now.congestion_control.is_some()
             }),
+            lacks_points,
             points: all.iter().flat_map(|points| points.iter().cloned()).collect(),
         }
     }

@@ -179,6 +179,16 @@ mod tests {
     }
 
     #[test]
+    fn a_machine_lacks_points_until_four_of_five_are_up() {
+        let service = service(2);
+        let lacks = |seat: usize, points: std::ops::Range<u8>| {
+            service.set_points(&service.seats()[seat], points.map(point).collect());
+            service.own_points().lacks_points
+        };
+        assert_eq!([lacks(0, 0..3), lacks(1, 3..4), lacks(1, 3..5)], [true, true, false]);
+    }
+
+    #[test]
     fn a_point_is_unnamed_until_a_descriptor_is_about_to_name_it() {
         let netdir = construct_netdir().unwrap_if_sufficient();
         let netdir = netdir.unwrap_or_else(|_| panic!("it has all it needs"));

@@ -212,7 +212,22 @@ pub const ROULETTE_EPOCH_SECONDS_MIN: u64 = 300;
 /// The longest.
 pub const ROULETTE_EPOCH_SECONDS_MAX: u64 = 86_400;
 
-/// How long they are in a panic.
+/// The nodes of the next epoch must have their introduction points at this part of an epoch: an
+/// epoch begins when these have been up for the rest of that time.
+pub const ROULETTE_READY_PERCENT: u32 = 80;
+
+/// A node counts as having its introduction points with this part of them: all of three, and not
+/// every one of a hundred, some of which are always being replaced.
+pub const ROULETTE_POINTS_PERCENT_MIN: usize = 80;
+
+/// An epoch is put off for this part of its length at most; then nodes from the deck take the
+/// places of those that are not ready.
+pub const ROULETTE_PUT_OFF_PERCENT_MAX: u32 = 50;
+
+// A node whose points come up as the epoch ends keeps its turn.
+const _: () = assert!(100 - ROULETTE_READY_PERCENT < ROULETTE_PUT_OFF_PERCENT_MAX);
+
+/// How long an epoch lasts in a panic.
 pub const ROULETTE_PANIC_SECONDS: u64 = ROULETTE_EPOCH_SECONDS_MIN;
 
 /// How long the old introduction points of a node answer in a panic, where they are not used again.
