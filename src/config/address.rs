@@ -128,7 +128,7 @@ fn unix(text: &str, base: &Path) -> Result<BackendAddress, AddressError> {
     }
     let path = match text.as_bytes().first() {
         Some(b'"') => quoted::unquote(text).map_err(|wrong| AddressError::Quotes { wrong })?,
-        Some(b'\'') => return Err(AddressError::Quotes { wrong: "are single ones" }),
+        Some(b'\'') => return Err(AddressError::Quotes { wrong: quoted::QuotesError::Single }),
         _ => text.as_bytes().to_vec(),
     };
     if path.is_empty() {

@@ -66,18 +66,22 @@ impl From<Digest> for String {
     }
 }
 
-impl TryFrom<String> for Digest {
-    type Error = &'static str;
+/// A text is no [`Digest`].
+#[derive(Debug, thiserror::Error)]
+#[error("a digest has 32 hexadecimal digits")]
+pub(super) struct NoDigest;
 
-    fn try_from(text: String) -> Result<Digest, &'static str> {
-        let wrong = "a digest has 32 hexadecimal digits";
+impl TryFrom<String> for Digest {
+    type Error = NoDigest;
+
+    fn try_from(text: String) -> Result<Digest, NoDigest> {
         let mut bytes = [0; 16];
         if text.len() != 2 * bytes.len() || !text.bytes().all(|one| one.is_ascii_hexdigit()) {
-            return Err(wrong);
+            return Err(NoDigest);
         }
         for (index, byte) in bytes.iter_mut().enumerate() {
-            let pair = text.get(2 * index..2 * index + 2).ok_or(wrong)?;
-            *byte = u8::from_str_radix(pair, 16).map_err(|_| wrong)?;
+            let pair = text.get(2 * index..2 * index + 2).ok_or(NoDigest)?;
+            *byte = u8::from_str_radix(pair, 16).map_err(|_| NoDigest)?;
         }
         Ok(Digest(bytes))
     }

@@ -9,8 +9,8 @@ use crate::words::is_test;
 /// Beginnings of the paths where a text is enough: errors end here, as sentences for the operator.
 const MAY_BE_TEXTS: &[&str] = &["src/main.rs", "src/cli.rs", "src/cli/", "src/app.rs", "src/app/"];
 
-/// Error types that are mere texts.
-const TEXTS: &[&str] = &["String", "Vec<String>"];
+/// Error types that are mere texts, without blanks.
+const TEXTS: &[&str] = &["String", "Vec<String>", "&str", "&'staticstr"];
 
 /// Results whose error is a text.
 pub fn check(tree: &Tree) -> Findings {
@@ -75,6 +75,7 @@ mod tests {
             "fn f() -> Result<(A<B>, [u8; 2]), Vec<String>> {}",
             "fn f() -> std::result::Result<\n    impl Fn(A, B) -> C,\n    String,\n> {}",
             "trait T { fn f(&self) -> Result<Option<Result<A, E>>, String>; }",
+            "fn f() -> Result<(), &'static str> {}",
             "type R = Option<Result<A, String>>;",
         ] {
             assert_eq!(findings("src/plane/a.rs", text), 1, "{text}");

@@ -82,8 +82,8 @@ pub enum AddressError {
     UnixNul,
     /// A unix socket whose path is badly quoted.
     Quotes {
-        /// What is wrong, after "the quotes".
-        wrong: &'static str,
+        /// What is wrong.
+        wrong: super::quoted::QuotesError,
     },
 }
 
@@ -128,7 +128,7 @@ impl AddressError {
                 format!("the socket's path has {bytes} bytes and the system takes {bytes_max}")
             }
             AddressError::UnixNul => "the socket's path holds a zero byte".to_owned(),
-            AddressError::Quotes { wrong } => format!("the quotes {wrong}"),
+            AddressError::Quotes { wrong } => wrong.to_string(),
         }
     }
 

@@ -1,24 +1,41 @@
 //! A text in quotes, as in a torrc (C tor's `unescape_string`): most of C's escapes.
 
+/// What is wrong with a text in quotes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum QuotesError {
+    /// It does not begin with one.
+    #[error("the quotes are missing")]
+    Missing,
+    /// It begins with `'`.
+    #[error("the quotes are single ones")]
+    Single,
+    /// The text, or its line, ends before the second one.
+    #[error("the quotes do not end")]
+    Open,
+    /// Something follows the second one.
+    #[error("the quotes end before the address does")]
+    Trailing,
+    /// A backslash begins no escape.
+    #[error(
+        "the quotes hold an escape that is none of \\\\ \\\" \\' \\n \\r \\t, \\xHH and octal \
+         digits"
+    )]
+    Escape,
+}
+
 /// What is between the quotes that `text` begins and ends with.
-///
-/// # Errors
-/// What is wrong, in words that follow "the quotes".
-pub(super) fn unquote(text: &str) -> Result<Vec<u8>, &'static str> {
-    const OPEN: &str = "do not end";
-    const ESCAPE: &str =
-        "hold an escape that is none of \\\\ \\\" \\' \\n \\r \\t, \\xHH and octal digits";
-    let mut rest = text.strip_prefix('"').ok_or("are missing")?.as_bytes();
+pub(super) fn unquote(text: &str) -> Result<Vec<u8>, QuotesError> {
+    let mut rest = text.strip_prefix('"').ok_or(QuotesError::Missing)?.as_bytes();
     let mut out = Vec::new();
     loop {
-        let (byte, after) = rest.split_first().ok_or(OPEN)?;
+        let (byte, after) = rest.split_first().ok_or(QuotesError::Open)?;
         rest = after;
         match byte {
             b'"' if rest.is_empty() => return Ok(out),
-            b'"' => return Err("end before the address does"),
-            b'\n' => return Err(OPEN),
+            b'"' => return Err(QuotesError::Trailing),
+            b'\n' => return Err(QuotesError::Open),
             b'\\' => {
-                let (byte, after) = escaped(rest).ok_or(ESCAPE)?;
+                let (byte, after) = escaped(rest).ok_or(QuotesError::Escape)?;
                 out.push(byte);
                 rest = after;
             }
