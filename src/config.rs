@@ -28,6 +28,7 @@ mod raw;
 mod reader;
 pub mod restart;
 mod schema;
+mod value;
 
 #[cfg(test)]
 mod tests;

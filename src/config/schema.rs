@@ -220,6 +220,7 @@ pub(super) trait KeyType {
 /// field is named as its key, unless `as "key"` follows. Behind `=` stand the default, the unit
 /// where the name has none, [`Effect`], and the value in the checked configuration, which
 /// `check --explain` prints. With `[place]` behind the name, it knows where it stands in the file.
+/// A method named as the field gives the typed value or the default ([`super::value`]).
 macro_rules! table {
     (
         $(#[doc = $about:literal])*
@@ -227,7 +228,8 @@ macro_rules! table {
             $(
                 $(#[doc = $text:literal])*
                 $field:ident $(as $name:literal)?: $kind:ty =
-                    $default:expr, $($unit:literal,)? $effect:ident, |$part:pat_param| $shown:expr;
+                    $how:ident $default:tt $(.or_rather $words:tt)?,
+                    $($unit:literal,)? $effect:ident, |$part:pat_param| $shown:expr;
             )*
         }
     ) => {
@@ -244,6 +246,10 @@ macro_rules! table {
             )*
         }
 
+        impl $raw {
+            $($crate::config::value::method!($field: $kind = $how $default $($words)?);)*
+        }
+
         impl $crate::config::schema::RawTable for $raw {
             type Means = $means;
 
@@ -253,7 +259,7 @@ macro_rules! table {
                 form: $crate::config::schema::Form::$form,
                 keys: &[$($crate::config::schema::Key {
                     name: $crate::config::schema::name!($field $($name)?),
-                    default: $default,
+                    default: $how $default $(.or_rather $words)?,
                     unit: concat!($($unit)?),
                     effect: $crate::config::schema::Effect::$effect,
                     text: concat!($($text, "\n"),*),

@@ -29,16 +29,16 @@ pub(super) fn check_admin(raw: &RawAdmin, state_dir: &Path, checker: &mut Checke
             checker.problems.push(place.problem(error.reason(), fix));
         }
     }
-    let socket = raw.socket.as_ref().map_or(ADMIN_SOCKET_DEFAULT, |typed| &typed.value);
+    let socket = raw.socket().value();
     let onionbalance_socket = raw.onionbalance_socket.as_ref();
     if let Some(other) = onionbalance_socket.filter(|other| other.value == socket) {
         let fix = "give each socket a path of its own";
         checker.problems.push(other.problem("the admin socket has this path", fix));
     }
     Admin {
-        listen: raw.listen.as_ref().and_then(|typed| check_listen(typed, checker)),
+        listen: check_listen(&raw.listen().at, checker),
         onionbalance_socket: onionbalance_socket.map(|typed| PathBuf::from(&typed.value)),
-        onion: raw.onion.as_ref().is_some_and(|typed| typed.value),
+        onion: raw.onion().value(),
         socket: PathBuf::from(socket),
     }
 }

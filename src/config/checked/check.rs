@@ -18,10 +18,10 @@ use crate::config::memory::MemoryMax;
 use crate::config::place;
 use crate::config::problem::Problem;
 use crate::config::reader::At;
+use crate::config::value::KeyValue;
 use crate::limits::{
-    CPU_NUMBER_MAX, CREDENTIALS_WARN_DAYS_DEFAULT, CREDENTIALS_WARN_DAYS_MAX,
-    DRAIN_SECONDS_DEFAULT, DRAIN_SECONDS_MAX, INSTANCES_MAX, MEMORY_BYTES_MIN, SERVICES_MAX,
-    SPIN_MICROSECONDS_MAX, STORED_PERIODS_MAX,
+    CPU_NUMBER_MAX, CREDENTIALS_WARN_DAYS_MAX, DRAIN_SECONDS_MAX, INSTANCES_MAX, MEMORY_BYTES_MIN,
+    SERVICES_MAX, SPIN_MICROSECONDS_MAX, STORED_PERIODS_MAX,
 };
 use crate::plane::config::BackendAddress;
 use crate::vault::config::Unlock;
@@ -39,6 +39,16 @@ pub(super) struct Checker<'a> {
 }
 
 impl Checker<'_> {
+    /// A key's number, in its range.
+    pub(super) fn within<T>(&mut self, key: KeyValue<i64>, range: RangeInclusive<T>) -> T
+    where
+        T: Copy + PartialOrd + TryFrom<i64> + std::fmt::Display,
+    {
+        // After a problem the check goes on with the default, which causes no further one.
+        let default = T::try_from(key.default).unwrap_or(*range.start());
+        self.number(Some(&key.at), range, default)
+    }
+
     /// A number in its range, or `default` where none was typed.
     pub(super) fn number<T>(
         &mut self,
@@ -107,8 +117,8 @@ pub(super) fn check(raw: RawConfig, file: &Path, problems: &mut Vec<Problem>) ->
         Some(typed) => checker.path(typed),
         None => place::default_state_dir(),
     };
-    let drain = checker.number(raw.drain_s.as_ref(), 0..=DRAIN_SECONDS_MAX, DRAIN_SECONDS_DEFAULT);
-    let memory_max = check_memory(raw.memory_max.as_ref(), &mut checker);
+    let drain = checker.within(raw.drain_s(), 0..=DRAIN_SECONDS_MAX);
+    let memory_max = check_memory(&raw.memory_max().at, &mut checker);
     let admin = check_admin(&raw.admin, &state_dir, &mut checker);
     let mut services = check_services(&raw, &mut checker);
     let listens = match &services {
@@ -182,17 +192,14 @@ fn serves(raw: &RawConfig) -> bool {
 
 /// Whether there is an instance on this machine.
 pub(super) fn has_instances(raw: &RawConfig) -> bool {
-    let none = |typed: &At<Scalar>| typed.value == Scalar::Integer(0);
     // Without turbo there is one instance, whatever else is written.
-    let single = raw.turbo.enabled.as_ref().is_some_and(|typed| !typed.value);
-    let in_process = single || !raw.turbo.instances.as_ref().is_some_and(none);
-    let daemons = raw.ctor.instances.as_ref().is_some_and(|typed| typed.value != 0);
-    in_process || daemons
+    let single = !raw.turbo.enabled().value();
+    let in_process = single || raw.turbo.instances().value() != Scalar::Integer(0);
+    in_process || raw.ctor.instances().value() != 0
 }
 
 /// `memory_max`
-fn check_memory(typed: Option<&At<String>>, checker: &mut Checker<'_>) -> MemoryMax {
-    let Some(typed) = typed else { return MemoryMax::default() };
+fn check_memory(typed: &At<String>, checker: &mut Checker<'_>) -> MemoryMax {
     MemoryMax::parse(&typed.value).unwrap_or_else(|| {
         let reason = format!("\"{}\" is no amount of memory", typed.value);
         let fix = format!(
@@ -246,30 +253,21 @@ fn check_services(raw: &RawConfig, checker: &mut Checker<'_>) -> Option<Vec<Serv
 
 /// `[vault]`
 fn check_vault(raw: &RawVault, checker: &mut Checker<'_>) -> Vault {
-    let warn_days = checker.number(
-        raw.warn_days.as_ref(),
-        0..=CREDENTIALS_WARN_DAYS_MAX,
-        CREDENTIALS_WARN_DAYS_DEFAULT,
-    );
+    let warn_days = checker.within(raw.warn_days(), 0..=CREDENTIALS_WARN_DAYS_MAX);
     let warn_before = Duration::from_secs(warn_days * 24 * 3600);
-    let requires_memory = match &raw.memory {
-        Some(typed) if typed.value == "require" => true,
-        Some(typed) if typed.value != "auto" => {
-            checker.problems.push(typed.problem("there is no such way", "write auto or require"));
-            false
-        }
-        _ => false,
-    };
-    let unlock = raw.unlock.as_ref().map(|typed| {
-        unlock(&typed.value, &checker.base).unwrap_or_else(|| {
-            let fix = "write \"prompt\", \"wait\", \"file:PATH\", \"identity:PATH\" or \
-                       \"credential:NAME\"";
-            checker.problems.push(typed.problem("this opens no sealed file", fix));
-            Unlock::Prompt
-        })
+    let memory = raw.memory().at;
+    let requires_memory = memory.value == "require";
+    if !requires_memory && memory.value != "auto" {
+        checker.problems.push(memory.problem("there is no such way", "write auto or require"));
+    }
+    let typed = raw.unlock().at;
+    let unlock = unlock(&typed.value, &checker.base).unwrap_or_else(|| {
+        let fix = "write \"prompt\", \"wait\", \"file:PATH\", \"identity:PATH\" or \
+                   \"credential:NAME\"";
+        checker.problems.push(typed.problem("this opens no sealed file", fix));
+        Unlock::Prompt
     });
-    let stored_periods = checker.number(raw.stored_periods.as_ref(), 0..=STORED_PERIODS_MAX, 0);
-    let unlock = unlock.unwrap_or_default();
+    let stored_periods = checker.within(raw.stored_periods(), 0..=STORED_PERIODS_MAX);
     Vault { warn_before, unlock, requires_memory, stored_periods }
 }
 
@@ -289,14 +287,13 @@ fn unlock(text: &str, base: &Path) -> Option<Unlock> {
 
 /// `[log]`
 fn check_log(raw: RawLog, checker: &mut Checker<'_>) -> Log {
-    let format = raw.format.map_or(LogFormat::Auto, |typed| {
-        let known = LogFormat::ALL.iter().find(|(name, _)| *name == typed.value);
-        known.map(|(_, format)| *format).unwrap_or_else(|| {
-            let reason = format!("\"{}\" is no form of a log", typed.value);
-            let fix = "write \"auto\", \"human\", \"json\" or \"journald\"";
-            checker.problems.push(typed.problem(reason, fix));
-            LogFormat::Auto
-        })
+    let typed = raw.format().at;
+    let known = LogFormat::ALL.iter().find(|(name, _)| *name == typed.value);
+    let format = known.map(|(_, format)| *format).unwrap_or_else(|| {
+        let reason = format!("\"{}\" is no form of a log", typed.value);
+        let fix = "write \"auto\", \"human\", \"json\" or \"journald\"";
+        checker.problems.push(typed.problem(reason, fix));
+        LogFormat::Auto
     });
     let level = raw.level.map_or_else(|| Log::default().level, |typed| typed.value);
     Log { level, format }
@@ -310,20 +307,14 @@ fn check_turbo(
     elsewhere: bool,
     checker: &mut Checker<'_>,
 ) -> Option<Turbo> {
-    let instances = match &raw.instances {
-        None => InstanceCount::Auto,
-        Some(typed) => check_instances(typed, elsewhere, checker)?,
-    };
-    let stacks = match &raw.stacks {
-        None => StackCount::Number(1),
-        Some(typed) => check_stacks(typed, instances, checker)?,
-    };
+    let instances = check_instances(&raw.instances().at, elsewhere, checker)?;
+    let stacks = check_stacks(&raw.stacks().at, instances, checker)?;
     let source_addresses = raw.source_addresses.as_ref();
     let source_addresses =
         source_addresses.map(|typed| check_sources(typed, checker)).unwrap_or_default();
     let cores = raw.cores.as_ref().map(|typed| check_cores(typed, checker));
-    let spin_us = checker.number(raw.spin_us.as_ref(), 0..=SPIN_MICROSECONDS_MAX, 0);
-    let enabled = raw.enabled.as_ref().is_none_or(|typed| typed.value);
+    let spin_us = checker.within(raw.spin_us(), 0..=SPIN_MICROSECONDS_MAX);
+    let enabled = raw.enabled().value();
     if !enabled && services && matches!(instances, InstanceCount::Fixed(2..)) {
         let warning =
             "turbo.enabled is false, so turbo.instances has no effect and one instance runs";

@@ -9,11 +9,10 @@ use super::{Cluster, ClusterPace, HydraMode, PACES};
 use crate::config::keys::{RawCluster, RawRoulette};
 use crate::config::reader::At;
 use crate::limits::{
-    CLUSTER_EVICT_SECONDS_DEFAULT, CLUSTER_ISLAND_SECONDS_DEFAULT, CLUSTER_MEMBERS_MAX,
-    CLUSTER_REFOUND_SECONDS_DEFAULT, CLUSTER_ROTATION_SECONDS_DEFAULT,
-    CLUSTER_ROTATION_SECONDS_MAX, CLUSTER_ROTATION_SECONDS_MIN, CLUSTER_WAIT_SECONDS_MAX,
-    CLUSTER_WEIGHT_MAX, HYDRA_SWAPS_PER_HOUR_DEFAULT, ROULETTE_DRAW_DEFAULT, ROULETTE_DRAW_MAX,
-    ROULETTE_EPOCH_SECONDS_DEFAULT, ROULETTE_EPOCH_SECONDS_MAX, ROULETTE_EPOCH_SECONDS_MIN,
+    CLUSTER_MEMBERS_MAX, CLUSTER_ROTATION_SECONDS_MAX, CLUSTER_ROTATION_SECONDS_MIN,
+    CLUSTER_WAIT_SECONDS_MAX, CLUSTER_WEIGHT_MAX, HYDRA_SWAPS_PER_HOUR_DEFAULT,
+    ROULETTE_DRAW_DEFAULT, ROULETTE_DRAW_MAX, ROULETTE_EPOCH_SECONDS_DEFAULT,
+    ROULETTE_EPOCH_SECONDS_MAX, ROULETTE_EPOCH_SECONDS_MIN,
 };
 
 /// Nodes that stand by.
@@ -89,30 +88,28 @@ const NAME_CHARS_MAX: usize = 64;
 pub(super) fn check_cluster(raw: &RawCluster, checker: &mut Checker<'_>) -> Cluster {
     let rotation = CLUSTER_ROTATION_SECONDS_MIN..=CLUSTER_ROTATION_SECONDS_MAX;
     let seconds = [
-        (&raw.rotation_s, rotation, CLUSTER_ROTATION_SECONDS_DEFAULT),
-        (&raw.island_after_s, 5..=CLUSTER_WAIT_SECONDS_MAX, CLUSTER_ISLAND_SECONDS_DEFAULT),
-        (&raw.refound_after_s, 60..=CLUSTER_WAIT_SECONDS_MAX, CLUSTER_REFOUND_SECONDS_DEFAULT),
-        (&raw.evict_s, 10..=CLUSTER_WAIT_SECONDS_MAX, CLUSTER_EVICT_SECONDS_DEFAULT),
+        (raw.rotation_s(), rotation),
+        (raw.island_after_s(), 5..=CLUSTER_WAIT_SECONDS_MAX),
+        (raw.refound_after_s(), 60..=CLUSTER_WAIT_SECONDS_MAX),
+        (raw.evict_s(), 10..=CLUSTER_WAIT_SECONDS_MAX),
     ];
     let [rotation, island_after, refound_after, evict_after] =
-        seconds.map(|(typed, range, default)| {
-            Duration::from_secs(checker.number(typed.as_ref(), range, default))
-        });
+        seconds.map(|(key, range)| Duration::from_secs(checker.within(key, range)));
     Cluster {
-        enabled: raw.enabled.as_ref().is_some_and(|typed| typed.value),
+        enabled: raw.enabled().value(),
         name: raw.name.as_ref().map(|typed| check_name(typed, checker)),
         listen: raw.listen.as_ref().and_then(|typed| check_address(typed, checker)),
         advertise: raw.advertise.as_ref().and_then(|typed| check_address(typed, checker)),
-        pace: raw.profile.as_ref().map_or(ClusterPace::Lan, |typed| check_pace(typed, checker)),
-        weight: checker.number(raw.weight.as_ref(), 0..=CLUSTER_WEIGHT_MAX, 1),
+        pace: check_pace(&raw.profile().at, checker),
+        weight: checker.within(raw.weight(), 0..=CLUSTER_WEIGHT_MAX),
         rotation,
         island_after,
         refound_after,
         evict_after,
         hydra: ClusterHydra {
-            mode: check_mode(raw.hydra.mode.as_ref(), checker),
-            standby: checker.number(raw.hydra.standby.as_ref(), 0..=STANDBY_MAX, 0),
-            swaps_per_hour: check_swaps(raw.hydra.swaps_per_hour.as_ref(), checker),
+            mode: check_mode(&raw.hydra.mode().at, checker),
+            standby: checker.within(raw.hydra.standby(), 0..=STANDBY_MAX),
+            swaps_per_hour: check_swaps(raw.hydra.swaps_per_hour(), checker),
         },
         roulette: check_roulette(&raw.roulette, checker),
     }
@@ -123,19 +120,17 @@ const STANDBY_MAX: u16 = CLUSTER_MEMBERS_MAX as u16 - 1;
 
 /// `[cluster.roulette]`
 fn check_roulette(raw: &RawRoulette, checker: &mut Checker<'_>) -> Roulette {
-    let default = Roulette::default();
-    let level = raw.level.as_ref().map_or(default.level, |typed| {
-        let known = RouletteLevel::ALL.iter().find(|(name, _)| *name == typed.value);
-        known.map(|(_, level)| *level).unwrap_or_else(|| {
-            let reason = format!("there is no level \"{}\"", typed.value.escape_debug());
-            checker.problems.push(typed.problem(reason, "write \"off\", \"calm\" or \"panic\""));
-            default.level
-        })
+    let typed = raw.level().at;
+    let known = RouletteLevel::ALL.iter().find(|(name, _)| *name == typed.value);
+    let level = known.map(|(_, level)| *level).unwrap_or_else(|| {
+        let reason = format!("there is no level \"{}\"", typed.value.escape_debug());
+        checker.problems.push(typed.problem(reason, "write \"off\", \"calm\" or \"panic\""));
+        RouletteLevel::Off
     });
     let epoch = ROULETTE_EPOCH_SECONDS_MIN..=ROULETTE_EPOCH_SECONDS_MAX;
-    let epoch = checker.number(raw.epoch_s.as_ref(), epoch, default.epoch.as_secs());
-    let draw = checker.number(raw.draw.as_ref(), 1..=ROULETTE_DRAW_MAX, default.draw);
-    let reuse_points = raw.reuse_points.as_ref().map_or(default.reuse_points, |typed| typed.value);
+    let epoch = checker.within(raw.epoch_s(), epoch);
+    let draw = checker.within(raw.draw(), 1..=ROULETTE_DRAW_MAX);
+    let reuse_points = raw.reuse_points().value();
     let grace = raw.grace_s.as_ref().map(|typed| {
         Duration::from_secs(checker.number(Some(typed), 1..=ROULETTE_EPOCH_SECONDS_MAX, epoch))
     });

@@ -18,17 +18,16 @@ pub(super) fn check_ctor(
     services: &[Service],
     checker: &mut Checker<'_>,
 ) -> Ctor {
-    let instances = checker.number(raw.instances.as_ref(), 0..=CTOR_INSTANCES_MAX, 0);
-    let binary = match &raw.binary {
-        None => PathBuf::from(BINARY_DEFAULT),
+    let instances = checker.within(raw.instances(), 0..=CTOR_INSTANCES_MAX);
+    let binary = match raw.binary().at {
         // A name alone is looked for in the directories of `PATH`.
-        Some(typed) if !typed.value.is_empty() && !typed.value.contains('/') => {
-            PathBuf::from(&typed.value)
+        typed if !typed.value.is_empty() && !typed.value.contains('/') => {
+            PathBuf::from(typed.value)
         }
-        Some(typed) => checker.path(typed),
+        typed => checker.path(&typed),
     };
-    let extra = raw.extra_torrc.as_ref().filter(|typed| !typed.value.is_empty());
-    let extra_torrc = extra.map(|typed| checker.path(typed));
+    let extra = raw.extra_torrc().at;
+    let extra_torrc = (!extra.value.is_empty()).then(|| checker.path(&extra));
     let ctor = Ctor { instances, binary, extra_torrc };
     if let (Some(typed), Err(error)) = (&raw.instances, check_sockets(&ctor, state_dir, services)) {
         let fix = "use a shorter state_dir or a shorter name for the service";

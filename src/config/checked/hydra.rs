@@ -6,6 +6,7 @@ use super::check::Checker;
 use super::{InstanceCount, Turbo};
 use crate::config::keys::RawHydra;
 use crate::config::reader::At;
+use crate::config::value::KeyValue;
 use crate::limits::{
     HYDRA_HARM_PERCENT_DEFAULT, HYDRA_HOLD_SECONDS_DEFAULT, HYDRA_HOLD_SECONDS_MAX,
     HYDRA_RATE_FACTOR_DEFAULT, HYDRA_RATE_FACTOR_MAX, HYDRA_RATE_FLOOR_DEFAULT,
@@ -63,13 +64,12 @@ impl HydraMode {
 }
 
 /// `swaps_per_hour`, of `[hydra]` and of `[cluster.hydra]`.
-pub(super) fn check_swaps(typed: Option<&At<i64>>, checker: &mut Checker<'_>) -> u32 {
-    checker.number(typed, 1..=HYDRA_SWAPS_PER_HOUR_MAX, HYDRA_SWAPS_PER_HOUR_DEFAULT)
+pub(super) fn check_swaps(key: KeyValue<i64>, checker: &mut Checker<'_>) -> u32 {
+    checker.within(key, 1..=HYDRA_SWAPS_PER_HOUR_MAX)
 }
 
 /// `mode`, of `[hydra]` and of `[cluster.hydra]`.
-pub(super) fn check_mode(typed: Option<&At<String>>, checker: &mut Checker<'_>) -> HydraMode {
-    let Some(typed) = typed else { return HydraMode::Manual };
+pub(super) fn check_mode(typed: &At<String>, checker: &mut Checker<'_>) -> HydraMode {
     let known = HydraMode::ALL.iter().find(|(name, _)| *name == typed.value);
     known.map(|(_, mode)| *mode).unwrap_or_else(|| {
         let reason = format!("there is no mode \"{}\"", typed.value.escape_debug());
@@ -84,9 +84,8 @@ pub(super) fn check_hydra(
     turbo: Option<&Turbo>,
     checker: &mut Checker<'_>,
 ) -> Hydra {
-    let default = Hydra::default();
-    let mode = check_mode(raw.mode.as_ref(), checker);
-    let standby = checker.number(raw.standby.as_ref(), 0..=INSTANCES_MAX - 1, default.standby);
+    let mode = check_mode(&raw.mode().at, checker);
+    let standby = checker.within(raw.standby(), 0..=INSTANCES_MAX - 1);
     let instances = turbo.and_then(|turbo| match turbo.instances {
         _ if !turbo.enabled => Some(1),
         InstanceCount::Fixed(instances) => Some(instances),
@@ -109,19 +108,14 @@ pub(super) fn check_hydra(
         checker.problems.push(typed.problem(reason, fix));
     }
     let rate_factor = 2..=HYDRA_RATE_FACTOR_MAX;
-    let hold =
-        checker.number(raw.hold_s.as_ref(), 1..=HYDRA_HOLD_SECONDS_MAX, default.hold.as_secs());
+    let hold = checker.within(raw.hold_s(), 1..=HYDRA_HOLD_SECONDS_MAX);
     Hydra {
         mode,
         standby,
-        rate_factor: checker.number(raw.rate_factor.as_ref(), rate_factor, default.rate_factor),
-        rate_floor: checker.number(
-            raw.rate_floor.as_ref(),
-            1..=HYDRA_RATE_FLOOR_MAX,
-            default.rate_floor,
-        ),
-        harm_percent: checker.number(raw.harm_percent.as_ref(), 1..=100, default.harm_percent),
+        rate_factor: checker.within(raw.rate_factor(), rate_factor),
+        rate_floor: checker.within(raw.rate_floor(), 1..=HYDRA_RATE_FLOOR_MAX),
+        harm_percent: checker.within(raw.harm_percent(), 1..=100),
         hold: Duration::from_secs(hold),
-        swaps_per_hour: check_swaps(raw.swaps_per_hour.as_ref(), checker),
+        swaps_per_hour: check_swaps(raw.swaps_per_hour(), checker),
     }
 }

@@ -3,7 +3,7 @@
 use super::Service;
 use super::check::Checker;
 use crate::config::keys::{RawConfig, RawListen};
-use crate::limits::{LISTEN_BACKLOG_DEFAULT, LISTEN_BACKLOG_MAX, LISTENS_MAX};
+use crate::limits::{LISTEN_BACKLOG_MAX, LISTENS_MAX};
 use crate::plane::config::{BackendAddress, ListenConfig};
 
 /// All listeners, each of which leads to a port of one of `services`.
@@ -64,11 +64,7 @@ fn check_listen(
         service: service.settings.name.clone(),
         virtual_port,
         proxy_protocol,
-        backlog: checker.number(
-            raw.backlog.as_ref(),
-            1..=LISTEN_BACKLOG_MAX,
-            LISTEN_BACKLOG_DEFAULT,
-        ),
+        backlog: checker.within(raw.backlog(), 1..=LISTEN_BACKLOG_MAX),
     })
 }
 

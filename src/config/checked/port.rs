@@ -8,14 +8,13 @@ use super::check::Checker;
 use crate::config::keys::{RawBackend, RawCheck, RawPort};
 use crate::config::kinds::Scalar;
 use crate::config::reader::At;
+use crate::config::value::KeyValue;
 use crate::limits::{
-    ALLOWED_NAMES_MAX, BACKEND_CONNECT_SECONDS_MAX, BACKEND_CONNECTIONS_MAX, BACKEND_QUEUE_DEFAULT,
-    BACKEND_QUEUE_MAX, BACKEND_QUEUE_SECONDS_DEFAULT, BACKEND_SLOW_START_SECONDS_MAX,
-    BACKEND_WEIGHT_MAX, BACKENDS_PER_PORT_MAX, CHECK_FALL_DEFAULT, CHECK_INTERVAL_SECONDS_DEFAULT,
-    CHECK_INTERVAL_SECONDS_MAX, CHECK_RISE_DEFAULT, CHECK_RISE_FALL_MAX,
-    CHECK_TIMEOUT_SECONDS_DEFAULT, HALF_CLOSE_SECONDS_DEFAULT, HOST_NAME_CHARS_MAX,
-    ONION_CHECK_SECONDS_DEFAULT, RESOLVE_SECONDS_DEFAULT, RESOLVE_SECONDS_MAX,
-    STREAM_IDLE_SECONDS_MAX,
+    ALLOWED_NAMES_MAX, BACKEND_CONNECT_SECONDS_MAX, BACKEND_CONNECTIONS_MAX, BACKEND_QUEUE_MAX,
+    BACKEND_SLOW_START_SECONDS_MAX, BACKEND_WEIGHT_MAX, BACKENDS_PER_PORT_MAX,
+    CHECK_INTERVAL_SECONDS_DEFAULT, CHECK_INTERVAL_SECONDS_MAX, CHECK_RISE_FALL_MAX,
+    CHECK_TIMEOUT_SECONDS_DEFAULT, HOST_NAME_CHARS_MAX, ONION_CHECK_SECONDS_DEFAULT,
+    RESOLVE_SECONDS_MAX, STREAM_IDLE_SECONDS_MAX,
 };
 use crate::plane::config::{
     BackendAddress, BackendConfig, Balance, CheckConfig, CheckRequest, PortConfig, PortTarget,
@@ -64,7 +63,7 @@ fn port_number(text: &str) -> Option<u16> {
 
 /// `backends` or `hello`: one of the two.
 pub(super) fn check_target(raw: &RawPort, checker: &mut Checker<'_>) -> Option<PortTarget> {
-    let hello = raw.hello.as_ref().is_some_and(|typed| typed.value);
+    let hello = raw.hello().value();
     match (&raw.backends, hello) {
         (None, true) => Some(PortTarget::Hello),
         (Some(typed), true) => {
@@ -204,11 +203,11 @@ fn check_backend(
     let connections_max = raw.connections_max.as_ref();
     Some(BackendConfig {
         address,
-        weight: checker.number(raw.weight.as_ref(), 1..=BACKEND_WEIGHT_MAX, 1),
-        backup: raw.backup.as_ref().is_some_and(|typed| typed.value),
+        weight: checker.within(raw.weight(), 1..=BACKEND_WEIGHT_MAX),
+        backup: raw.backup().value(),
         connections_max: connections_max
             .map(|typed| checker.number(Some(typed), 1..=BACKEND_CONNECTIONS_MAX, 1)),
-        lane: check_choice(raw.lane.as_ref(), &LANES, checker).unwrap_or_default(),
+        lane: check_choice(&raw.lane().at, &LANES, checker).unwrap_or_default(),
     })
 }
 
@@ -219,73 +218,44 @@ pub(super) fn check_port(
     target: PortTarget,
     checker: &mut Checker<'_>,
 ) -> PortConfig {
-    let seconds = |typed: Option<&At<i64>>, range, default, checker: &mut Checker<'_>| {
-        Duration::from_secs(checker.number::<u64>(typed, range, default))
-    };
+    let seconds =
+        |key, range, checker: &mut Checker<'_>| Duration::from_secs(checker.within(key, range));
     let timeouts = 1..=BACKEND_CONNECT_SECONDS_MAX;
     let far = target.is_far();
     PortConfig {
         virtual_first,
         virtual_last,
-        connect_timeout: seconds(
+        connect_timeout: Duration::from_secs(checker.number(
             raw.connect_timeout_s.as_ref(),
             timeouts.clone(),
             target.connect_timeout().as_secs(),
-            checker,
-        ),
-        balance: check_choice(raw.balance.as_ref(), &Balance::NAMES, checker).unwrap_or_default(),
+        )),
+        balance: check_choice(&raw.balance().at, &Balance::NAMES, checker).unwrap_or_default(),
         check: raw.check.as_ref().map(|raw| check_check(raw, far, checker)),
-        queue_max: checker.number(
-            raw.queue_max.as_ref(),
-            0..=BACKEND_QUEUE_MAX,
-            BACKEND_QUEUE_DEFAULT,
-        ),
-        queue_timeout: seconds(
-            raw.queue_timeout_s.as_ref(),
-            timeouts,
-            BACKEND_QUEUE_SECONDS_DEFAULT,
-            checker,
-        ),
-        idle_timeout: match seconds(
-            raw.idle_timeout_s.as_ref(),
-            0..=STREAM_IDLE_SECONDS_MAX,
-            0,
-            checker,
-        ) {
+        queue_max: checker.within(raw.queue_max(), 0..=BACKEND_QUEUE_MAX),
+        queue_timeout: seconds(raw.queue_timeout_s(), timeouts, checker),
+        idle_timeout: match seconds(raw.idle_timeout_s(), 0..=STREAM_IDLE_SECONDS_MAX, checker) {
             Duration::ZERO => None,
             longest => Some(longest),
         },
         half_close_timeout: seconds(
-            raw.half_close_timeout_s.as_ref(),
+            raw.half_close_timeout_s(),
             1..=STREAM_IDLE_SECONDS_MAX,
-            HALF_CLOSE_SECONDS_DEFAULT,
             checker,
         ),
-        slow_start: seconds(
-            raw.slow_start_s.as_ref(),
-            0..=BACKEND_SLOW_START_SECONDS_MAX,
-            0,
-            checker,
-        ),
-        resolve_interval: seconds(
-            raw.resolve_interval_s.as_ref(),
-            1..=RESOLVE_SECONDS_MAX,
-            RESOLVE_SECONDS_DEFAULT,
-            checker,
-        ),
-        proxy_protocol: check_choice(raw.proxy_protocol.as_ref(), &PROXY_PROTOCOLS, checker)
-            .flatten(),
+        slow_start: seconds(raw.slow_start_s(), 0..=BACKEND_SLOW_START_SECONDS_MAX, checker),
+        resolve_interval: seconds(raw.resolve_interval_s(), 1..=RESOLVE_SECONDS_MAX, checker),
+        proxy_protocol: check_choice(&raw.proxy_protocol().at, &PROXY_PROTOCOLS, checker).flatten(),
         target,
     }
 }
 
-/// One of several words; `None` where none was typed, or a wrong one.
+/// One of several words; `None` for a wrong one.
 pub(super) fn check_choice<T: Copy>(
-    typed: Option<&At<String>>,
+    typed: &At<String>,
     choices: &[(&str, T)],
     checker: &mut Checker<'_>,
 ) -> Option<T> {
-    let typed = typed?;
     let found = choices.iter().find(|(word, _)| *word == typed.value);
     if found.is_none() {
         let words: Vec<String> = choices.iter().map(|(word, _)| format!("\"{word}\"")).collect();
@@ -302,13 +272,13 @@ fn check_check(raw: &RawCheck, far: bool, checker: &mut Checker<'_>) -> CheckCon
         false => (CHECK_INTERVAL_SECONDS_DEFAULT, CHECK_TIMEOUT_SECONDS_DEFAULT),
     };
     let kinds = [("tcp", false), ("http", true)];
-    let http = check_choice(raw.kind.as_ref(), &kinds, checker);
+    let http = raw.kind.as_ref().and_then(|typed| check_choice(typed, &kinds, checker));
     // A path is enough to say that HTTP is meant.
     let http = http.unwrap_or(raw.path.is_some() || raw.host.is_some());
     let request = match http {
         true => CheckRequest::Http {
-            path: check_text(raw.path.as_ref(), "/", |text| text.starts_with('/'), checker),
-            host: check_text(raw.host.as_ref(), "localhost", |text| !text.is_empty(), checker),
+            path: check_text(raw.path(), |text| text.starts_with('/'), checker),
+            host: check_text(raw.host(), |text| !text.is_empty(), checker),
         },
         false => {
             for typed in [&raw.path, &raw.host].into_iter().flatten() {
@@ -328,23 +298,21 @@ fn check_check(raw: &RawCheck, far: bool, checker: &mut Checker<'_>) -> CheckCon
         request,
         interval: Duration::from_secs(interval),
         timeout: Duration::from_secs(timeout),
-        rise: checker.number(raw.rise.as_ref(), times.clone(), CHECK_RISE_DEFAULT),
-        fall: checker.number(raw.fall.as_ref(), times, CHECK_FALL_DEFAULT),
+        rise: checker.within(raw.rise(), times.clone()),
+        fall: checker.within(raw.fall(), times),
     }
 }
 
 /// A text that goes into the request of a check as it is: printable ASCII without spaces.
 fn check_text(
-    typed: Option<&At<String>>,
-    default: &str,
+    KeyValue { at: typed, default }: KeyValue<String>,
     good: impl Fn(&str) -> bool,
     checker: &mut Checker<'_>,
 ) -> String {
-    let Some(typed) = typed else { return default.to_owned() };
     if !good(&typed.value) || !typed.value.bytes().all(|byte| byte.is_ascii_graphic()) {
         let reason = format!("\"{}\" cannot be asked for", typed.value.escape_debug());
         let fix = format!("write printable ASCII without spaces, as in \"{default}\"");
         checker.problems.push(typed.problem(reason, fix));
     }
-    typed.value.clone()
+    typed.value
 }

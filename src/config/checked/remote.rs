@@ -37,11 +37,11 @@ pub(super) fn check_remotes(raw: &RawService, checker: &mut Checker<'_>) -> Vec<
 
 /// How often they are looked at.
 pub(super) fn check_interval(raw: &RawService, checker: &mut Checker<'_>) -> RemoteInterval {
-    let default = RemoteInterval::default();
     let range = 1..=REMOTE_INTERVAL_SECONDS_MAX;
     let (least, most) = (&raw.remote_interval_min_s, &raw.remote_interval_max_s);
-    let min = checker.number(least.as_ref(), range.clone(), default.min.as_secs());
-    let max = checker.number(most.as_ref(), range, default.max.as_secs().max(min));
+    let min = checker.within(raw.remote_interval_min_s(), range.clone());
+    let default = raw.remote_interval_max_s().default.cast_unsigned();
+    let max = checker.number(most.as_ref(), range, default.max(min));
     if let Some(typed) = most
         && max < min
     {
@@ -60,7 +60,7 @@ pub(super) fn check_interval(raw: &RawService, checker: &mut Checker<'_>) -> Rem
 
 /// One of them.
 fn check_remote(raw: &RawRemote, number: usize, checker: &mut Checker<'_>) -> Option<RemoteConfig> {
-    let weight = checker.number(raw.weight.as_ref(), 1..=REMOTE_WEIGHT_MAX, 1);
+    let weight = checker.within(raw.weight(), 1..=REMOTE_WEIGHT_MAX);
     let Some(typed) = &raw.address else {
         let fix = "write address = \"<56 characters>.onion\"";
         checker.problems.push(raw.place.problem("the address is missing", fix));
@@ -82,7 +82,7 @@ fn check_remote(raw: &RawRemote, number: usize, checker: &mut Checker<'_>) -> Op
         }
     };
     remote.weight = weight;
-    remote.probe = raw.probe.as_ref().is_none_or(|typed| typed.value);
+    remote.probe = raw.probe().value();
     if let Some(name) = &raw.name {
         let long = name.value.chars().count() > SERVICE_NAME_CHARS_MAX;
         if name.value.is_empty() || long || name.value.chars().any(char::is_control) {

@@ -7,15 +7,14 @@ use std::time::Duration;
 use super::check::Checker;
 use super::port::check_choice;
 use super::remote::{check_interval, check_remotes};
-use super::{SERVICE_NAME_DEFAULT, Service, port};
+use super::{Service, port};
 use crate::config::keys::RawService;
 use crate::config::reader::At;
+use crate::config::value::KeyValue;
 use crate::limits::{
-    CIRCUIT_RATE_MAX, INTRO_DOS_BURST_DEFAULT, INTRO_DOS_MAX, INTRO_POINTS_DEFAULT,
-    INTRO_POINTS_MAX, INTRO_POINTS_PER_INSTANCE_DEFAULT, PORTS_PER_SERVICE_MAX,
-    SERVICE_NAME_CHARS_MAX, STREAMS_PER_CIRCUIT_DEFAULT, STREAMS_PER_CIRCUIT_MAX,
-    THEFT_CHECK_SECONDS_DEFAULT, THEFT_CHECK_SECONDS_MAX, THEFT_CHECK_SECONDS_MIN,
-    VERIFY_SECONDS_MAX, VERIFY_SECONDS_MIN,
+    CIRCUIT_RATE_MAX, INTRO_DOS_BURST_DEFAULT, INTRO_DOS_MAX, INTRO_POINTS_MAX,
+    PORTS_PER_SERVICE_MAX, SERVICE_NAME_CHARS_MAX, STREAMS_PER_CIRCUIT_MAX,
+    THEFT_CHECK_SECONDS_MAX, THEFT_CHECK_SECONDS_MIN, VERIFY_SECONDS_MAX, VERIFY_SECONDS_MIN,
 };
 use crate::onion::config::{IntroDos, ServiceSettings};
 use crate::plane::config::{CircuitLimits, OverLimit, PortConfig, Rate};
@@ -39,26 +38,17 @@ impl Service {
 
 /// Check one `[[service]]`; `None` where a problem left nothing to go on with.
 pub(super) fn check_service(raw: &RawService, checker: &mut Checker<'_>) -> Option<Service> {
-    let name = check_name(raw.name.as_ref(), checker);
-    let intro_points_per_instance = checker.number(
-        raw.intro_points_per_instance.as_ref(),
-        1..=INTRO_POINTS_MAX,
-        INTRO_POINTS_PER_INSTANCE_DEFAULT,
-    );
-    let intro_points_max =
-        checker.number(raw.intro_points_max.as_ref(), 1..=INTRO_POINTS_MAX, INTRO_POINTS_DEFAULT);
+    let name = check_name(&raw.name().at, checker);
+    let intro_points_per_instance =
+        checker.within(raw.intro_points_per_instance(), 1..=INTRO_POINTS_MAX);
+    let intro_points_max = checker.within(raw.intro_points_max(), 1..=INTRO_POINTS_MAX);
     let verify = VERIFY_SECONDS_MIN..=VERIFY_SECONDS_MAX;
-    let verify_interval = check_interval_or_0(raw.verify_interval_s.as_ref(), verify, 0, checker);
+    let verify_interval = check_interval_or_0(raw.verify_interval_s(), verify, checker);
     let theft = THEFT_CHECK_SECONDS_MIN..=THEFT_CHECK_SECONDS_MAX;
-    let default = THEFT_CHECK_SECONDS_DEFAULT;
-    let theft_check_interval =
-        check_interval_or_0(raw.theft_check_s.as_ref(), theft, default, checker);
+    let theft_check_interval = check_interval_or_0(raw.theft_check_s(), theft, checker);
     let intro_dos = check_intro_dos(raw, checker);
-    let streams_per_circuit_max = checker.number(
-        raw.streams_per_circuit_max.as_ref(),
-        1..=STREAMS_PER_CIRCUIT_MAX,
-        STREAMS_PER_CIRCUIT_DEFAULT,
-    );
+    let streams_per_circuit_max =
+        checker.within(raw.streams_per_circuit_max(), 1..=STREAMS_PER_CIRCUIT_MAX);
     let circuit_limits = CircuitLimits {
         // By default the circuit's own limit is enough, which only circuits of instances have.
         streams_max: raw.streams_per_circuit_max.as_ref().map(|_| streams_per_circuit_max),
@@ -72,8 +62,8 @@ pub(super) fn check_service(raw: &RawService, checker: &mut Checker<'_>) -> Opti
             raw.bytes_per_circuit_burst.as_ref(),
             checker,
         ),
-        over: check_choice(raw.over_limit.as_ref(), &OVER_LIMIT, checker).unwrap_or_default(),
-        allow_unknown_ports: raw.allow_unknown_ports.as_ref().is_some_and(|typed| typed.value),
+        over: check_choice(&raw.over_limit().at, &OVER_LIMIT, checker).unwrap_or_default(),
+        allow_unknown_ports: raw.allow_unknown_ports().value(),
     };
     let (each, all) = (intro_points_per_instance, intro_points_max);
     if each > all {
@@ -89,7 +79,7 @@ pub(super) fn check_service(raw: &RawService, checker: &mut Checker<'_>) -> Opti
     let settings = ServiceSettings {
         intro_points_per_instance,
         intro_points_max,
-        distinct_descriptors: raw.distinct_descriptors.as_ref().is_none_or(|typed| typed.value),
+        distinct_descriptors: raw.distinct_descriptors().value(),
         verify_interval,
         theft_check_interval,
         intro_dos,
@@ -114,16 +104,11 @@ fn check_credentials(raw: &RawService, checker: &mut Checker<'_>) -> Option<Path
 
 /// An interval within its bounds, or 0: never without a command.
 fn check_interval_or_0(
-    typed: Option<&At<i64>>,
+    key: KeyValue<i64>,
     range: RangeInclusive<u64>,
-    default: u64,
     checker: &mut Checker<'_>,
 ) -> Option<Duration> {
-    let seconds = match typed {
-        Some(typed) if typed.value == 0 => 0,
-        typed => checker.number(typed, range, default),
-    };
-    (seconds > 0).then(|| Duration::from_secs(seconds))
+    (key.at.value != 0).then(|| Duration::from_secs(checker.within(key, range)))
 }
 
 /// What follows when a circuit goes over a limit.
@@ -150,8 +135,7 @@ fn check_rate(
 }
 
 /// A name is part of file names in the state directory, so it is kept simple.
-fn check_name(typed: Option<&At<String>>, checker: &mut Checker<'_>) -> String {
-    let Some(typed) = typed else { return SERVICE_NAME_DEFAULT.to_owned() };
+fn check_name(typed: &At<String>, checker: &mut Checker<'_>) -> String {
     let name = &typed.value;
     let simple = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
     let good = !name.is_empty()
