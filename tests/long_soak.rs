@@ -32,8 +32,11 @@ const SAMPLE_SECONDS: u64 = 15;
 const GROWTH_BYTES_MAX: u64 = 8_000_000;
 /// Growth of the number of descriptors: links, and what is open by chance.
 const GROWTH_DESCRIPTORS_MAX: u64 = 8;
-/// Tasks that are left once the clients have gone: circuits that are there by chance.
+/// Tasks that are left once the clients have gone, beside those of [`spare_circuits`]: circuits
+/// that are there by chance.
 const GROWTH_TASKS_MAX: u64 = 60;
+/// The log level at which arti tells of the circuits that it builds in advance.
+const LOG_LEVEL: &str = "warn,rustbalance=info,tor_netdir=error,tor_circmgr::hspool=debug";
 
 /// What was sent, and what came of it.
 #[derive(Default)]
@@ -89,6 +92,17 @@ impl Sample {
             tasks: of(|one| one.tasks),
         }
     }
+}
+
+/// How many circuits arti keeps in advance, at most, as its log shows; each is a task. A pool that
+/// clients have emptied doubles, from 4 up to 512 circuits, and closes none when the clients leave
+/// (`hspool/pool.rs` in tor-circmgr).
+fn spare_circuits(log: &str) -> u64 {
+    let launched = |line: &str| {
+        let (_, counts) = line.split_once("launching ").filter(|_| line.contains("GUARDED"))?;
+        Some(counts.split(' ').filter_map(|word| word.parse::<u64>().ok()).sum::<u64>())
+    };
+    log.lines().filter_map(launched).max().expect("arti builds in advance").next_power_of_two()
 }
 
 /// A backend that answers with the hash of what it was sent, once that is all there: a stream of
@@ -192,7 +206,9 @@ fn memory_descriptors_and_tasks_stay_as_they_are_under_mixed_load() {
     let service_lines =
         format!("[[service.port]]\nvirtual = 81\nbackends = [\"{}\"]\n", hashing_backend());
     let backends = vec![nginx.address.to_string()];
-    let service = Service::start(&lab, &Spec { backends, service_lines, ..Spec::default() });
+    let top_lines = format!("log.level = {LOG_LEVEL:?}");
+    let spec = Spec { backends, service_lines, top_lines, ..Spec::default() };
+    let service = Service::start(&lab, &spec);
     let (counts, over) = (Counts::default(), AtomicBool::new(false));
     let mut samples = Vec::new();
     std::thread::scope(|scope| {
@@ -225,12 +241,24 @@ fn memory_descriptors_and_tasks_stay_as_they_are_under_mixed_load() {
     let grown = |late: u64, early: u64| late.saturating_sub(early);
     assert!(grown(late.memory_bytes, early.memory_bytes) <= GROWTH_BYTES_MAX, "memory");
     assert!(grown(late.descriptors, early.descriptors) <= GROWTH_DESCRIPTORS_MAX, "descriptors");
-    // While clients come, there are as many as circuits, which a busy machine has more of.
-    let few = samples[0].tasks + GROWTH_TASKS_MAX;
     // Relays tell of the end of a circuit only with other cells.
     let _stirring = client.stirring(lab.relays()).expect("tor answers");
-    wait_until("the tasks of all clients end", 300, || {
-        (Sample::take(&service).tasks <= few).then_some(())
-    })
-    .unwrap_or_else(|error| panic!("{error}: {:?}", Sample::take(&service)));
+    wait_for_tasks_to_end(&service, samples[0].tasks);
+}
+
+/// Wait until the clients' circuits have closed, and about as many tasks are left as `at_first`.
+/// While clients come, there are as many as circuits, which a busy machine has more of.
+fn wait_for_tasks_to_end(service: &Service, at_first: u64) {
+    let spare = spare_circuits(&service.log());
+    let few = at_first + spare + GROWTH_TASKS_MAX;
+    let ended = wait_until("the tasks of all clients end", 300, || {
+        (Sample::take(service).tasks <= few).then_some(())
+    });
+    let clients = service.status()["services"][0]["instances"][0]["rendezvous_open"].clone();
+    println!(
+        "{at_first} tasks at first; now {:?}, with up to {spare} spare circuits and {clients} of \
+         clients",
+        Sample::take(service)
+    );
+    ended.expect("no task is left of a client");
 }
