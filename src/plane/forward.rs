@@ -56,7 +56,7 @@ enum Side {
 
 /// Where a direction stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
+enum ForwardPhase {
     /// It carries bytes.
     Open,
     /// The source is done.
@@ -64,9 +64,9 @@ enum Phase {
 }
 
 /// One direction.
-struct Direction {
+struct ForwardDirection {
     /// Where it stands.
-    phase: Phase,
+    phase: ForwardPhase,
     /// What was received and is not sent yet; never empty.
     held: Option<Buffer>,
     /// A pipe with bytes in it, or about to be filled.
@@ -79,11 +79,11 @@ struct Direction {
     wrote: bool,
 }
 
-impl Direction {
+impl ForwardDirection {
     /// A direction that begins with these bytes.
-    fn new(held: Option<Buffer>) -> Direction {
-        let phase = Phase::Open;
-        Direction { phase, held, pipe: None, full: 0, never_splice: false, wrote: false }
+    fn new(held: Option<Buffer>) -> ForwardDirection {
+        let phase = ForwardPhase::Open;
+        ForwardDirection { phase, held, pipe: None, full: 0, never_splice: false, wrote: false }
     }
 
     /// Make what progress can be made; ready when the source is done and the sink was told. The
@@ -97,7 +97,7 @@ impl Direction {
         last: bool,
     ) -> Poll<Result<(), Side>> {
         for _ in 0..limits::RELAY_TURNS_MAX {
-            if self.phase == Phase::Closed {
+            if self.phase == ForwardPhase::Closed {
                 return Poll::Ready(Ok(()));
             }
             if let Some(held) = &mut self.held {
@@ -136,7 +136,7 @@ impl Direction {
                         // The failure of a sink that is gone is noticed when the sink is read.
                         let _ = sink.shutdown_write();
                     }
-                    self.phase = Phase::Closed;
+                    self.phase = ForwardPhase::Closed;
                 }
                 Some(length) => *moved += length,
                 None => {}
@@ -207,9 +207,9 @@ struct Forward {
     /// The backend.
     backend: KernelSocket,
     /// From the client.
-    inward: Direction,
+    inward: ForwardDirection,
     /// To the client.
-    outward: Direction,
+    outward: ForwardDirection,
     /// Where bytes are counted.
     meter: Meter,
     /// How long it may be without bytes.
@@ -236,8 +236,8 @@ pub(super) async fn forward(
     let mut forward = Forward {
         client,
         backend,
-        inward: Direction::new(preface),
-        outward: Direction::new(None),
+        inward: ForwardDirection::new(preface),
+        outward: ForwardDirection::new(None),
         meter,
         patience,
         half: false,
@@ -251,7 +251,7 @@ pub(super) async fn forward(
         for (direction, sink) in
             [(&forward.outward, &forward.client), (&forward.inward, &forward.backend)]
         {
-            if direction.phase == Phase::Open {
+            if direction.phase == ForwardPhase::Open {
                 // A unix socket has no reset.
                 let _ = SockRef::from(sink).set_linger(Some(Duration::ZERO));
             }
@@ -267,10 +267,10 @@ impl Forward {
     /// Make what progress can be made; ready when the stream is over.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<StreamOutcome> {
         let (mut from_client, mut to_client) = (0, 0);
-        let last = self.outward.phase == Phase::Closed;
+        let last = self.outward.phase == ForwardPhase::Closed;
         let inward = self.inward.poll(cx, &self.client, &self.backend, &mut from_client, last);
         // The backend may have answered and gone: its answer is read to its end.
-        let last = self.inward.phase == Phase::Closed;
+        let last = self.inward.phase == ForwardPhase::Closed;
         let outward = self.outward.poll(cx, &self.backend, &self.client, &mut to_client, last);
         let within = match (from_client, to_client) {
             (0, 0) => Ok(()),
@@ -294,7 +294,8 @@ impl Forward {
             (Poll::Ready(_), Poll::Ready(Ok(()))) => return Poll::Ready(StreamOutcome::Done),
             // The backend takes nothing any more, and may still answer.
             (Poll::Ready(Err(Side::Sink)), Poll::Pending) => {
-                self.inward = Direction { phase: Phase::Closed, ..Direction::new(None) };
+                self.inward =
+                    ForwardDirection { phase: ForwardPhase::Closed, ..ForwardDirection::new(None) };
             }
             _ => {}
         }
@@ -305,7 +306,8 @@ impl Forward {
 
     /// Ready when there were no bytes for too long.
     fn poll_timer(&mut self, cx: &mut Context<'_>, moved: bool) -> Poll<StreamOutcome> {
-        let half = (self.inward.phase, self.outward.phase) != (Phase::Open, Phase::Open);
+        let half =
+            (self.inward.phase, self.outward.phase) != (ForwardPhase::Open, ForwardPhase::Open);
         if half && !self.half {
             // The time of a half-closed stream begins here.
             (self.half, self.idle) = (true, Some(Idle::new(self.patience.half_close)));

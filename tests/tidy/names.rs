@@ -10,13 +10,11 @@ use crate::tree::{File, Tree};
 const ONE_CONCEPT: &[&str] = &[
     "Cluster",
     "DescriptorStatus",
-    "Direction",
     "Frontend",
     "Grant",
     "Hydra",
     "HydraMode",
     "Instance",
-    "Phase",
     "Reader",
     "RouletteLevel",
     "Service",
