@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::admin::{self, check_admin};
 use super::cluster::check_cluster;
-use super::hydra::check_hydra;
+use super::hydra::{check_hydra, join_thresholds};
 use super::service::{CLUSTERS_KEY, check_service};
 use super::{Config, InstanceCount, Log, LogFormat, Service, StackCount, Turbo, Vault, listen};
 use crate::config::address;
@@ -107,7 +107,11 @@ impl Checker<'_> {
 }
 
 /// Check a whole file; `None` where a problem left nothing to go on with.
-pub(super) fn check(raw: RawConfig, file: &Path, problems: &mut Vec<Problem>) -> Option<Config> {
+pub(super) fn check(
+    mut raw: RawConfig,
+    file: &Path,
+    problems: &mut Vec<Problem>,
+) -> Option<Config> {
     // Absolute, so that what is printed means the same wherever it is read.
     let base = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
     let base = base.parent().map(Path::to_owned).unwrap_or_default();
@@ -137,6 +141,7 @@ pub(super) fn check(raw: RawConfig, file: &Path, problems: &mut Vec<Problem>) ->
     let remotes = raw.services.iter().all(|service| !service.remotes.is_empty());
     let elsewhere = ctor.instances > 0 || remotes;
     let turbo = check_turbo(&raw.turbo, !raw.services.is_empty(), elsewhere, &mut checker);
+    join_thresholds(&mut raw, &mut checker);
     let hydra = check_hydra(&raw.hydra, turbo.as_ref(), &mut checker);
     let vault = check_vault(&raw.vault, &mut checker);
     let cluster = check_cluster(&raw.cluster, &mut checker);

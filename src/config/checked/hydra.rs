@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::check::Checker;
 use super::{InstanceCount, Turbo};
-use crate::config::keys::RawHydra;
+use crate::config::keys::{RawConfig, RawHydra};
 use crate::config::reader::At;
 use crate::config::value::KeyValue;
 use crate::limits::{
@@ -76,6 +76,25 @@ pub(super) fn check_mode(typed: &At<String>, checker: &mut Checker<'_>) -> Hydra
         checker.problems.push(typed.problem(reason, "write \"off\", \"manual\" or \"auto\""));
         HydraMode::Manual
     })
+}
+
+/// Move the thresholds that `[cluster.hydra]` has to `[hydra]`: a process looks for floods once,
+/// for its instances and as a node.
+pub(super) fn join_thresholds(raw: &mut RawConfig, checker: &mut Checker<'_>) {
+    let (own, nodes) = (&mut raw.hydra, &mut raw.cluster.hydra);
+    for (own, nodes) in [
+        (&mut own.rate_factor, nodes.rate_factor.take()),
+        (&mut own.rate_floor, nodes.rate_floor.take()),
+        (&mut own.harm_percent, nodes.harm_percent.take()),
+        (&mut own.hold_s, nodes.hold_s.take()),
+    ] {
+        let Some(nodes) = nodes else { continue };
+        let own = own.get_or_insert_with(|| nodes.clone());
+        if own.value != nodes.value {
+            let reason = format!("{} is {}, and a node has one threshold", own.key, own.value);
+            checker.problems.push(nodes.problem(reason, "remove one of the two"));
+        }
+    }
 }
 
 /// `[hydra]`, beside `[turbo]` where that makes sense.

@@ -81,7 +81,7 @@ table! {
         /// `"auto"`: one of them takes the place of a node whose introduction points are flooded,
         /// where that node cannot help itself. `"manual"`: only at an order.
         ///
-        /// `[hydra]` says what a flood is.
+        /// A node is flooded when one of its instances is.
         mode: Text = text("manual"), Restart,
             |config| word(&HydraMode::ALL, &config.cluster.hydra.mode);
 
@@ -90,6 +90,18 @@ table! {
         /// has just begun counts anew.
         swaps_per_hour: Number = number(HYDRA_SWAPS_PER_HOUR_DEFAULT as u64), Restart,
             |config| config.cluster.hydra.swaps_per_hour;
+
+        /// `rate_factor` of `[hydra]`, which may be written here instead.
+        rate_factor: Number = unset("that of `[hydra]`", "8"), Reload, |_| Shown::Nothing;
+
+        /// `rate_floor` of `[hydra]`, which may be written here instead.
+        rate_floor: Number = unset("that of `[hydra]`", "5"), Reload, |_| Shown::Nothing;
+
+        /// `harm_percent` of `[hydra]`, which may be written here instead.
+        harm_percent: Number = unset("that of `[hydra]`", "50"), Reload, |_| Shown::Nothing;
+
+        /// `hold_s` of `[hydra]`, which may be written here instead.
+        hold_s: Number = unset("that of `[hydra]`", "5"), Reload, |_| Shown::Nothing;
     }
 }
 

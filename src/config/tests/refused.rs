@@ -152,3 +152,13 @@ fn instances_stand_by_only_beside_others_of_this_process() {
     let found = problem(&ctor, 8, "hydra.standby");
     assert!(found.contains("no instance in this process"), "{found}");
 }
+
+#[test]
+fn a_threshold_of_a_flood_stands_in_either_table_and_has_one_value() {
+    let text = format!("{MINIMAL}[cluster.hydra]\nrate_floor = 7\n");
+    assert_eq!(good(&text).hydra.rate_floor, 7);
+    good(&format!("{text}[hydra]\nrate_floor = 7\n"));
+    let found = problem(&format!("{text}[hydra]\nrate_floor = 8\n"), 6, "cluster.hydra.rate_floor");
+    assert!(found.contains("hydra.rate_floor is 8"), "{found}");
+    problem(&format!("{text}hold_s = 0\n"), 7, "cluster.hydra.hold_s");
+}
