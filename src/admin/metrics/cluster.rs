@@ -2,7 +2,7 @@
 
 use super::family::Measure::{Seconds, Things};
 use super::family::{Family, counter, gauge};
-use super::services::HYDRA_STATES;
+use super::services::{HYDRA_MODES, HYDRA_STATES, minute};
 use crate::admin::status::NodeState;
 
 /// See the module.
@@ -86,6 +86,26 @@ pub(super) static FAMILIES: &[Family] = &[
         |status, out| {
             let inside = status.cluster.iter().filter(|cluster| cluster.member.is_some());
             inside.for_each(|cluster| out.state(&[], HYDRA_STATES, &cluster.hydra.state));
+        },
+    ),
+    gauge(
+        "cluster_hydra_mode",
+        Things,
+        &["mode"],
+        "Whether a flooded node is replaced by itself: 1 for the current mode.",
+        |status, out| {
+            let inside = status.cluster.iter().filter(|cluster| cluster.member.is_some());
+            inside.for_each(|cluster| out.state(&[], HYDRA_MODES, &cluster.hydra.mode));
+        },
+    ),
+    gauge(
+        "cluster_hydra_last_swap_timestamp",
+        Seconds,
+        &[],
+        "When this node last saw a node replaced, in seconds since 1970, to the minute.",
+        |status, out| {
+            let hydra = status.cluster.as_ref().map(|cluster| &cluster.hydra);
+            out.known(&[], hydra.and_then(|hydra| minute(hydra.last_swap_at.as_deref()?)));
         },
     ),
     counter(

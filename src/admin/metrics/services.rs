@@ -3,8 +3,8 @@
 use super::family::Measure::{Bytes, Seconds, Things};
 use super::family::{Family, MetricValue, Samples, counter, gauge};
 use crate::admin::status::{
-    DescriptorStatus, HydraState, KeysState, ProcessStatus, RouletteLevel, RouletteState,
-    ServiceState,
+    DescriptorStatus, HydraMode, HydraState, KeysState, ProcessStatus, RouletteLevel,
+    RouletteState, ServiceState,
 };
 use crate::base::clock::unix_seconds;
 
@@ -26,6 +26,10 @@ pub(super) const HYDRA_STATES: &[(HydraState, &str)] = &[
     (HydraState::All, "all"),
     (HydraState::Exhausted, "exhausted"),
 ];
+
+/// Who replaces a flooded instance or node, in words.
+pub(super) const HYDRA_MODES: &[(HydraMode, &str)] =
+    &[(HydraMode::Off, "off"), (HydraMode::Manual, "manual"), (HydraMode::Auto, "auto")];
 
 /// States of the draws, in words.
 const ROULETTE_STATES: &[(RouletteState, &str)] = &[
@@ -147,6 +151,27 @@ pub(super) static FAMILIES: &[Family] = &[
         &["service"],
         "How often a standby took the place of another instance in the descriptors.",
         |status, out| out.services(status, |one| Some(one.hydra.swaps_total)),
+    ),
+    gauge(
+        "hydra_mode",
+        Things,
+        &["service", "mode"],
+        "Whether a flooded instance is replaced by itself: 1 for the current mode.",
+        |status, out| out.service_states(status, HYDRA_MODES, |one| &one.hydra.mode),
+    ),
+    gauge(
+        "hydra_last_swap_timestamp",
+        Seconds,
+        &["service"],
+        "When an instance was last replaced, in seconds since 1970, to the minute.",
+        |status, out| out.services(status, |one| minute(one.hydra.last_swap_at.as_deref()?)),
+    ),
+    gauge(
+        "roulette_next_draw_timestamp",
+        Seconds,
+        &["service"],
+        "When other nodes are drawn at the latest, in seconds since 1970, to the minute.",
+        |status, out| out.services(status, |one| minute(one.roulette.next_at.as_deref()?)),
     ),
     gauge(
         "roulette_state",
@@ -271,7 +296,7 @@ pub(super) static FAMILIES: &[Family] = &[
 
 /// The minute of a time. HSDirs see when a descriptor comes, to the second, and its revision
 /// counter: with either of these the metrics would tell which onion address they are of.
-fn minute(text: &str) -> Option<u64> {
+pub(super) fn minute(text: &str) -> Option<u64> {
     unix_seconds(text).map(|seconds| seconds / 60 * 60)
 }
 

@@ -85,7 +85,10 @@ fn full() -> Value {
         "accepted_total": 1, "headers_refused_total": 1, "handed_off_total": 1,
         "handoff_full_total": 1, "streams_open": 1, "streams_total": 1, "streams_refused_total": 1,
         "bytes_in_total": 1, "bytes_out_total": 1 }]);
+    document["cluster"]["hydra"]["last_swap_at"] = json!("2026-01-01T00:10:00Z");
     let service = &mut document["services"][0];
+    service["hydra"]["last_swap_at"] = json!("2026-01-01T00:20:00Z");
+    service["roulette"]["next_at"] = json!("2026-01-01T00:30:00Z");
     let mut here = service["instances"][0].clone();
     (here["engine"], here["core"]) = (json!("arti"), json!(0));
     here["role"] = json!("named");

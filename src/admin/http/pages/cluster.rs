@@ -4,6 +4,7 @@ use std::time::SystemTime;
 
 use maud::{Markup, html};
 
+use super::service::swaps;
 use super::token;
 use super::words::{Tone, UNKNOWN, ahead, count, cut, known, state};
 use crate::admin::status::{
@@ -54,7 +55,9 @@ pub(super) fn nodes(status: &ProcessStatus, csrf: &str, now: SystemTime) -> Mark
                     tbody { @for one in &cluster.members { (node(one)) } }
                 }
             }
-            (flood(&cluster.hydra))
+            @let hydra = &cluster.hydra;
+            (flood(hydra))
+            (swaps(hydra.mode, hydra.swaps_total, hydra.last_swap_at.as_deref(), now))
             @if let Some(service) = status.services.first() {
                 (roulette(&service.roulette, csrf, now))
             }
@@ -90,7 +93,7 @@ fn roulette(roulette: &RouletteStatus, csrf: &str, now: SystemTime) -> Markup {
                 RouletteState::PoolTooSmall => "There are too few nodes, so all are named.",
                 RouletteState::PutOff => "The next draw waits for nodes with introduction points.",
                 RouletteState::Running => {
-                    "Named now: " (cut(&roulette.named.join(", ")))
+                    "Epoch " (roulette.epoch) ". Named now: " (cut(&roulette.named.join(", ")))
                     @if let Some(next) = &roulette.next_at { ", others " (ahead(next, now)) }
                     ". Relays that have seen its circuits today: " (roulette.relays_today) "."
                 },

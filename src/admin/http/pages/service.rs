@@ -4,11 +4,11 @@ use std::time::SystemTime;
 
 use maud::{Markup, html};
 
-use super::words::{Tone, UNKNOWN, ahead, count, cut, known, pace, plural, state};
+use super::words::{Tone, UNKNOWN, ago, ahead, count, cut, known, pace, plural, state};
 use super::{PageView, charts, descriptor, token, turbo};
 use crate::admin::status::{
-    Engine, HydraState, HydraStatus, InstanceRole, InstanceState, InstanceStatus, KeysKind,
-    KeysState, Protection, ServiceState, ServiceStatus, VaultStatus,
+    Engine, HydraMode, HydraState, HydraStatus, InstanceRole, InstanceState, InstanceStatus,
+    KeysKind, KeysState, Protection, ServiceState, ServiceStatus, VaultStatus,
 };
 use crate::limits;
 use crate::plane::status::{BackendState, BackendStatus};
@@ -34,7 +34,7 @@ pub(super) fn sections(view: &PageView<'_>, csrf: &str, now: SystemTime) -> Mark
                     div .columns {
                         @let many = service.instances.len() > ROWS_BESIDE_MAX;
                         div {
-                            (instances(view, service, csrf))
+                            (instances(view, service, csrf, now))
                             @if !many { (backends(service, csrf)) }
                         }
                         div {
@@ -102,10 +102,14 @@ fn keys(vault: &VaultStatus, now: SystemTime) -> Markup {
 }
 
 /// The instances, a row each.
-fn instances(view: &PageView<'_>, service: &ServiceStatus, csrf: &str) -> Markup {
+fn instances(view: &PageView<'_>, service: &ServiceStatus, csrf: &str, now: SystemTime) -> Markup {
+    let hydra = &service.hydra;
     html! {
         h3 { "Instances" }
-        (flood(&service.hydra))
+        (flood(hydra))
+        @if uses_hydra(hydra) {
+            (swaps(hydra.mode, hydra.swaps_total, hydra.last_swap_at.as_deref(), now))
+        }
         @if service.instances.is_empty() {
             p .quiet { "None yet." }
         } @else {
@@ -134,6 +138,27 @@ fn instances(view: &PageView<'_>, service: &ServiceStatus, csrf: &str) -> Markup
     }
 }
 
+/// Whether Hydra's figures are worth their room: an instance stands by, is flooded or was replaced.
+fn uses_hydra(hydra: &HydraStatus) -> bool {
+    !hydra.standby.is_empty() || hydra.state != HydraState::Calm || hydra.swaps_total > 0
+}
+
+/// Hydra's mode, and its swaps so far: of instances, or of nodes.
+pub(super) fn swaps(mode: HydraMode, total: u64, last: Option<&str>, now: SystemTime) -> Markup {
+    let mode = match mode {
+        HydraMode::Off => "off",
+        HydraMode::Manual => "manual",
+        HydraMode::Auto => "auto",
+    };
+    html! {
+        p .quiet {
+            "Hydra: " (mode) ". Swaps: " (count(total))
+            @if let Some(at) = last { ", the last " (ago(at, now)) }
+            "."
+        }
+    }
+}
+
 /// Whether instances are flooded, and what becomes of them.
 fn flood(hydra: &HydraStatus) -> Markup {
     let (tone, word) = match hydra.state {
@@ -150,6 +175,9 @@ fn flood(hydra: &HydraStatus) -> Markup {
 /// What an instance is to the descriptors, and the button that has a standby take its place.
 fn role(service: &ServiceStatus, one: &InstanceStatus, csrf: &str) -> Markup {
     html! {
+        @if let Some(usual) = one.baseline_per_second.filter(|_| uses_hydra(&service.hydra)) {
+            span .why { "baseline " (format!("{usual:.1}")) "\u{a0}introductions/s" }
+        }
         @match one.role {
             Some(InstanceRole::Standby) => span .why { "stands by" },
             Some(InstanceRole::Out) => span .why { "was replaced" },

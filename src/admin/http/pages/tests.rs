@@ -218,3 +218,17 @@ fn charts_show_what_was_noted() {
     assert!(page.contains("<b>1.50\u{a0}MB/s</b> to clients"), "{page}");
     assert!(page.contains("<td class=\"n\">500\u{a0}kB/s</td>"), "{page}");
 }
+
+#[test]
+fn hydras_figures_are_shown_once_an_instance_was_replaced() {
+    let mut status = status("plain", 1);
+    let page = |status: &ProcessStatus| {
+        live(&PageView { status, published: &[], history: &History::new(), events: &[] })
+    };
+    status.services[0].instances[0].baseline_per_second = Some(12.34);
+    assert!(!page(&status).contains("baseline"));
+    let hydra = &mut status.services[0].hydra;
+    (hydra.swaps_total, hydra.last_swap_at) = (2, Some("2026-01-01T00:00:00Z".to_owned()));
+    let page = page(&status);
+    assert!(page.contains("Swaps: 2, the last ") && page.contains("baseline 12.3"), "{page}");
+}
