@@ -16,6 +16,7 @@ mod service;
 #[expect(dead_code, reason = "shared with the end-to-end tests, which use all of it")]
 mod upgrading;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -235,6 +236,19 @@ fn moves_leave_hsdirs_to_ask_for_a_client_of_the_public_network() {
     assert!(requests.failed.len() <= 1, "{:#?}", requests.failed);
 }
 
+/// Whether the instance numbers that were `found` can be the nodes that were `drawn`. `numbers` has
+/// the nodes that each number can be, which are those of every draw that it was found in; if so,
+/// this draw narrows them. Descriptors of the epoch before never fit: it had other nodes.
+fn can_be(numbers: &mut BTreeMap<u64, Vec<usize>>, found: &BTreeSet<u64>, drawn: &[usize]) -> bool {
+    let narrowed = |number: &u64| {
+        let fits = |node: &usize| numbers.get(number).is_none_or(|nodes| nodes.contains(node));
+        let nodes: Vec<usize> = drawn.iter().copied().filter(fits).collect();
+        (!nodes.is_empty()).then_some((*number, nodes))
+    };
+    let all: Option<Vec<_>> = found.iter().map(narrowed).collect();
+    all.map(|all| numbers.extend(all)).is_some()
+}
+
 /// Proves that descriptors name the nodes that were drawn and no others, as the HSDirs have them,
 /// and that no client notices when others are.
 #[test]
@@ -251,18 +265,20 @@ fn in_thirty_epochs_of_roulette_no_request_fails() {
     let onion = [nodes[0].service.onion.clone()];
     let [requests] = while_asked(&onion, PACE, [&by_tor(&tor.client)], || {
         let epoch = || nodes[0].service.service_status()["roulette"]["epoch"].as_u64();
+        let mut numbers = vec![BTreeMap::new(); nodes.len()];
         for _ in 0..epochs {
             let now = epoch();
             let drawn = named(&nodes, 2);
             wait_until("HSDirs hold the points of the nodes that were drawn", 80, || {
                 let publisher = publisher_of(&nodes, 6);
-                // It knows its own points among them, and those of each other node.
                 let found = held(&nodes[publisher].service);
-                let is_as_drawn = found.contains(&0) == drawn.contains(&publisher);
-                (found.len() == 2 && is_as_drawn).then_some(())
+                // It knows its own points among them, and those of each other node by a number.
+                let is_as_drawn =
+                    found.len() == 2 && found.contains(&0) == drawn.contains(&publisher);
+                (is_as_drawn && can_be(&mut numbers[publisher], &found, &drawn)).then_some(())
             })
             .unwrap_or_else(|error| panic!("epoch {now:?}: {error}"));
-            wait_until("the next epoch", 120, || (epoch() != now).then_some(()))
+            wait_until("the next epoch", 160, || (epoch() != now).then_some(()))
                 .unwrap_or_else(|error| panic!("{error}\n{}", nodes[0].service.log()));
         }
     });
@@ -356,7 +372,7 @@ fn honest_clients_are_served_while_a_node_is_flooded() {
     let lab = Lab::shared(Size::Full).expect("a lab can be had");
     let tor = lab.client("honest").expect("a client starts");
     let arti = ArtiClient::start(&lab);
-    let hydra = "[cluster.hydra]\nstandby = 1\nmode = \"auto\"\n[hydra]\nrate_floor = 1\n";
+    let hydra = "[cluster.hydra]\nstandby = 1\nmode = \"auto\"\nrate_floor = 1\n";
     for (with_hydra, count, lines) in [(false, 3, ""), (true, 4, hydra)] {
         let more = Spec { turbo_lines: lines.to_owned(), ..Spec::default() };
         let (nodes, _kept) = cluster_with(&lab, &vec![Vec::new(); count], Keys::Copied, &more);

@@ -49,6 +49,9 @@ pub struct Naming {
     pub epoch: u64,
     /// Those that are named; none: all.
     pub named: Vec<Name32>,
+    /// Those that were named as the last epoch ended.
+    #[serde(default)]
+    pub last: Vec<Name32>,
     /// Those of the next epoch.
     pub next: Vec<Name32>,
     /// Those that were drawn since all have been.
@@ -66,22 +69,23 @@ impl Naming {
 
     /// Whether every list has its bound.
     pub(super) fn is_bounded(&self) -> bool {
-        let all = [&self.named, &self.next, &self.played];
+        let all = [&self.named, &self.last, &self.next, &self.played];
         all.into_iter().all(|list| list.len() <= CLUSTER_MEMBERS_MAX)
     }
 
     /// As the operator wants it: the same machines are named until the leader has others named, at
-    /// once. The level that holds already changes nothing.
-    pub fn at(&self, level: Level) -> Naming {
-        if self.level == Some(level) {
-            return self.clone();
+    /// once. The level that holds already, be it the `configured` one, causes no draw.
+    pub fn at(&self, level: Level, configured: Level) -> Naming {
+        if self.level.unwrap_or(configured) == level {
+            return Naming { level: Some(level), ..self.clone() };
         }
         Naming { level: Some(level), next: Vec::new(), played: Vec::new(), ..self.clone() }
     }
 
     /// A machine that stands by is named in this one's place, if one of the `able` has as many
-    /// introduction points or more: one of those with the fewest, so that others are left for the
-    /// places of larger ones. Where all of these are of the next epoch, they exchange their epochs.
+    /// introduction points or more: one from the deck, and of those one with the fewest, so that
+    /// others are left for the places of larger ones. Where all of these are of the next epoch,
+    /// they exchange their epochs.
     pub fn without(
         &self,
         machine: Name32,
@@ -98,7 +102,7 @@ impl Naming {
             if points.contains_key(&machine) { usize::MAX - count } else { count }
         };
         standby
-            .sort_by_key(|one| (!self.next.contains(one), fits(one), !self.played.contains(one)));
+            .sort_by_key(|one| (!self.next.contains(one), !self.played.contains(one), fits(one)));
         let heir = standby.pop()?;
         let mut now = Naming { swaps: self.swaps.saturating_add(1), ..self.clone() };
         now.named[at] = heir;
@@ -262,9 +266,7 @@ impl Dealer {
         let Pool { members, able, ready, flooded, points } = pool;
         let since = self.look(now, (naming, members), chance);
         self.is_put_off = false;
-        let members: &BTreeSet<Name32> = &self.there.keys().copied().collect();
-        self.unready.retain(|one, _| members.contains(one));
-        self.unready.extend(members.difference(ready).map(|one| (*one, now)));
+        let members = &self.note_ready(now, ready);
         let calm: BTreeSet<Name32> = able.difference(flooded).copied().collect();
         if let Some(replaced) = self.replace(now, naming, (&calm, flooded, points), chance) {
             return Some(replaced);
@@ -299,25 +301,35 @@ impl Dealer {
         played.retain(|one| members.contains(one));
         if !is_over {
             // There were too few when the epoch began.
-            let missing = draw.checked_sub(naming.named.len()).filter(|missing| *missing > 0)?;
-            let taken = [&naming.named[..], &naming.next].concat();
-            let more = deal(from, &mut played, &taken, missing, chance)?;
-            let named = [&naming.named[..], &more].concat();
-            return Some(Naming { named, played, ..naming.clone() });
+            let mut named = naming.named.clone();
+            let taken = [&naming.last[..], &naming.next].concat();
+            fill((&mut named, draw), &(&calm & ready), &mut played, &taken, chance);
+            return (named != naming.named).then(|| Naming { named, played, ..naming.clone() });
         }
-        let others =
-            |some: &BTreeSet<Name32>| some.iter().filter(|one| !naming.named.contains(one)).count();
-        let best = [&settled, &calm].into_iter().find(|some| others(some) >= draw).unwrap_or(from);
         // After an order, those that are named may be too many for others to come.
-        let before = if others(best) < draw { &[][..] } else { &naming.named };
-        // Without those that have died since they were drawn, are flooded, or are still late.
-        let mut named: Vec<Name32> =
-            naming.next.iter().filter(|one| best.contains(one)).take(draw).copied().collect();
-        let (taken, missing) = ([before, &named].concat(), draw - named.len());
-        named.extend(deal(best, &mut played, &taken, missing, chance)?);
+        let others = calm.iter().filter(|one| !naming.named.contains(one)).count();
+        let last = if is_first && others < draw { Vec::new() } else { naming.named.clone() };
+        // Flooded ones only where all are.
+        let mut named = Vec::new();
+        for best in [&settled, if calm.is_empty() { able } else { &calm }] {
+            let due = naming.next.iter().filter(|one| best.contains(one) && !named.contains(*one));
+            named.extend(due.take(draw - named.len()).copied().collect::<Vec<_>>());
+            fill((&mut named, draw), best, &mut played, &last, chance);
+        }
+        if named.is_empty() {
+            return None;
+        }
         let next = deal(from, &mut played, &named, draw, chance)?;
         self.is_put_off = false;
-        Some(Naming { epoch: naming.epoch + 1, named, next, played, ..naming.clone() })
+        Some(Naming { epoch: naming.epoch + 1, named, last, next, played, ..naming.clone() })
+    }
+
+    /// Note which members are not `ready`. Returns all members, with those that have just left.
+    fn note_ready(&mut self, now: Duration, ready: &BTreeSet<Name32>) -> BTreeSet<Name32> {
+        let members: BTreeSet<Name32> = self.there.keys().copied().collect();
+        self.unready.retain(|one, _| members.contains(one));
+        self.unready.extend(members.difference(ready).map(|one| (*one, now)));
+        members
     }
 
     /// Have a machine named in the place of one that is flooded; not where all are.
@@ -390,6 +402,22 @@ fn shuffled(all: impl Iterator<Item = Name32>, mut chance: &mut dyn CryptoRng) -
     let mut all: Vec<Name32> = all.collect();
     all.shuffle(&mut chance);
     all
+}
+
+/// Draw as many of the `able` as there are, none of those `taken`, until `draw` are `named`.
+fn fill(
+    (named, draw): (&mut Vec<Name32>, usize),
+    able: &BTreeSet<Name32>,
+    played: &mut Vec<Name32>,
+    taken: &[Name32],
+    chance: &mut dyn CryptoRng,
+) {
+    if named.len() >= draw {
+        return;
+    }
+    let taken = [taken, named].concat();
+    let count = able.iter().filter(|one| !taken.contains(one)).count().min(draw - named.len());
+    named.extend(deal(able, played, &taken, count, chance).unwrap_or_default());
 }
 
 /// Draw `count` machines of the `able`, none of those `taken`. At its end the deck is made anew,

@@ -117,14 +117,15 @@ impl LocalNode {
     /// descriptors that say so.
     pub(super) async fn swap(&self, name: &str) -> Result<(), OrderError> {
         let node = self.life.node()?;
+        let longest = Duration::from_secs(limits::CLUSTER_SWAP_SECONDS_MAX);
+        let until = tokio::time::Instant::now() + longest;
         let agreed = self.life.replace(name).await?;
         let accepted = async {
             while !self.is_published(&node, agreed, |onion| node.is_accepted(onion, agreed)) {
                 tokio::time::sleep(LOOK).await;
             }
         };
-        let longest = Duration::from_secs(limits::CLUSTER_SWAP_SECONDS_MAX);
-        tokio::time::timeout(longest, accepted).await.map_err(|_| OrderError::NotPublished)
+        tokio::time::timeout_at(until, accepted).await.map_err(|_| OrderError::NotPublished)
     }
 
     /// Whether new descriptors were announced after this place in the log, of every service that is

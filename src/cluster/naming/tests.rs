@@ -104,7 +104,7 @@ fn epochs_are_as_long_as_configured_or_a_tenth_longer_and_shorter_in_a_panic() {
     assert!(table.pass(&all, &all), "the first begins at once");
     let mut length = |level: Option<Level>| {
         if let Some(level) = level {
-            table.naming = table.naming.at(level);
+            table.naming = table.naming.at(level, Level::Calm);
             table.shortest = Duration::from_secs(298);
             table.turn(&all);
         }
@@ -176,34 +176,64 @@ fn flooded_machines_give_way_on_time_to_the_few_that_are_ready() {
 
 #[test]
 fn machines_that_come_and_go_break_no_epoch() {
-    for seed in 0..200 {
-        let mut table = Table::new(rules(2), seed);
-        let members = machines(8);
-        let mut able = members.clone();
-        for _ in 0..5000 {
-            let one = Name32([table.chance.random_range(0..8); 32]);
-            match table.chance.random_range(0..300) {
+    for seed in 0..252 {
+        let pool = 2 + (seed % 63) as u8;
+        let draw = 1 + (seed as usize * 7) % 16.min(usize::from(pool) / 2);
+        let mut table = Table::new(rules(draw), seed);
+        table.step = Duration::from_secs(60);
+        let members = machines(pool);
+        let (mut able, mut last) = (members.clone(), Vec::new());
+        for _ in 0..200 {
+            let one = Name32([table.chance.random_range(0..pool); 32]);
+            match table.chance.random_range(0..10) {
                 0 => drop(able.remove(&one)),
                 1..4 => drop(able.insert(one)),
                 _ => {}
             }
             let before = table.naming.clone();
             if table.pass(&members, &able) {
-                let named = &table.naming.named;
-                let is_new = |one: &&Name32| !before.named.contains(one);
-                let new = named.iter().filter(is_new).count();
-                assert!(named.iter().filter(is_new).all(|one| able.contains(one)));
-                assert_eq!(named.len(), 2.min(able.len() / 2));
-                let others = able.iter().filter(is_new).count();
-                match table.naming.epoch == before.epoch {
-                    true => assert_eq!(new, named.len() - before.named.len(), "some have come"),
-                    false => assert!(new == named.len() || others < named.len(), "{before:?}"),
+                let Naming { epoch, named, next, .. } = &table.naming;
+                match *epoch == before.epoch {
+                    true => assert!(named.starts_with(&before.named), "seed {seed}"),
+                    false => last.clone_from(&before.named),
                 }
+                let may_be = |one: &Name32| able.contains(one) && !last.contains(one);
+                let stays = |one: &Name32| *epoch == before.epoch && before.named.contains(one);
+                assert!(named.iter().all(|one| may_be(one) || stays(one)), "seed {seed}");
+                assert!(named.iter().all(|one| !next.contains(one)), "seed {seed}");
+                let waits = |one: &Name32| may_be(one) && !named.contains(one);
+                let is_left = able.iter().any(|one| waits(one) && !next.contains(one));
+                let most = draw.min(able.len() / 2);
+                assert!(named.len() == most || named.len() < most && !is_left, "seed {seed}");
             }
-            let found = table.naming.named.iter().any(|one| able.contains(one));
-            assert!(found || able.len() < 2, "{able:?} {:?}", table.naming);
+            let found = able.iter().any(|one| table.naming.names(*one));
+            assert!(found || able.len() < 2, "seed {seed}: {able:?} {:?}", table.naming);
         }
     }
+}
+
+#[test]
+fn a_draw_is_short_rather_than_flooded_and_is_filled_when_a_machine_has_healed() {
+    let all = machines(7);
+    let mut table = Table::new(rules(3), 1);
+    let first = table.turn(&all);
+    table.flooded = table.naming.next[..2].iter().copied().collect();
+    let second = table.turn(&all);
+    assert_eq!(second.len(), 2);
+    assert!(second.iter().all(|one| !table.flooded.contains(one) && !first.contains(one)));
+    table.naming.next.clone_from(&first);
+    assert!(!table.pass(&all, &all));
+    let healed = table.flooded.pop_first().expect("two are flooded");
+    assert!(table.pass(&all, &all) && table.naming.names(healed) && table.naming.epoch == 2);
+}
+
+#[test]
+fn an_order_for_the_configured_level_causes_no_draw() {
+    let all = machines(7);
+    let mut table = Table::new(rules(3), 1);
+    table.turn(&all);
+    table.naming = table.naming.at(Level::Calm, Level::Calm);
+    assert!(!table.pass(&all, &all));
 }
 
 #[test]
@@ -220,7 +250,8 @@ fn where_there_are_too_few_machines_all_are_named() {
     assert!(!table.dealer.is_put_off());
     // An upgrade takes one out of the cluster for a second.
     assert!(!table.pass(&machines(5), &machines(5)));
-    assert!(table.pass(&machines(6), &machines(6)) && table.naming.named.len() == 3);
+    table.pass(&machines(6), &machines(6));
+    assert_eq!((table.naming.epoch, table.turn(&machines(6)).len()), (2, 3));
     assert!((0..29).all(|_| !table.pass(&machines(5), &machines(5))));
     assert!(table.pass(&machines(5), &machines(5)) && table.naming.named.is_empty());
 }

@@ -2,15 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{MutexGuard, PoisonError};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use super::Node;
+use super::{LOOK, Node};
 use crate::cluster::clock;
 use crate::cluster::command::{Command, MemberId, Name32, Rejection};
 use crate::cluster::member::MemberError;
 use crate::cluster::naming::{Dealer, Kept, Level, Naming, PointCounts, Pool};
 use crate::cluster::protocol::{Report, Served};
 use crate::cluster::state::State;
+use crate::limits::HYDRA_UPLOADS_SECONDS_MAX;
 
 /// What this member has seen of the machines that the descriptors name.
 #[derive(Clone, Copy, Debug, Default)]
@@ -21,6 +22,9 @@ pub(super) struct SeenNaming {
     swap: Option<SeenSwap>,
     /// How many swaps there were.
     swaps: Option<u64>,
+    /// Where the log has the last change, and when that was new, by [`clock::now`]; `None` before
+    /// the first.
+    change: Option<(u64, Duration)>,
 }
 
 /// One machine was named in the place of another one.
@@ -37,6 +41,9 @@ impl SeenNaming {
     fn follow(&mut self, naming: &Naming, at: SystemTime) {
         if self.epoch.is_none_or(|(before, _)| before != naming.epoch) {
             self.epoch = Some((naming.epoch, at));
+        }
+        if self.change.map_or(0, |(before, _)| before) != naming.changed {
+            self.change = Some((naming.changed, clock::now()));
         }
         if self.swaps.replace(naming.swaps).is_some_and(|before| before < naming.swaps) {
             self.swap = Some(SeenSwap { index: naming.changed, at });
@@ -103,6 +110,16 @@ impl Node {
         self.sisters().into_values().chain([self.serves()]).any(|all| all.iter().any(says_so))
     }
 
+    /// Whether the next change of the named machines waits: for HSDirs to accept the last one, and
+    /// for [`HYDRA_UPLOADS_SECONDS_MAX`] at most.
+    fn is_switching(&self) -> bool {
+        let state = self.member.state().borrow().clone();
+        self.see_naming(&state).change.is_some_and(|(index, at)| {
+            clock::now() < at + Duration::from_secs(HYDRA_UPLOADS_SECONDS_MAX)
+                && !self.serves().iter().all(|one| self.is_accepted(&one.onion, index))
+        })
+    }
+
     /// Why a flooded member is still named, as the one that leads says.
     pub fn kept(&self) -> Option<Kept> {
         let state = self.member.state().borrow().clone();
@@ -158,6 +175,10 @@ impl Node {
             tracing::warn!("a node stays in the descriptors though it is flooded: {why}");
         }
         let Some(naming) = decided else { return };
+        // It is decided again at the next look. The place of a dead machine is taken at once.
+        if self.is_switching() && state.naming().named.iter().all(|one| able.contains(one)) {
+            return;
+        }
         match self.name(state, naming).await {
             Ok(_) => tracing::debug!("descriptors name other nodes"),
             Err(error) => tracing::debug!("descriptors name the same nodes as before: {error}"),
@@ -176,14 +197,18 @@ impl Node {
     /// [`MemberError`]; nothing has changed then.
     pub async fn set_level(&self, level: Level) -> Result<(), MemberError> {
         let state = self.member.state().borrow().clone();
-        self.name(&state, state.naming().at(level)).await.map(drop)
+        self.name(&state, state.naming().at(level, self.waits.naming.level)).await.map(drop)
     }
 
-    /// Have a machine that stands by named in a member's place. Returns where the log says so.
+    /// Have a machine that stands by named in a member's place, after a change that is under way.
+    /// Returns where the log says so.
     ///
     /// # Errors
     /// [`MemberError`]; nothing has changed then.
     pub async fn replace(&self, id: MemberId) -> Result<u64, MemberError> {
+        while self.is_switching() {
+            tokio::time::sleep(LOOK).await;
+        }
         let state = self.member.state().borrow().clone();
         let machine = state.members().get(&id).ok_or(Rejection::NoMember)?.machine;
         let points = self.able(&state);

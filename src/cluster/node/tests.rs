@@ -10,8 +10,9 @@ use super::{Node, Waits};
 use crate::cluster::command::{Command, Name32, Rejection};
 use crate::cluster::member::tests::{founder, join, run, ticket};
 use crate::cluster::member::{Member, MemberError};
-use crate::cluster::naming::{Kept, Rules};
+use crate::cluster::naming::{Kept, Level, Rules};
 use crate::cluster::protocol::{Served, Unable};
+use crate::limits::HYDRA_UPLOADS_SECONDS_MAX;
 
 /// Longest that anything takes here, on a machine that is busy with other tests.
 const LONGEST: Duration = Duration::from_secs(30);
@@ -259,7 +260,11 @@ fn every_member_sees_that_a_flooded_one_was_replaced_and_why_another_one_is_not(
             accepted: None,
             points: vec!["a point".to_owned()],
         };
-        workers.iter().for_each(|one| one.node.note_serves(vec![served.clone()]));
+        let serve = |accepted| {
+            let served = Served { accepted, ..served.clone() };
+            workers.iter().for_each(|one| one.node.note_serves(vec![served.clone()]));
+        };
+        serve(Some(u64::MAX));
         let machine = |one: &Worker| {
             let state = one.node.member().state().borrow().clone();
             state.members()[&one.node.member().id()].machine
@@ -278,5 +283,16 @@ fn every_member_sees_that_a_flooded_one_was_replaced_and_why_another_one_is_not(
         until("all know that there is no place to go to", || know(Some(Kept::All))).await;
         workers.iter().for_each(|one| one.node.note_flooded(false));
         until("all know that it is over", || know(None)).await;
+        // The next swap waits for the HSDirs to accept a change before it, though not for ever.
+        serve(None);
+        let is_accepted = |one: &Worker| one.node.is_accepted(&served.onion, 0);
+        until("all have heard that", || !workers.iter().any(is_accepted)).await;
+        let begun = Instant::now();
+        workers[0].node.set_level(Level::Off).await.expect("all live");
+        until("all see it", || workers.iter().all(|one| naming(one).level.is_some())).await;
+        let flooded = workers.iter().find(named).expect("two are named");
+        flooded.node.note_flooded(true);
+        until("it is replaced", || naming(flooded).swaps == 2).await;
+        assert!(begun.elapsed().as_secs() >= HYDRA_UPLOADS_SECONDS_MAX, "{:?}", begun.elapsed());
     });
 }
