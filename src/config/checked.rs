@@ -8,11 +8,7 @@ use super::keys::RawConfig;
 use super::memory::MemoryMax;
 use super::problem::{ConfigError, Problem};
 use super::{address, place, raw};
-use crate::limits::{
-    CLUSTER_EVICT_SECONDS_DEFAULT, CLUSTER_ISLAND_SECONDS_DEFAULT, CLUSTER_REFOUND_SECONDS_DEFAULT,
-    CLUSTER_ROTATION_SECONDS_DEFAULT, CONFIG_FILE_BYTES_MAX, CREDENTIALS_WARN_DAYS_DEFAULT,
-    DRAIN_SECONDS_DEFAULT, INSTANCES_MAX,
-};
+use crate::limits::{CONFIG_FILE_BYTES_MAX, DRAIN_SECONDS_DEFAULT, INSTANCES_MAX};
 use crate::onion::config::ServiceSettings;
 use crate::plane::config::{BackendAddress, CircuitLimits, ListenConfig, PortConfig, PortTarget};
 use crate::vault::config::Unlock;
@@ -21,6 +17,7 @@ mod admin;
 mod check;
 mod cluster;
 mod ctor;
+mod defaults;
 mod hydra;
 mod listen;
 mod port;
@@ -114,14 +111,6 @@ pub struct Vault {
     pub stored_periods: u32,
 }
 
-impl Default for Vault {
-    fn default() -> Vault {
-        let warn_before = Duration::from_secs(CREDENTIALS_WARN_DAYS_DEFAULT * 24 * 3600);
-        let unlock = Unlock::default();
-        Vault { warn_before, unlock, requires_memory: false, stored_periods: 0 }
-    }
-}
-
 /// In-process instances.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Turbo {
@@ -138,15 +127,6 @@ pub struct Turbo {
     pub cores: Option<Vec<usize>>,
     /// How long a data core that has nothing to do looks around before it sleeps.
     pub spin: Duration,
-}
-
-impl Default for Turbo {
-    fn default() -> Turbo {
-        let stacks = StackCount::Number(1);
-        let (instances, spin) = (InstanceCount::Auto, Duration::ZERO);
-        let source_addresses = Vec::new();
-        Turbo { enabled: true, instances, stacks, source_addresses, cores: None, spin }
-    }
 }
 
 impl Turbo {
@@ -209,13 +189,6 @@ pub struct Ctor {
     pub extra_torrc: Option<PathBuf>,
 }
 
-impl Default for Ctor {
-    fn default() -> Ctor {
-        let binary = PathBuf::from(ctor::BINARY_DEFAULT);
-        Ctor { instances: 0, binary, extra_torrc: None }
-    }
-}
-
 impl Ctor {
     /// The directory of a daemon, from 1, below the state directory.
     pub fn daemon_dir(state_dir: &Path, number: u16) -> PathBuf {
@@ -257,25 +230,6 @@ pub struct Cluster {
     pub roulette: Roulette,
 }
 
-impl Default for Cluster {
-    fn default() -> Cluster {
-        Cluster {
-            enabled: false,
-            name: None,
-            listen: None,
-            advertise: None,
-            pace: ClusterPace::Lan,
-            weight: 1,
-            rotation: Duration::from_secs(CLUSTER_ROTATION_SECONDS_DEFAULT),
-            island_after: Duration::from_secs(CLUSTER_ISLAND_SECONDS_DEFAULT),
-            refound_after: Duration::from_secs(CLUSTER_REFOUND_SECONDS_DEFAULT),
-            evict_after: Duration::from_secs(CLUSTER_EVICT_SECONDS_DEFAULT),
-            hydra: ClusterHydra::default(),
-            roulette: Roulette::default(),
-        }
-    }
-}
-
 /// How long the nodes of a cluster wait for each other.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClusterPace {
@@ -304,13 +258,6 @@ pub struct Admin {
     pub onion: bool,
 }
 
-impl Default for Admin {
-    fn default() -> Admin {
-        let socket = PathBuf::from(ADMIN_SOCKET_DEFAULT);
-        Admin { socket, onionbalance_socket: None, listen: None, onion: false }
-    }
-}
-
 /// The log of the binary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Log {
@@ -318,12 +265,6 @@ pub struct Log {
     pub level: String,
     /// In which form.
     pub format: LogFormat,
-}
-
-impl Default for Log {
-    fn default() -> Log {
-        Log { level: LOG_LEVEL_DEFAULT.to_owned(), format: LogFormat::Auto }
-    }
 }
 
 /// The form of the log.

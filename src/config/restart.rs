@@ -2,8 +2,8 @@
 
 use super::checked::Config;
 use super::keys::{
-    RawAdmin, RawCluster, RawClusterHydra, RawConfig, RawCtor, RawLog, RawRoulette, RawTurbo,
-    RawVault,
+    RawAdmin, RawCluster, RawClusterHydra, RawConfig, RawCtor, RawHydra, RawLog, RawRoulette,
+    RawTurbo, RawVault,
 };
 use super::schema::{Effect, ExampleLine, Key, RawTable, Table};
 
@@ -12,6 +12,7 @@ use super::schema::{Effect, ExampleLine, Key, RawTable, Table};
 pub fn differences(before: &Config, now: &Config) -> Vec<String> {
     let mut found = differing::<RawConfig>(before, now);
     found.extend(differing::<RawTurbo>(before, now));
+    found.extend(differing::<RawHydra>(before, now));
     found.extend(differing::<RawCtor>(before, now));
     found.extend(differing::<RawCluster>(before, now));
     found.extend(differing::<RawClusterHydra>(before, now));

@@ -10,7 +10,10 @@ use super::admin::{self, check_admin};
 use super::cluster::check_cluster;
 use super::hydra::{check_hydra, join_thresholds};
 use super::service::{CLUSTERS_KEY, check_service};
-use super::{Config, InstanceCount, Log, LogFormat, Service, StackCount, Turbo, Vault, listen};
+use super::{
+    Config, InstanceCount, LOG_LEVEL_DEFAULT, Log, LogFormat, Service, StackCount, Turbo, Vault,
+    listen,
+};
 use crate::config::address;
 use crate::config::keys::{RawConfig, RawLog, RawTurbo, RawVault};
 use crate::config::kinds::Scalar;
@@ -149,7 +152,7 @@ pub(super) fn check(
         true => refuse_nodes_names(&raw, &mut checker),
         false => refuse_clusters_keys(&raw, &mut checker),
     }
-    let log = check_log(raw.log, &mut checker);
+    let log = check_log(&raw.log, &mut checker);
     let warnings = std::mem::take(&mut checker.warnings);
     Some(Config {
         file: Some(file.to_owned()),
@@ -257,7 +260,7 @@ fn check_services(raw: &RawConfig, checker: &mut Checker<'_>) -> Option<Vec<Serv
 }
 
 /// `[vault]`
-fn check_vault(raw: &RawVault, checker: &mut Checker<'_>) -> Vault {
+pub(super) fn check_vault(raw: &RawVault, checker: &mut Checker<'_>) -> Vault {
     let warn_days = checker.within(raw.warn_days(), 0..=CREDENTIALS_WARN_DAYS_MAX);
     let warn_before = Duration::from_secs(warn_days * 24 * 3600);
     let memory = raw.memory().at;
@@ -291,7 +294,7 @@ fn unlock(text: &str, base: &Path) -> Option<Unlock> {
 }
 
 /// `[log]`
-fn check_log(raw: RawLog, checker: &mut Checker<'_>) -> Log {
+pub(super) fn check_log(raw: &RawLog, checker: &mut Checker<'_>) -> Log {
     let typed = raw.format().at;
     let known = LogFormat::ALL.iter().find(|(name, _)| *name == typed.value);
     let format = known.map(|(_, format)| *format).unwrap_or_else(|| {
@@ -300,13 +303,13 @@ fn check_log(raw: RawLog, checker: &mut Checker<'_>) -> Log {
         checker.problems.push(typed.problem(reason, fix));
         LogFormat::Auto
     });
-    let level = raw.level.map_or_else(|| Log::default().level, |typed| typed.value);
+    let level = raw.level.as_ref().map_or(LOG_LEVEL_DEFAULT, |typed| &typed.value).to_owned();
     Log { level, format }
 }
 
 /// `[turbo]`
 /// `elsewhere`: there are instances that are not in this process.
-fn check_turbo(
+pub(super) fn check_turbo(
     raw: &RawTurbo,
     services: bool,
     elsewhere: bool,

@@ -10,9 +10,8 @@ use crate::config::keys::{RawCluster, RawRoulette};
 use crate::config::reader::At;
 use crate::limits::{
     CLUSTER_MEMBERS_MAX, CLUSTER_ROTATION_SECONDS_MAX, CLUSTER_ROTATION_SECONDS_MIN,
-    CLUSTER_WAIT_SECONDS_MAX, CLUSTER_WEIGHT_MAX, HYDRA_SWAPS_PER_HOUR_DEFAULT,
-    ROULETTE_DRAW_DEFAULT, ROULETTE_DRAW_MAX, ROULETTE_EPOCH_SECONDS_DEFAULT,
-    ROULETTE_EPOCH_SECONDS_MAX, ROULETTE_EPOCH_SECONDS_MIN,
+    CLUSTER_WAIT_SECONDS_MAX, CLUSTER_WEIGHT_MAX, ROULETTE_DRAW_MAX, ROULETTE_EPOCH_SECONDS_MAX,
+    ROULETTE_EPOCH_SECONDS_MIN,
 };
 
 /// Nodes that stand by.
@@ -24,13 +23,6 @@ pub struct ClusterHydra {
     pub standby: u16,
     /// Flooded nodes that are replaced in an hour at most.
     pub swaps_per_hour: u32,
-}
-
-impl Default for ClusterHydra {
-    fn default() -> ClusterHydra {
-        let swaps_per_hour = HYDRA_SWAPS_PER_HOUR_DEFAULT;
-        ClusterHydra { mode: HydraMode::Manual, standby: 0, swaps_per_hour }
-    }
 }
 
 /// Whether other nodes are named every few minutes.
@@ -46,19 +38,6 @@ pub struct Roulette {
     pub reuse_points: bool,
     /// How long points that are not used again still answer; `None`: the level decides.
     pub grace: Option<Duration>,
-}
-
-impl Default for Roulette {
-    fn default() -> Roulette {
-        let epoch = Duration::from_secs(ROULETTE_EPOCH_SECONDS_DEFAULT);
-        Roulette {
-            level: RouletteLevel::Off,
-            draw: ROULETTE_DRAW_DEFAULT,
-            epoch,
-            reuse_points: true,
-            grace: None,
-        }
-    }
 }
 
 /// How often other nodes are named.

@@ -8,9 +8,6 @@ use crate::config::address::{self, AddressError};
 use crate::config::keys::RawCtor;
 use crate::limits::{CTOR_INSTANCES_MAX, SOCKET_SUFFIX_BYTES_MAX};
 
-/// tor, wherever it is installed.
-pub(super) const BINARY_DEFAULT: &str = "tor";
-
 /// Check the table. Where daemons have their sockets depends on `state_dir`.
 pub(super) fn check_ctor(
     raw: &RawCtor,

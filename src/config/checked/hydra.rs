@@ -8,9 +8,8 @@ use crate::config::keys::{RawConfig, RawHydra};
 use crate::config::reader::At;
 use crate::config::value::KeyValue;
 use crate::limits::{
-    HYDRA_HARM_PERCENT_DEFAULT, HYDRA_HOLD_SECONDS_DEFAULT, HYDRA_HOLD_SECONDS_MAX,
-    HYDRA_RATE_FACTOR_DEFAULT, HYDRA_RATE_FACTOR_MAX, HYDRA_RATE_FLOOR_DEFAULT,
-    HYDRA_RATE_FLOOR_MAX, HYDRA_SWAPS_PER_HOUR_DEFAULT, HYDRA_SWAPS_PER_HOUR_MAX, INSTANCES_MAX,
+    HYDRA_HOLD_SECONDS_MAX, HYDRA_RATE_FACTOR_MAX, HYDRA_RATE_FLOOR_MAX, HYDRA_SWAPS_PER_HOUR_MAX,
+    INSTANCES_MAX,
 };
 
 /// What becomes of an instance whose introduction points are flooded.
@@ -30,20 +29,6 @@ pub struct Hydra {
     pub hold: Duration,
     /// Swaps in an hour at most.
     pub swaps_per_hour: u32,
-}
-
-impl Default for Hydra {
-    fn default() -> Hydra {
-        Hydra {
-            mode: HydraMode::Manual,
-            standby: 0,
-            rate_factor: HYDRA_RATE_FACTOR_DEFAULT,
-            rate_floor: HYDRA_RATE_FLOOR_DEFAULT,
-            harm_percent: HYDRA_HARM_PERCENT_DEFAULT,
-            hold: Duration::from_secs(HYDRA_HOLD_SECONDS_DEFAULT),
-            swaps_per_hour: HYDRA_SWAPS_PER_HOUR_DEFAULT,
-        }
-    }
 }
 
 /// Who replaces an instance that is flooded.
