@@ -261,7 +261,13 @@ pub(super) struct OpenCircuits {
     by_serial: Mutex<BTreeMap<u32, Arc<OpenCircuit>>>,
     /// Whether circuits that open from now on close at once.
     ended: AtomicBool,
+    /// Each of their streams holds a clone.
+    streams: StreamCount,
 }
+
+/// Counts as one stream of a core until it is dropped.
+#[derive(Clone, Debug, Default)]
+pub(super) struct StreamCount(Arc<()>);
 
 /// An open circuit in the list; dropping this takes the circuit out.
 pub(super) struct ListedCircuit<'a> {
@@ -316,9 +322,14 @@ impl OpenCircuits {
         self.lock().len()
     }
 
+    /// A stream has begun.
+    pub(super) fn count_stream(&self) -> StreamCount {
+        self.streams.clone()
+    }
+
     /// How many streams they have, with those that wait for a backend.
     pub(super) fn streams(&self) -> usize {
-        self.lock().values().map(|circuit| circuit.streams()).sum()
+        Arc::strong_count(&self.streams.0) - 1
     }
 
     /// Whether the circuit with this serial is open.

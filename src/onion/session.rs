@@ -141,6 +141,7 @@ impl Session {
                             let served = Box::pin(serve.serve(instance, stream));
                             let tunnel = Arc::clone(&self.tunnel);
                             let (young, open) = (young.take(), Arc::clone(&place.circuit));
+                            let counted = seat.circuits.count_stream();
                             runtime::spawn(async move {
                                 // A backend that reads nothing would keep a stream whose client is
                                 // gone for ever.
@@ -149,7 +150,7 @@ impl Session {
                                     () = linger(&tunnel) => {}
                                 }
                                 open.note_used(now_ms());
-                                drop((permit, young));
+                                drop((permit, young, counted));
                             });
                         }
                         // Rejecting a stream fails only when the circuit has failed.
