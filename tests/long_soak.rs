@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use over::OverAtLast;
 use rustbalance_lab::client::{fresh_user, random_file, sha256};
 use rustbalance_lab::{Client, Lab, Size, backend, measure, wait_until};
+use serde_json::Value;
 use service::{Service, Spec};
 
 /// How long, unless the environment says otherwise.
@@ -32,9 +33,11 @@ const SAMPLE_SECONDS: u64 = 15;
 const GROWTH_BYTES_MAX: u64 = 8_000_000;
 /// Growth of the number of descriptors: links, and what is open by chance.
 const GROWTH_DESCRIPTORS_MAX: u64 = 8;
-/// Tasks that are left once the clients have gone, beside those of [`spare_circuits`]: circuits
-/// that are there by chance.
-const GROWTH_TASKS_MAX: u64 = 60;
+/// Growth of the tasks that serve no client, beside those of [`spare_circuits`]: circuits to HSDirs
+/// and directories that are there by chance.
+const GROWTH_TASKS_MAX: u64 = 30;
+/// Tasks of a client's circuit: arti's reactor, and our session. Each stream is one more.
+const TASKS_PER_CIRCUIT: u64 = 2;
 /// The log level at which arti tells of the circuits that it builds in advance.
 const LOG_LEVEL: &str = "warn,rustbalance=info,tor_netdir=error,tor_circmgr::hspool=debug";
 
@@ -65,17 +68,27 @@ impl Counts {
 struct Sample {
     memory_bytes: u64,
     descriptors: u64,
-    tasks: u64,
+    /// Circuits of clients, on all instances.
+    circuits: u64,
+    /// Tasks beside those of these circuits and their streams.
+    other_tasks: u64,
 }
 
 impl Sample {
     /// How it is now.
     fn take(service: &Service) -> Sample {
         let descriptors = std::fs::read_dir(format!("/proc/{}/fd", service.pid()));
+        let status = service.status();
+        let number = |value: &Value| value.as_u64().expect("it is a number");
+        let instances = status["services"][0]["instances"].as_array().expect("a list");
+        let sum = |field: &str| instances.iter().map(|one| number(&one[field])).sum::<u64>();
+        let circuits = sum("rendezvous_open");
+        let of_clients = TASKS_PER_CIRCUIT * circuits + sum("streams_open");
         Sample {
             memory_bytes: measure::rss_bytes(service.pid()),
             descriptors: descriptors.expect("it runs").count() as u64,
-            tasks: service.status()["tasks"].as_u64().expect("it is a number"),
+            circuits,
+            other_tasks: number(&status["tasks"]).saturating_sub(of_clients),
         }
     }
 
@@ -89,7 +102,8 @@ impl Sample {
         Sample {
             memory_bytes: of(|one| one.memory_bytes),
             descriptors: of(|one| one.descriptors),
-            tasks: of(|one| one.tasks),
+            circuits: of(|one| one.circuits),
+            other_tasks: of(|one| one.other_tasks),
         }
     }
 }
@@ -243,22 +257,29 @@ fn memory_descriptors_and_tasks_stay_as_they_are_under_mixed_load() {
     assert!(grown(late.descriptors, early.descriptors) <= GROWTH_DESCRIPTORS_MAX, "descriptors");
     // Relays tell of the end of a circuit only with other cells.
     let _stirring = client.stirring(lab.relays()).expect("tor answers");
-    wait_for_tasks_to_end(&service, samples[0].tasks);
+    wait_for_tasks_to_end(&service, &client, samples[0].other_tasks);
+}
+
+/// The rendezvous circuits that a client has.
+fn circuits_of(client: &Client) -> Vec<String> {
+    let all = client.control().and_then(|mut tor| tor.command("GETINFO circuit-status"));
+    let all = all.expect("tor answers");
+    let lines = all.iter().flat_map(|text| text.lines());
+    lines.filter(|line| line.contains("HSCR_JOINED")).map(str::to_owned).collect()
 }
 
 /// Wait until the clients' circuits have closed, and about as many tasks are left as `at_first`.
-/// While clients come, there are as many as circuits, which a busy machine has more of.
-fn wait_for_tasks_to_end(service: &Service, at_first: u64) {
+fn wait_for_tasks_to_end(service: &Service, client: &Client, at_first: u64) {
     let spare = spare_circuits(&service.log());
-    let few = at_first + spare + GROWTH_TASKS_MAX;
     let ended = wait_until("the tasks of all clients end", 300, || {
-        (Sample::take(service).tasks <= few).then_some(())
+        let now = Sample::take(service);
+        (now.circuits == 0 && now.other_tasks <= at_first + spare + GROWTH_TASKS_MAX).then_some(())
     });
-    let clients = service.status()["services"][0]["instances"][0]["rendezvous_open"].clone();
     println!(
-        "{at_first} tasks at first; now {:?}, with up to {spare} spare circuits and {clients} of \
-         clients",
-        Sample::take(service)
+        "{at_first} tasks at first; now {:?}, with up to {spare} spare circuits; the client has \
+         {:#?}",
+        Sample::take(service),
+        circuits_of(client)
     );
     ended.expect("no task is left of a client");
 }
