@@ -32,19 +32,10 @@ use nodes::{Keys, cluster_with, named, publisher_of};
 use service::{Service, Spec, held, state_dir};
 use upgrading::{GIVEN_UP, LoggedClient};
 
-/// Services of one process, each with two instances that are named and one that stands by.
-const SERVICES: usize = 10;
-/// How often an instance of each is replaced.
-const MOVES: usize = 20;
-/// Between two moves of one service: Hydra allows no more.
-const BETWEEN: Duration = Duration::from_secs(61);
+/// Instances that a test of moves replaces, over all services.
+const MOVES: usize = 200;
 /// How often other nodes are drawn, unless `RUSTBALANCE_TEST_EPOCHS` says it.
 const EPOCHS: usize = 30;
-/// Moves for a client that asks HSDirs as rarely as on the public network, and their distance: the
-/// shortest epoch of Roulette.
-const RARE_MOVES: usize = 4;
-/// See [`RARE_MOVES`].
-const BETWEEN_RARE: Duration = Duration::from_secs(300);
 /// What `TestingTorNetwork` sets and a client needs who reaches relays on loopback. Not set is what
 /// matters here: such a client asks one HSDir for one descriptor at most once in 15 minutes.
 const AS_IN_PUBLIC: &str = "TestingTorNetwork 0\nDirAllowPrivateAddresses 1\n\
@@ -65,6 +56,18 @@ const SLOW: Duration = Duration::from_secs(5);
 
 /// Fetches a page of this address.
 type Fetch<'a> = &'a (dyn Fn(&str) -> Result<(), String> + Sync);
+
+/// What moves, and how often.
+struct MovePlan {
+    /// Services of the one process.
+    services: usize,
+    /// Instances, of which one stands by.
+    instances: u16,
+    /// Between two moves of one service.
+    between: Duration,
+    /// Lines for the C tor client.
+    torrc: &'static str,
+}
 
 /// What became of a client's requests.
 #[derive(Debug, Default)]
@@ -106,7 +109,11 @@ impl Requests {
         let (took, median) = (&self.took, self.median());
         let slow = took.iter().filter(|one| **one > SLOW).count();
         let (served, failed) = (took.len(), self.failed.len());
-        format!("{served} served, {failed} failed, median {median:.2?}, {slow} above {SLOW:?}")
+        let added: Duration = took.iter().map(|one| one.saturating_sub(median)).sum();
+        format!(
+            "{served} served, {failed} failed, median {median:.2?}, {slow} above {SLOW:?}, \
+             {added:.0?} above the median in all"
+        )
     }
 }
 
@@ -152,88 +159,82 @@ fn replaceable(service: &Value) -> Option<u16> {
     with("named").next()?["id"].as_u64()?.try_into().ok()
 }
 
-/// Proves that clients hardly notice that an instance leaves the descriptors, and closes its
-/// introduction points, once a minute.
-#[test]
-fn of_two_hundred_moves_hardly_one_costs_a_request() {
-    let lab = Lab::shared(Size::Full).expect("a lab can be had");
-    let more = (1..SERVICES).fold(String::new(), |mut text, number| {
+/// Replace a named instance of each service of a process by its standby.
+fn move_all(service: &Service) {
+    let socket = state_dir(service).join("admin.sock");
+    for (at, name) in of_services(service, "name").into_iter().enumerate() {
+        wait_until("an instance stands by", 60, || {
+            let instance = replaceable(&service.status()["services"][at])?;
+            match swap(&socket, &SwapRequest { instance, service: Some(name.clone()) }) {
+                Ok(_) => Some(()),
+                // The one before is not over.
+                Err(AskError::Refused { .. }) => None,
+                Err(error) => panic!("{error}"),
+            }
+        })
+        .unwrap_or_else(|error| panic!("{error}: {name}\n{}", service.log()));
+    }
+}
+
+/// A text in the status of each service of a process.
+fn of_services(service: &Service, field: &str) -> Vec<String> {
+    let text = |one: &Value| one[field].as_str().expect("a text").to_owned();
+    service.status()["services"].as_array().expect("a list").iter().map(text).collect()
+}
+
+/// Make [`MOVES`] moves while a C tor and an arti client come: at most one in 100 may fail a
+/// request. Returns how often C tor has asked an HSDir.
+fn move_under_requests(lab: &Lab, plan: &MovePlan) -> usize {
+    let more = (1..plan.services).fold(String::new(), |mut text, number| {
         let port = "[[service.port]]\nvirtual = 80\nhello = true";
         let _ = write!(text, "\n[[service]]\nname = \"more-{number}\"\n{port}\n");
         text
     });
     let hydra = "[hydra]\nstandby = 1\nswaps_per_hour = 48".to_owned();
-    let spec = Spec { instances: 3, port_lines: more, turbo_lines: hydra, ..Spec::default() };
-    let service = Service::start(&lab, &spec);
-    let all = || service.status()["services"].as_array().expect("a list").clone();
-    let text = |value: &Value| value.as_str().expect("a text").to_owned();
-    let onions: Vec<String> = all().iter().map(|one| text(&one["onion"])).collect();
-    assert_eq!(onions.len(), SERVICES);
-    let tor = LoggedClient::start(&lab, "moves", "");
-    let arti = ArtiClient::start(&lab);
-
-    let socket = state_dir(&service).join("admin.sock");
-    let move_all = || {
-        for one in all() {
-            let name = text(&one["name"]);
-            wait_until("an instance stands by", 60, || {
-                let now = all().into_iter().find(|other| other["name"] == one["name"])?;
-                let request =
-                    SwapRequest { instance: replaceable(&now)?, service: Some(name.clone()) };
-                match swap(&socket, &request) {
-                    Ok(_) => Some(()),
-                    // The one before is not over.
-                    Err(AskError::Refused { .. }) => None,
-                    Err(error) => panic!("{error}"),
-                }
-            })
-            .unwrap_or_else(|error| panic!("{error}: {one:#}\n{}", service.log()));
-        }
-    };
+    let instances = plan.instances;
+    let spec = Spec { instances, port_lines: more, turbo_lines: hydra, ..Spec::default() };
+    let service = Service::start(lab, &spec);
+    let onions = of_services(&service, "onion");
+    assert_eq!(onions.len(), plan.services);
+    let tor = LoggedClient::start(lab, "moves", plan.torrc);
+    let arti = ArtiClient::start(lab);
     let clients: [Fetch<'_>; 2] = [&by_tor(&tor.client), &by_arti(&arti)];
     let [by_tor, by_arti] = while_asked(&onions, PACE, clients, || {
-        for _ in 0..MOVES {
+        for _ in 0..MOVES / plan.services {
             let begun = Instant::now();
-            move_all();
-            wait_for("the next move", begun, BETWEEN);
+            move_all(&service);
+            wait_for("the next move", begun, plan.between);
         }
     });
-    let moves = SERVICES * MOVES;
     let asked = tor.count("Descriptor fetch request for service");
-    println!("{moves} moves; C tor asked HSDirs {asked} times");
+    println!("{MOVES} moves, {:?} apart; C tor asked HSDirs {asked} times", plan.between);
     println!("C tor: {}; {:?}", by_tor.summary(), by_tor.failed);
     println!("arti: {}; {:?}", by_arti.summary(), by_arti.failed);
     let failed = by_tor.failed.len() + by_arti.failed.len();
-    assert!(failed * 100 <= moves, "{failed} requests failed in {moves} moves");
+    assert!(failed * 100 <= MOVES, "{failed} requests failed in {MOVES} moves");
+    asked
+}
+
+/// Proves that clients hardly notice that one of two instances leaves the descriptors, and closes
+/// its introduction points, once a minute: Hydra allows no more.
+#[test]
+fn of_two_hundred_moves_hardly_one_costs_a_request() {
+    let lab = Lab::shared(Size::Full).expect("a lab can be had");
+    let between = Duration::from_secs(61);
+    move_under_requests(&lab, &MovePlan { services: 10, instances: 3, between, torrc: "" });
 }
 
 /// Proves that a C tor client which asks each HSDir once in 15 minutes at most, as on the public
-/// network, keeps finding a service whose introduction points move every five minutes.
+/// network, keeps finding services of which all introduction points move at Roulette's shortest
+/// epoch. Each service moves more often than it has HSDirs that a client asks.
 #[test]
 fn moves_leave_hsdirs_to_ask_for_a_client_of_the_public_network() {
     let options = LabOptions { quiet: true, voting_seconds: Some(300), ..LabOptions::default() };
     let lab = Lab::start(options).expect("a lab can be had");
-    let hydra = "[hydra]\nstandby = 1".to_owned();
-    let spec = Spec { instances: 2, turbo_lines: hydra, ..Spec::default() };
-    let service = Service::start(&lab, &spec);
-    let tor = LoggedClient::start(&lab, "public", AS_IN_PUBLIC);
-    let socket = state_dir(&service).join("admin.sock");
-    let onion = [service.onion.clone()];
-    let [requests] = while_asked(&onion, PACE, [&by_tor(&tor.client)], || {
-        for _ in 0..RARE_MOVES {
-            let begun = Instant::now();
-            let named =
-                wait_until("an instance stands by", 60, || replaceable(&service.service_status()));
-            let request = SwapRequest { instance: named.expect("one does"), service: None };
-            swap(&socket, &request).expect("it is replaced");
-            wait_for("the next move", begun, BETWEEN_RARE);
-        }
-    });
-    let asked = tor.count("Descriptor fetch request for service");
-    println!("{RARE_MOVES} moves; C tor asked HSDirs {asked} times: {}", requests.summary());
-    assert!(asked >= 2, "its descriptor was never out of date");
-    // One introduction may be on its way when its point closes.
-    assert!(requests.failed.len() <= 1, "{:#?}", requests.failed);
+    let between = Duration::from_secs(300);
+    let plan = MovePlan { services: 20, instances: 2, between, torrc: AS_IN_PUBLIC };
+    let asked = move_under_requests(&lab, &plan);
+    assert!(asked >= MOVES, "a move has left a descriptor of use: {asked} were fetched");
 }
 
 /// Whether the instance numbers that were `found` can be the nodes that were `drawn`. `numbers` has
