@@ -558,3 +558,27 @@ fn parted_nodes_do_not_publish_against_each_other() {
     println!("six times in a minute: one cluster {:?} after it", one_cluster(&nodes));
     serve_for(5);
 }
+
+/// Proves that a second order waits for the fresh points of the only node that can stand by, and
+/// that clients are served through both swaps.
+#[test]
+fn two_swaps_follow_each_other_with_one_standby() {
+    let lab = Lab::shared(Size::Full).expect("a lab can be had");
+    let lines = "[cluster.hydra]\nstandby = 1\n".to_owned();
+    let more = Spec { turbo_lines: lines, ..Spec::default() };
+    let (nodes, _kept) = cluster_with(&lab, &vec![Vec::new(); 3], Keys::Copied, &more);
+    let client = lab.client("twice").expect("a client starts");
+    let _stirring = client.stirring(lab.relays()).expect("tor answers");
+    let first = named(&nodes, 2);
+    publisher_of(&nodes, 6);
+    fetch(&client, &nodes);
+    let begun = Instant::now();
+    for gone in &first {
+        nodes[0].order(&["swap", nodes::NAMES[*gone]]);
+        println!("a swap has ended after {:.1?}", begun.elapsed());
+    }
+    let back = nodes[first[0]].service.service_status()["instances"][0].clone();
+    assert!(back["role"] == "named" && back["intro_points"] == 3, "{back:#}");
+    assert!(!named(&nodes, 2).contains(&first[1]));
+    (0..10).for_each(|_| fetch(&client, &nodes));
+}

@@ -363,7 +363,8 @@ fn served(service: &Arc<ServiceShared>, hydra: &Hydra) -> Served {
     Served {
         onion: service.onion.clone(),
         instances: own.instances,
-        percent: own.percent,
+        // Points that are about to close cannot take another node's place.
+        percent: if naming::is_closing(service) { 0 } else { own.percent },
         congestion_control: own.congestion_control,
         usual_introductions: hydra.usual(service),
         accepted: service.elsewhere.accepted(),
@@ -415,7 +416,9 @@ impl LocalNode {
             // Taken first: the service follows this state then, or a later one.
             let state = node.as_ref().map(|node| Arc::clone(&node.member().state().borrow()));
             self.bring(service, node.as_deref(), &mut sisters);
-            naming::follow_hsdirs(service, node.as_deref().zip(state.as_deref()), &mut grace);
+            let cluster = node.as_deref().zip(state.as_deref());
+            service.elsewhere.note_turn(naming::turn(cluster, self.hydra_mode));
+            naming::follow_hsdirs(service, cluster, &mut grace);
             let drawn = async {
                 match tenure {
                     Some(mut tenure) => drop(tenure.changed().await),
@@ -469,7 +472,7 @@ impl LocalNode {
             ClusterOrder::Identity => Some(String::from(self.life.identity())),
             ClusterOrder::Ticket { holder, seconds, grant } => {
                 let holder = holder.map(Name32::try_from).transpose();
-                let holder = holder.map_err(|error| OrderError::NoIdentity(error.to_owned()))?;
+                let holder = holder.map_err(OrderError::NoIdentity)?;
                 let lifetime = Duration::from_secs(seconds);
                 let grant = self.keys.grant(grant)?;
                 Some(self.life.ticket(lifetime, grant, holder)?)

@@ -9,6 +9,37 @@ use crate::limits::{HYDRA_BASELINE_HALF_LIFE_SECONDS, HYDRA_RATE_FLOOR_MAX};
 #[derive(Debug, Default)]
 pub(super) struct Elsewhere(Mutex<Known>);
 
+/// What this process is to the descriptors of a cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(not(any(test, feature = "cluster")), expect(dead_code, reason = "only nodes wait"))]
+pub(super) enum NodeTurn {
+    /// Clients find its points; so it is without a cluster.
+    #[default]
+    Found,
+    /// It stands by, or waits for its turn of Roulette.
+    Waits {
+        /// Whether `[cluster.hydra]` answers floods by itself.
+        is_auto: bool,
+    },
+    /// A swap has named another node in its place.
+    Replaced {
+        /// As for a node that waits.
+        is_auto: bool,
+    },
+}
+
+impl NodeTurn {
+    /// Whether a swap has named another node in this one's place.
+    pub(super) fn is_replaced(self) -> bool {
+        matches!(self, NodeTurn::Replaced { .. })
+    }
+
+    /// Whether `[cluster.hydra]` has flooded points closed without an order.
+    pub(super) fn closes_flooded(self) -> bool {
+        matches!(self, NodeTurn::Waits { is_auto: true } | NodeTurn::Replaced { is_auto: true })
+    }
+}
+
 /// What is known.
 #[derive(Debug, Default)]
 struct Known {
@@ -21,6 +52,8 @@ struct Known {
     has_left: bool,
     /// The change of the named nodes that this node's own descriptors at the HSDirs follow.
     accepted: Option<u64>,
+    /// What the nodes have agreed on for this one.
+    turn: NodeTurn,
 }
 
 #[cfg_attr(not(feature = "cluster"), expect(dead_code, reason = "only nodes are told"))]
@@ -59,6 +92,16 @@ impl Elsewhere {
     /// node.
     pub(super) fn usual(&self) -> Option<u32> {
         self.lock().usual.map(|(usual, _)| usual)
+    }
+
+    /// See [`Self::turn`].
+    pub(super) fn note_turn(&self, turn: NodeTurn) {
+        self.lock().turn = turn;
+    }
+
+    /// What the nodes have agreed on for this one.
+    pub(super) fn turn(&self) -> NodeTurn {
+        self.lock().turn
     }
 
     /// See [`Self::accepted`] and [`Self::has_left`].

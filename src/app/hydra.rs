@@ -25,6 +25,7 @@ use self::detector::{Counts, Detector};
 use self::swaps::{Left, Refused, SeenSeat, Swaps};
 use super::changing::Changing;
 use super::cores::Cores;
+use super::elsewhere::NodeTurn;
 use super::roster::{Roster, ServiceShared};
 use super::wellness::follow;
 use crate::admin::status::{HydraMode as Mode, HydraState, HydraStatus};
@@ -245,8 +246,11 @@ impl ServiceWatch {
         }
         self.watch_unnamed(service);
         let seen = self.see(service);
-        let named_here = service.service.is_found_here();
-        let (changes, state) = self.swaps.look((&seen, named_here), rules, now);
+        let turn = match service.service.is_found_here() {
+            true => NodeTurn::Found,
+            false => service.elsewhere.turn(),
+        };
+        let (changes, state) = self.swaps.look((&seen, turn), rules, now);
         let begun = changes.iter().find(|(_, role)| *role == Role::Replaced).copied();
         if state == HydraState::Swapping
             && let Some((gone, _)) = begun

@@ -19,6 +19,11 @@ use crate::admin::status::{
 use crate::admin::{ClusterGrant, ClusterOrder, SecretText, client};
 use crate::limits::CLUSTER_TICKET_BYTES_MAX;
 
+/// What `tests/long_moves.rs` has measured; `docs/operating/roulette.md` has the runs.
+const COST_OF_MOVES: &str = "\
+    On a test network, 200 moves of half of the introduction points failed 1 of 4,171 requests.\n\
+    A client whose points have all closed asks an HSDir again; C tor's client has six to ask.\n";
+
 /// Run it.
 pub fn run(args: &ClusterArgs) -> ExitCode {
     match &args.command {
@@ -98,7 +103,8 @@ fn roulette(command: RouletteCommand, target: &Target) -> ExitCode {
         }
         RouletteCommand::Status => {
             return show(target, client::status, |status| {
-                Ok(status.services.first().map_or_else(String::new, |one| drawn(&one.roulette)))
+                let first = status.services.first();
+                Ok(first.map_or_else(String::new, |one| drawn(&one.roulette) + COST_OF_MOVES))
             });
         }
     };
@@ -116,8 +122,8 @@ fn drawn(roulette: &RouletteStatus) -> String {
              so all are named: {named}\n"
         ),
         RouletteState::PutOff => format!(
-            "the next draw is put off until its nodes have their introduction points; named: \
-             {named}\n"
+            "the next draw is put off until its nodes have introduction points and no flood; \
+             named: {named}\n"
         ),
         RouletteState::Running => {
             let (epoch, relays) = (roulette.epoch, roulette.relays_today);

@@ -33,17 +33,21 @@ impl From<Name32> for String {
     }
 }
 
+/// A text is no [`Name32`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("this is not 32 bytes in hexadecimal")]
+pub struct NotHex32;
+
 impl TryFrom<String> for Name32 {
-    type Error = &'static str;
+    type Error = NotHex32;
 
     fn try_from(text: String) -> Result<Name32, Self::Error> {
-        let wrong = "this is no 32 bytes in hexadecimal";
         let mut bytes = [0; 32];
         if text.len() != 64 || !text.is_ascii() {
-            return Err(wrong);
+            return Err(NotHex32);
         }
         for (byte, at) in bytes.iter_mut().zip((0..64).step_by(2)) {
-            *byte = u8::from_str_radix(&text[at..at + 2], 16).map_err(|_| wrong)?;
+            *byte = u8::from_str_radix(&text[at..at + 2], 16).map_err(|_| NotHex32)?;
         }
         Ok(Name32(bytes))
     }

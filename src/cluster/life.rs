@@ -73,7 +73,7 @@ pub enum OrderError {
     SeveralNodes(String),
     /// What a ticket is for.
     #[error("{0}: `rustbalance cluster identity` prints it on the other machine")]
-    NoIdentity(String),
+    NoIdentity(super::command::NotHex32),
     /// The ticket.
     #[error(transparent)]
     Ticket(#[from] TicketError),

@@ -43,6 +43,9 @@ pub enum Level {
 pub struct Naming {
     /// Where its last change stands in the log.
     pub changed: u64,
+    /// Where the last change of [`Self::named`] stands: other changes cause no new descriptors.
+    #[serde(default)]
+    pub named_since: u64,
     /// What the operator has said; `None`: the leader's configuration holds.
     pub level: Option<Level>,
     /// How often machines were drawn.
@@ -59,6 +62,10 @@ pub struct Naming {
     /// How often a machine was named in the place of another one.
     #[serde(default)]
     pub swaps: u64,
+    /// Those whose place another one has taken, and that were not named since. They close the
+    /// introduction points that were published.
+    #[serde(default)]
+    pub replaced: Vec<Name32>,
 }
 
 impl Naming {
@@ -67,9 +74,16 @@ impl Naming {
         self.named.is_empty() || self.named.contains(&machine)
     }
 
+    /// The same, where only `members` that are not named count as replaced.
+    pub(super) fn among(mut self, members: &BTreeSet<Name32>) -> Naming {
+        let is_out = |one: &&Name32| self.replaced.contains(one) && !self.names(**one);
+        self.replaced = members.iter().filter(is_out).copied().collect();
+        self
+    }
+
     /// Whether every list has its bound.
     pub(super) fn is_bounded(&self) -> bool {
-        let all = [&self.named, &self.last, &self.next, &self.played];
+        let all = [&self.named, &self.last, &self.next, &self.played, &self.replaced];
         all.into_iter().all(|list| list.len() <= CLUSTER_MEMBERS_MAX)
     }
 
@@ -106,6 +120,7 @@ impl Naming {
         let heir = standby.pop()?;
         let mut now = Naming { swaps: self.swaps.saturating_add(1), ..self.clone() };
         now.named[at] = heir;
+        now.replaced.push(machine);
         if let Some(later) = now.next.iter_mut().find(|one| **one == heir) {
             *later = machine;
         }

@@ -412,7 +412,9 @@ impl State {
         if !naming.is_bounded() {
             return Err(Rejection::TooLong);
         }
-        self.naming = Naming { changed: index, ..naming };
+        let is_same = naming.named == self.naming.named;
+        let named_since = if is_same { self.naming.named_since } else { index };
+        self.naming = Naming { changed: index, named_since, ..naming };
         Ok(Outcome::Done)
     }
 }

@@ -274,11 +274,23 @@ fn some_nodes_stand_by_and_others_are_drawn() {
     let first = named(&nodes, 2);
     found_alone(&first, "two-of-three");
     let uploads = || nodes.iter().filter_map(taken).sum::<u64>();
-    let before = uploads();
+    let replaced = &nodes[first[0]];
+    let early = lab.client("before-the-swap").expect("a client starts");
+    let _stirring = early.stirring(lab.relays()).expect("tor answers");
+    fetch(&early, &nodes);
+    let (before, begun) = (uploads(), Instant::now());
     nodes[0].order(&["swap", NAMES[first[0]]]);
     // Clients ask six HSDirs of each time period: half of them have the new descriptors by now.
     let uploads = uploads() - before;
     assert!(uploads >= 2 * 3, "`cluster swap` has ended after {uploads} uploads");
+    for (what, points) in [("its published points close", 0), ("its fresh points are up", 3)] {
+        let now = || replaced.service.service_status()["instances"][0]["intro_points"].clone();
+        agreed(&nodes, what, || (now() == points).then_some(()));
+        println!("{what} {:.1?} after the order", begun.elapsed());
+    }
+    let before = introductions(replaced);
+    (0..10).for_each(|_| fetch(&early, &nodes));
+    assert_eq!(introductions(replaced), before, "an old descriptor leads to the replaced node");
     let second = agreed(&nodes, "another one is named", || {
         let now = named(&nodes, 2);
         (now != first).then_some(now)

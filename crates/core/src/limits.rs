@@ -403,7 +403,7 @@ pub const POINT_LINGER_SECONDS: u64 = DESCRIPTOR_LIFETIME_MINUTES as u64 * 60;
 
 /// Points of one core that linger at the same time; more of them means a flood, and the oldest
 /// closes.
-pub const POINTS_LINGERING_MAX: usize = 32;
+pub const POINTS_LINGERING_MAX: usize = 40;
 
 /// How often lingering points are checked: those of no use close.
 pub const POINTS_LINGERING_LOOK_MS: u64 = 5_000;

@@ -2,8 +2,8 @@
 
 use super::family::Measure::{Seconds, Things};
 use super::family::{Family, counter, gauge};
-use super::services::{HYDRA_MODES, HYDRA_STATES, minute};
-use crate::admin::status::NodeState;
+use super::services::{HYDRA_STATES, minute};
+use crate::admin::status::{HydraMode, NodeState};
 
 /// See the module.
 pub(super) static FAMILIES: &[Family] = &[
@@ -95,7 +95,7 @@ pub(super) static FAMILIES: &[Family] = &[
         "Whether a flooded node is replaced by itself: 1 for the current mode.",
         |status, out| {
             let inside = status.cluster.iter().filter(|cluster| cluster.member.is_some());
-            inside.for_each(|cluster| out.state(&[], HYDRA_MODES, &cluster.hydra.mode));
+            inside.for_each(|cluster| out.state(&[], HydraMode::ALL, &cluster.hydra.mode));
         },
     ),
     gauge(

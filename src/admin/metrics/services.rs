@@ -27,10 +27,6 @@ pub(super) const HYDRA_STATES: &[(HydraState, &str)] = &[
     (HydraState::Exhausted, "exhausted"),
 ];
 
-/// Who replaces a flooded instance or node, in words.
-pub(super) const HYDRA_MODES: &[(HydraMode, &str)] =
-    &[(HydraMode::Off, "off"), (HydraMode::Manual, "manual"), (HydraMode::Auto, "auto")];
-
 /// States of the draws, in words.
 const ROULETTE_STATES: &[(RouletteState, &str)] = &[
     (RouletteState::Off, "off"),
@@ -157,7 +153,7 @@ pub(super) static FAMILIES: &[Family] = &[
         Things,
         &["service", "mode"],
         "Whether a flooded instance is replaced by itself: 1 for the current mode.",
-        |status, out| out.service_states(status, HYDRA_MODES, |one| &one.hydra.mode),
+        |status, out| out.service_states(status, HydraMode::ALL, |one| &one.hydra.mode),
     ),
     gauge(
         "hydra_last_swap_timestamp",

@@ -54,6 +54,12 @@ pub enum HydraMode {
     Auto,
 }
 
+impl HydraMode {
+    /// All modes, with their words in the status.
+    pub const ALL: &[(HydraMode, &str)] =
+        &[(HydraMode::Off, "off"), (HydraMode::Manual, "manual"), (HydraMode::Auto, "auto")];
+}
+
 /// How a service stands that may be flooded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "admin", derive(utoipa::ToSchema))]

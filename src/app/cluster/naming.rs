@@ -8,6 +8,7 @@ use crate::admin::status::{
     HydraState, NodeState, NodeStatus, NodesHydraStatus, RouletteLevel, RouletteState,
     RouletteStatus,
 };
+use crate::app::elsewhere::NodeTurn;
 use crate::app::hydra;
 use crate::app::roster::ServiceShared;
 use crate::base::clock::rfc3339;
@@ -19,7 +20,7 @@ use crate::cluster::state::State;
 use crate::config::{Cluster as Config, HydraMode, RouletteLevel as Configured};
 use crate::limits;
 use crate::onion::status::DescriptorStatus;
-use crate::onion::{Guest, Service};
+use crate::onion::{Guest, Role, Service};
 
 /// Whether a member's points are named.
 pub(super) fn is_named(state: &State, id: MemberId) -> bool {
@@ -68,6 +69,28 @@ pub(super) fn follow(service: &Service, node: Option<&Node>, guest: Option<(Memb
     }
 }
 
+/// What the nodes have agreed on for this one, which has this `[cluster.hydra] mode`.
+pub(super) fn turn(cluster: Option<(&Node, &State)>, mode: HydraMode) -> NodeTurn {
+    let Some((node, state)) = cluster else { return NodeTurn::Found };
+    let (member, naming) = (state.members().get(&node.member().id()), state.naming());
+    let is_auto = mode == HydraMode::Auto;
+    match member.map(|one| one.machine).filter(|one| !naming.names(*one)) {
+        None => NodeTurn::Found,
+        // A process that has started since the swap has fresh points.
+        Some(machine) if naming.replaced.contains(&machine) && node.last_swap().is_some() => {
+            NodeTurn::Replaced { is_auto }
+        }
+        Some(_) => NodeTurn::Waits { is_auto },
+    }
+}
+
+/// Whether this node was replaced, and has not closed its published points yet.
+pub(super) fn is_closing(service: &ServiceShared) -> bool {
+    service.elsewhere.turn().is_replaced()
+        && !service.service.is_found_here()
+        && service.service.seats().iter().any(|seat| seat.role() == Role::Replaced)
+}
+
 /// Note which nodes clients find at the HSDirs, and retire this node's points after its turn.
 pub(super) fn follow_hsdirs(
     service: &ServiceShared,
@@ -78,7 +101,7 @@ pub(super) fn follow_hsdirs(
     let naming = state.naming();
     let is_accepted = || {
         let last_round = state.published().last_round(&service.publisher.borrow().live_keys);
-        last_round > naming.changed && node.is_accepted(&service.onion, naming.changed)
+        last_round > naming.named_since && node.is_accepted(&service.onion, naming.changed)
     };
     let visibility = match is_named(state, node.member().id()) {
         true => Visibility::Named,
@@ -88,7 +111,9 @@ pub(super) fn follow_hsdirs(
     };
     let accepted = has_uploaded(service, state).then_some(naming.changed);
     service.elsewhere.note_hsdirs(accepted, visibility == Visibility::Left);
-    if let Some(time) = grace.look(visibility, naming, state.members().len()) {
+    let time = grace.look(visibility, naming, state.members().len());
+    // After a swap there is no grace: Hydra closes the points.
+    if let Some(time) = time.filter(|_| !service.elsewhere.turn().is_replaced()) {
         tracing::info!(
             service = service.name(),
             "this node's turn is over: its published introduction points close in {} s",

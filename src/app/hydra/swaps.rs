@@ -7,6 +7,7 @@ use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
 use crate::admin::status::HydraState;
+use crate::app::elsewhere::NodeTurn;
 use crate::base::allowance::Allowance;
 use crate::config::{Hydra, HydraMode};
 use crate::limits;
@@ -83,6 +84,8 @@ struct Gone {
     number: usize,
     /// Which one is in its place; `None` where there were too many.
     heir: Option<usize>,
+    /// Whether its whole node has left the descriptors.
+    with_node: bool,
     /// Since when.
     since: Instant,
 }
@@ -101,13 +104,15 @@ pub(super) struct Swaps {
     begun: Option<Instant>,
     /// All swaps.
     total: u64,
+    /// Whether clients have found this node's points, and no swap of the node has closed them.
+    was_found: bool,
 }
 
 impl Default for Swaps {
     fn default() -> Swaps {
         let apart = Duration::from_secs(limits::HYDRA_SWAP_SECONDS);
         let allowance = Allowance::new(limits::HYDRA_SWAPS_BURST, apart);
-        Swaps { gone: Vec::new(), allowance, begun: None, total: 0 }
+        Swaps { gone: Vec::new(), allowance, begun: None, total: 0, was_found: false }
     }
 }
 
@@ -117,17 +122,18 @@ impl Swaps {
         self.total
     }
 
-    /// The roles that change now, and how the service stands. `named_here`: whether descriptors
-    /// name this machine's instances at all.
+    /// The roles that change now, and how the service stands.
     pub(super) fn look(
         &mut self,
-        (seen, named_here): (&[SeenSeat], bool),
+        (seen, turn): (&[SeenSeat], NodeTurn),
         rules: &Hydra,
         now: Instant,
     ) -> (RoleChanges, HydraState) {
-        let mut changes = self.go_on(seen, now);
+        let is_found = turn == NodeTurn::Found;
+        self.was_found |= is_found;
+        let mut changes = self.go_on((seen, turn), now);
         if changes.is_empty() {
-            changes = name_more((seen, named_here), rules);
+            changes = name_more((seen, is_found), rules);
         }
         if is_swapping(seen) {
             return (changes, HydraState::Swapping);
@@ -135,11 +141,10 @@ impl Swaps {
         if changes.is_empty() {
             changes = self.name_fewer(seen, rules, now);
         }
-        let mut flooded = seen.iter().filter(|one| one.role == Role::Named && one.flooded);
-        if !named_here && changes.is_empty() {
-            // Another node is named in this one's place.
-            return (self.replace(flooded.map(|one| one.number).collect(), now), HydraState::Calm);
+        if !is_found && changes.is_empty() {
+            return (self.close_unnamed((seen, turn), rules, now), HydraState::Calm);
         }
+        let mut flooded = seen.iter().filter(|one| one.role == Role::Named && one.flooded);
         let Some(flooded) = flooded.next().filter(|_| changes.is_empty()) else {
             return (changes, HydraState::Calm);
         };
@@ -168,7 +173,7 @@ impl Swaps {
         let since = self.since(now);
         self.allowance.note(since);
         self.total += 1;
-        self.gone.push(Gone { number, heir: Some(heir), since: now });
+        self.gone.push(Gone { number, heir: Some(heir), with_node: false, since: now });
         Ok(vec![(heir, Role::Named), (number, Role::Replaced)])
     }
 
@@ -204,8 +209,22 @@ impl Swaps {
         now.saturating_duration_since(*self.begun.get_or_insert(now))
     }
 
+    /// On a node that descriptors do not name: have all published points close after a swap, and
+    /// flooded ones where floods are answered without an order.
+    fn close_unnamed(
+        &mut self,
+        (seen, turn): (&[SeenSeat], NodeTurn),
+        rules: &Hydra,
+        now: Instant,
+    ) -> RoleChanges {
+        let all = turn.is_replaced() && std::mem::take(&mut self.was_found);
+        let is_auto = rules.mode == HydraMode::Auto || turn.closes_flooded();
+        let closes = |one: &&SeenSeat| one.role == Role::Named && (all || is_auto && one.flooded);
+        self.replace(seen.iter().filter(closes).map(|one| one.number).collect(), true, now)
+    }
+
     /// The next steps of those that were replaced.
-    fn go_on(&mut self, seen: &[SeenSeat], now: Instant) -> RoleChanges {
+    fn go_on(&mut self, (seen, turn): (&[SeenSeat], NodeTurn), now: Instant) -> RoleChanges {
         let find = |number: usize| seen.iter().find(|one| one.number == number);
         let is_away = |one: &SeenSeat| matches!(one.role, Role::Replaced | Role::Closed);
         self.gone.retain(|gone| find(gone.number).is_some_and(is_away));
@@ -221,14 +240,17 @@ impl Swaps {
             };
             let has_heir =
                 gone.heir.is_none_or(|heir| find(heir).is_some_and(|one| one.points > 0));
+            let is_back = gone.with_node && turn == NodeTurn::Found;
             let left = match one.left {
+                // Without a flood there is time to wait for the publisher's report.
+                Left::Unknown if turn.is_replaced() && !one.flooded => Left::Not,
                 // That machine was told of the change within a second.
                 Left::Unknown if one.announced_at > Some(gone.since) => Left::Some,
                 left => left,
             };
             match one.role {
-                // The other one has died: clients still find this one.
-                Role::Replaced if !has_heir => changes.push((gone.number, Role::Named)),
+                // What took its place has died: clients still find this one.
+                Role::Replaced if !has_heir || is_back => changes.push((gone.number, Role::Named)),
                 Role::Replaced if left >= enough => changes.push((gone.number, Role::Closed)),
                 Role::Closed if !one.keeps_points && !one.flooded => {
                     changes.push((gone.number, Role::Standby));
@@ -245,12 +267,12 @@ impl Swaps {
         let surplus = named.len().saturating_sub(wanted(seen, rules));
         // Those first of which clients have the least.
         named.sort_by_key(|one| (one.points > 0, !one.flooded, Reverse(one.number)));
-        self.replace(named.iter().take(surplus).map(|one| one.number).collect(), now)
+        self.replace(named.iter().take(surplus).map(|one| one.number).collect(), false, now)
     }
 
     /// Have these leave the descriptors, where no other takes their place.
-    fn replace(&mut self, surplus: Vec<usize>, now: Instant) -> RoleChanges {
-        let gone = |number: &usize| Gone { number: *number, heir: None, since: now };
+    fn replace(&mut self, surplus: Vec<usize>, with_node: bool, now: Instant) -> RoleChanges {
+        let gone = |number: &usize| Gone { number: *number, heir: None, with_node, since: now };
         self.gone.extend(surplus.iter().map(gone));
         surplus.into_iter().map(|number| (number, Role::Replaced)).collect()
     }

@@ -461,3 +461,19 @@ fn a_machine_with_as_many_points_takes_the_place_where_one_stands_by() {
     assert!(table.pass(&all, &all) && table.naming.next == next);
     assert!(next.iter().all(|one| !table.naming.names(*one)), "{:?}", table.naming);
 }
+
+#[test]
+fn a_machine_counts_as_replaced_until_it_is_named_again_or_has_left() {
+    let all = machines(3);
+    let mut table = Table::new(Rules { standby: 1, ..Rules::default() }, 1);
+    assert!(table.pass(&all, &all) && table.naming.replaced.is_empty());
+    let mut swap = |naming: &Naming| {
+        let now = naming.without(naming.named[0], (&all, &table.points), &mut table.chance);
+        now.expect("one stands by").among(&all)
+    };
+    let first = swap(&table.naming);
+    assert_eq!(first.replaced, table.naming.named[..1]);
+    assert_eq!(swap(&first).replaced, first.named[..1]);
+    let others = first.named.iter().copied().collect();
+    assert!(first.among(&others).replaced.is_empty());
+}

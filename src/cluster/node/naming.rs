@@ -11,7 +11,7 @@ use crate::cluster::member::MemberError;
 use crate::cluster::naming::{Dealer, Kept, Level, Naming, PointCounts, Pool};
 use crate::cluster::protocol::{Report, Served};
 use crate::cluster::state::State;
-use crate::limits::HYDRA_UPLOADS_SECONDS_MAX;
+use crate::limits::{HYDRA_FRESH_POINTS_SECONDS_MAX, HYDRA_UPLOADS_SECONDS_MAX};
 
 /// What this member has seen of the machines that the descriptors name.
 #[derive(Clone, Copy, Debug, Default)]
@@ -51,28 +51,29 @@ impl SeenNaming {
     }
 }
 
-impl Node {
-    /// The machines of the cluster that live and have introduction points, and how many.
-    fn able(&self, state: &State) -> PointCounts {
-        let (me, sisters) = (self.member.id(), self.sisters());
-        let of = |all: &[Served]| -> usize {
-            all.iter().filter(|one| one.percent > 0).map(|one| one.points.len()).sum()
-        };
-        let points = |id: &MemberId| match *id == me {
-            true => of(&self.serves()),
-            false => sisters.get(id).map_or(0, |all| of(all)),
-        };
-        let members = state.members().iter();
-        members.map(|(id, one)| (one.machine, points(id))).filter(|(_, count)| *count > 0).collect()
-    }
+/// The machines of all members.
+fn machines(state: &State) -> BTreeSet<Name32> {
+    state.members().values().map(|one| one.machine).collect()
+}
 
-    /// Those of the `able` machines that are not still setting up points, for any service.
-    fn ready(&self, state: &State, able: &BTreeSet<Name32>) -> BTreeSet<Name32> {
+impl Node {
+    /// The machines that live and have introduction points, and how many; and those of them that
+    /// are not still setting up points, for any service.
+    fn able(&self, state: &State) -> (PointCounts, BTreeSet<Name32>) {
         let mut serves = self.sisters();
         serves.insert(self.member.id(), self.serves());
-        let lacks = |id| serves.get(id).is_some_and(|all| all.iter().any(|one| one.lacks_points));
-        let members = state.members().iter().filter(|(id, _)| !lacks(*id));
-        members.map(|(_, one)| one.machine).filter(|one| able.contains(one)).collect()
+        let (mut points, mut ready) = (PointCounts::new(), BTreeSet::new());
+        for (id, member) in state.members() {
+            let Some(all) = serves.get(id) else { continue };
+            let count = all.iter().filter(|one| one.percent > 0).map(|one| one.points.len()).sum();
+            if count > 0 {
+                points.insert(member.machine, count);
+                if !all.iter().any(|one| one.lacks_points) {
+                    ready.insert(member.machine);
+                }
+            }
+        }
+        (points, ready)
     }
 
     /// What draws machines.
@@ -83,7 +84,7 @@ impl Node {
     /// Note since when the machines are named that are now.
     pub(super) fn look_at_epoch(&self) {
         let state = self.member.state().borrow().clone();
-        let members = state.members().values().map(|one| one.machine).collect();
+        let members = machines(&state);
         self.dealer().look(clock::now(), (state.naming(), &members), &mut rand::rng());
         self.see_naming(&state);
     }
@@ -140,15 +141,13 @@ impl Node {
 
     /// As the leader, have other machines named when it is time for that.
     pub(super) async fn deal(&self, state: &State, heard: &BTreeMap<MemberId, Report>) {
-        let points = self.able(state);
+        let (points, ready) = &self.able(state);
         let able = points.keys().copied().collect();
-        let members = state.members().values().map(|one| one.machine).collect();
+        let members = machines(state);
         let is_flooded = |id: &MemberId| heard.get(id).is_some_and(|report| report.flooded);
         let flooded = state.members().iter().filter(|(id, _)| is_flooded(id));
         let flooded = flooded.map(|(_, one)| one.machine).collect();
-        let ready = &self.ready(state, &able);
-        let pool =
-            Pool { members: &members, able: &able, ready, flooded: &flooded, points: &points };
+        let pool = Pool { members: &members, able: &able, ready, flooded: &flooded, points };
         let (before, decided, kept, puts_off) = {
             let mut dealer = self.dealer();
             let before = dealer.kept();
@@ -159,7 +158,9 @@ impl Node {
             let lacking = state.members().values().filter(|one| !ready.contains(&one.machine));
             tracing::warn!(
                 lacking = ?lacking.map(|one| &one.name).collect::<Vec<_>>(),
-                "the next draw of nodes is put off: their introduction points were not up in time"
+                flooded = pool.flooded.len(),
+                "the next draw of nodes is put off: their introduction points came up late, are \
+                 not up, or are flooded"
             );
         }
         self.note_dealt(kept, puts_off);
@@ -187,7 +188,7 @@ impl Node {
 
     /// Have these machines named. Returns where the log says so.
     async fn name(&self, state: &State, naming: Naming) -> Result<u64, MemberError> {
-        let expect = state.naming().changed;
+        let (expect, naming) = (state.naming().changed, naming.among(&machines(state)));
         self.member.propose(&Command::Name { expect, naming }).await.map(|(index, _)| index)
     }
 
@@ -200,18 +201,41 @@ impl Node {
         self.name(&state, state.naming().at(level, self.waits.naming.level)).await.map(drop)
     }
 
-    /// Have a machine that stands by named in a member's place, after a change that is under way.
+    /// Have a machine that stands by named in a member's place, after a change that is under way,
+    /// and after the fresh points of the machine that was replaced last, if there is no other one.
     /// Returns where the log says so.
     ///
     /// # Errors
     /// [`MemberError`]; nothing has changed then.
     pub async fn replace(&self, id: MemberId) -> Result<u64, MemberError> {
-        while self.is_switching() {
+        loop {
+            if !self.is_switching() {
+                match self.replace_now(id).await {
+                    Err(MemberError::NoStandby) if self.expects_standby(id) => {}
+                    result => return result,
+                }
+            }
             tokio::time::sleep(LOOK).await;
         }
+    }
+
+    /// Whether a member is named, and a machine that was replaced a moment ago, without a flood,
+    /// may stand by for it soon.
+    fn expects_standby(&self, id: MemberId) -> bool {
+        let state = self.member.state().borrow().clone();
+        let (naming, members) = (state.naming(), state.members());
+        let longest = Duration::from_secs(HYDRA_FRESH_POINTS_SECONDS_MAX);
+        let mut replaced = members.iter().filter(|(_, one)| naming.replaced.contains(&one.machine));
+        self.see_naming(&state).change.is_some_and(|(_, at)| clock::now() < at + longest)
+            && members.get(&id).is_some_and(|one| naming.names(one.machine))
+            && replaced.any(|(other, _)| !self.report(*other).flooded)
+    }
+
+    /// [`Self::replace`], by a machine that stands by now.
+    async fn replace_now(&self, id: MemberId) -> Result<u64, MemberError> {
         let state = self.member.state().borrow().clone();
         let machine = state.members().get(&id).ok_or(Rejection::NoMember)?.machine;
-        let points = self.able(&state);
+        let (points, _) = self.able(&state);
         let mut able: BTreeSet<Name32> = points.keys().copied().collect();
         // One that was replaced a moment ago still has its flooded points.
         for (_, one) in state.members().iter().filter(|(id, _)| self.report(**id).flooded) {

@@ -233,10 +233,10 @@ pub const ROULETTE_PANIC_SECONDS: u64 = ROULETTE_EPOCH_SECONDS_MIN;
 /// How long the old introduction points of a node answer in a panic, where they are not used again.
 pub const ROULETTE_PANIC_GRACE_SECONDS: u64 = 60;
 
-// A grace lasts an epoch at most, and a node is named in every second epoch at most: the old points
-// of an instance have closed before its next ones are replaced. Where swaps or orders bring its
-// turn sooner and there is no room, the oldest point closes early.
-const _: () = assert!(super::INTRO_POINTS_MAX as usize <= super::POINTS_LINGERING_MAX);
+// A grace lasts an epoch at most, and a swap can name a node again in the epoch after its turn: an
+// instance has the old points of two turns then. A node or an instance that a swap replaces closes
+// its points, those that linger too.
+const _: () = assert!(2 * super::INTRO_POINTS_MAX as usize <= super::POINTS_LINGERING_MAX);
 
 /// How many nodes are named at a time, unless the operator says it.
 pub const ROULETTE_DRAW_DEFAULT: u16 = 3;

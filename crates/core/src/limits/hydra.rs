@@ -51,6 +51,10 @@ pub const HYDRA_SWAP_LOOK_MS: u64 = 200;
 /// descriptors without it. Then one HSDir of each time period is enough.
 pub const HYDRA_UPLOADS_SECONDS_MAX: u64 = 10;
 
+/// For how long after a swap of nodes the next order waits for the replaced node's fresh points,
+/// where no other node stands by. Then the order is refused.
+pub const HYDRA_FRESH_POINTS_SECONDS_MAX: u64 = 30;
+
 /// Swaps of one service: one in so much time, ...
 pub const HYDRA_SWAP_SECONDS: u64 = 60;
 
@@ -75,4 +79,7 @@ const _: () = assert!(HYDRA_SWAP_SECONDS >= super::PUBLISH_ROUND_INTERVAL_SECOND
 const _: () = assert!(
     HYDRA_SWAPS_PER_HOUR_MAX as u64 + 3600 / super::ROULETTE_EPOCH_SECONDS_MIN
         <= 3600 / super::PUBLISH_ROUND_INTERVAL_SECONDS
+);
+const _: () = assert!(
+    HYDRA_FRESH_POINTS_SECONDS_MAX + HYDRA_UPLOADS_SECONDS_MAX <= super::CLUSTER_SWAP_SECONDS_MAX
 );

@@ -145,11 +145,7 @@ fn uses_hydra(hydra: &HydraStatus) -> bool {
 
 /// Hydra's mode, and its swaps so far: of instances, or of nodes.
 pub(super) fn swaps(mode: HydraMode, total: u64, last: Option<&str>, now: SystemTime) -> Markup {
-    let mode = match mode {
-        HydraMode::Off => "off",
-        HydraMode::Manual => "manual",
-        HydraMode::Auto => "auto",
-    };
+    let mode = HydraMode::ALL.iter().find(|(one, _)| *one == mode).map_or("", |(_, word)| word);
     html! {
         p .quiet {
             "Hydra: " (mode) ". Swaps: " (count(total))

@@ -7,6 +7,7 @@ use rand::{RngExt as _, SeedableRng as _};
 
 use super::{Left, Refused, RoleChanges, SeenSeat, Swaps};
 use crate::admin::status::HydraState;
+use crate::app::elsewhere::NodeTurn;
 use crate::config::{Hydra, HydraMode};
 use crate::limits;
 use crate::onion::Role;
@@ -24,7 +25,7 @@ struct World {
     /// Whether HSDirs take descriptors.
     hsdirs: Left,
     /// Whether descriptors name the machine.
-    named_here: bool,
+    turn: NodeTurn,
 }
 
 /// An instance that stands by and has three points.
@@ -47,7 +48,7 @@ impl World {
         let rules = Hydra { mode: HydraMode::Auto, standby: standby_wanted, ..Hydra::default() };
         let seen = (0..instances).map(standby).collect();
         let (swaps, now, hsdirs) = (Swaps::default(), Instant::now(), Left::Half);
-        World { swaps, seen, rules, now, hsdirs, named_here: true }
+        World { swaps, seen, rules, now, hsdirs, turn: NodeTurn::Found }
     }
 
     /// Change roles as the service does.
@@ -68,7 +69,7 @@ impl World {
             // Fresh ones are up at once, and come back when a core has died.
             one.points = if one.role == Role::Closed { 0 } else { 3 };
         }
-        let seen = (&self.seen[..], self.named_here);
+        let seen = (&self.seen[..], self.turn);
         let (changes, state) = self.swaps.look(seen, &self.rules, self.now);
         self.apply(changes);
         state
@@ -124,11 +125,11 @@ fn its_points_stay_while_no_hsdir_takes_a_descriptor_and_while_its_heir_has_none
     world.pass_all(3600);
     assert_eq!(world.with(Role::Replaced), [0]);
     world.seen[2].points = 0;
-    let (changes, _) = world.swaps.look((&world.seen, true), &world.rules, world.now);
+    let (changes, _) = world.swaps.look((&world.seen, NodeTurn::Found), &world.rules, world.now);
     world.apply(changes);
     assert_eq!(world.with(Role::Named), [0, 1, 2], "clients find it again");
     // Of the three, the one without points goes.
-    let (changes, _) = world.swaps.look((&world.seen, true), &world.rules, world.now);
+    let (changes, _) = world.swaps.look((&world.seen, NodeTurn::Found), &world.rules, world.now);
     assert_eq!(changes, [(2, Role::Replaced)]);
 }
 
@@ -162,7 +163,7 @@ fn a_flooded_instance_of_a_node_that_is_not_named_rests_until_it_is_over() {
     assert_eq!(world.pass(), HydraState::NoStandby);
     assert_eq!(world.with(Role::Named), [0], "no other is left");
     // The cluster has another node named.
-    world.named_here = false;
+    world.turn = NodeTurn::Replaced { is_auto: false };
     world.pass_all(2);
     assert_eq!(world.with(Role::Closed), [0]);
     world.pass_all(600);
@@ -170,6 +171,53 @@ fn a_flooded_instance_of_a_node_that_is_not_named_rests_until_it_is_over() {
     world.seen[0].flooded = false;
     world.pass_all(2);
     assert_eq!(world.with(Role::Named), [0], "it has fresh points when its turn comes");
+}
+
+#[test]
+fn a_node_that_is_replaced_without_a_flood_gets_fresh_points_once_hsdirs_have_left_it() {
+    let mut world = World::new(2, 0);
+    world.rules.mode = HydraMode::Manual;
+    for unreported in [Left::Unknown, Left::Not] {
+        world.turn = NodeTurn::Found;
+        world.pass();
+        (world.turn, world.hsdirs) = (NodeTurn::Replaced { is_auto: false }, unreported);
+        world.pass_all(600);
+        assert_eq!(world.with(Role::Replaced), [0, 1], "clients may know no other points");
+        world.hsdirs = Left::Half;
+        world.pass();
+        assert_eq!(world.with(Role::Closed), [0, 1]);
+        world.pass();
+        for second in 0..60 {
+            world.seen[0].flooded = (20..40).contains(&second);
+            world.pass();
+            assert_eq!(world.with(Role::Named), [0, 1], "the fresh points stay");
+        }
+    }
+}
+
+#[test]
+fn a_replaced_node_keeps_its_points_where_the_named_nodes_die_in_the_swap() {
+    let mut world = World::new(2, 0);
+    world.pass();
+    (world.turn, world.hsdirs) = (NodeTurn::Replaced { is_auto: false }, Left::Unknown);
+    world.pass_all(100);
+    world.turn = NodeTurn::Found;
+    world.pass();
+    assert_eq!(world.with(Role::Named), [0, 1]);
+}
+
+#[test]
+fn a_flood_closes_no_point_of_a_waiting_node_in_manual_mode() {
+    use HydraMode::{Auto, Manual};
+    for (mode, is_auto, closed) in [(Manual, false, 0), (Manual, true, 1), (Auto, false, 1)] {
+        let mut world = World::new(2, 0);
+        world.pass();
+        (world.rules.mode, world.turn) = (mode, NodeTurn::Waits { is_auto });
+        world.seen[0].flooded = true;
+        world.pass_all(100);
+        assert_eq!(world.with(Role::Closed).len(), closed, "{mode:?} {is_auto}");
+        assert_eq!(world.with(Role::Named).len(), 2 - closed);
+    }
 }
 
 /// The seconds of an hour and a half in which an attacker who follows at once gets a swap.
