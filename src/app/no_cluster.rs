@@ -47,11 +47,12 @@ impl Cluster {
     pub(super) fn go_on(&self) {}
 
     /// There is room.
-    #[cfg_attr(not(feature = "admin"), expect(dead_code, reason = "only the desk hands over"))]
     pub(super) fn make_room(&self) {}
 
     /// It has ended.
-    pub(super) async fn end(&self) {}
+    pub(super) async fn end(&self) {
+        self.make_room();
+    }
 
     /// Does not come back.
     pub(super) async fn run(&self, _: &Roster, _: &Hydra) {

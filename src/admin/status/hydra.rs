@@ -4,7 +4,6 @@ use serde::{Deserialize, Serialize};
 
 /// Instances that stand by, and what became of those that were flooded.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "admin", derive(utoipa::ToSchema))]
 pub struct HydraStatus {
     /// Who replaces an instance that is flooded.
     pub mode: HydraMode,
@@ -42,7 +41,6 @@ pub struct NodesHydraStatus {
 
 /// Who replaces an instance that is flooded, or a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "admin", derive(utoipa::ToSchema))]
 #[serde(rename_all = "lowercase")]
 pub enum HydraMode {
     /// No instance is replaced.
@@ -62,7 +60,6 @@ impl HydraMode {
 
 /// How a service stands that may be flooded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "admin", derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]
 pub enum HydraState {
     /// No instance that clients find is flooded.

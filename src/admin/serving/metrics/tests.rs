@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use super::{families, render};
 use crate::admin::StatusSource;
+use crate::admin::serving::tests::sample;
 use crate::admin::status::ProcessStatus;
-use crate::admin::tests::sample;
 
 /// Says always the same.
 struct Says(ProcessStatus);

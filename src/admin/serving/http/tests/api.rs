@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{Served, while_served};
-use crate::admin::tests::sample;
+use crate::admin::serving::tests::sample;
 
 /// Ask the API with the token: the status code and the JSON.
 fn ask(served: &Served, what: &str, body: &str) -> (u16, Value) {

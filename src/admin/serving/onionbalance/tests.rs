@@ -5,8 +5,8 @@ use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 
 use super::{answer, serve};
+use crate::admin::serving::tests::sample;
 use crate::admin::status::{DescriptorStatus, InstanceStatus, ProcessStatus};
-use crate::admin::tests::sample;
 use crate::admin::{PathState, StatusSource};
 use crate::onion::status::Engine;
 

@@ -16,8 +16,8 @@ use tokio::net::TcpListener;
 
 use super::connections::HttpListener;
 use super::{Site, listen_for_onion, serve_on};
+use crate::admin::serving::tests::sample;
 use crate::admin::status::{EventStatus, ProcessStatus, TurboStatus, VerifiedStatus};
-use crate::admin::tests::sample;
 use crate::admin::{
     BackendRequest, CircuitId, StatusSource, TurboOrder, TurboRefused, VerdictRequest,
 };
