@@ -239,7 +239,7 @@ ensure_packages() {
             return 1
         fi
         sudo=(sudo)
-        # Ask for the password now, while somebody can see the question.
+        # Ask for the password now, while the user can see the question.
         sudo --validate
     fi
     say "Installing ${missing[*]}"

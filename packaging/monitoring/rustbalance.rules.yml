@@ -2,7 +2,7 @@
 # docs/operating/monitoring.md that says what it means and what to do.
 #
 # severity: `critical` means that clients cannot come, or soon will not, or that the key is in
-# danger; `warning` that fewer clients are served, or that somebody should look at it today.
+# danger; `warning` that fewer clients are served, or that the operator should look at it today.
 groups:
   - name: rustbalance
     rules:

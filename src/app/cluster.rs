@@ -82,7 +82,7 @@ struct LocalNode {
     keys: Arc<Keys>,
     /// Whether the operator was told of a node with other services.
     warned: AtomicBool,
-    /// Who replaces a node that is flooded.
+    /// Whether swaps are off, manual or automatic.
     hydra_mode: HydraMode,
     /// What becomes of this node's introduction points after its turn.
     grace: Grace,

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use tokio::sync::watch;
 
-use super::desk::{Desk, Heir, Predecessor};
+use super::desk::{Desk, Predecessor, Successor};
 use super::order::Order;
 use super::parts::Parts;
 use super::roster::{Own, ServiceShared};
@@ -201,8 +201,8 @@ impl ControlCore {
         // From now on: a process that takes over has to have their points as well.
         let guests = roster.for_each(|service| bring_guests(service, pool.clone()));
         let mut guests = std::pin::pin!(guests);
-        let heir = tokio::select! {
-            heir = self.take_over(predecessor) => heir?,
+        let successor = tokio::select! {
+            successor = self.take_over(predecessor) => successor?,
             () = &mut guests => None,
             () = &mut apart => None,
         };
@@ -211,8 +211,8 @@ impl ControlCore {
         visits.enter(CoreId::CONTROL, client);
         let attended = roster.for_each(|service| self.attend(service, stack.clone(), pool.clone()));
         let settled = async {
-            match heir {
-                Some(heir) => self.desk.settle(heir, &self.progress).await,
+            match successor {
+                Some(successor) => self.desk.settle(successor, &self.progress).await,
                 None => std::future::pending().await,
             }
         };
@@ -264,16 +264,19 @@ impl ControlCore {
 
     /// Take over from the process that runs, if one does. The state directory is ours afterwards,
     /// and the counters of the services are those that were published last.
-    async fn take_over(&self, predecessor: Option<Predecessor>) -> Result<Option<Heir>, String> {
+    async fn take_over(
+        &self,
+        predecessor: Option<Predecessor>,
+    ) -> Result<Option<Successor>, String> {
         let Some(predecessor) = predecessor else { return Ok(None) };
         self.parts.bootstrap.wait_for(Some("about to take over"));
-        let heir = self.desk.take_over(predecessor).await?;
+        let successor = self.desk.take_over(predecessor).await?;
         self.owner.send_replace(true);
         for error in self.parts.fronts.take_over(&self.listens) {
             // Clients over Tor, and of all other listeners, are served all the same.
             tracing::error!("{error}; free the address, and SIGHUP tries again");
         }
-        Ok(Some(heir))
+        Ok(Some(successor))
     }
 
     /// Keep `progress` true, for as long as the future is polled.

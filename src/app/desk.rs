@@ -28,7 +28,7 @@ use crate::admin::status::{
     EventStatus, ProcessStatus, PublishedDescriptor, PublishedStatus, TurboStatus, VerifiedStatus,
 };
 use crate::admin::succession::Succession;
-pub(super) use crate::admin::succession::{Heir, Predecessor};
+pub(super) use crate::admin::succession::{Predecessor, Successor};
 use crate::admin::{
     AdminError, BackendRequest, CircuitId, ClusterAnswer, ClusterOrder, ClusterRefused, PathState,
     StatusSource, SwapAnswer, SwapRefused, SwapRequest, TurboOrder, TurboRefused, VaultAnswer,

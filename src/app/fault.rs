@@ -47,7 +47,7 @@ pub(super) fn epoch() -> Option<Duration> {
     fault.strip_prefix("epoch:")?.parse().ok().map(Duration::from_secs)
 }
 
-/// Write the introduction points of the instances that stand by to a file, as if somebody had read
+/// Write the introduction points of the instances that stand by to a file, as if a spy had read
 /// them in this process's memory, where a test has said so.
 pub(super) fn leak(service: &Service) {
     let fault = std::env::var("RUSTBALANCE_FAULT").ok();

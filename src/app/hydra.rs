@@ -58,7 +58,7 @@ pub(super) struct Hydra {
 struct ServiceWatch {
     /// Each instance.
     detectors: Vec<(Arc<Seat>, Detector)>,
-    /// Who stands in whose place.
+    /// Which standby replaces which instance.
     swaps: Swaps,
     /// Whether this process is a node of a cluster whose descriptors name it.
     is_found: bool,
@@ -314,8 +314,8 @@ impl ServiceWatch {
         {
             tracing::warn!(
                 service = service.name(),
-                "somebody knows an introduction point that no descriptor has named: its relay, or \
-                 who can read this process{more}"
+                "an introduction point that no descriptor has named was used: by its relay, or by \
+                 an attacker who can read this process{more}"
             );
         }
         self.unnamed_total = self.unnamed_total.max(total);

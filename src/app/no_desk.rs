@@ -18,7 +18,7 @@ use crate::config::Config;
 /// There is none.
 pub(super) type Predecessor = Infallible;
 /// There is none.
-pub(super) type Heir = Infallible;
+pub(super) type Successor = Infallible;
 
 /// A desk without sockets.
 pub(super) struct Desk;
@@ -57,13 +57,13 @@ impl Desk {
     }
 
     /// Never called: there is no [`Predecessor`].
-    pub(super) async fn take_over(&self, predecessor: Predecessor) -> Result<Heir, String> {
+    pub(super) async fn take_over(&self, predecessor: Predecessor) -> Result<Successor, String> {
         match predecessor {}
     }
 
-    /// Never called: there is no [`Heir`].
-    pub(super) async fn settle(&self, heir: Heir, _: &watch::Sender<Progress>) -> String {
-        match heir {}
+    /// Never called: there is no [`Successor`].
+    pub(super) async fn settle(&self, successor: Successor, _: &watch::Sender<Progress>) -> String {
+        match successor {}
     }
 }
 

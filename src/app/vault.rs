@@ -35,7 +35,7 @@ use crate::vault::{KeyError, KeysKind, Locked, OnionAddress, ServiceKeys};
 /// Why nothing was locked, opened or wiped.
 #[derive(Debug, thiserror::Error)]
 pub enum VaultError {
-    /// Every key is in a file that everybody can read who may read it.
+    /// No key is sealed.
     #[error("no key is sealed: `rustbalance key seal` seals one")]
     NothingSealed,
     /// Everything is open.

@@ -121,7 +121,7 @@ pub enum Command {
     Assign {
         /// The right that it ends, as the member knows that proposes this.
         expect: Option<FencingToken>,
-        /// Who may publish.
+        /// The member that may publish.
         to: MemberId,
     },
     /// The publisher is there.

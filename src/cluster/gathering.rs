@@ -144,7 +144,7 @@ fn decide<'a>(
         }
         _ => None,
     });
-    // Who knows most of the cluster knows who voted last, and who was evicted.
+    // The machine with the newest state knows the last voters and the evicted machines.
     let waiting: BTreeSet<(u64, Reverse<Name32>)> =
         waiting.chain([(membership.changed, Reverse(me))]).collect();
     if waiting.last().is_none_or(|(_, best)| best.0 != me) {

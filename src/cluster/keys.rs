@@ -8,7 +8,7 @@
 //! Keys are never in a ticket, in the log or in a snapshot. Only the node that has made a ticket
 //! gives keys for it, and only over the link of the machine that the ticket names. So a member
 //! without keys cannot make a ticket that gets it some, and what is in the log gives no keys to
-//! anybody.
+//! any member.
 
 use std::fmt;
 use std::time::SystemTime;

@@ -245,7 +245,7 @@ impl Life {
         listener: &std::net::TcpListener,
     ) -> Option<Member> {
         if told.is_closed() {
-            // Who has asked has given up.
+            // The caller has given up.
             return None;
         }
         let (member, answer) = match self.make(order, listener).await {

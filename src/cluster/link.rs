@@ -88,7 +88,7 @@ impl LinkError {
     }
 }
 
-/// Who a machine is: its Ed25519 key. `Debug` prints the public half.
+/// A machine's identity: its Ed25519 key. `Debug` prints the public half.
 #[derive(Clone)]
 pub struct Identity {
     /// The key, for TLS.
@@ -280,9 +280,9 @@ pub struct Link {
 pub struct Route {
     /// The cluster.
     pub cluster: ClusterId,
-    /// Who has written it; 0 for a machine that is not a member yet.
+    /// The sender; 0 for a machine that is not a member yet.
     pub from: MemberId,
-    /// Whom it is for.
+    /// The recipient.
     pub to: MemberId,
 }
 

@@ -159,7 +159,7 @@ pub struct Founding {
 pub struct Member {
     /// The log, and what members agree on.
     log: RaftLog,
-    /// Who this is.
+    /// This member as the sender of requests.
     asker: Arc<Asker>,
     /// How patient it is.
     pace: Pace,
@@ -452,7 +452,7 @@ impl Member {
         }
     }
 
-    /// Note whether somebody listens at a member's address. Where the kernel refuses a connection,
+    /// Note whether a process listens at a member's address. Where the kernel refuses a connection,
     /// the process has ended.
     fn note_gone(&self, id: MemberId, error: Option<&LinkError>) {
         let mut gone = lock(&self.gone);

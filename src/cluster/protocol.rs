@@ -115,7 +115,7 @@ pub(super) enum Request {
     Lives,
     /// What the member serves that asks; answered with `()`.
     Serves(Vec<Served>),
-    /// Who is there? Answered with what it [`Met`].
+    /// Which machine is at this address? The answer is a [`Met`].
     Meet,
     /// Let this machine in; answered with an [`Answer`].
     Join(Arrival),
@@ -209,7 +209,7 @@ pub(super) enum Answer {
     Later(String),
 }
 
-/// Who is at an address.
+/// The machine at an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Met {
     /// A member of a cluster that has a leader.

@@ -1,4 +1,4 @@
-//! Who publishes, and for how long: the leader's part and the publisher's own. No part reads a
+//! Which member publishes, for how long: the leader's part and the publisher's. No part reads a
 //! clock or proposes anything itself, so that simulations drive both.
 //!
 //! ```text

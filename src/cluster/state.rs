@@ -47,7 +47,7 @@ pub struct State {
     /// Machines of the cluster before this one that were not heard since.
     #[serde(default)]
     lost: Vec<Away>,
-    /// Who may publish.
+    /// The lease of the member that may publish.
     publisher: Option<Lease>,
     /// The machine that published before.
     before: Option<Name32>,
@@ -78,7 +78,7 @@ pub struct MemberRecord {
 pub struct Lease {
     /// Its number.
     pub token: FencingToken,
-    /// Who has it.
+    /// The member that has it.
     pub holder: MemberId,
     /// Where its last renewal stands in the log.
     pub renewed: u64,
@@ -189,7 +189,7 @@ impl State {
         self.changed
     }
 
-    /// Who may publish.
+    /// The lease of the member that may publish.
     pub fn publisher(&self) -> Option<Lease> {
         self.publisher
     }

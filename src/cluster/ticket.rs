@@ -133,7 +133,7 @@ impl Ticket {
         Ok(format!("{PREFIX}{contents}.{signature}"))
     }
 
-    /// Read a ticket. Whether its signer may let anybody in is for the members to say
+    /// Read a ticket. Whether its signer may let a machine in is for the members to say
     /// ([`Ticket::check`]).
     ///
     /// # Errors

@@ -65,7 +65,7 @@ struct World {
     leader: (Option<MemberId>, Duration),
     /// Those that live.
     members: BTreeMap<MemberId, One>,
-    /// Who is named.
+    /// Which machines are named.
     rules: Rules,
     /// Machines that are flooded, and until when.
     flooded: BTreeMap<Name32, Duration>,
@@ -312,7 +312,7 @@ impl World {
     }
 }
 
-/// Who is named: all, all but one that stands by, or some that are drawn.
+/// Which machines are named: all, all but one that stands by, or some that are drawn.
 fn rules(seed: u64) -> Rules {
     let (replaces, swaps_per_hour, epoch) = (true, 12, Duration::from_secs(10));
     match seed % 3 {

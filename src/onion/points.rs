@@ -1,4 +1,4 @@
-//! The introduction points of one instance: each slot keeps one point up.
+//! The introduction points of one instance: each point slot keeps one point up.
 //!
 //! ```text
 //!            choose a relay         establish          lifetime or INTRODUCE2 used up,

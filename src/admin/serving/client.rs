@@ -39,7 +39,7 @@ pub enum AskError {
         "no RustBalance answers on {path} ({source}); is it running, and is this its socket? Name \
          it with --socket, or the configuration with --config"
     )]
-    Nobody {
+    NotListening {
         /// The socket.
         path: PathBuf,
         /// What the system said.
@@ -315,7 +315,7 @@ pub(super) fn explain(path: &Path, timeout: Duration, source: io::Error) -> AskE
     let path = path.to_owned();
     match source.kind() {
         io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {
-            AskError::Nobody { path, source }
+            AskError::NotListening { path, source }
         }
         io::ErrorKind::PermissionDenied => AskError::NotAllowed { path, source },
         io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {

@@ -252,7 +252,7 @@ impl Predecessor {
         let failed = |source| super::client::explain(path, wait, source);
         let mut stream = match UnixStream::connect(path).map_err(failed) {
             Ok(stream) => stream,
-            Err(AskError::Nobody { .. }) => return Ok(None),
+            Err(AskError::NotListening { .. }) => return Ok(None),
             Err(error) => return Err(error),
         };
         let mut line = String::new();
@@ -275,16 +275,16 @@ impl Predecessor {
     ///
     /// # Errors
     /// When the runtime does not take the connection.
-    pub fn wake(self) -> io::Result<Heir> {
+    pub fn wake(self) -> io::Result<Successor> {
         let stream = tokio::net::UnixStream::from_std(self.stream)?;
         let stream = tokio::io::BufReader::new(stream);
-        Ok(Heir { path: self.path, stream, offer: self.offer })
+        Ok(Successor { path: self.path, stream, offer: self.offer })
     }
 }
 
 /// The new process in the middle of its conversation with the old one.
 #[derive(Debug)]
-pub struct Heir {
+pub struct Successor {
     /// The old one's admin socket.
     path: PathBuf,
     /// The connection.
@@ -293,7 +293,7 @@ pub struct Heir {
     pub offer: HandoverTerms,
 }
 
-impl Heir {
+impl Successor {
     /// Have the old process stop publishing and let go of the state directory.
     ///
     /// # Errors

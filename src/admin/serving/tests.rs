@@ -559,7 +559,7 @@ fn a_socket_that_another_process_has_put_there_is_not_removed_at_the_end() {
 fn nobody_and_silence_are_told_apart() {
     let (_directory, path) = place();
     let nobody = client::status(&path).expect_err("nobody listens");
-    assert!(matches!(nobody, AskError::Nobody { .. }));
+    assert!(matches!(nobody, AskError::NotListening { .. }));
     assert!(nobody.to_string().contains(&path.display().to_string()), "{nobody}");
     let _mute = UnixListener::bind(&path).expect("a new socket");
     let silent = client::status(&path).expect_err("nobody answers");

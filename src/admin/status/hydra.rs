@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// Instances that stand by, and what became of those that were flooded.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HydraStatus {
-    /// Who replaces an instance that is flooded.
+    /// Whether swaps are off, manual or automatic.
     pub mode: HydraMode,
     /// How it stands.
     pub state: HydraState,
@@ -25,7 +25,7 @@ pub struct HydraStatus {
 /// Nodes of a cluster that stand by, and what became of those that were flooded.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodesHydraStatus {
-    /// Who replaces a node that is flooded.
+    /// Whether swaps are off, manual or automatic.
     pub mode: HydraMode,
     /// How it stands.
     pub state: HydraState,
@@ -39,16 +39,16 @@ pub struct NodesHydraStatus {
     pub standby: Vec<String>,
 }
 
-/// Who replaces an instance that is flooded, or a node.
+/// How a flooded instance or node is replaced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum HydraMode {
     /// No instance is replaced.
     #[default]
     Off,
-    /// The operator.
+    /// At the operator's order.
     Manual,
-    /// RustBalance.
+    /// Without an order.
     Auto,
 }
 

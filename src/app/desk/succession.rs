@@ -8,7 +8,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use tokio::sync::watch;
 
-use super::{Desk, Heir, Predecessor};
+use super::{Desk, Predecessor, Successor};
 use crate::admin::succession::{HandoverTerms, Succession, SuccessionError};
 use crate::app::changing::Changing;
 use crate::app::order::Order;
@@ -134,7 +134,10 @@ impl Desk {
     ///
     /// # Errors
     /// When the old process still holds it.
-    pub(in crate::app) async fn take_over(&self, predecessor: Predecessor) -> Result<Heir, String> {
+    pub(in crate::app) async fn take_over(
+        &self,
+        predecessor: Predecessor,
+    ) -> Result<Successor, String> {
         let Parts { roster, .. } = &self.parts;
         let everywhere = async {
             while !roster.all().iter().all(|one| one.service.has_points_everywhere()) {
@@ -147,25 +150,26 @@ impl Desk {
                 "not every instance has an introduction point yet; taking over all the same"
             );
         }
-        let mut heir = predecessor.wake().map_err(|error| format!("cannot take over: {error}"))?;
-        if let Err(error) = heir.take().await {
+        let mut successor =
+            predecessor.wake().map_err(|error| format!("cannot take over: {error}"))?;
+        if let Err(error) = successor.take().await {
             // If it has died, the directory is free, and everything is ours.
             tracing::warn!("the process that runs lets go of nothing: {error}");
         }
         self.state_dir.lock_soon().await.map_err(|error| format!("cannot take over: {error}"))?;
-        Ok(heir)
+        Ok(successor)
     }
 
     /// Tell the old process to go once our descriptors are published, and see its end. Comes back
     /// only with an error.
     pub(in crate::app) async fn settle(
         &self,
-        mut heir: Heir,
+        mut successor: Successor,
         progress: &watch::Sender<Progress>,
     ) -> String {
         let Parts { roster, stacks, changing, .. } = &self.parts;
         let longest = slowly(roster, limits::HANDOVER_PUBLISH_SECONDS_MAX);
-        let (mut now, may_stand_by) = (progress.subscribe(), heir.offer.stands_by);
+        let (mut now, may_stand_by) = (progress.subscribe(), successor.offer.stands_by);
         let ready = now.wait_for(|now| now.ready || may_stand_by && now.stands_by);
         if tokio::time::timeout(longest, ready).await.is_err() {
             let seconds = longest.as_secs();
@@ -179,15 +183,15 @@ impl Desk {
         };
         let longest = Duration::from_secs(limits::HANDOVER_UPLOADS_SECONDS_MAX);
         let _ = tokio::time::timeout(longest, behind).await;
-        let told = heir.published().await;
+        let told = successor.published().await;
         progress.send_modify(|progress| progress.takes_over = false);
         match told {
             Ok(()) => {
                 tracing::info!("took over: the old process ends soon");
                 // Until then clients that hold its descriptor come to it.
-                heir.drains().await;
+                successor.drains().await;
                 share_guards(stacks, Some(GuardShare::Serving));
-                heir.ended().await;
+                successor.ended().await;
             }
             // It has ended already.
             Err(error) => tracing::warn!("the old process is gone: {error}"),

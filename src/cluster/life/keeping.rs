@@ -106,7 +106,7 @@ pub(super) type Closed = Arc<Mutex<bool>>;
 pub(super) async fn keep_up(node: &Node, state_dir: &std::path::Path, closed: &Closed) {
     let (mut kept, mut state) = (None, node.member().state());
     loop {
-        // Who votes is no part of the state.
+        // The set of voters is not part of the state.
         let _ = tokio::time::timeout(RETRY * 5, state.changed()).await;
         let member = node.member();
         let (changed, counts) = {

@@ -301,9 +301,9 @@ impl Member {
         handed.map_err(|error| NotGiven(error.to_string()))
     }
 
-    /// Who this is, for a machine that was a member.
+    /// This member's answer to a machine that was a member.
     async fn met(&self, machine: Name32) -> Met {
-        // While its own log is behind, it does not know whom it knows.
+        // While its own log is behind, its list of members may be incomplete.
         let is_able = self.log.leader().await.is_some() && self.has_quorum() && !self.is_behind();
         let state = self.log.state().borrow();
         match (is_able, state.is_known(machine)) {

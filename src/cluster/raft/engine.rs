@@ -97,7 +97,7 @@ impl RaftLog {
         &self.state
     }
 
-    /// Who leads.
+    /// The leader.
     pub async fn leader(&self) -> Option<MemberId> {
         self.raft.current_leader().await
     }
@@ -201,7 +201,7 @@ impl RaftLog {
         voters.extend(able.into_iter().take(places));
         if !voters.is_empty() && voters != before {
             let change = ChangeMembers::ReplaceAllVoters(voters);
-            // Who votes no more hears of it, as a learner.
+            // A removed voter stays a learner, and so hears of its removal.
             if self.raft.change_membership(change, true).await.is_err() {
                 return false;
             }

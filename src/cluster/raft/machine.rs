@@ -15,7 +15,7 @@ use crate::cluster::state::State;
 
 /// See the module.
 pub struct StateMachine<C: RaftTypes> {
-    /// The state, as everybody sees it.
+    /// The state, as the rest of the process sees it.
     state: watch::Sender<Arc<State>>,
     /// The last entry in it.
     applied: Option<LogIdOf<C>>,

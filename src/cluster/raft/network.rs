@@ -93,7 +93,7 @@ enum RaftRequest {
     Raft(RaftQuestion),
 }
 
-/// Who asks.
+/// The sender of requests.
 #[derive(Clone)]
 pub struct Asker {
     /// The machine.
@@ -106,7 +106,7 @@ pub struct Asker {
 
 /// The way to one member.
 pub struct MemberClient {
-    /// Who asks.
+    /// The sender of requests.
     asker: Arc<Asker>,
     /// The other one's number.
     to: MemberId,

@@ -85,9 +85,9 @@ impl Shared {
 struct MemberClient {
     /// All members.
     world: Shared,
-    /// Who asks.
+    /// The sender.
     from: MemberId,
-    /// Who answers.
+    /// The recipient.
     to: MemberId,
 }
 

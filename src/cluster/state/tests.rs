@@ -189,7 +189,7 @@ fn a_machine_is_there_once_and_comes_back_without_a_ticket() {
     assert_eq!(next(&Command::Renew { token: 3 }), Outcome::Refused(Rejection::OldToken));
     assert_eq!(next(&Command::Remove { member: 6 }), Outcome::Done);
     assert_eq!(next(&again(1, &[])), Outcome::Admitted(9));
-    // Who is evicted needs a ticket again.
+    // An evicted machine needs a ticket again.
     assert_eq!(next(&Command::Evict { member: 9 }), Outcome::Done);
     assert_eq!(next(&again(1, &[])), Outcome::Refused(Rejection::Stranger));
     // One that was made before does not do.

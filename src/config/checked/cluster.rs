@@ -17,7 +17,7 @@ use crate::limits::{
 /// Nodes that stand by.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterHydra {
-    /// Who has one take the place of a node that is flooded.
+    /// Whether swaps are off, manual or automatic.
     pub mode: HydraMode,
     /// How many.
     pub standby: u16,

@@ -15,7 +15,7 @@ use crate::limits::{
 /// What becomes of an instance whose introduction points are flooded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hydra {
-    /// Who replaces it.
+    /// Whether swaps are off, manual or automatic.
     pub mode: HydraMode,
     /// In-process instances that stand by.
     pub standby: u16,
@@ -31,14 +31,14 @@ pub struct Hydra {
     pub swaps_per_hour: u32,
 }
 
-/// Who replaces an instance that is flooded.
+/// How a flooded instance is replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HydraMode {
     /// No instance is replaced, and no flood is looked for.
     Off,
-    /// The operator: the log tells of the flood.
+    /// At the operator's order: the log tells of the flood.
     Manual,
-    /// RustBalance.
+    /// Without an order.
     Auto,
 }
 

@@ -63,7 +63,7 @@ impl CircuitId {
     }
 }
 
-/// Who takes turns in a queue: the streams of one party take turns among themselves, and the
+/// A party in a queue: the streams of one party take turns among themselves, and the
 /// parties among each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Party {

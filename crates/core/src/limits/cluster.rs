@@ -176,10 +176,10 @@ pub const CLUSTER_VOTERS_MAX: usize = 5;
 /// How long the handshake of a link may take.
 pub const CLUSTER_HANDSHAKE_SECONDS_MAX: u64 = 5;
 
-/// How long a ticket lets somebody in, at most.
+/// How long a ticket lets a machine in, at most.
 pub const CLUSTER_TICKET_SECONDS_MAX: u64 = 3600;
 
-/// How long a ticket lets somebody in, unless the operator says it.
+/// How long a ticket lets a machine in, unless the operator says it.
 pub const CLUSTER_TICKET_SECONDS_DEFAULT: u64 = 600;
 
 /// The text of a ticket.

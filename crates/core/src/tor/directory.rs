@@ -37,7 +37,7 @@ const LOOK: Duration = Duration::from_secs(limits::DIRECTORY_LOOK_SECONDS);
 
 /// See the module.
 pub(super) struct Directory {
-    /// Who fetches it.
+    /// The manager that fetches it.
     manager: RwLock<Arc<Manager>>,
     /// For another manager.
     config: DirMgrConfig,
@@ -76,7 +76,7 @@ impl Directory {
         Ok(directory)
     }
 
-    /// Who fetches it now.
+    /// The manager that fetches it now.
     pub(super) fn manager(&self) -> Arc<Manager> {
         Arc::clone(&self.manager.read().unwrap_or_else(PoisonError::into_inner))
     }

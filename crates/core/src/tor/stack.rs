@@ -164,7 +164,7 @@ impl Managers {
 pub struct TorStack {
     /// Its managers.
     managers: Managers,
-    /// Who fetches the directory, in the first stack.
+    /// The directory with its manager, in the first stack.
     fetched: Option<Arc<Directory>>,
     /// The directory, the same for all stacks.
     directory: Arc<dyn NetDirProvider>,

@@ -1,4 +1,4 @@
-//! Who may do what: the token, a browser's login, and the word that a login's changes have to say.
+//! Authorization: the token, a browser's login, and the CSRF token that each change must carry.
 //!
 //! Handlers get what they need only through the extractors of this file, so none can forget to
 //! check: [`Operator`] for the API, [`Browser`] for pages, [`FormFields`] for the forms of pages;

@@ -79,8 +79,8 @@ pub(super) static FAMILIES: &[Family] = &[
         "unnamed_introductions",
         Things,
         INSTANCE,
-        "Of these, introductions at points that no descriptor had named: somebody knows what was \
-         not published.",
+        "Of these, introductions at points that no descriptor had named: unpublished points have \
+         leaked.",
         |status, out| out.instances(status, |one| one.unnamed_introductions_total),
     ),
     gauge(

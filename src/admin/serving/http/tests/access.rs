@@ -1,4 +1,4 @@
-//! Who gets in, and who does not.
+//! Which requests are authorized, and which are refused.
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
