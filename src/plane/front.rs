@@ -45,6 +45,7 @@ use crate::base::stream::{CircuitId, ClientStream, EndReason, IncomingStream, Pa
 use crate::limits;
 use crate::plane::config::{BackendAddress, ListenConfig};
 use crate::runtime::kernel_socket::KernelSocket;
+use crate::runtime::net::next_connection;
 use crate::runtime::{self, ring};
 
 /// How a listener finds the plane of its service, which changes with a reload; `None` when a new
@@ -296,6 +297,13 @@ impl Front {
         core: usize,
     ) {
         let mut ended = self.ended.subscribe();
+        let (address, [repeats, _]) = (&self.config.address, &self.repeats);
+        let accept = || async {
+            match std::future::poll_fn(|cx| listener.poll_descriptor(cx)).await {
+                Err(error) if error.kind() == io::ErrorKind::NotConnected => Ok(None),
+                accepted => accepted.map(Some),
+            }
+        };
         let mut in_a_row = 0_u32;
         loop {
             // In a burst the connections taken so far are served before more are taken: the memory
@@ -306,27 +314,12 @@ impl Front {
             }
             let accepted = tokio::select! {
                 biased;
-                accepted = std::future::poll_fn(|cx| listener.poll_descriptor(cx)) => accepted,
+                accepted = next_connection(accept, address, repeats) => accepted,
                 _ = ended.wait_for(|ended| *ended) => return,
             };
-            match accepted {
-                Ok(fd) => {
-                    self.accepted_total.fetch_add(1, Ordering::Relaxed);
-                    self.place(fd, handoff, core);
-                }
-                Err(error) if error.kind() == io::ErrorKind::NotConnected => return,
-                Err(error) => {
-                    // No descriptor is left, for example: the kernel keeps new connections.
-                    let (address, [repeats, _]) = (&self.config.address, &self.repeats);
-                    match repeats.say() {
-                        Some(more) => {
-                            tracing::warn!(core, "cannot accept at {address}: {error}{more}");
-                        }
-                        None => tracing::debug!(core, "cannot accept at {address}: {error}"),
-                    }
-                    runtime::sleep(Duration::from_millis(limits::LISTEN_RETRY_MS)).await;
-                }
-            }
+            let Some(fd) = accepted else { return };
+            self.accepted_total.fetch_add(1, Ordering::Relaxed);
+            self.place(fd, handoff, core);
         }
     }
 

@@ -142,7 +142,8 @@ where
     let mut links = JoinSet::new();
     loop {
         while links.try_join_next().is_some() {}
-        let (stream, from) = next_connection(|| listener.accept(), "cluster", &repeats).await;
+        let (stream, from) =
+            next_connection(|| listener.accept(), "the cluster's address", &repeats).await;
         let Some(place) = LinkPlace::take(&places, from.ip(), is_member(from.ip())) else {
             tracing::debug!("a link is closed: there are as many as there may be");
             continue;

@@ -2,6 +2,7 @@
 //! on the control core and in tests.
 
 use std::ffi::OsStr;
+use std::fmt::Display;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::ops::RangeInclusive;
@@ -21,6 +22,7 @@ use super::look_up::{LOOK_UPS, LookUpCounts};
 use super::ring;
 use crate::base::repeats::Repeats;
 use crate::base::stream::{OnionRead, OnionStream, OnionWrite};
+use crate::limits::LISTEN_RETRY_MS;
 
 /// A connection. Polled on the core that made it.
 #[derive(Debug)]
@@ -272,21 +274,22 @@ impl AsyncWrite for WriteHalf {
 }
 
 /// The next connection that `accept` brings. After an error, most likely because no descriptor is
-/// left, it waits a second and tries again; the log calls the listener `name`. For threads
-/// that run tokio.
+/// left, it waits for [`LISTEN_RETRY_MS`] and tries again; the kernel keeps new connections
+/// meanwhile. The log calls the listener `name`.
 pub async fn next_connection<T, F: Future<Output = io::Result<T>>>(
     accept: impl Fn() -> F,
-    name: &str,
+    name: impl Display,
     repeats: &Repeats,
 ) -> T {
     loop {
         match accept().await {
             Ok(connection) => return connection,
             Err(error) => {
-                if let Some(more) = repeats.say() {
-                    tracing::warn!("{name}: {error}{more}");
+                match repeats.say() {
+                    Some(more) => tracing::warn!("cannot accept at {name}: {error}{more}"),
+                    None => tracing::debug!("cannot accept at {name}: {error}"),
                 }
-                tokio::time::sleep(Duration::from_secs(1)).await;
+                super::sleep(Duration::from_millis(LISTEN_RETRY_MS)).await;
             }
         }
     }

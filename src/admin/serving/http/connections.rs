@@ -79,7 +79,8 @@ pub(super) async fn serve(listener: &HttpListener, routes: Router, open: &Arc<Op
     let _end = end.clone().drop_guard();
     let repeats = Repeats::new();
     loop {
-        let stream = next_connection(|| listener.accept(), "dashboard", &repeats).await;
+        let stream =
+            next_connection(|| listener.accept(), "the dashboard's address", &repeats).await;
         match open.enter(Instant::now(), &end) {
             Some(entry) => {
                 runtime::spawn(attend(stream, routes.clone(), entry));
