@@ -16,7 +16,7 @@ mod service;
 #[expect(dead_code, reason = "shared with the end-to-end tests, which use all of it")]
 mod upgrading;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -28,8 +28,8 @@ use serde_json::Value;
 
 use arti_client::{ArtiClient, new_user};
 use introducer::{Introducer, Meeting};
-use nodes::{Keys, cluster_with, named, publisher_of};
-use service::{Service, Spec, held, state_dir};
+use nodes::{Keys, NAMES, cluster_with, named, publisher_of};
+use service::{Service, Spec, held_with_names, state_dir};
 use upgrading::{GIVEN_UP, LoggedClient};
 
 /// Instances that a test of moves replaces, over all services.
@@ -237,19 +237,6 @@ fn moves_leave_hsdirs_to_ask_for_a_client_of_the_public_network() {
     assert!(asked >= MOVES, "a move has left a descriptor of use: {asked} were fetched");
 }
 
-/// Whether the instance numbers that were `found` can be the nodes that were `drawn`. `numbers` has
-/// the nodes that each number can be, which are those of every draw that it was found in; if so,
-/// this draw narrows them. Descriptors of the epoch before never fit: it had other nodes.
-fn can_be(numbers: &mut BTreeMap<u64, Vec<usize>>, found: &BTreeSet<u64>, drawn: &[usize]) -> bool {
-    let narrowed = |number: &u64| {
-        let fits = |node: &usize| numbers.get(number).is_none_or(|nodes| nodes.contains(node));
-        let nodes: Vec<usize> = drawn.iter().copied().filter(fits).collect();
-        (!nodes.is_empty()).then_some((*number, nodes))
-    };
-    let all: Option<Vec<_>> = found.iter().map(narrowed).collect();
-    all.map(|all| numbers.extend(all)).is_some()
-}
-
 /// Proves that descriptors name the nodes that were drawn and no others, as the HSDirs have them,
 /// and that no client notices when others are.
 #[test]
@@ -266,17 +253,14 @@ fn in_thirty_epochs_of_roulette_no_request_fails() {
     let onion = [nodes[0].service.onion.clone()];
     let [requests] = while_asked(&onion, PACE, [&by_tor(&tor.client)], || {
         let epoch = || nodes[0].service.service_status()["roulette"]["epoch"].as_u64();
-        let mut numbers = vec![BTreeMap::new(); nodes.len()];
         for _ in 0..epochs {
             let now = epoch();
-            let drawn = named(&nodes, 2);
+            let drawn = named(&nodes, 2).into_iter().map(|at| NAMES[at].to_owned()).collect();
             wait_until("HSDirs hold the points of the nodes that were drawn", 80, || {
                 let publisher = publisher_of(&nodes, 6);
-                let found = held(&nodes[publisher].service);
-                // It knows its own points among them, and those of each other node by a number.
-                let is_as_drawn =
-                    found.len() == 2 && found.contains(&0) == drawn.contains(&publisher);
-                (is_as_drawn && can_be(&mut numbers[publisher], &found, &drawn)).then_some(())
+                let found = held_with_names(&nodes[publisher].service);
+                let name = |one: Option<String>| one.unwrap_or_else(|| NAMES[publisher].to_owned());
+                (found.into_values().map(name).collect::<BTreeSet<_>>() == drawn).then_some(())
             })
             .unwrap_or_else(|error| panic!("epoch {now:?}: {error}"));
             wait_until("the next epoch", 160, || (epoch() != now).then_some(()))

@@ -3,6 +3,8 @@
 
 mod hydra;
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 pub use self::hydra::{
@@ -421,6 +423,9 @@ pub struct VerifiedStatus {
     pub reason: Option<String>,
     /// Whether another process seems to have the key.
     pub alarm: bool,
+    /// The names of the cluster's other nodes, by the instance number that their points have.
+    #[serde(default)]
+    pub nodes: BTreeMap<usize, String>,
     /// What was found, unless nothing could be asked.
     pub verification: Option<Verification>,
 }

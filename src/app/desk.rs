@@ -25,7 +25,8 @@ use super::roster::{Roster, ServiceShared};
 use super::status::{descriptor, status};
 use super::vault::{Vault, VaultError, apart};
 use crate::admin::status::{
-    EventStatus, ProcessStatus, PublishedDescriptor, PublishedStatus, TurboStatus, VerifiedStatus,
+    Engine, EventStatus, ProcessStatus, PublishedDescriptor, PublishedStatus, TurboStatus,
+    VerifiedStatus,
 };
 use crate::admin::succession::Succession;
 pub(super) use crate::admin::succession::{Predecessor, Successor};
@@ -320,7 +321,10 @@ async fn verify(shared: &ServiceShared) -> VerifiedStatus {
         (true, false) => Some(now.reason.unwrap_or_else(|| "the HSDirs take too long".to_owned())),
         (true, true) => now.alarm.clone(),
     };
+    let guests = shared.service.guests();
+    let nodes = guests.iter().filter(|one| one.config.engine == Engine::Node);
     VerifiedStatus {
+        nodes: nodes.map(|one| (one.number, one.config.label.clone())).collect(),
         service: shared.name().to_owned(),
         onion: shared.onion.clone(),
         reason,

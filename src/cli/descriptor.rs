@@ -172,6 +172,7 @@ fn verified(service: &VerifiedStatus) -> String {
         cells
     }));
     text.push_str(&table(&rows));
+    text.extend(service.nodes.iter().map(|(at, name)| format!("instance {at} is node {name}\n")));
     text
 }
 
@@ -198,7 +199,8 @@ mod tests {
 
     /// What the admin socket says, as `docs/operating/descriptor.md` shows it.
     const VERIFIED: &str = r#"{ "service": "main", "onion": "x.onion", "reason": null,
-      "alarm": false, "verification": { "number": 3, "checked_at": "2026-01-01T00:00:00Z",
+      "alarm": false, "nodes": { "256": "b" },
+      "verification": { "number": 3, "checked_at": "2026-01-01T00:00:00Z",
       "hsdirs": [
         { "period": 20779, "replica": 1, "position": 1, "asked": true, "relay": "aa",
           "state": "newest", "expected_revision": 124, "revision": 124, "intro_points": 6,
@@ -229,6 +231,7 @@ mod tests {
         assert!(text.starts_with(first), "{text}");
         assert!(text.contains("2/4 (spare)  unreachable  -         124       0       -"), "{text}");
         assert!(text.contains("no answer in time") && text.contains("0:3 1:3"), "{text}");
+        assert!(text.ends_with("\ninstance 256 is node b\n"), "{text}");
         assert!(!text.contains("aa"), "relays have numbers for people: {text}");
         assert!(!is_good(&[service.clone()]) && !is_good(&[]));
         let found = service.verification.as_mut().expect("it is there");

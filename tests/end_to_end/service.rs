@@ -1,6 +1,6 @@
 //! A RustBalance process beside a lab: its configuration, its start, its status, its end.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::os::fd::OwnedFd;
@@ -95,7 +95,7 @@ impl Service {
         Service::launch(lab, spec, dir, &clock)
     }
 
-    /// Start one whose keys are sealed and that nothing opens: it is not ready before somebody
+    /// Start one whose keys are sealed and that nothing opens: it is not ready before the test
     /// does.
     pub fn start_closed(lab: &Lab, spec: &Spec, dir: tempfile::TempDir) -> Service {
         Service::launch(lab, spec, dir, &[])
@@ -279,12 +279,19 @@ pub fn state_dir(service: &Service) -> PathBuf {
 /// The numbers of the instances whose points are in the descriptors that HSDirs hold. None where
 /// another node publishes: it asks them.
 pub fn held(service: &Service) -> BTreeSet<u64> {
+    held_with_names(service).into_keys().collect()
+}
+
+/// The same, each with its name if it is another node.
+pub fn held_with_names(service: &Service) -> BTreeMap<u64, Option<String>> {
     let socket = state_dir(service).join("admin.sock");
     let found = rustbalance::admin::client::verify(&socket, None).expect("it asks the HSDirs");
     let found = serde_json::to_value(found).expect("it is JSON");
     let hsdirs = found[0]["verification"]["hsdirs"].as_array().cloned().unwrap_or_default();
     let shares = hsdirs.iter().filter_map(|one| one["points"].as_array());
-    shares.flatten().filter_map(|share| share["instance"].as_u64()).collect()
+    let name = |instance: u64| found[0]["nodes"][instance.to_string()].as_str().map(str::to_owned);
+    let instances = shares.flatten().filter_map(|share| share["instance"].as_u64());
+    instances.map(|instance| (instance, name(instance))).collect()
 }
 
 /// Send back what comes, until it ends. Ends with the test's process.

@@ -41,6 +41,7 @@ impl StatusSource for Sample {
             onion: "example.onion".to_owned(),
             reason: Some("nothing is published yet".to_owned()),
             alarm: false,
+            nodes: Default::default(),
             verification: None,
         });
         futures::future::ready(known.into_iter().collect()).boxed()

@@ -85,6 +85,7 @@ impl StatusSource for Sample {
             onion: "example.onion".to_owned(),
             reason: None,
             alarm: false,
+            nodes: Default::default(),
             verification: None,
         });
         futures::future::ready(known.into_iter().collect()).boxed()
