@@ -417,7 +417,7 @@ impl LocalNode {
             let state = node.as_ref().map(|node| Arc::clone(&node.member().state().borrow()));
             self.bring(service, node.as_deref(), &mut sisters);
             let cluster = node.as_deref().zip(state.as_deref());
-            service.elsewhere.note_turn(naming::turn(cluster, self.hydra_mode));
+            service.elsewhere.note_turn(naming::turn(cluster, self.hydra_mode), Instant::now());
             naming::follow_hsdirs(service, cluster, &mut grace);
             let drawn = async {
                 match tenure {

@@ -3,7 +3,9 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::limits::{HYDRA_BASELINE_HALF_LIFE_SECONDS, HYDRA_RATE_FLOOR_MAX};
+use crate::limits::{
+    HYDRA_FRESH_POINTS_SECONDS_MAX, HYDRA_RATE_FLOOR_MAX, HYDRA_USUAL_ELSEWHERE_SECONDS,
+};
 
 /// See the module. Empty where there is no other node.
 #[derive(Debug, Default)]
@@ -13,9 +15,12 @@ pub(super) struct Elsewhere(Mutex<Known>);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(not(any(test, feature = "cluster")), expect(dead_code, reason = "only nodes wait"))]
 pub(super) enum NodeTurn {
-    /// Clients find its points; so it is without a cluster.
+    /// Clients may find its points, though no cluster has agreed on that: it is no member, or it
+    /// hears no named node.
     #[default]
     Found,
+    /// The nodes have agreed that descriptors name it.
+    Named,
     /// It stands by, or waits for its turn of Roulette.
     Waits {
         /// Whether `[cluster.hydra]` answers floods by itself.
@@ -29,6 +34,11 @@ pub(super) enum NodeTurn {
 }
 
 impl NodeTurn {
+    /// Whether clients may find its points.
+    pub(super) fn is_found(self) -> bool {
+        matches!(self, NodeTurn::Found | NodeTurn::Named)
+    }
+
     /// Whether a swap has named another node in this one's place.
     pub(super) fn is_replaced(self) -> bool {
         matches!(self, NodeTurn::Replaced { .. })
@@ -54,6 +64,8 @@ struct Known {
     accepted: Option<u64>,
     /// What the nodes have agreed on for this one.
     turn: NodeTurn,
+    /// When a swap has last named another node in this one's place.
+    replaced_at: Option<Instant>,
 }
 
 #[cfg_attr(not(feature = "cluster"), expect(dead_code, reason = "only nodes are told"))]
@@ -68,7 +80,7 @@ impl Elsewhere {
     /// most are known for a while after the other one has died.
     pub(super) fn note_usual(&self, usual: u32, now: Instant) {
         let mut known = self.lock();
-        let longest = Duration::from_secs(HYDRA_BASELINE_HALF_LIFE_SECONDS);
+        let longest = Duration::from_secs(HYDRA_USUAL_ELSEWHERE_SECONDS);
         let holds = |(most, at): &(u32, Instant)| {
             usual < *most && now.saturating_duration_since(*at) < longest
         };
@@ -95,8 +107,18 @@ impl Elsewhere {
     }
 
     /// See [`Self::turn`].
-    pub(super) fn note_turn(&self, turn: NodeTurn) {
-        self.lock().turn = turn;
+    pub(super) fn note_turn(&self, turn: NodeTurn, now: Instant) {
+        let mut known = self.lock();
+        if !std::mem::replace(&mut known.turn, turn).is_replaced() && turn.is_replaced() {
+            known.replaced_at = Some(now);
+        }
+    }
+
+    /// Whether a swap has replaced this node so lately that its points may close at any moment. If
+    /// they are open for longer, HSDirs take no descriptors, and the points are of use as they are.
+    pub(super) fn is_just_replaced(&self, now: Instant) -> bool {
+        let since = self.lock().replaced_at.map(|at| now.saturating_duration_since(at));
+        since.is_some_and(|since| since.as_secs() < HYDRA_FRESH_POINTS_SECONDS_MAX)
     }
 
     /// What the nodes have agreed on for this one.
@@ -131,7 +153,7 @@ impl Elsewhere {
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::Elsewhere;
+    use super::{Elsewhere, NodeTurn};
 
     #[test]
     fn what_a_dead_node_has_said_holds_for_half_an_hour() {
@@ -144,6 +166,24 @@ mod tests {
         }
         elsewhere.note_usual(1, at(50));
         assert_eq!(elsewhere.usual(), Some(1));
+    }
+
+    #[test]
+    fn a_replaced_node_is_out_of_use_for_half_a_minute_after_each_swap() {
+        let (elsewhere, begun) = (Elsewhere::default(), Instant::now());
+        let replaced = NodeTurn::Replaced { is_auto: false };
+        for (second, turn, is_out) in [
+            (0, NodeTurn::Named, false),
+            (1, replaced, true),
+            (30, replaced, true),
+            (31, replaced, false),
+            (40, NodeTurn::Named, false),
+            (50, replaced, true),
+        ] {
+            let now = begun + Duration::from_secs(second);
+            elsewhere.note_turn(turn, now);
+            assert_eq!(elsewhere.is_just_replaced(now), is_out, "{second}");
+        }
     }
 
     #[test]

@@ -246,9 +246,9 @@ impl ServiceWatch {
         }
         self.watch_unnamed(service);
         let seen = self.see(service);
-        let turn = match service.service.is_found_here() {
-            true => NodeTurn::Found,
-            false => service.elsewhere.turn(),
+        let turn = match service.elsewhere.turn() {
+            turn if !turn.is_found() && service.service.is_found_here() => NodeTurn::Found,
+            turn => turn,
         };
         let (changes, state) = self.swaps.look((&seen, turn), rules, now);
         let begun = changes.iter().find(|(_, role)| *role == Role::Replaced).copied();

@@ -14,12 +14,13 @@ use std::collections::HashMap;
 use super::desk;
 use super::vault::source;
 use crate::base::state_dir::{StateDir, StateDirError};
-use crate::config::Config;
+use crate::config::{Config, InstanceCount};
 use crate::plane::config::{BackendAddress, PortConfig, PortTarget};
 use crate::plane::front::Front;
 use crate::plane::handler::Handlers;
 use crate::plane::passed::PassedSockets;
 use crate::runtime::link_stream::check_source;
+use crate::runtime::pinning;
 use crate::tor::ArtiSettings;
 use crate::vault::unlock::{Found, Unlocker};
 use crate::vault::{KeyError, Protection, memory};
@@ -96,6 +97,9 @@ pub(super) fn look(
     let mut found = Problems::default();
     let arti = found.all("arti", check_arti(config));
     found.all("backend", check_handlers(config, handlers));
+    if let Some(text) = standby_problem(config) {
+        found.add("hydra", text, Lasts::Always);
+    }
     if config.vault.requires_memory && memory::protection() == Protection::Plain {
         let text = "[vault] memory = \"require\", and the kernel lets us lock no memory: raise \
                     the limit (LimitMEMLOCK= of the unit, `ulimit -l`), or write \"auto\"";
@@ -169,6 +173,22 @@ fn check_arti(config: &Config) -> Result<ArtiSettings, Vec<String>> {
     ArtiSettings::check(&config.arti, &config.state_dir).map_err(|errors| {
         let file: String = config.file.iter().map(|file| format!("{}: ", file.display())).collect();
         errors.iter().map(|error| format!("{file}{error}")).collect()
+    })
+}
+
+/// Why `[hydra] standby` cannot hold where the machine decides the number of instances.
+fn standby_problem(config: &Config) -> Option<String> {
+    let (turbo, standby) = (&config.turbo, config.hydra.standby);
+    if standby == 0 || turbo.instances != InstanceCount::Auto {
+        return None;
+    }
+    let instances = pinning::plan(None, turbo.cores.as_deref()).data.len();
+    (usize::from(standby) >= instances).then(|| {
+        format!(
+            "hydra.standby: {standby} of the {instances} instances of this machine would stand by: \
+             none would serve; write a smaller number, or [turbo] instances = {}",
+            standby + 1
+        )
     })
 }
 

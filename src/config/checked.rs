@@ -443,11 +443,6 @@ impl Config {
                  more than {cores} would; write \"auto\""
             ));
         }
-        if self.hydra.standby >= instances.max(1) {
-            let few =
-                "hydra.standby: on this machine there are too few instances for one to stand by";
-            warnings.push(few.to_owned());
-        }
         let stacks = self.turbo.stack_count(instances);
         let sets = self.turbo.guard_sets(stacks);
         if sets > 1 {

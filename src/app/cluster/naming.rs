@@ -74,19 +74,17 @@ pub(super) fn turn(cluster: Option<(&Node, &State)>, mode: HydraMode) -> NodeTur
     let Some((node, state)) = cluster else { return NodeTurn::Found };
     let (member, naming) = (state.members().get(&node.member().id()), state.naming());
     let is_auto = mode == HydraMode::Auto;
-    match member.map(|one| one.machine).filter(|one| !naming.names(*one)) {
+    match member.map(|one| one.machine) {
         None => NodeTurn::Found,
-        // A process that has started since the swap has fresh points.
-        Some(machine) if naming.replaced.contains(&machine) && node.last_swap().is_some() => {
-            NodeTurn::Replaced { is_auto }
-        }
+        Some(machine) if naming.names(machine) => NodeTurn::Named,
+        Some(machine) if naming.replaced.contains(&machine) => NodeTurn::Replaced { is_auto },
         Some(_) => NodeTurn::Waits { is_auto },
     }
 }
 
-/// Whether this node was replaced, and has not closed its published points yet.
+/// Whether this node was replaced a moment ago, and is about to close its published points.
 pub(super) fn is_closing(service: &ServiceShared) -> bool {
-    service.elsewhere.turn().is_replaced()
+    service.elsewhere.is_just_replaced(Instant::now())
         && !service.service.is_found_here()
         && service.service.seats().iter().any(|seat| seat.role() == Role::Replaced)
 }

@@ -104,15 +104,15 @@ pub(super) struct Swaps {
     begun: Option<Instant>,
     /// All swaps.
     total: u64,
-    /// Whether clients have found this node's points, and no swap of the node has closed them.
-    was_found: bool,
+    /// Whether the nodes have had this node's points named, and no swap of it has closed them.
+    was_named: bool,
 }
 
 impl Default for Swaps {
     fn default() -> Swaps {
         let apart = Duration::from_secs(limits::HYDRA_SWAP_SECONDS);
         let allowance = Allowance::new(limits::HYDRA_SWAPS_BURST, apart);
-        Swaps { gone: Vec::new(), allowance, begun: None, total: 0, was_found: false }
+        Swaps { gone: Vec::new(), allowance, begun: None, total: 0, was_named: false }
     }
 }
 
@@ -129,8 +129,8 @@ impl Swaps {
         rules: &Hydra,
         now: Instant,
     ) -> (RoleChanges, HydraState) {
-        let is_found = turn == NodeTurn::Found;
-        self.was_found |= is_found;
+        let is_found = turn.is_found();
+        self.was_named |= turn == NodeTurn::Named;
         let mut changes = self.go_on((seen, turn), now);
         if changes.is_empty() {
             changes = name_more((seen, is_found), rules);
@@ -217,7 +217,7 @@ impl Swaps {
         rules: &Hydra,
         now: Instant,
     ) -> RoleChanges {
-        let all = turn.is_replaced() && std::mem::take(&mut self.was_found);
+        let all = turn.is_replaced() && std::mem::take(&mut self.was_named);
         let is_auto = rules.mode == HydraMode::Auto || turn.closes_flooded();
         let closes = |one: &&SeenSeat| one.role == Role::Named && (all || is_auto && one.flooded);
         self.replace(seen.iter().filter(closes).map(|one| one.number).collect(), true, now)
@@ -240,7 +240,7 @@ impl Swaps {
             };
             let has_heir =
                 gone.heir.is_none_or(|heir| find(heir).is_some_and(|one| one.points > 0));
-            let is_back = gone.with_node && turn == NodeTurn::Found;
+            let is_back = gone.with_node && turn.is_found();
             let left = match one.left {
                 // Without a flood there is time to wait for the publisher's report.
                 Left::Unknown if turn.is_replaced() && !one.flooded => Left::Not,
@@ -250,7 +250,10 @@ impl Swaps {
             };
             match one.role {
                 // What took its place has died: clients still find this one.
-                Role::Replaced if !has_heir || is_back => changes.push((gone.number, Role::Named)),
+                Role::Replaced if !has_heir || is_back => {
+                    self.was_named |= is_back;
+                    changes.push((gone.number, Role::Named));
+                }
                 Role::Replaced if left >= enough => changes.push((gone.number, Role::Closed)),
                 Role::Closed if !one.keeps_points && !one.flooded => {
                     changes.push((gone.number, Role::Standby));

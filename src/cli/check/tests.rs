@@ -120,6 +120,18 @@ fn mistakes_and_an_absent_file_are_78_with_the_place() {
 }
 
 #[test]
+fn a_standby_is_78_where_the_machine_has_one_instance() {
+    let directory = directory();
+    MasterKey::generate().create_new(&directory.path().join("master.key")).expect("a key");
+    let with = |cores| format!("{SERVICE}[turbo]\ncores = {cores}\n[hydra]\nstandby = 1\n");
+    let (code, _, err) = checked(directory.path(), &with("[0]"), false);
+    assert_eq!(code, 78);
+    assert!(err.contains("hydra.standby: 1 of the 1 instances of this machine"), "{err}");
+    let two = with("[0]\ninstances = 2");
+    assert_eq!(checked(directory.path(), &two, false).0, 0);
+}
+
+#[test]
 fn warnings_do_not_make_it_wrong() {
     let directory = directory();
     MasterKey::generate().create_new(&directory.path().join("master.key")).expect("a key");

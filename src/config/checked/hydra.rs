@@ -8,8 +8,9 @@ use crate::config::keys::{RawConfig, RawHydra};
 use crate::config::reader::At;
 use crate::config::value::KeyValue;
 use crate::limits::{
-    HYDRA_HOLD_SECONDS_MAX, HYDRA_RATE_FACTOR_MAX, HYDRA_RATE_FLOOR_MAX, HYDRA_SWAPS_PER_HOUR_MAX,
-    INSTANCES_MAX,
+    HYDRA_HALF_LIFE_SECONDS_MAX, HYDRA_HALF_LIFE_SECONDS_MIN, HYDRA_HOLD_SECONDS_MAX,
+    HYDRA_RATE_FACTOR_MAX, HYDRA_RATE_FLOOR_MAX, HYDRA_RENDEZVOUS_FLOOR_MAX,
+    HYDRA_SWAPS_PER_HOUR_MAX, INSTANCES_MAX,
 };
 
 /// What becomes of an instance whose introduction points are flooded.
@@ -23,8 +24,14 @@ pub struct Hydra {
     pub rate_factor: u32,
     /// Introductions a second that are always usual.
     pub rate_floor: u32,
+    /// The half-life of the mean that says what is usual.
+    pub half_life: Duration,
     /// The part of introductions, or of rendezvous, that has to lead to nothing.
     pub harm_percent: u8,
+    /// Rendezvous that have to be tried before their failures are harm.
+    pub rendezvous_floor: u32,
+    /// The part of the time for which a core is busy that cannot keep up.
+    pub busy_percent: u8,
     /// How long a flood has to last.
     pub hold: Duration,
     /// Swaps in an hour at most.
@@ -71,6 +78,9 @@ pub(super) fn join_thresholds(raw: &mut RawConfig, checker: &mut Checker<'_>) {
         (&mut own.rate_factor, nodes.rate_factor.take()),
         (&mut own.rate_floor, nodes.rate_floor.take()),
         (&mut own.harm_percent, nodes.harm_percent.take()),
+        (&mut own.half_life_s, nodes.half_life_s.take()),
+        (&mut own.rendezvous_floor, nodes.rendezvous_floor.take()),
+        (&mut own.busy_percent, nodes.busy_percent.take()),
         (&mut own.hold_s, nodes.hold_s.take()),
     ] {
         let Some(nodes) = nodes else { continue };
@@ -93,7 +103,7 @@ pub(super) fn check_hydra(
     let instances = turbo.and_then(|turbo| match turbo.instances {
         _ if !turbo.enabled => Some(1),
         InstanceCount::Fixed(instances) => Some(instances),
-        // As many as the machine has cores, which the start looks at.
+        // As many as the machine has cores, which `app::preflight` looks at.
         InstanceCount::Auto => None,
     });
     if let (Some(typed), Some(instances)) = (&raw.standby, instances)
@@ -113,12 +123,16 @@ pub(super) fn check_hydra(
     }
     let rate_factor = 2..=HYDRA_RATE_FACTOR_MAX;
     let hold = checker.within(raw.hold_s(), 1..=HYDRA_HOLD_SECONDS_MAX);
+    let half_life = HYDRA_HALF_LIFE_SECONDS_MIN..=HYDRA_HALF_LIFE_SECONDS_MAX;
     Hydra {
         mode,
         standby,
         rate_factor: checker.within(raw.rate_factor(), rate_factor),
         rate_floor: checker.within(raw.rate_floor(), 1..=HYDRA_RATE_FLOOR_MAX),
         harm_percent: checker.within(raw.harm_percent(), 1..=100),
+        half_life: Duration::from_secs(checker.within(raw.half_life_s(), half_life)),
+        rendezvous_floor: checker.within(raw.rendezvous_floor(), 1..=HYDRA_RENDEZVOUS_FLOOR_MAX),
+        busy_percent: checker.within(raw.busy_percent(), 1..=100),
         hold: Duration::from_secs(hold),
         swaps_per_hour: check_swaps(raw.swaps_per_hour(), checker),
     }

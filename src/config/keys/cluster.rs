@@ -97,8 +97,17 @@ table! {
         /// `rate_floor` of `[hydra]`, which may be written here instead.
         rate_floor: Number = unset("that of `[hydra]`", "5"), Reload, |_| Shown::Nothing;
 
+        /// `half_life_s` of `[hydra]`, which may be written here instead.
+        half_life_s: Number = unset("that of `[hydra]`", "1800"), Reload, |_| Shown::Nothing;
+
         /// `harm_percent` of `[hydra]`, which may be written here instead.
         harm_percent: Number = unset("that of `[hydra]`", "50"), Reload, |_| Shown::Nothing;
+
+        /// `rendezvous_floor` of `[hydra]`, which may be written here instead.
+        rendezvous_floor: Number = unset("that of `[hydra]`", "50"), Reload, |_| Shown::Nothing;
+
+        /// `busy_percent` of `[hydra]`, which may be written here instead.
+        busy_percent: Number = unset("that of `[hydra]`", "90"), Reload, |_| Shown::Nothing;
 
         /// `hold_s` of `[hydra]`, which may be written here instead.
         hold_s: Number = unset("that of `[hydra]`", "5"), Reload, |_| Shown::Nothing;

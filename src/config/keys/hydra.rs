@@ -5,8 +5,9 @@ use crate::config::explain::word;
 use crate::config::kinds::{Number, Text};
 use crate::config::schema::{number, table, text};
 use crate::limits::{
-    HYDRA_HARM_PERCENT_DEFAULT, HYDRA_HOLD_SECONDS_DEFAULT, HYDRA_RATE_FACTOR_DEFAULT,
-    HYDRA_RATE_FLOOR_DEFAULT, HYDRA_SWAPS_PER_HOUR_DEFAULT,
+    HYDRA_BUSY_PERCENT_DEFAULT, HYDRA_HALF_LIFE_SECONDS_DEFAULT, HYDRA_HARM_PERCENT_DEFAULT,
+    HYDRA_HOLD_SECONDS_DEFAULT, HYDRA_RATE_FACTOR_DEFAULT, HYDRA_RATE_FLOOR_DEFAULT,
+    HYDRA_RENDEZVOUS_FLOOR_DEFAULT, HYDRA_SWAPS_PER_HOUR_DEFAULT,
 };
 
 table! {
@@ -34,10 +35,24 @@ table! {
         rate_floor: Number = number(HYDRA_RATE_FLOOR_DEFAULT as u64), Reload,
             |config| config.hydra.rate_floor;
 
+        /// What is usual is a mean of the past with this half-life in seconds, 300 to 86400.
+        half_life_s: Number = number(HYDRA_HALF_LIFE_SECONDS_DEFAULT), Reload,
+            |config| config.hydra.half_life;
+
         /// Harm is that so many percent of the introductions make no sense, 1 to 100, or of the
         /// rendezvous fail. A full queue is harm as well, and so is a core that cannot keep up.
         harm_percent: Number = number(HYDRA_HARM_PERCENT_DEFAULT as u64), Reload,
             |config| config.hydra.harm_percent;
+
+        /// Rendezvous that fail are harm only where so many were tried, 1 to 100000: a few fail by
+        /// chance.
+        rendezvous_floor: Number = number(HYDRA_RENDEZVOUS_FLOOR_DEFAULT as u64), Reload,
+            |config| config.hydra.rendezvous_floor;
+
+        /// A core cannot keep up when it is busy for so many percent of the time, 1 to 100, while
+        /// its queues grow.
+        busy_percent: Number = number(HYDRA_BUSY_PERCENT_DEFAULT as u64), Reload,
+            |config| config.hydra.busy_percent;
 
         /// Seconds that a flood has to last, 1 to 5.
         hold_s: Number = number(HYDRA_HOLD_SECONDS_DEFAULT), Reload, |config| config.hydra.hold;

@@ -25,21 +25,34 @@ pub const HYDRA_HOLD_SECONDS_MAX: u64 = super::WELLNESS_MS / 2000;
 pub const HYDRA_PAUSES_PART: u32 = 4;
 
 /// What is usual follows what is, with this half-life.
-pub const HYDRA_BASELINE_HALF_LIFE_SECONDS: u64 = 1800;
+pub const HYDRA_HALF_LIFE_SECONDS_DEFAULT: u64 = 1800;
+/// The shortest that can be configured. What is usual follows a flood until it is found, which may
+/// take twice [`HYDRA_HOLD_SECONDS_MAX`]: by a fortieth of its rate with this half-life.
+pub const HYDRA_HALF_LIFE_SECONDS_MIN: u64 = 300;
+/// The longest that can be configured.
+pub const HYDRA_HALF_LIFE_SECONDS_MAX: u64 = 86_400;
+
+/// For how long a node remembers what was usual at another node, which may have died.
+pub const HYDRA_USUAL_ELSEWHERE_SECONDS: u64 = HYDRA_HALF_LIFE_SECONDS_DEFAULT;
 
 /// Harm is looked for in so much time at once. Longer, and the honest clients of a rush hour would
 /// hide the flood that follows it.
 pub const HYDRA_HARM_SECONDS_MAX: u64 = 30;
 
 /// Rendezvous of which half have to fail: few may fail by chance.
-pub const HYDRA_RENDEZVOUS_MIN: u64 = 50;
+pub const HYDRA_RENDEZVOUS_FLOOR_DEFAULT: u32 = 50;
+/// The most that can be configured.
+pub const HYDRA_RENDEZVOUS_FLOOR_MAX: u32 = 100_000;
 
 /// A core that is so busy while its queues grow is harmed.
-pub const HYDRA_BUSY_PERCENT: u32 = 90;
+pub const HYDRA_BUSY_PERCENT_DEFAULT: u8 = 90;
 
-/// A flood is over when there was no harm for so long. Many introductions alone do not make it
-/// last: what is usual is not learned meanwhile, and honest clients may have become more.
+/// A flood is over when there was no harm for so long, ...
 pub const HYDRA_HEALED_SECONDS: u64 = 300;
+
+/// ... and the mean rate of introductions in that time was below this multiple of what is usual.
+/// Where it was not, honest clients may have become more, and what is usual is learned again.
+pub const HYDRA_HEALED_RATE_FACTOR: u32 = 2;
 
 /// How often instances are looked at.
 pub const HYDRA_LOOK_MS: u64 = 1000;

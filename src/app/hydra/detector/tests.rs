@@ -32,6 +32,8 @@ struct Instance {
     detector: Detector,
     /// What was counted.
     counts: Counts,
+    /// The thresholds.
+    rules: Hydra,
     /// The time.
     now: Instant,
 }
@@ -40,7 +42,7 @@ impl Instance {
     /// For which so many introductions a second are usual.
     fn new(baseline: f64) -> Instance {
         let (detector, now) = (Detector::new(baseline), Instant::now());
-        Instance { detector, counts: Counts::default(), now }
+        Instance { detector, counts: Counts::default(), rules: Hydra::default(), now }
     }
 
     /// A second passes; whether the instance is flooded then.
@@ -54,7 +56,7 @@ impl Instance {
         counts.waiting = second.waiting;
         counts.busy += Duration::from_millis(second.busy * 10);
         self.now += Duration::from_secs(1);
-        self.detector.look(self.counts, self.now, &Hydra::default());
+        self.detector.look(self.counts, self.now, &self.rules);
         self.detector.is_flooded()
     }
 
@@ -157,11 +159,54 @@ fn a_flood_is_over_five_minutes_after_it_and_changes_nothing_of_what_is_usual() 
     assert!((0..7200).all(|_| instance.pass(flood)));
     let (after, most) = (instance.detector.baseline(), before * 1.2);
     assert!(after < most, "{before} {after}");
-    // Honest clients have become more meanwhile.
-    let more = Second { introductions: 200, ..usual };
-    let over = (1..1000).find(|_| !instance.pass(more)).expect("it ends");
+    // Every tenth second has five times as many as usual.
+    let uneven =
+        |at: u64| Second { introductions: if at.is_multiple_of(10) { 50 } else { 10 }, ..usual };
+    let over = (1..1000).find(|at| !instance.pass(uneven(*at))).expect("it ends");
     let healed = limits::HYDRA_HEALED_SECONDS;
     assert!((healed..=healed + limits::HYDRA_HARM_SECONDS_MAX + 1).contains(&over), "{over}");
+}
+
+#[test]
+fn a_flood_that_is_followed_by_many_honest_clients_is_over_when_these_are_usual() {
+    let flood = Second { introductions: 500, useless: 490, ..Second::default() };
+    let many = Second { introductions: 200, ..Second::default() };
+    for half_life in [1800, 300] {
+        let mut instance = Instance::new(10.0);
+        instance.rules.half_life = Duration::from_secs(half_life);
+        assert!(instance.flooded_after(flood).is_some());
+        let over = (1..10_000).find(|_| !instance.pass(many)).expect("it ends");
+        // Half of them are usual after a half-life, which begins when the harm has been over.
+        let healed = limits::HYDRA_HEALED_SECONDS;
+        assert!((half_life..half_life + 3 * healed).contains(&over), "{half_life}: {over}");
+        assert!(instance.detector.baseline() > 100.0);
+    }
+}
+
+#[test]
+fn harm_that_comes_back_stops_what_is_usual_again() {
+    let flood = Second { introductions: 500, useless: 490, ..Second::default() };
+    let mut instance = Instance::new(10.0);
+    assert!(instance.flooded_after(flood).is_some());
+    assert!((0..400).all(|_| instance.pass(Second { useless: 0, ..flood })));
+    assert!((0..60).all(|_| instance.pass(flood)));
+    let before = instance.detector.baseline();
+    assert!(before > 15.0, "it has followed for a while: {before}");
+    assert!((0..3600).all(|_| instance.pass(flood)));
+    assert_eq!(instance.detector.baseline(), before);
+}
+
+#[test]
+fn the_thresholds_of_harm_are_those_of_the_configuration() {
+    let found = |rules: Hydra, second: &dyn Fn(u64) -> Second| {
+        let mut instance = Instance { rules, ..Instance::new(0.0) };
+        (1..=20).any(|at| instance.pass(second(at)))
+    };
+    let (rules, many) = (Hydra::default(), Second { introductions: 100, ..Second::default() });
+    let busy = |at: u64| Second { busy: 80, waiting: at * 10, ..many };
+    assert!(!found(rules, &busy) && found(Hydra { busy_percent: 75, ..rules }, &busy));
+    let fails = |_| Second { failed: 60, ..many };
+    assert!(found(rules, &fails) && !found(Hydra { rendezvous_floor: 5000, ..rules }, &fails));
 }
 
 /// Clocks that jump change nothing: only the time since the last look counts. A machine that was

@@ -48,7 +48,7 @@ impl World {
         let rules = Hydra { mode: HydraMode::Auto, standby: standby_wanted, ..Hydra::default() };
         let seen = (0..instances).map(standby).collect();
         let (swaps, now, hsdirs) = (Swaps::default(), Instant::now(), Left::Half);
-        World { swaps, seen, rules, now, hsdirs, turn: NodeTurn::Found }
+        World { swaps, seen, rules, now, hsdirs, turn: NodeTurn::Named }
     }
 
     /// Change roles as the service does.
@@ -125,11 +125,11 @@ fn its_points_stay_while_no_hsdir_takes_a_descriptor_and_while_its_heir_has_none
     world.pass_all(3600);
     assert_eq!(world.with(Role::Replaced), [0]);
     world.seen[2].points = 0;
-    let (changes, _) = world.swaps.look((&world.seen, NodeTurn::Found), &world.rules, world.now);
+    let (changes, _) = world.swaps.look((&world.seen, NodeTurn::Named), &world.rules, world.now);
     world.apply(changes);
     assert_eq!(world.with(Role::Named), [0, 1, 2], "clients find it again");
     // Of the three, the one without points goes.
-    let (changes, _) = world.swaps.look((&world.seen, NodeTurn::Found), &world.rules, world.now);
+    let (changes, _) = world.swaps.look((&world.seen, NodeTurn::Named), &world.rules, world.now);
     assert_eq!(changes, [(2, Role::Replaced)]);
 }
 
@@ -178,7 +178,7 @@ fn a_node_that_is_replaced_without_a_flood_gets_fresh_points_once_hsdirs_have_le
     let mut world = World::new(2, 0);
     world.rules.mode = HydraMode::Manual;
     for unreported in [Left::Unknown, Left::Not] {
-        world.turn = NodeTurn::Found;
+        world.turn = NodeTurn::Named;
         world.pass();
         (world.turn, world.hsdirs) = (NodeTurn::Replaced { is_auto: false }, unreported);
         world.pass_all(600);
@@ -204,6 +204,24 @@ fn a_replaced_node_keeps_its_points_where_the_named_nodes_die_in_the_swap() {
     world.turn = NodeTurn::Found;
     world.pass();
     assert_eq!(world.with(Role::Named), [0, 1]);
+    // The named nodes are heard again.
+    (world.turn, world.hsdirs) = (NodeTurn::Replaced { is_auto: false }, Left::Half);
+    world.pass_all(2);
+    assert_eq!(world.with(Role::Closed), [0, 1], "the published points close after all");
+}
+
+/// A node counts as replaced until it is named again, which may take days: also after a restart,
+/// and after each time that it has heard no named node.
+#[test]
+fn points_that_no_cluster_has_named_stay_on_a_node_that_was_replaced_earlier() {
+    let mut world = World::new(2, 0);
+    for turn in [NodeTurn::Found, NodeTurn::Replaced { is_auto: false }].repeat(3) {
+        world.turn = turn;
+        for _ in 0..20 {
+            world.pass();
+            assert_eq!(world.with(Role::Named), [0, 1], "{turn:?}");
+        }
+    }
 }
 
 #[test]
