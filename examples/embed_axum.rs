@@ -46,7 +46,7 @@ async fn main() -> Result<()> {
     tracing_subscriber::fmt().with_writer(io::stderr).init();
     // Installed by the program, because there is one for a process.
     if !install_crypto() {
-        bail!("somebody has installed a rustls provider already");
+        bail!("another crate has installed a rustls provider already");
     }
     let mut arguments = std::env::args_os().skip(1).map(PathBuf::from);
     let state_dir = arguments.next().context("usage: embed_axum STATE_DIR [ARTI.toml]")?;

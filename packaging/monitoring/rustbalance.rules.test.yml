@@ -131,11 +131,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, service: main}
             exp_annotations:
-              summary: Somebody else publishes descriptors with the key of main
+              summary: Another process publishes descriptors with the key of main
               runbook: docs/operating/monitoring.md#rustbalancekeyalarm
           - exp_labels: {severity: critical, service: other}
             exp_annotations:
-              summary: Somebody else publishes descriptors with the key of other
+              summary: Another process publishes descriptors with the key of other
               runbook: docs/operating/monitoring.md#rustbalancekeyalarm
 
   - name: no way into the Tor network, a guard that refuses, and a wrong clock
@@ -305,7 +305,7 @@ tests:
               summary: The data cores of a are 97.5% busy
               runbook: docs/operating/monitoring.md#rustbalancecoresbusy
 
-  - name: a fault of the program, and lines of the log that nobody read
+  - name: a fault of the program, and lines of the log that were not read
     interval: 1m
     input_series:
       - {series: 'rustbalance_introductions_failed_total{instance="a",service="main",instance_id="0",reason="panic"}', values: '0x3 1x3'}

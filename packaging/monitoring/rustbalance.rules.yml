@@ -54,7 +54,7 @@ groups:
             or increase(rustbalance_foreign_descriptors_total[1h]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "Somebody else publishes descriptors with the key of {{ $labels.service }}"
+          summary: "Another process publishes descriptors with the key of {{ $labels.service }}"
           runbook: docs/operating/monitoring.md#rustbalancekeyalarm
 
       - alert: RustBalanceNetworkTrouble

@@ -310,9 +310,9 @@ impl Link {
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;
             // No name is sent for an address.
-            let nobody = ServerName::from(std::net::IpAddr::from([0, 0, 0, 0]));
+            let unnamed = ServerName::from(std::net::IpAddr::from([0, 0, 0, 0]));
             let connector = TlsConnector::from(Arc::new(config));
-            let stream = connector.connect(nobody, stream.compat()).await?;
+            let stream = connector.connect(unnamed, stream.compat()).await?;
             Link::new(TlsStream::Client(stream))
         };
         let link = patiently(connected).await?;

@@ -69,7 +69,7 @@ fn a_standby_takes_the_place_of_an_instance_at_an_order_and_in_a_flood() {
     assert_eq!(swap(&service, "9").status.code(), Some(64));
 }
 
-/// Somebody has read the standby's introduction points in the process's memory, and comes to one.
+/// An attacker reads the standby's introduction points in the process's memory, and comes to one.
 fn tells_who_knows_what_was_not_published(
     service: &Service,
     lab: &Lab,

@@ -10,7 +10,7 @@ const ALLOWED: &[(&str, &str)] = &[
     ("src/cli/allocator", "memory of the whole process, by the calls of mimalloc"),
     ("src/main", "a function that the linker's table has before the allocator's"),
     ("src/vault/memory", "pages of their own for secrets, by system calls on addresses"),
-    ("src/cli/passed", "descriptors that are nobody's yet, and the environment of the process"),
+    ("src/cli/passed", "descriptors that have no owner yet, and the environment of the process"),
 ];
 
 /// `unsafe` where it may not stand, and blocks without a proof.

@@ -90,7 +90,7 @@ impl Bench {
         self.say(&format!("the idle machine takes {:.2} CPU seconds a second", self.idle));
         self.record(Sample {
             suite: "machine",
-            case: "nobody asks".to_owned(),
+            case: "without clients".to_owned(),
             subject: "all that runs".to_owned(),
             round: self.idles,
             values: Values::from([("cpu_seconds_per_second", self.idle)]),

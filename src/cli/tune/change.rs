@@ -118,7 +118,7 @@ fn restore(
     }
     if !force && !original.after.contains(&now) {
         let ours = original.after.last().map_or("", String::as_str);
-        let note = format!("somebody has changed it since, from {ours}: --force restores it");
+        let note = format!("it was changed since, from {ours}: --force restores it");
         return line(TuneStep::Left, note);
     }
     killed_here();

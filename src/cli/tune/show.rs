@@ -71,7 +71,7 @@ fn summary(command: TuneCommand, lines: &[PlanLine]) -> String {
         (TuneStep::Change, "to change"),
         (TuneStep::Changed, "changed"),
         (TuneStep::Restored, "restored"),
-        (TuneStep::Left, "left as somebody has set them"),
+        (TuneStep::Left, "left as they were set since"),
         (TuneStep::Kept, "kept as your own files say"),
         (TuneStep::Advice, "for you to decide"),
         (TuneStep::Refused, "refused by the system"),

@@ -240,7 +240,7 @@ fn a_second_apply_keeps_the_first_originals() {
     assert_eq!(tree.read("proc/sys/net/core/somaxconn"), "4096");
 }
 
-/// Proves that a later change by somebody else survives, is named each time, and yields to
+/// Proves that a later change by another program survives, is named each time, and yields to
 /// `--force`.
 #[test]
 fn what_somebody_has_changed_since_is_left_until_it_is_forced() {

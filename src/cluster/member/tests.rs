@@ -63,7 +63,7 @@ pub(in crate::cluster) async fn join(number: u8, ticket: &str) -> Result<Member,
     Member::join(host, &doors, listener).await
 }
 
-/// Have a command committed, as soon as somebody leads.
+/// Have a command committed, as soon as a member leads.
 async fn propose(member: &Member, command: &Command) -> Outcome {
     let mut again = tokio::time::interval(Duration::from_millis(50));
     for _ in 0..1200 {

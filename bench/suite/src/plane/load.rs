@@ -390,7 +390,7 @@ pub fn wait_for(to: SocketAddr) -> Result<()> {
         match TcpStream::connect(to) {
             Ok(_) => return Ok(()),
             Err(error) if error.kind() != ErrorKind::ConnectionRefused => bail!(error),
-            Err(_) => ensure!(begun.elapsed() < PATIENCE, "nobody listens on {to}"),
+            Err(_) => ensure!(begun.elapsed() < PATIENCE, "nothing listens on {to}"),
         }
         std::thread::sleep(Duration::from_millis(20));
     }

@@ -178,7 +178,7 @@ fn costs(model: &Model) -> String {
     format!(
         "\nThe model's costs, measured in this run: a payload byte {:.1} ns (the link's part of \
          it, on the core that carries the link: {}); a new client {:.2} ms; an introduction with \
-         its rendezvous: {}; one more instance while nobody asks: {}.\n",
+         its rendezvous: {}; one more instance without clients: {}.\n",
         model.byte_ns,
         optional(model.link_ns, 1, "ns"),
         model.client_ms,

@@ -133,7 +133,7 @@ fn restart(site: &Site, subject: &mut Subject) -> Result<Values> {
     let failed = list.iter().filter(|(_, _, served)| !served).count();
     let back = list.iter().filter(|(began, _, served)| *began > killed_at && *served);
     let back = back.map(|(_, ended, _)| *ended).min();
-    let Some(back) = back else { anyhow::bail!("nobody was served after the restart") };
+    let Some(back) = back else { anyhow::bail!("no client was served after the restart") };
     Ok(Values::from([
         ("seconds_without_service", (back - killed_at).as_secs_f64()),
         ("requests_failed", failed as f64),

@@ -8,7 +8,7 @@
 //!
 //! arti has no option to exclude relays as guards, but a list of reachable addresses; this list is
 //! made from every new consensus. For choosing one guard, a share of the relays is as good as all
-//! of them: no one can choose a relay's share, since its identity is hashed.
+//! of them: an attacker cannot choose a relay's share, since its identity is hashed.
 
 use std::sync::Arc;
 
