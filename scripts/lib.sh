@@ -325,6 +325,11 @@ compile_with_lints() {
     export RUSTC_WORKSPACE_WRAPPER
 }
 
+# Unit tests that simulate, and compute for up to minutes.
+# shellcheck disable=SC2034 # For scripts/test and scripts/test-long.
+readonly SIMULATIONS=(cluster::raft::simulation cluster::gathering cluster::worlds
+    app::hydra::detector onion::publisher)
+
 # The folder that cargo builds into.
 target_dir() {
     local found

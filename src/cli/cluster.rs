@@ -21,8 +21,9 @@ use crate::limits::CLUSTER_TICKET_BYTES_MAX;
 
 /// What `tests/long_moves.rs` has measured; `docs/operating/roulette.md` has the runs.
 const COST_OF_MOVES: &str = "\
-    On a test network, 200 moves of half of the introduction points failed 1 of 4,171 requests.\n\
-    A client whose points have all closed asks an HSDir again; C tor's client has six to ask.\n";
+    On a test network, 200 moves of all introduction points, five minutes apart, failed 1 of\n\
+    10,092 requests, and 1 other took over 5 s. C tor's client asked 1.1 HSDirs for a move; it\n\
+    may ask six in 15 minutes.\n";
 
 /// Run it.
 pub fn run(args: &ClusterArgs) -> ExitCode {
