@@ -108,15 +108,16 @@ impl Sample {
     }
 }
 
-/// How many circuits arti keeps in advance, at most, as its log shows; each is a task. A pool that
-/// clients have emptied doubles, from 4 up to 512 circuits, and closes none when the clients leave
-/// (`hspool/pool.rs` in tor-circmgr).
+/// How many circuits arti keeps in advance, at most, as its log shows; each is a task. Each data
+/// core has a pool. One that clients have emptied doubles, from 4 up to 512 circuits, and closes
+/// none when the clients leave (`hspool/pool.rs` in tor-circmgr). The log does not name the pool.
 fn spare_circuits(log: &str) -> u64 {
     let launched = |line: &str| {
         let (_, counts) = line.split_once("launching ").filter(|_| line.contains("GUARDED"))?;
         Some(counts.split(' ').filter_map(|word| word.parse::<u64>().ok()).sum::<u64>())
     };
-    log.lines().filter_map(launched).max().expect("arti builds in advance").next_power_of_two()
+    let largest = log.lines().filter_map(launched).max().expect("arti builds in advance");
+    u64::from(Spec::default().instances) * largest.next_power_of_two()
 }
 
 /// A backend that answers with the hash of what it was sent, once that is all there: a stream of

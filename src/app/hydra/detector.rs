@@ -1,14 +1,6 @@
 //! Whether an instance is flooded: it gets far more introductions than usual, *and* they do harm.
 //! Many clients are no flood, and a fault without many introductions is none either (`wellness`).
 //!
-//! ```text
-//!            rate and harm                 5 minutes without harm, at a usual rate
-//!   calm ---------------------> attacked ------------------------------------------> calm
-//!                                 ^   | the same at a high rate                       ^
-//!                            harm |   v                                               |
-//!                                crowded ---------------------------------------------'
-//! ```
-//!
 //! Knows only what it is told, so a test can drive it.
 
 use std::time::{Duration, Instant};
@@ -44,25 +36,6 @@ struct FloodSample {
     counts: Counts,
 }
 
-impl FloodSample {
-    /// Introductions a second since an earlier look.
-    fn rate_since(&self, earlier: &FloodSample) -> f64 {
-        let came = self.counts.introductions.saturating_sub(earlier.counts.introductions);
-        came as f64 / self.at.saturating_duration_since(earlier.at).as_secs_f64()
-    }
-}
-
-/// How an instance stands; see the module.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum FloodPhase {
-    /// It is not flooded.
-    Calm,
-    /// It is, and what is usual stays as it was before.
-    Attacked,
-    /// The harm is over, and the introductions are still many: what is usual follows them again.
-    Crowded,
-}
-
 /// See the module.
 #[derive(Clone, Debug)]
 pub(super) struct Detector {
@@ -78,10 +51,10 @@ pub(super) struct Detector {
     lasted: Duration,
     /// The look since which harm is looked for.
     harm: Option<FloodSample>,
-    /// The look since which a flooded instance has been without harm.
-    quiet: Option<FloodSample>,
+    /// Since when all has been quiet.
+    quiet: Option<Instant>,
     /// Whether the instance is flooded.
-    phase: FloodPhase,
+    flooded: bool,
 }
 
 impl Detector {
@@ -94,7 +67,7 @@ impl Detector {
             lasted: Duration::ZERO,
             harm: None,
             quiet: None,
-            phase: FloodPhase::Calm,
+            flooded: false,
         }
     }
 
@@ -105,7 +78,7 @@ impl Detector {
 
     /// Whether the instance is flooded.
     pub(super) fn is_flooded(&self) -> bool {
-        self.phase != FloodPhase::Calm
+        self.flooded
     }
 
     /// It takes the place of an instance for which so many are usual.
@@ -123,10 +96,11 @@ impl Detector {
         let look = FloodSample { at: now, counts };
         let Some(last) = self.last.replace(look) else { return };
         let since_last = now.saturating_duration_since(last.at);
-        if since_last.is_zero() {
+        let seconds = since_last.as_secs_f64();
+        if seconds <= 0.0 {
             return;
         }
-        let rate = look.rate_since(&last);
+        let rate = counts.introductions.saturating_sub(last.counts.introductions) as f64 / seconds;
         let usual = self.baseline.max(f64::from(rules.rate_floor));
         if rate > usual * f64::from(rules.rate_factor) {
             self.high.get_or_insert((last, now)).1 = now;
@@ -139,28 +113,19 @@ impl Detector {
             self.lasted = lasted.saturating_sub(since_last / limits::HYDRA_PAUSES_PART);
         }
         let harmed = self.is_harmed(look, last, rules) || self.begins_with_harm(look, rules);
-        // What comes without harm begins no flood, however much it is.
-        if harmed && (self.is_flooded() || self.lasted >= rules.hold) {
-            (self.phase, self.quiet) = (FloodPhase::Attacked, None);
-        } else if self.is_flooded() {
-            self.heal(look, usual);
+        self.flooded |= harmed && self.lasted >= rules.hold;
+        // What comes without harm is no flood, however much it is.
+        if harmed {
+            self.quiet = None;
+        } else {
+            let since = *self.quiet.get_or_insert(now);
+            let healed = Duration::from_secs(limits::HYDRA_HEALED_SECONDS);
+            self.flooded &= now.saturating_duration_since(since) < healed;
         }
-        if self.phase != FloodPhase::Attacked {
-            let half_lives = since_last.div_duration_f64(rules.half_life);
+        if !self.flooded {
+            let half_lives = seconds / limits::HYDRA_BASELINE_HALF_LIFE_SECONDS as f64;
             self.baseline += (rate - self.baseline) * (1.0 - 0.5_f64.powf(half_lives));
         }
-    }
-
-    /// A look at a flooded instance has found no harm. `usual`: introductions a second.
-    fn heal(&mut self, now: FloodSample, usual: f64) {
-        let since = *self.quiet.get_or_insert(now);
-        if now.at.saturating_duration_since(since.at).as_secs() < limits::HYDRA_HEALED_SECONDS {
-            return;
-        }
-        // The mean: in single seconds honest clients come at twice their rate by chance.
-        let is_usual = now.rate_since(&since) < usual * f64::from(limits::HYDRA_HEALED_RATE_FACTOR);
-        self.phase = if is_usual { FloodPhase::Calm } else { FloodPhase::Crowded };
-        self.quiet = None;
     }
 
     /// Whether there have been too many introductions since a moment ago, and these make no sense
@@ -202,12 +167,12 @@ fn has_harmed(from: &Counts, to: &Counts, window: Duration, rules: &Hydra) -> bo
     let tried = failed + more(|one| one.rendezvous);
     // A clock that is set may count any time.
     let busy = to.busy.saturating_sub(from.busy).saturating_mul(100);
-    let busy = busy >= window.saturating_mul(rules.busy_percent.into());
+    let busy = busy >= window.saturating_mul(limits::HYDRA_BUSY_PERCENT);
     // What comes in a quarter of a second may wait at any time.
     let growth = u128::from(to.waiting.saturating_sub(from.waiting));
     let grows = growth * window.as_millis() > u128::from(introductions) * 250;
     // Every core serves clients that come to one: their failures are those of all.
-    let fails = tried >= u64::from(rules.rendezvous_floor) && is_much(failed, tried);
+    let fails = tried >= limits::HYDRA_RENDEZVOUS_MIN && is_much(failed, tried);
     useless || introductions >= few && fails || more(|one| one.dropped) > 0 || busy && grows
 }
 
