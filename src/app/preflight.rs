@@ -12,6 +12,7 @@
 use std::collections::HashMap;
 
 use super::desk;
+use super::turbo::choice::{self, ConfiguredCount};
 use super::vault::source;
 use crate::base::state_dir::{StateDir, StateDirError};
 use crate::config::{Config, InstanceCount};
@@ -97,9 +98,7 @@ pub(super) fn look(
     let mut found = Problems::default();
     let arti = found.all("arti", check_arti(config));
     found.all("backend", check_handlers(config, handlers));
-    if let Some(text) = standby_problem(config) {
-        found.add("hydra", text, Lasts::Always);
-    }
+    found.all("hydra", check_standby(config));
     if config.vault.requires_memory && memory::protection() == Protection::Plain {
         let text = "[vault] memory = \"require\", and the kernel lets us lock no memory: raise \
                     the limit (LimitMEMLOCK= of the unit, `ulimit -l`), or write \"auto\"";
@@ -176,20 +175,28 @@ fn check_arti(config: &Config) -> Result<ArtiSettings, Vec<String>> {
     })
 }
 
-/// Why `[hydra] standby` cannot hold where the machine decides the number of instances.
-fn standby_problem(config: &Config) -> Option<String> {
-    let (turbo, standby) = (&config.turbo, config.hydra.standby);
-    if standby == 0 || turbo.instances != InstanceCount::Auto {
-        return None;
+/// Whether an instance is left to be named beside those that stand by, where the machine, the
+/// command line or `rustbalance turbo` decides their number.
+pub(super) fn check_standby(config: &Config) -> Result<(), Vec<String>> {
+    let (turbo, standby) = (&config.turbo, usize::from(config.hydra.standby));
+    if standby == 0 {
+        return Ok(());
     }
-    let instances = pinning::plan(None, turbo.cores.as_deref()).data.len();
-    (usize::from(standby) >= instances).then(|| {
-        format!(
-            "hydra.standby: {standby} of the {instances} instances of this machine would stand by: \
-             none would serve; write a smaller number, or [turbo] instances = {}",
-            standby + 1
-        )
-    })
+    let configured = match turbo.instances {
+        InstanceCount::Auto => pinning::plan(None, turbo.cores.as_deref()).data.len(),
+        InstanceCount::Fixed(instances) => instances.into(),
+    };
+    // Only a choice of more counts: `turbo off` must not keep the next start from succeeding.
+    let chosen = choice::load(&config.state_dir, ConfiguredCount::of(turbo, None));
+    let instances = configured.max(chosen.map_or(0, |chosen| chosen.count().into()));
+    if standby < instances {
+        return Ok(());
+    }
+    Err(vec![format!(
+        "hydra.standby: {standby} of the {instances} instances of this machine would stand by: \
+         none would serve; write a smaller number, or [turbo] instances = {}",
+        standby + 1
+    )])
 }
 
 /// Whether the addresses that links shall go out from are this machine's. They may come later, as

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::changing::{ChangeError, Changing};
 use super::launch::{LaunchError, Notice, from_cluster, services, turbo_options, unused_sockets};
 use super::order::Order;
-use super::preflight::{check_handlers, existing_keys};
+use super::preflight::{check_handlers, check_standby, existing_keys};
 use super::roster::{Roster, ServiceOptions, ServiceShared};
 use super::running::Running;
 use super::vault::{ClosedKeys, VaultError};
@@ -62,6 +62,7 @@ impl Running {
         }
         check_handlers(config, &self.parts.roster.common().handlers)
             .map_err(LaunchError::Config)?;
+        check_standby(config).map_err(LaunchError::Config)?;
         let locks = *self.parts.vault.locks();
         let unlocker = self.parts.vault.unlocker();
         unlocker.follow(&config.vault.unlock);

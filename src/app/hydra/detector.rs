@@ -123,7 +123,7 @@ impl Detector {
             self.flooded &= now.saturating_duration_since(since) < healed;
         }
         if !self.flooded {
-            let half_lives = seconds / limits::HYDRA_BASELINE_HALF_LIFE_SECONDS as f64;
+            let half_lives = since_last.div_duration_f64(rules.half_life);
             self.baseline += (rate - self.baseline) * (1.0 - 0.5_f64.powf(half_lives));
         }
     }
@@ -167,12 +167,12 @@ fn has_harmed(from: &Counts, to: &Counts, window: Duration, rules: &Hydra) -> bo
     let tried = failed + more(|one| one.rendezvous);
     // A clock that is set may count any time.
     let busy = to.busy.saturating_sub(from.busy).saturating_mul(100);
-    let busy = busy >= window.saturating_mul(limits::HYDRA_BUSY_PERCENT);
+    let busy = busy >= window.saturating_mul(rules.busy_percent.into());
     // What comes in a quarter of a second may wait at any time.
     let growth = u128::from(to.waiting.saturating_sub(from.waiting));
     let grows = growth * window.as_millis() > u128::from(introductions) * 250;
     // Every core serves clients that come to one: their failures are those of all.
-    let fails = tried >= limits::HYDRA_RENDEZVOUS_MIN && is_much(failed, tried);
+    let fails = tried >= u64::from(rules.rendezvous_floor) && is_much(failed, tried);
     useless || introductions >= few && fails || more(|one| one.dropped) > 0 || busy && grows
 }
 

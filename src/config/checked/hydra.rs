@@ -121,16 +121,24 @@ pub(super) fn check_hydra(
         };
         checker.problems.push(typed.problem(reason, fix));
     }
-    let rate_factor = 2..=HYDRA_RATE_FACTOR_MAX;
+    let rate_factor = checker.within(raw.rate_factor(), 2..=HYDRA_RATE_FACTOR_MAX);
     let hold = checker.within(raw.hold_s(), 1..=HYDRA_HOLD_SECONDS_MAX);
     let half_life = HYDRA_HALF_LIFE_SECONDS_MIN..=HYDRA_HALF_LIFE_SECONDS_MAX;
+    let half_life = checker.within(raw.half_life_s(), half_life);
+    // What is usual follows a flood until the flood is found, which may take twice `hold_s`.
+    let least = 2 * hold * u64::from(rate_factor);
+    if let Some(typed) = raw.rate_factor.as_ref().filter(|_| half_life < least) {
+        let reason = format!("with half_life_s = {half_life}, a flood is usual before it is found");
+        let fix = format!("write a smaller number, or half_life_s = {least} or more");
+        checker.problems.push(typed.problem(reason, fix));
+    }
     Hydra {
         mode,
         standby,
-        rate_factor: checker.within(raw.rate_factor(), rate_factor),
+        rate_factor,
         rate_floor: checker.within(raw.rate_floor(), 1..=HYDRA_RATE_FLOOR_MAX),
         harm_percent: checker.within(raw.harm_percent(), 1..=100),
-        half_life: Duration::from_secs(checker.within(raw.half_life_s(), half_life)),
+        half_life: Duration::from_secs(half_life),
         rendezvous_floor: checker.within(raw.rendezvous_floor(), 1..=HYDRA_RENDEZVOUS_FLOOR_MAX),
         busy_percent: checker.within(raw.busy_percent(), 1..=100),
         hold: Duration::from_secs(hold),

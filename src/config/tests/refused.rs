@@ -162,3 +162,11 @@ fn a_threshold_of_a_flood_stands_in_either_table_and_has_one_value() {
     assert!(found.contains("hydra.rate_floor is 8"), "{found}");
     problem(&format!("{text}hold_s = 0\n"), 7, "cluster.hydra.hold_s");
 }
+
+#[test]
+fn a_factor_that_no_flood_could_reach_is_refused() {
+    let text = format!("{MINIMAL}[hydra]\nrate_factor = 181\n");
+    let found = problem(&text, 6, "hydra.rate_factor");
+    assert!(found.contains("half_life_s = 1810 or more"), "{found}");
+    good(&format!("{text}half_life_s = 1810\n"));
+}

@@ -47,12 +47,9 @@ pub const HYDRA_RENDEZVOUS_FLOOR_MAX: u32 = 100_000;
 /// A core that is so busy while its queues grow is harmed.
 pub const HYDRA_BUSY_PERCENT_DEFAULT: u8 = 90;
 
-/// A flood is over when there was no harm for so long, ...
+/// A flood is over when there was no harm for so long. Many introductions alone do not make it
+/// last: what is usual is not learned meanwhile, and honest clients may have become more.
 pub const HYDRA_HEALED_SECONDS: u64 = 300;
-
-/// ... and the mean rate of introductions in that time was below this multiple of what is usual.
-/// Where it was not, honest clients may have become more, and what is usual is learned again.
-pub const HYDRA_HEALED_RATE_FACTOR: u32 = 2;
 
 /// How often instances are looked at.
 pub const HYDRA_LOOK_MS: u64 = 1000;

@@ -159,41 +159,26 @@ fn a_flood_is_over_five_minutes_after_it_and_changes_nothing_of_what_is_usual() 
     assert!((0..7200).all(|_| instance.pass(flood)));
     let (after, most) = (instance.detector.baseline(), before * 1.2);
     assert!(after < most, "{before} {after}");
-    // Every tenth second has five times as many as usual.
-    let uneven =
-        |at: u64| Second { introductions: if at.is_multiple_of(10) { 50 } else { 10 }, ..usual };
-    let over = (1..1000).find(|at| !instance.pass(uneven(*at))).expect("it ends");
+    // Honest clients have become more meanwhile.
+    let more = Second { introductions: 200, ..usual };
+    let over = (1..1000).find(|_| !instance.pass(more)).expect("it ends");
     let healed = limits::HYDRA_HEALED_SECONDS;
     assert!((healed..=healed + limits::HYDRA_HARM_SECONDS_MAX + 1).contains(&over), "{over}");
 }
 
 #[test]
-fn a_flood_that_is_followed_by_many_honest_clients_is_over_when_these_are_usual() {
-    let flood = Second { introductions: 500, useless: 490, ..Second::default() };
-    let many = Second { introductions: 200, ..Second::default() };
-    for half_life in [1800, 300] {
-        let mut instance = Instance::new(10.0);
+fn the_highest_factor_that_a_half_life_allows_still_finds_a_flood() {
+    let flood = Second { introductions: 100_000, failed: 60_000, ..Second::default() };
+    for half_life in [300, 1800, 10_000] {
+        let mut instance = Instance::new(0.0);
         instance.rules.half_life = Duration::from_secs(half_life);
-        assert!(instance.flooded_after(flood).is_some());
-        let over = (1..10_000).find(|_| !instance.pass(many)).expect("it ends");
-        // Half of them are usual after a half-life, which begins when the harm has been over.
-        let healed = limits::HYDRA_HEALED_SECONDS;
-        assert!((half_life..half_life + 3 * healed).contains(&over), "{half_life}: {over}");
-        assert!(instance.detector.baseline() > 100.0);
+        instance.rules.rate_factor = (half_life / (2 * instance.rules.hold.as_secs())) as u32;
+        assert!(instance.flooded_after(flood).is_some(), "{half_life}");
+        let mut honest = Instance { rules: instance.rules, ..Instance::new(0.0) };
+        let usual = Second { introductions: 10, ..Second::default() };
+        assert!((0..half_life).all(|_| !honest.pass(usual)));
+        assert!((4.9..5.1).contains(&honest.detector.baseline()), "half of it is usual");
     }
-}
-
-#[test]
-fn harm_that_comes_back_stops_what_is_usual_again() {
-    let flood = Second { introductions: 500, useless: 490, ..Second::default() };
-    let mut instance = Instance::new(10.0);
-    assert!(instance.flooded_after(flood).is_some());
-    assert!((0..400).all(|_| instance.pass(Second { useless: 0, ..flood })));
-    assert!((0..60).all(|_| instance.pass(flood)));
-    let before = instance.detector.baseline();
-    assert!(before > 15.0, "it has followed for a while: {before}");
-    assert!((0..3600).all(|_| instance.pass(flood)));
-    assert_eq!(instance.detector.baseline(), before);
 }
 
 #[test]
