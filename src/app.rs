@@ -51,6 +51,7 @@ pub mod preflight;
 mod reload;
 mod roster;
 mod running;
+pub mod sizing;
 mod stacks;
 mod start;
 mod status;

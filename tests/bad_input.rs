@@ -542,3 +542,13 @@ fn a_key_goes_round_and_is_never_overwritten() {
     }
     assert!(before == listing(&place.path("")), "a refused command wrote something");
 }
+
+#[test]
+fn fewer_instances_on_the_command_line_than_a_standby_needs_are_refused() {
+    let place = place();
+    let text = format!("{SERVICE}[turbo]\ninstances = 2\n[hydra]\nstandby = 1\n");
+    std::fs::write(place.path("rustbalance.toml"), text).expect("it can be written");
+    let run = place.rustbalance(&["run", "--config", "rustbalance.toml", "--instances", "1"]);
+    assert_eq!(run.code, 78, "{}", run.err);
+    assert_says(&run.err, &["hydra.standby", "1 of the 1 instances"]);
+}

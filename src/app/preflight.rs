@@ -12,16 +12,15 @@
 use std::collections::HashMap;
 
 use super::desk;
-use super::turbo::choice::{self, ConfiguredCount};
+use super::sizing::turbo_options;
 use super::vault::source;
 use crate::base::state_dir::{StateDir, StateDirError};
-use crate::config::{Config, InstanceCount};
+use crate::config::Config;
 use crate::plane::config::{BackendAddress, PortConfig, PortTarget};
 use crate::plane::front::Front;
 use crate::plane::handler::Handlers;
 use crate::plane::passed::PassedSockets;
 use crate::runtime::link_stream::check_source;
-use crate::runtime::pinning;
 use crate::tor::ArtiSettings;
 use crate::vault::unlock::{Found, Unlocker};
 use crate::vault::{KeyError, Protection, memory};
@@ -178,17 +177,13 @@ fn check_arti(config: &Config) -> Result<ArtiSettings, Vec<String>> {
 /// Whether an instance is left to be named beside those that stand by, where the machine, the
 /// command line or `rustbalance turbo` decides their number.
 pub(super) fn check_standby(config: &Config) -> Result<(), Vec<String>> {
-    let (turbo, standby) = (&config.turbo, usize::from(config.hydra.standby));
+    let standby = config.hydra.standby;
     if standby == 0 {
         return Ok(());
     }
-    let configured = match turbo.instances {
-        InstanceCount::Auto => pinning::plan(None, turbo.cores.as_deref()).data.len(),
-        InstanceCount::Fixed(instances) => instances.into(),
-    };
     // Only a choice of more counts: `turbo off` must not keep the next start from succeeding.
-    let chosen = choice::load(&config.state_dir, ConfiguredCount::of(turbo, None));
-    let instances = configured.max(chosen.map_or(0, |chosen| chosen.count().into()));
+    let instances = turbo_options(config)
+        .map_or(0, |turbo| turbo.configured.1.count().max(turbo.setting().count()));
     if standby < instances {
         return Ok(());
     }

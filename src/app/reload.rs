@@ -10,11 +10,12 @@
 use std::sync::Arc;
 
 use super::changing::{ChangeError, Changing};
-use super::launch::{LaunchError, Notice, from_cluster, services, turbo_options, unused_sockets};
+use super::launch::{LaunchError, Notice, from_cluster, services, unused_sockets};
 use super::order::Order;
 use super::preflight::{check_handlers, check_standby, existing_keys};
 use super::roster::{Roster, ServiceOptions, ServiceShared};
 use super::running::Running;
+use super::sizing::turbo_options;
 use super::vault::{ClosedKeys, VaultError};
 use crate::config::{Config, Service, restart};
 use crate::onion::status::Engine;

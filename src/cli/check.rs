@@ -5,8 +5,9 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use super::args::{CheckArgs, EXIT_CONFIG, EXIT_FAILED, configuration};
-use crate::app::launch::{chosen_instances, existing_keys};
+use crate::app::launch::existing_keys;
 use crate::app::preflight::{self, Lasts, StartProblem};
+use crate::app::sizing::chosen_instances;
 use crate::config::explain;
 use crate::vault::unlock::Unlocker;
 

@@ -90,7 +90,7 @@ fn configured(loaded: Option<Result<Config, ConfigError>>) -> Vec<Finding> {
     findings.extend(credentials(&config));
     let log = super::logging::check(&config.log).err();
     findings.extend(log.map(|text| finding(Grade::Fail, "log", text)));
-    findings.push(machine::rings(crate::app::launch::plan(&config).data.len()));
+    findings.push(machine::rings(crate::app::sizing::plan(&config).data.len()));
     let cpus = std::thread::available_parallelism().map_or(1, usize::from);
     findings.push(guards(&config, cpus));
     let over_tcp = |one: &ListenConfig| matches!(one.address, BackendAddress::Tcp(_));

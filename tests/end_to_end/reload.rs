@@ -122,3 +122,20 @@ fn a_key_that_is_gone_changes_nothing() {
     assert_eq!(service.service_status()["onion"], service.onion);
     client.fetch_fresh(&service.onion, 80, "/").expect("it is served on");
 }
+
+#[test]
+fn more_standbys_than_the_machine_has_instances_change_nothing() {
+    let (lab, client) = crate::lab();
+    let service = Service::start(lab, &Spec::default());
+    // With "auto", the file alone does not tell that no instance would serve.
+    let file = crate::service::state_dir(&service).with_file_name("rustbalance.toml");
+    let text = std::fs::read_to_string(&file).expect("it is there");
+    let text = text.replace("instances = 2", "instances = \"auto\"\ncores = [0]");
+    std::fs::write(&file, text + "\n[hydra]\nstandby = 1\n").expect("it can be written");
+    service.signal(Signal::SIGHUP);
+    let refusal = "1 of the 1 instances of this machine would stand by";
+    wait_until("it is refused", 10, || service.log().contains(refusal).then_some(()))
+        .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    assert_eq!(service.service_status()["instances"].as_array().map(Vec::len), Some(2));
+    client.fetch_fresh(&service.onion, 80, "/").expect("it is served on");
+}

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use nix::sys::statfs::{PROC_SUPER_MAGIC, SYSFS_MAGIC, statfs};
 
 use super::value;
-use crate::app::launch;
+use crate::app::sizing;
 use crate::config::Config;
 use crate::limits;
 use crate::plane::config::BackendAddress;
@@ -209,7 +209,7 @@ impl Machine {
 /// The CPUs that a service with this configuration pins its threads and daemons to.
 fn ours(config: &Config, cpus: &BTreeSet<u16>) -> BTreeSet<u16> {
     let cpus: Vec<usize> = cpus.iter().copied().map(usize::from).collect();
-    let plan = launch::plan_on(config, &cpus);
+    let plan = sizing::plan_on(config, &cpus);
     let daemons = pinning::cpus_beside(&plan, &cpus, usize::from(config.ctor.instances));
     let all = plan.data.iter().copied().chain(plan.control).chain(daemons);
     all.filter_map(|cpu| u16::try_from(cpu).ok()).collect()

@@ -27,7 +27,7 @@ table! {
         standby: Number = number(0), Reload, |config| config.hydra.standby;
 
         /// An instance may be flooded when it gets more introductions than so many times what is
-        /// usual for it, 2 to 1000, and they do harm.
+        /// usual for it, and they do harm. 2 to 1000, and at most `half_life_s` / (2 x `hold_s`).
         rate_factor: Number = number(HYDRA_RATE_FACTOR_DEFAULT as u64), Reload,
             |config| config.hydra.rate_factor;
 

@@ -1,0 +1,80 @@
+//! How many instances a start has, and on which CPUs: from `[turbo]`, the machine, and the choice
+//! that `rustbalance turbo` keeps in the state directory.
+
+use super::turbo::TurboOptions;
+use super::turbo::choice::{self, ConfiguredCount, TurboSetting};
+use crate::config::{Config, InstanceCount, Turbo};
+use crate::limits;
+use crate::onion::status::Engine;
+use crate::runtime::pinning::{self, Plan};
+
+/// Which CPU runs what, with as many instances as the operator has chosen, or as the configuration
+/// says.
+pub fn plan(config: &Config) -> Plan {
+    plan_for(&turbo_now(config))
+}
+
+/// See [`plan`]; for a process that may use these CPUs, without a bound on their time.
+pub fn plan_on(config: &Config, cpus: &[usize]) -> Plan {
+    let turbo = turbo_now(config);
+    pinning::plan_on(cpus, cores_wanted(&turbo, cpus.len()), turbo.cores.as_deref())
+}
+
+/// `[turbo]`, with as many instances as the operator has chosen.
+fn turbo_now(config: &Config) -> Turbo {
+    let chosen = turbo_options(config).and_then(|turbo| turbo.chosen);
+    match chosen {
+        Some(chosen) if config.turbo.instances != InstanceCount::Fixed(0) => Turbo {
+            enabled: true,
+            instances: InstanceCount::Fixed(chosen.count()),
+            ..config.turbo.clone()
+        },
+        _ => config.turbo.clone(),
+    }
+}
+
+/// The number of instances that the operator has chosen while the service ran, where it holds in
+/// place of what `[turbo]` says.
+pub fn chosen_instances(config: &Config) -> Option<u16> {
+    turbo_options(config)?.chosen.map(TurboSetting::count)
+}
+
+/// See [`plan`]; with what `turbo` says.
+fn plan_for(turbo: &Turbo) -> Plan {
+    let cores = cores_wanted(turbo, pinning::available_cores().len());
+    pinning::plan(cores, turbo.cores.as_deref())
+}
+
+/// How many data cores `turbo` asks for where there are so many CPUs; `None` leaves it to the plan.
+fn cores_wanted(turbo: &Turbo, cpus: usize) -> Option<usize> {
+    let instances = turbo.instance_count(cpus);
+    match turbo.instances {
+        // The plan knows which CPUs are data cores, and the cgroup's quota.
+        InstanceCount::Auto if turbo.enabled => None,
+        // Listeners are on every data core all the same.
+        _ if instances == 0 => None,
+        _ => Some(usize::from(instances)),
+    }
+}
+
+/// What is wanted of the number of instances: by `[turbo]`, and by the operator if a choice of the
+/// operator's is kept in the state directory. `None` where there are to be none.
+pub(super) fn turbo_options(config: &Config) -> Option<TurboOptions> {
+    if config.turbo.instances == InstanceCount::Fixed(0) {
+        let instances = config.ctor.instances;
+        let written = ConfiguredCount::of(&config.turbo, Some(instances));
+        return (config.turbo.enabled && instances > 0).then(|| TurboOptions {
+            engine: Engine::Ctor,
+            configured: (written, TurboSetting { enabled: true, instances }),
+            chosen: choice::load(&config.state_dir, written),
+        });
+    }
+    let on = plan_for(&Turbo { enabled: true, ..config.turbo.clone() });
+    let instances = u16::try_from(on.data.len()).unwrap_or(limits::INSTANCES_MAX);
+    let written = ConfiguredCount::of(&config.turbo, None);
+    Some(TurboOptions {
+        engine: Engine::Arti,
+        configured: (written, TurboSetting { enabled: config.turbo.enabled, instances }),
+        chosen: choice::load(&config.state_dir, written),
+    })
+}
