@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use over::OverAtLast;
 use rustbalance_lab::client::{fresh_user, random_file, sha256};
-use rustbalance_lab::{Client, Lab, Size, backend, measure, wait_until};
+use rustbalance_lab::{Client, Lab, Relay, Size, backend, measure, wait_until};
 use serde_json::Value;
 use service::{Service, Spec};
 
@@ -38,6 +38,8 @@ const GROWTH_DESCRIPTORS_MAX: u64 = 8;
 const GROWTH_TASKS_MAX: u64 = 30;
 /// Tasks of a client's circuit: arti's reactor, and our session. Each stream is one more.
 const TASKS_PER_CIRCUIT: u64 = 2;
+/// A DESTROY cell that stays in a relay's queue for so long is held back: three rounds of stirring.
+const HELD_SECONDS: u64 = 10;
 /// The log level at which arti tells of the circuits that it builds in advance.
 const LOG_LEVEL: &str = "warn,rustbalance=info,tor_netdir=error,tor_circmgr::hspool=debug";
 
@@ -258,7 +260,7 @@ fn memory_descriptors_and_tasks_stay_as_they_are_under_mixed_load() {
     assert!(grown(late.descriptors, early.descriptors) <= GROWTH_DESCRIPTORS_MAX, "descriptors");
     // Relays tell of the end of a circuit only with other cells.
     let _stirring = client.stirring(lab.relays()).expect("tor answers");
-    wait_for_tasks_to_end(&service, &client, samples[0].other_tasks);
+    wait_for_tasks_to_end(&lab, &service, &client, samples[0].other_tasks);
 }
 
 /// The rendezvous circuits that a client has.
@@ -269,18 +271,39 @@ fn circuits_of(client: &Client) -> Vec<String> {
     lines.filter(|line| line.contains("HSCR_JOINED")).map(str::to_owned).collect()
 }
 
+/// DESTROY cells that the relays hold back although they send cells to each other.
+fn destroys_held(lab: &Lab) -> u64 {
+    let during = Duration::from_secs(HELD_SECONDS);
+    std::thread::scope(|scope| {
+        let ask = |relay| scope.spawn(move || Relay::destroys_held(relay, during));
+        let asked: Vec<_> = lab.relays().iter().map(ask).collect();
+        let held = asked.into_iter().map(|one| one.join().expect("no panic"));
+        held.map(|held| held.expect("the relay tells")).sum()
+    })
+}
+
 /// Wait until the clients' circuits have closed, and about as many tasks are left as `at_first`.
-fn wait_for_tasks_to_end(service: &Service, client: &Client, at_first: u64) {
+///
+/// A guard that the service used for a while and uses no more has no cell to send on its link, and
+/// so keeps the last DESTROY cells. The service cannot know that those circuits have ended, and
+/// closes them after `RENDEZVOUS_IDLE_SECONDS`. As many circuits may stay as such cells are held.
+fn wait_for_tasks_to_end(lab: &Lab, service: &Service, client: &Client, at_first: u64) {
     let spare = spare_circuits(&service.log());
-    let ended = wait_until("the tasks of all clients end", 300, || {
+    wait_until("the client closes its circuits", 300, || {
+        circuits_of(client).is_empty().then_some(())
+    })
+    .expect("it keeps one for a minute");
+    let mut held = 0;
+    let ended = wait_until("the tasks of all clients end", 120, || {
+        held = destroys_held(lab);
         let now = Sample::take(service);
-        (now.circuits == 0 && now.other_tasks <= at_first + spare + GROWTH_TASKS_MAX).then_some(())
+        (now.circuits <= held && now.other_tasks <= at_first + spare + GROWTH_TASKS_MAX)
+            .then_some(())
     });
     println!(
-        "{at_first} tasks at first; now {:?}, with up to {spare} spare circuits; the client has \
-         {:#?}",
-        Sample::take(service),
-        circuits_of(client)
+        "{at_first} tasks at first; now {:?}, with up to {spare} spare circuits; relays hold \
+         {held} DESTROY cells back",
+        Sample::take(service)
     );
     ended.expect("no task is left of a client");
 }

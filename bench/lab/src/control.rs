@@ -4,7 +4,7 @@ use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 
@@ -155,6 +155,16 @@ impl Control {
                 return Ok(point.context("a circuit without relays")?.to_owned());
             }
         }
+    }
+
+    /// What tor logs at the level `debug` for so long, from now on.
+    pub(crate) fn debug_messages(&mut self, during: Duration) -> Result<Vec<String>> {
+        self.command("SETEVENTS DEBUG")?;
+        let (until, mut messages) = (Instant::now() + during, Vec::new());
+        while Instant::now() < until {
+            messages.push(self.reply_line()?.2);
+        }
+        Ok(messages)
     }
 
     /// Make tor forget descriptors and circuits.

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, Result, bail};
 use rand::RngExt as _;
@@ -79,6 +79,23 @@ impl Relay {
             line.split_once(" circuits rejected").context("a report of another form")?;
         let number = head.rsplit(' ').next().unwrap_or_default();
         number.parse().with_context(|| format!("no number in {line:?}"))
+    }
+
+    /// DESTROY cells that stay in its queues for `during`. C tor queues a DESTROY for a link that
+    /// has bytes to write, and sends it only with the next cell for that link (`circuitmux.c`). Its
+    /// debug log gives the length of all these queues whenever a DESTROY leaves, so circuits have
+    /// to end meanwhile: [`crate::Client::stirring`].
+    ///
+    /// # Errors
+    /// When it does not answer, or sends no DESTROY in that time.
+    pub fn destroys_held(&self, during: Duration) -> Result<u64> {
+        let queued = |message: &String| {
+            let (_, counters) = message.split_once("sent a destroy")?;
+            counters.split_once("global counter is now ")?.1.trim().parse::<u64>().ok()
+        };
+        let mut tor = Control::connect(&ControlAddress::Unix(self.dir.join(CONTROL)))?;
+        let least = tor.debug_messages(during)?.iter().filter_map(queued).min();
+        least.with_context(|| format!("{} has sent no DESTROY", self.nickname))
     }
 
     /// Stop it at once.
