@@ -10,8 +10,10 @@ use crate::service::{Service, Spec, state_dir};
 
 /// What is tested.
 const BINARY: &str = env!("CARGO_BIN_EXE_rustbalance");
-/// Longest until all nodes agree on something, on a machine that carries the network as well.
-const AGREED_SECONDS_MAX: u64 = 60;
+/// Longest until all nodes agree on something, on a machine that carries the network as well. More
+/// than a minute: a point that has to leave its relay to another node's, and finds none free in the
+/// lab, looks again after a minute.
+const AGREED_SECONDS_MAX: u64 = 90;
 
 /// The group of the first node's process; those of the others follow.
 const GROUPS: u32 = 20_000;
