@@ -27,10 +27,12 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const CHANGES: usize = 20;
 /// Bytes of each download that a change must not cut.
 const BODY_BYTES: usize = 100_000_000;
-/// A tor client keeps its circuits for ten minutes: from then on as many end as come.
-const QUIET: Duration = Duration::from_secs(660);
-/// How much more memory the process may hold after all changes than before them, while as many
-/// circuits are open.
+/// The client keeps a circuit for a minute, not for ten: the circuits that are open follow the
+/// machine's speed, and those of ten minutes take more memory than [`GROWTH_BYTES_MAX`].
+const SHORT_CIRCUITS: &str = "MaxCircuitDirtiness 60";
+/// After this time as many circuits end as come.
+const QUIET: Duration = Duration::from_secs(180);
+/// How much more memory the process may hold after all changes than before them.
 const GROWTH_BYTES_MAX: u64 = 16 << 20;
 
 /// Fetch while `changes` are made; what it returned, and what was fetched.
@@ -45,17 +47,25 @@ fn fetched_during<T>(client: &Client, onion: &str, changes: impl FnOnce() -> T) 
     })
 }
 
+/// The process's resident memory in bytes, and the circuits of clients that are open.
+fn memory_and_circuits(service: &Service) -> (u64, u64) {
+    let status = service.service_status();
+    let instances = status["instances"].as_array().expect("a list");
+    let circuits = instances.iter().filter_map(|one| one["rendezvous_open"].as_u64()).sum();
+    (measure::rss_bytes(service.pid()), circuits)
+}
+
 #[test]
 fn twenty_changes_under_load_lose_no_request_and_leave_nothing_behind() {
     let lab = Lab::shared(Size::Full).expect("a lab can be had");
-    let client = lab.client("turbo").expect("a client starts");
+    let client = lab.client_with("turbo", SHORT_CIRCUITS).expect("a client starts");
     let service = Service::start(&lab, &Spec { instances: 1, ..Spec::default() });
     let ((), quiet) = fetched_during(&client, &service.onion, || {
         let over = Instant::now() + QUIET;
         let passed = || (Instant::now() >= over).then_some(());
         wait_until("a while without a change", QUIET.as_secs() + 60, passed).expect("time passes");
     });
-    let mut held = vec![measure::rss_bytes(service.pid())];
+    let mut held = vec![memory_and_circuits(&service)];
     eprintln!("without changes: {} requests, {:#?}", quiet.count, quiet.failed);
     let (took, fetched) = fetched_during(&client, &service.onion, || {
         let begun = Instant::now();
@@ -63,11 +73,12 @@ fn twenty_changes_under_load_lose_no_request_and_leave_nothing_behind() {
             let instances = if change % 2 == 0 { 4 } else { 1 };
             order(&service, &["set", &instances.to_string()]);
             serves_with(&service, instances);
-            held.push(measure::rss_bytes(service.pid()));
+            held.push(memory_and_circuits(&service));
         }
         begun.elapsed()
     });
-    eprintln!("{CHANGES} changes in {took:.0?}, {} requests, memory {held:?}", fetched.count);
+    let count = fetched.count;
+    eprintln!("{CHANGES} changes in {took:.0?}, {count} requests; bytes and circuits: {held:?}");
     // What fails without a change is not for the changes.
     assert!(fetched.failed.len() <= quiet.failed.len(), "{fetched:#?}\n{}", service.log());
     // Threads stay only for links that other cores use.
@@ -81,7 +92,7 @@ fn twenty_changes_under_load_lose_no_request_and_leave_nothing_behind() {
         (data_threads(&service).len() <= needed.len()).then_some(())
     })
     .unwrap_or_else(|error| panic!("{error}: {:#}", service.status()));
-    let (first, last) = (held[0], held[held.len() - 1]);
+    let (first, last) = (held[0].0, held[held.len() - 1].0);
     assert!(last <= first + GROWTH_BYTES_MAX, "memory grows: {held:?}");
 }
 
