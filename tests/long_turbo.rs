@@ -28,7 +28,7 @@ const CHANGES: usize = 20;
 /// Bytes of each download that a change must not cut.
 const BODY_BYTES: usize = 100_000_000;
 /// The client keeps a circuit for a minute, not for ten: the circuits that are open follow the
-/// machine's speed, and those of ten minutes take more memory than [`GROWTH_BYTES_MAX`].
+/// machine's speed, and those of ten minutes may take more memory than [`GROWTH_BYTES_MAX`].
 const SHORT_CIRCUITS: &str = "MaxCircuitDirtiness 60";
 /// After this time as many circuits end as come.
 const QUIET: Duration = Duration::from_secs(180);
