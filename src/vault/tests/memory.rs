@@ -34,6 +34,9 @@ const LOCK: &str = "RUSTBALANCE_TEST_MEMORY_LOCK";
 /// What the process says when the work is done.
 const WORKED: &str = "the work is done";
 
+/// A page without content, which is longer than every secret that is searched for.
+static ZERO_PAGE: [u8; 4096] = [0; 4096];
+
 /// The periods that the process publishes for.
 fn periods() -> impl Iterator<Item = TimePeriod> {
     (20_000..20_004).map(|interval| TimePeriod::from_parts(1440, interval, 12 * 3600))
@@ -149,14 +152,19 @@ fn memory(pid: u32) -> Vec<u8> {
     all
 }
 
-/// A dump of a process's memory, as root takes one.
+/// A dump of a process's memory, as root takes one, with one page for each run of zero pages: these
+/// are most of a dump, and a search through them takes half a minute.
 fn dump(pid: u32) -> Vec<u8> {
     let directory = super::private_directory();
     let file = directory.path().join("dump");
     let output = Command::new("gcore").arg("-o").arg(&file).arg(pid.to_string()).output();
     let output = output.expect("gdb is installed");
     let dump = std::fs::read(format!("{}.{pid}", file.display()));
-    dump.unwrap_or_else(|error| panic!("{error}: {}", String::from_utf8_lossy(&output.stderr)))
+    let dump =
+        dump.unwrap_or_else(|error| panic!("{error}: {}", String::from_utf8_lossy(&output.stderr)));
+    let mut pages: Vec<&[u8]> = dump.chunks(ZERO_PAGE.len()).collect();
+    pages.dedup_by(|page, before| *page == ZERO_PAGE && *before == ZERO_PAGE);
+    pages.concat()
 }
 
 /// What `memory` reads of a process that has published with the key at `path`, and how often the
