@@ -211,7 +211,7 @@ fn move_under_requests(lab: &Lab, plan: &MovePlan) -> usize {
     println!("C tor: {}; {:?}", by_tor.summary(), by_tor.failed);
     println!("arti: {}; {:?}", by_arti.summary(), by_arti.failed);
     let failed = by_tor.failed.len() + by_arti.failed.len();
-    assert!(failed * 100 <= MOVES, "{failed} requests failed in {MOVES} moves");
+    assert!(failed * 100 <= MOVES, "{failed} requests failed in {MOVES} moves\n{}", service.log());
     asked
 }
 
