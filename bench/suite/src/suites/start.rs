@@ -4,7 +4,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use rustbalance_lab::client::fresh_user;
 
 use crate::bench::{Bench, Level};
@@ -44,28 +44,32 @@ pub fn steps(level: Level) -> usize {
 pub fn run(bench: &mut Bench) -> Result<()> {
     for round in 0..rounds(bench.level) {
         for kind in kinds(bench.level) {
+            let measured = one(bench, &kind);
             let subject = kind.name();
-            for (case, outcome) in one(bench, &kind).unwrap_or_else(|why| vec![(START, Err(why))]) {
-                let void = outcome.as_ref().err().map(|error| format!("{error:#}"));
-                if let Some(why) = &void {
-                    bench.say(&format!("void: {subject}: {why}"));
+            match measured {
+                Ok((start, restart)) => {
+                    for (case, values) in [(START, Some(start)), (RESTART, restart)] {
+                        let Some(values) = values else { continue };
+                        let (case, subject) = (case.to_owned(), subject.clone());
+                        let void = None;
+                        bench.record(Sample { suite: NAME, case, subject, round, values, void })?;
+                    }
                 }
-                let (case, subject) = (case.to_owned(), subject.clone());
-                let values = outcome.unwrap_or_default();
-                bench.record(Sample { suite: NAME, case, subject, round, values, void })?;
+                Err(error) => {
+                    let void = Some(format!("{error:#}"));
+                    bench.say(&format!("void: {subject}: {error:#}"));
+                    let (case, values) = (START.to_owned(), Values::new());
+                    bench.record(Sample { suite: NAME, case, subject, round, values, void })?;
+                }
             }
-            bench.step(&format!("{NAME}, {subject}"));
+            bench.step(&format!("{NAME}, {}", kind.name()));
         }
     }
     Ok(())
 }
 
 /// Start one, wait for the first request that is served, restart it where that is one process.
-/// Gives each case with its figures, or with the reason why it has none.
-///
-/// # Errors
-/// When the subject does not start, the first time or the second.
-fn one(bench: &Bench, kind: &Kind) -> Result<Vec<(&'static str, Result<Values>)>> {
+fn one(bench: &Bench, kind: &Kind) -> Result<(Values, Option<Values>)> {
     let started = Instant::now();
     let mut subject = kind.start(&bench.site)?;
     while bench.site.fetch_page(0, &subject.onion, &fresh_user()).is_err() {
@@ -73,27 +77,22 @@ fn one(bench: &Bench, kind: &Kind) -> Result<Vec<(&'static str, Result<Values>)>
     }
     let mut start = Values::from([("seconds_to_served", started.elapsed().as_secs_f64())]);
     start.extend(subject.ready.map(|ready| ("seconds_to_ready", ready.as_secs_f64())));
-    let mut cases = vec![(START, Ok(start))];
-    // Clients that hold the old descriptor may ask for minutes in vain: too long for a smoke run.
-    if !matches!(kind, Kind::Classic { .. }) && bench.level != Level::Smoke {
-        let values = restart(&bench.site, &mut subject)?;
-        let why = || format!("no client was served within {OUTAGE_MAX:?} of the restart");
-        cases.push((RESTART, values.with_context(why)));
-    }
-    Ok(cases)
+    // Clients that hold the old descriptor may ask for a minute and more in vain.
+    let restart = match kind {
+        Kind::Classic { .. } => None,
+        _ if bench.level == Level::Smoke => None,
+        _ => Some(restart(&bench.site, &mut subject)?),
+    };
+    Ok((start, restart))
 }
 
 /// How long before the restart clients ask, so that they hold the descriptor.
 const BEFORE: Duration = Duration::from_secs(3);
 /// How long after it everything must go well again.
 const AFTER: Duration = Duration::from_secs(5);
-/// How long clients ask after the restart at most. The relay of an old introduction point may go on
-/// to acknowledge introductions for minutes, and so long a C tor client keeps the old descriptor.
-const OUTAGE_MAX: Duration = Duration::from_secs(180);
 
-/// Kill a service at once and start it again, while clients go on asking. `None` when no client was
-/// served within [`OUTAGE_MAX`].
-fn restart(site: &Site, subject: &mut Subject) -> Result<Option<Values>> {
+/// Kill a service at once and start it again, while clients go on asking.
+fn restart(site: &Site, subject: &mut Subject) -> Result<Values> {
     let onion = subject.onion.clone();
     let ended = AtomicBool::new(false);
     // When each request began, when it ended, and whether it was served.
@@ -115,7 +114,7 @@ fn restart(site: &Site, subject: &mut Subject) -> Result<Option<Values>> {
         waited(BEFORE);
         killed_at = started.elapsed();
         let result = subject.restart(site);
-        while result.is_ok() && started.elapsed() < killed_at + OUTAGE_MAX {
+        while result.is_ok() && started.elapsed() < killed_at + Duration::from_secs(180) {
             let list = requests.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
             let back = list.iter().find(|(began, _, served)| *began > killed_at && *served);
             let back = back.map(|(_, ended, _)| *ended);
@@ -134,10 +133,10 @@ fn restart(site: &Site, subject: &mut Subject) -> Result<Option<Values>> {
     let failed = list.iter().filter(|(_, _, served)| !served).count();
     let back = list.iter().filter(|(began, _, served)| *began > killed_at && *served);
     let back = back.map(|(_, ended, _)| *ended).min();
-    let Some(back) = back else { return Ok(None) };
-    Ok(Some(Values::from([
+    let Some(back) = back else { anyhow::bail!("no client was served after the restart") };
+    Ok(Values::from([
         ("seconds_without_service", (back - killed_at).as_secs_f64()),
         ("requests_failed", failed as f64),
         ("requests", list.len() as f64),
-    ])))
+    ]))
 }
