@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Error, Result};
 
 use crate::cost::{Tree, machine_busy};
 use crate::sample::{Sample, Values};
@@ -166,10 +166,8 @@ impl Bench {
                 match measure(&self.site, subject) {
                     Ok(values) => results.push((subject.name.clone(), values)),
                     Err(error) => {
-                        let why = format!("{}: {error:#}", subject.name);
-                        self.say(&format!("round {} of {case} is void: {why}", round + 1));
                         results.push((subject.name.clone(), Values::new()));
-                        void = Some(why);
+                        void = Some(self.say_void(case, round, &subject.name, &error));
                         // The figures of this round will not count.
                         break;
                     }
@@ -184,6 +182,34 @@ impl Bench {
             round += 1;
         }
         Ok(())
+    }
+
+    /// Keep what one subject did in a round that it has to itself: its values, or a void sample
+    /// with the reason of its failure.
+    ///
+    /// # Errors
+    /// When the sample cannot be written.
+    pub fn record_result(
+        &mut self,
+        suite: &'static str,
+        case: &str,
+        subject: &str,
+        round: usize,
+        measured: Result<Values>,
+    ) -> Result<()> {
+        let (values, void) = match measured {
+            Ok(values) => (values, None),
+            Err(error) => (Values::new(), Some(self.say_void(case, round, subject, &error))),
+        };
+        let (case, subject) = (case.to_owned(), subject.to_owned());
+        self.record(Sample { suite, case, subject, round, values, void })
+    }
+
+    /// Tell that a subject's failure makes a round void; returns the reason for its samples.
+    pub fn say_void(&self, case: &str, round: usize, subject: &str, error: &Error) -> String {
+        let why = format!("{subject}: {error:#}");
+        self.say(&format!("round {} of {case} is void: {why}", round + 1));
+        why
     }
 
     /// Keep a sample.

@@ -8,7 +8,7 @@ use hdrhistogram::Histogram;
 use rustbalance_lab::client::fresh_user;
 
 use crate::bench::{Bench, Level, cost_of};
-use crate::sample::{Sample, Values};
+use crate::sample::Values;
 use crate::site::{Site, all_at_once};
 use crate::subject::{Kind, Subject};
 
@@ -42,15 +42,7 @@ pub fn run(bench: &mut Bench) -> Result<()> {
     for round in 0..ROUNDS {
         for kind in [Kind::rustbalance(1), Kind::CTor] {
             let measured = one(bench, &kind);
-            let (values, void) = match measured {
-                Ok(values) => (values, None),
-                Err(error) => (Values::new(), Some(format!("{error:#}"))),
-            };
-            if let Some(why) = &void {
-                bench.say(&format!("void: {}: {why}", kind.name()));
-            }
-            let (case, subject) = (case_name(bench.level), kind.name());
-            bench.record(Sample { suite: NAME, case, subject, round, values, void })?;
+            bench.record_result(NAME, &case_name(bench.level), &kind.name(), round, measured)?;
             bench.step(&format!("{NAME}, {}", kind.name()));
         }
     }

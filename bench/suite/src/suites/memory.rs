@@ -7,7 +7,7 @@ use rustbalance_lab::client::fresh_user;
 
 use crate::bench::{Bench, C_TOR, Level, cost_of};
 use crate::cost::Tree;
-use crate::sample::{Sample, Values};
+use crate::sample::Values;
 use crate::site::{Site, all_at_once};
 use crate::subject::{Kind, Subject};
 
@@ -43,13 +43,8 @@ pub fn run(bench: &mut Bench) -> Result<()> {
             let case = case_name(*count);
             for daemons in [false, true] {
                 let measured = one(bench, *count, daemons);
-                let (values, void) = match measured {
-                    Ok(values) => (values, None),
-                    Err(error) => (Values::new(), Some(format!("{error:#}"))),
-                };
-                let subject = if daemons { C_TOR } else { "RustBalance" }.to_owned();
-                let case = case.clone();
-                bench.record(Sample { suite: NAME, case, subject, round, values, void })?;
+                let subject = if daemons { C_TOR } else { "RustBalance" };
+                bench.record_result(NAME, &case, subject, round, measured)?;
             }
             bench.step(&format!("{NAME}, {case}"));
         }

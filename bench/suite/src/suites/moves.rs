@@ -11,7 +11,7 @@ use rustbalance_lab::wait_until;
 use serde_json::Value;
 
 use crate::bench::{Bench, Level};
-use crate::sample::{Sample, Values};
+use crate::sample::Values;
 use crate::site::Site;
 use crate::subject::{Kind, Subject};
 
@@ -63,12 +63,9 @@ pub fn run(bench: &mut Bench, rounds: usize) -> Result<()> {
     for death in deaths(bench.level) {
         for round in 0..rounds {
             let subjects = bench.start(&[Kind::Nodes(death.nodes)])?;
-            let (values, void) = match kill_nodes(&bench.site, &subjects[0], *death) {
-                Ok(seconds) => (Values::from([(SECONDS, seconds)]), None),
-                Err(error) => (Values::new(), Some(format!("{error:#}"))),
-            };
-            let (case, subject) = (death.case.to_owned(), subjects[0].name.clone());
-            bench.record(Sample { suite: NAME, case, subject, round, values, void })?;
+            let seconds = kill_nodes(&bench.site, &subjects[0], *death);
+            let measured = seconds.map(|seconds| Values::from([(SECONDS, seconds)]));
+            bench.record_result(NAME, death.case, &subjects[0].name, round, measured)?;
             bench.step(&format!("{NAME}, {}, round {} of {rounds}", death.case, round + 1));
         }
     }

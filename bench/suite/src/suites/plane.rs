@@ -95,9 +95,7 @@ pub fn run(bench: &mut Bench) -> Result<()> {
                 let values = match measure(bench, subject, &silent) {
                     Ok(values) => values,
                     Err(error) => {
-                        let why = format!("{}: {error:#}", subject.name);
-                        bench.say(&format!("round {} of {case} is void: {why}", round + 1));
-                        void = Some(why);
+                        void = Some(bench.say_void(case, round, &subject.name, &error));
                         Values::new()
                     }
                 };

@@ -8,7 +8,7 @@ use anyhow::Result;
 use rustbalance_lab::client::fresh_user;
 
 use crate::bench::{Bench, Level};
-use crate::sample::{Sample, Values};
+use crate::sample::Values;
 use crate::site::{Site, all_at_once};
 use crate::subject::{Kind, Subject};
 
@@ -44,23 +44,13 @@ pub fn steps(level: Level) -> usize {
 pub fn run(bench: &mut Bench) -> Result<()> {
     for round in 0..rounds(bench.level) {
         for kind in kinds(bench.level) {
-            let measured = one(bench, &kind);
-            let subject = kind.name();
-            match measured {
-                Ok((start, restart)) => {
-                    for (case, values) in [(START, Some(start)), (RESTART, restart)] {
-                        let Some(values) = values else { continue };
-                        let (case, subject) = (case.to_owned(), subject.clone());
-                        let void = None;
-                        bench.record(Sample { suite: NAME, case, subject, round, values, void })?;
-                    }
-                }
-                Err(error) => {
-                    let void = Some(format!("{error:#}"));
-                    bench.say(&format!("void: {subject}: {error:#}"));
-                    let (case, values) = (START.to_owned(), Values::new());
-                    bench.record(Sample { suite: NAME, case, subject, round, values, void })?;
-                }
+            let (start, restart) = match one(bench, &kind) {
+                Ok((start, restart)) => (Ok(start), restart),
+                Err(error) => (Err(error), None),
+            };
+            bench.record_result(NAME, START, &kind.name(), round, start)?;
+            if let Some(restart) = restart {
+                bench.record_result(NAME, RESTART, &kind.name(), round, Ok(restart))?;
             }
             bench.step(&format!("{NAME}, {}", kind.name()));
         }

@@ -11,7 +11,7 @@ use crate::bench::{Bench, Level, cost_of};
 use crate::plane::load::{self, Backend};
 use crate::plane::space::{FAR, NEAR, Space};
 use crate::plane::subject::{Kind, Subject};
-use crate::sample::{Sample, Values};
+use crate::sample::Values;
 
 /// The suite's name.
 pub const NAME: &str = "tuning";
@@ -89,12 +89,7 @@ fn run_away(bench: &mut Bench, first: Space) -> Result<()> {
             for turn in 0..places.len() {
                 let (name, space, subject) = &places[(turn + round) % places.len()];
                 space.enter()?;
-                let (values, void) = match measure(bench.level, subject) {
-                    Ok(values) => (values, None),
-                    Err(error) => (Values::new(), Some(format!("{name}: {error:#}"))),
-                };
-                let (case, subject) = (case.to_owned(), (*name).to_owned());
-                bench.record(Sample { suite: NAME, case, subject, round, values, void })?;
+                bench.record_result(NAME, case, name, round, measure(bench.level, subject))?;
             }
             bench.step(&format!("{NAME}, {case}, round {}", round + 1));
         }
