@@ -20,7 +20,7 @@ use rustbalance_lab::client::fresh_user;
 use rustbalance_lab::{Lab, Size, free_port};
 
 use recovery::Fetched;
-use service::{Service, Spec, state_dir};
+use service::{Service, Spec, state_dir, sum_of_instances};
 
 /// How long a request may take.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -99,8 +99,7 @@ fn metrics_and_status_have_as_many_streams_as_nginx_has_requests() {
     let logged = std::fs::read_to_string(&nginx.access_log).expect("nginx has a log");
     assert_eq!(logged.lines().count(), 20, "{logged}");
     let status = service.service_status();
-    let instances = status["instances"].as_array().expect("there are some").iter();
-    let told: u64 = instances.filter_map(|one| one["streams_total"].as_u64()).sum();
+    let told = sum_of_instances(&status, "streams_total");
     let metrics = format!("http://127.0.0.1:{port}/metrics");
     let mut scrape = Command::new("curl");
     let scraped = run(scrape.args(["--silent", "--fail", "--header", &bearer(&service), &metrics]));

@@ -17,8 +17,7 @@ use std::time::{Duration, Instant};
 use over::OverAtLast;
 use rustbalance_lab::client::{fresh_user, random_file, sha256};
 use rustbalance_lab::{Client, Lab, Relay, Size, backend, measure, wait_until};
-use serde_json::Value;
-use service::{Service, Spec};
+use service::{Service, Spec, sum_of_instances};
 
 /// How long, unless the environment says otherwise.
 const MINUTES: u64 = 120;
@@ -81,16 +80,14 @@ impl Sample {
     fn take(service: &Service) -> Sample {
         let descriptors = std::fs::read_dir(format!("/proc/{}/fd", service.pid()));
         let status = service.status();
-        let number = |value: &Value| value.as_u64().expect("it is a number");
-        let instances = status["services"][0]["instances"].as_array().expect("a list");
-        let sum = |field: &str| instances.iter().map(|one| number(&one[field])).sum::<u64>();
+        let sum = |count: &str| sum_of_instances(&status["services"][0], count);
         let circuits = sum("rendezvous_open");
         let of_clients = TASKS_PER_CIRCUIT * circuits + sum("streams_open");
         Sample {
             memory_bytes: measure::rss_bytes(service.pid()),
             descriptors: descriptors.expect("it runs").count() as u64,
             circuits,
-            other_tasks: number(&status["tasks"]).saturating_sub(of_clients),
+            other_tasks: status["tasks"].as_u64().expect("a number").saturating_sub(of_clients),
         }
     }
 

@@ -19,7 +19,7 @@ use rustbalance_lab::{Client, Lab, Size, measure, wait_until};
 
 use instances::{data_threads, order, serves_with, turbo};
 use recovery::Fetched;
-use service::{Service, Spec};
+use service::{Service, Spec, sum_of_instances};
 
 /// How long a request may take.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -49,9 +49,7 @@ fn fetched_during<T>(client: &Client, onion: &str, changes: impl FnOnce() -> T) 
 
 /// The process's resident memory in bytes, and the circuits of clients that are open.
 fn memory_and_circuits(service: &Service) -> (u64, u64) {
-    let status = service.service_status();
-    let instances = status["instances"].as_array().expect("a list");
-    let circuits = instances.iter().filter_map(|one| one["rendezvous_open"].as_u64()).sum();
+    let circuits = sum_of_instances(&service.service_status(), "rendezvous_open");
     (measure::rss_bytes(service.pid()), circuits)
 }
 

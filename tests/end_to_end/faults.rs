@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use crate::losses::fetch_with_older_descriptor;
-use crate::service::{Service, Spec, echo};
+use crate::service::{Service, Spec, echo, sum_of_instances};
 use nix::sys::signal::Signal;
 use rustbalance_lab::client::{fresh_user, random_file};
 use rustbalance_lab::{backend, wait_until};
@@ -59,8 +59,7 @@ fn a_refused_backend_ends_the_stream_at_once() {
 /// Rendezvous circuits that a service has built, and streams to ports that it does not serve.
 fn rendezvous_and_unknown_ports(service: &Service) -> (u64, u64) {
     let status = service.service_status();
-    let instances = status["instances"].as_array().expect("there are some");
-    let built = instances.iter().filter_map(|one| one["rendezvous_total"].as_u64()).sum();
+    let built = sum_of_instances(&status, "rendezvous_total");
     let unknown = status["circuits"]["unknown_ports_total"].as_u64();
     (built, unknown.expect("it is counted"))
 }

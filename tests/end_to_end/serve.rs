@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 
-use crate::service::{Service, Spec, echo};
+use crate::service::{Service, Spec, echo, sum_of_instances};
 use rustbalance_lab::client::{fresh_user, random_file, sha256};
 use rustbalance_lab::{Lab, measure, wait_until};
 use serde_json::Value;
@@ -54,8 +54,7 @@ fn two_hundred_fresh_circuits_none_fails_and_both_instances_serve() {
         instances(&status).map(|one| one["streams_total"].as_u64().expect("it is known")).collect();
     assert_eq!(served.iter().sum::<u64>(), 200, "{status:#}");
     // A client comes over circuits of its own, or there would be fewer rendezvous.
-    let rendezvous = instances(&status).filter_map(|one| one["rendezvous_total"].as_u64());
-    assert!(rendezvous.sum::<u64>() >= 200, "{status:#}");
+    assert!(sum_of_instances(&status, "rendezvous_total") >= 200, "{status:#}");
     for share in &served {
         assert!((50..=150).contains(share), "each serves 25 to 75 %: {served:?}");
     }
@@ -148,9 +147,7 @@ fn one_link_to_a_guard_and_reactors_where_they_belong() {
         for _ in 0..times {
             client.fetch_fresh(&service.onion, 80, "/").expect("the built-in page comes");
         }
-        let status = service.service_status();
-        let instances = status["instances"].as_array().expect("a list").iter();
-        instances.map(|one| one["circuits_started_total"].as_u64().expect("a number")).sum::<u64>()
+        sum_of_instances(&service.service_status(), "circuits_started_total")
     };
     // Each client takes a circuit, in whose place another one is built, for some sooner or later.
     let (before, after) = (fetch(20), fetch(60));

@@ -276,6 +276,12 @@ pub fn state_dir(service: &Service) -> PathBuf {
     service.dir.as_ref().expect("its files are there").path().join("state")
 }
 
+/// The sum of a count over the instances of one service, given that service's part of the status.
+pub fn sum_of_instances(service: &Value, count: &str) -> u64 {
+    let instances = service["instances"].as_array().expect("a list");
+    instances.iter().map(|one| one[count].as_u64().expect("a number")).sum()
+}
+
 /// The numbers of the instances whose points are in the descriptors that HSDirs hold. None where
 /// another node publishes: it asks them.
 pub fn held(service: &Service) -> BTreeSet<u64> {
