@@ -1,6 +1,7 @@
 //! A simulated service with the surroundings of its publisher: clock, chance, network, HSDirs.
 
 mod ledger;
+mod weather;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use tor_netdoc::doc::netstatus::{Lifetime, SharedRandVal};
 use tor_netdoc::types::relay_flags::RelayFlag;
 
 use self::ledger::{Apart, Ledger, Machine};
+pub(super) use self::weather::{QUIET, STORM, Weather};
 use super::super::announcing::Announcement;
 use super::super::outside::{Deed, Now, Outlook, ToAnswer};
 use super::super::round::{DueUpload, UploadDone, UploadEnd};
@@ -43,43 +45,6 @@ pub(super) const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Instances of a process.
 const INSTANCES: usize = 3;
-
-/// What happens, and how often.
-#[derive(Clone, Copy)]
-pub(super) struct Weather {
-    /// Of a hundred uploads, so many do not reach their HSDir.
-    uploads_fail: u32,
-    /// Of a hundred uploads, so many reach their HSDir, and the receipt is lost.
-    receipts_lost: u32,
-    /// Of a thousand relays, so many are missing in an hour's directory.
-    relays_missing: u32,
-    /// The longest time between two changes of points, if there are any.
-    points_change: Option<Duration>,
-    /// The longest time between two hand-overs, if there are any.
-    hand_overs: Option<Duration>,
-    /// The longest time between two spans without a directory, if there are any.
-    outages: Option<Duration>,
-}
-
-/// No events but the passing of time.
-pub(super) const QUIET: Weather = Weather {
-    uploads_fail: 0,
-    receipts_lost: 0,
-    relays_missing: 0,
-    points_change: None,
-    hand_overs: None,
-    outages: None,
-};
-
-/// All kinds of events.
-pub(super) const STORM: Weather = Weather {
-    uploads_fail: 15,
-    receipts_lost: 5,
-    relays_missing: 5,
-    points_change: Some(Duration::from_secs(2 * 3600)),
-    hand_overs: Some(Duration::from_secs(6 * 3600)),
-    outages: Some(Duration::from_secs(9 * 3600)),
-};
 
 /// One process that publishes, or has handed that over.
 pub(super) struct Process {
@@ -357,10 +322,11 @@ impl World {
             let (period, revision) = (round.period(), round.status().revision);
             let before = process.rounds.insert(period, revision);
             if before != Some(revision) {
-                let highest = self.highest.insert(name(live.period.blinded_id()), revision);
-                // Two that do not hear each other may publish at the same moment.
-                let is_higher = highest < Some(revision) || self.apart.is_some();
-                assert!(is_higher, "{revision} after {highest:?}");
+                let key = name(live.period.blinded_id());
+                let built = self.highest.insert(key, revision);
+                // A node knows of another node's round only when that round is announced.
+                let highest = self.ledger.as_ref().map_or(built, |all| all.counter(number, key));
+                assert!(highest < Some(revision), "{revision} after {highest:?}");
                 begun.push(Begun { at: self.at, process: number, period, first: before.is_none() });
             }
         }
@@ -566,11 +532,11 @@ impl World {
         }
     }
 
-    /// Let the time pass, from event to event.
+    /// Let exactly this time pass, from event to event.
     pub(super) fn pass(&mut self, span: Duration) {
         let end = self.at + span;
         let (mut last, mut turns) = (Duration::MAX, 0);
-        while self.at < end {
+        loop {
             let now = self.now().instant;
             let due = |(number, process): (&usize, &Process)| {
                 let at = process.publisher.next_due(now, &self.outlook)?;
@@ -579,6 +545,10 @@ impl World {
             let due = self.processes.iter().filter_map(due).min();
             let (next, _) = *self.to_come.first_key_value().expect("another hour comes").0;
             self.at = due.map_or(next, |(at, _)| at.min(next));
+            if self.at > end {
+                self.at = end;
+                break;
+            }
             turns = if self.at == last { turns + 1 } else { 0 };
             assert!(turns < 1000, "it wakes again and again at {:?}", self.at);
             last = self.at;

@@ -71,6 +71,11 @@ impl Ledger {
         })
     }
 
+    /// The highest counter that was announced for a blinded key, as far as a node can know.
+    pub(super) fn counter(&self, node: usize, key: [u8; 32]) -> Option<u64> {
+        self.with(|sides| sides.of(node).get(&key).map(|known| known.counter))
+    }
+
     /// These nodes hear none of the others.
     fn cut_off(&self, nodes: &BTreeSet<usize>) {
         self.with(|sides| {
