@@ -1,6 +1,7 @@
 //! Counts, for each link, our open circuits and those that its relay has refused. While a relay
 //! refuses circuits, or another process has a link to the guard, fewer circuits are asked for:
-//! [`super::turns`] decides whose turn it is.
+//! [`super::turns`] decides whose turn it is. Uploads and looks, which all services may want at the
+//! same moment, always begin one after another.
 //!
 //! A guard refuses a circuit by DESTROY instead of CREATED, which is what its defence against
 //! denial of service does (dos-spec, `DoSCircuitCreation*`): asking on at full speed keeps that
@@ -15,7 +16,7 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tor_circmgr::Error as ArtiError;
 use tor_proto::Error as ProtocolError;
@@ -23,7 +24,7 @@ use tor_proto::channel::Channel;
 use tor_proto::circuit::UniqId;
 
 use super::turns::{GuardAllowance, GuardShare, Purpose, Turn, Turns};
-use crate::runtime;
+use crate::{limits, runtime};
 
 /// Why there is no circuit.
 #[derive(Debug, thiserror::Error)]
@@ -74,6 +75,8 @@ pub(super) struct Load {
     links: Mutex<Links>,
     /// Decides when requests have to wait.
     turns: Mutex<Turns>,
+    /// Held by the upload or look that begins next, for [`limits::DESCRIPTOR_TURNS_APART_MS`].
+    spacing: tokio::sync::Mutex<()>,
     /// What guards still allow.
     allowance: Mutex<GuardAllowance>,
     /// Circuits that relays refused to make, on links that have closed as well.
@@ -88,7 +91,8 @@ impl Load {
         turns.share(share, now);
         let allowance = Mutex::new(GuardAllowance::new(now));
         let (links, refused_total) = (Mutex::default(), AtomicU64::new(0));
-        Load { links, turns: Mutex::new(turns), allowance, refused_total }
+        let (turns, spacing) = (Mutex::new(turns), tokio::sync::Mutex::new(()));
+        Load { links, turns, spacing, allowance, refused_total }
     }
 
     /// The links.
@@ -178,9 +182,21 @@ impl Load {
         Ok(built?)
     }
 
-    /// Wait for a turn. Each waiting task, when it wakes, also gives due turns to the first in the
-    /// queue.
+    /// Wait for a turn. Uploads and looks also wait for those before them to begin.
     pub(super) async fn turn(&self, purpose: Purpose) -> Result<(), CircuitLaunchError> {
+        self.queue(purpose).await?;
+        if matches!(purpose, Purpose::Upload | Purpose::Look) {
+            // A busy core wakes the sleeper late, so circuits begin no faster than the core builds
+            // them. A bound on their number would also slow them down where only relays are far.
+            let _next = self.spacing.lock().await;
+            runtime::sleep(Duration::from_millis(limits::DESCRIPTOR_TURNS_APART_MS)).await;
+        }
+        Ok(())
+    }
+
+    /// Wait in the queue of [`Turns`]. Each waiting task, when it wakes, also gives due turns to
+    /// the first in the queue.
+    async fn queue(&self, purpose: Purpose) -> Result<(), CircuitLaunchError> {
         let begun = Instant::now();
         let mut told = match self.turns().ask(purpose, begun) {
             Turn::Now => return Ok(()),
@@ -254,8 +270,9 @@ fn number_after(text: &str, prefix: &str) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Instant;
+    use std::time::{Duration, Instant};
 
+    use futures::FutureExt as _;
     use tor_circmgr::Error as ArtiError;
     use tor_proto::Error as ProtocolError;
 
@@ -272,6 +289,24 @@ mod tests {
         assert_eq!(number_after("Chan 17", "Chan "), Some(17));
         assert_eq!(number_after("17", ""), Some(17));
         assert_eq!(number_after("Circ 17", "Chan "), None);
+    }
+
+    #[tokio::test]
+    async fn uploads_and_looks_begin_one_after_another_and_hold_up_no_client() {
+        let load = Load::new(None);
+        let begin = async |purpose| {
+            load.turn(purpose).await.expect("no relay refuses");
+            Instant::now()
+        };
+        let wanted = [Purpose::Upload, Purpose::Look].repeat(10).into_iter().map(begin);
+        let mut all = std::pin::pin!(futures::future::join_all(wanted));
+        assert!(futures::poll!(&mut all).is_pending());
+        for purpose in [Purpose::Point, Purpose::Rendezvous] {
+            assert!(matches!(load.turn(purpose).now_or_never(), Some(Ok(()))), "{purpose:?}");
+        }
+        let apart = Duration::from_millis(limits::DESCRIPTOR_TURNS_APART_MS);
+        let begun = all.await;
+        assert!(begun.windows(2).all(|pair| pair[1] >= pair[0] + apart), "{begun:?}");
     }
 
     #[tokio::test]
