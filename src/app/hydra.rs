@@ -335,6 +335,7 @@ impl ServiceWatch {
             },
             keeps_points: seat.keeps_points(),
             flooded: detector.is_flooded(),
+            is_published_by_another: publisher.by_another,
             announced_at: service.elsewhere.announced_at(),
             left: match publisher.by_another {
                 true if service.elsewhere.has_left() => Left::Half,
@@ -423,6 +424,7 @@ pub(super) fn mode(configured: HydraMode) -> Mode {
 fn left(descriptors: &[DescriptorStatus], instance: usize) -> Left {
     let left = |one: &DescriptorStatus| match one.reach() {
         _ if one.names(instance) => Left::Not,
+        _ if one.is_with_clients() => Left::All,
         _ if one.is_accepted() => Left::Half,
         (0, _) => Left::Not,
         _ => Left::Some,

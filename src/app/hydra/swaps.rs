@@ -28,6 +28,8 @@ pub(super) struct SeenSeat {
     pub(super) flooded: bool,
     /// Whether clients still get descriptors that name it.
     pub(super) left: Left,
+    /// Whether another machine publishes the descriptors.
+    pub(super) is_published_by_another: bool,
     /// When another machine has announced descriptors last.
     pub(super) announced_at: Option<Instant>,
 }
@@ -44,6 +46,24 @@ pub(super) enum Left {
     Some,
     /// Half of them, or more.
     Half,
+    /// All of them.
+    All,
+}
+
+impl Left {
+    /// What is enough to close the points of an instance that was replaced `waited` seconds ago.
+    /// An HSDir with the old descriptor sends clients to closed points, so an instance that
+    /// `has_time` first waits for all HSDirs.
+    fn enough(waited: u64, has_time: bool) -> Left {
+        let for_all = if has_time { limits::HYDRA_ALL_UPLOADS_SECONDS_MAX } else { 0 };
+        let for_half = for_all + limits::HYDRA_UPLOADS_SECONDS_MAX;
+        match waited {
+            waited if waited < for_all => Left::All,
+            waited if waited < for_half => Left::Half,
+            waited if waited < for_half + limits::PUBLISH_ROUND_INTERVAL_SECONDS => Left::Some,
+            _ => Left::Unknown,
+        }
+    }
 }
 
 /// Why an instance is not replaced.
@@ -228,16 +248,15 @@ impl Swaps {
         let find = |number: usize| seen.iter().find(|one| one.number == number);
         let is_away = |one: &SeenSeat| matches!(one.role, Role::Replaced | Role::Closed);
         self.gone.retain(|gone| find(gone.number).is_some_and(is_away));
+        // Another instance that is flooded can only be replaced when this swap is over.
+        let is_calm = !seen.iter().any(|one| one.flooded && one.role != Role::Closed);
         let mut changes = RoleChanges::new();
         for gone in &mut self.gone {
             let Some(one) = find(gone.number) else { continue };
             let waited = now.saturating_duration_since(gone.since).as_secs();
-            let uploads = limits::HYDRA_UPLOADS_SECONDS_MAX;
-            let enough = match waited {
-                waited if waited < uploads => Left::Half,
-                waited if waited < uploads + limits::PUBLISH_ROUND_INTERVAL_SECONDS => Left::Some,
-                _ => Left::Unknown,
-            };
+            // Nodes hear only of half of the HSDirs: of the others, no report would come.
+            let has_time = is_calm && !gone.with_node && !one.is_published_by_another;
+            let enough = Left::enough(waited, has_time);
             let has_heir =
                 gone.heir.is_none_or(|heir| find(heir).is_some_and(|one| one.points > 0));
             let is_back = gone.with_node && turn.is_found();

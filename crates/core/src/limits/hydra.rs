@@ -61,6 +61,11 @@ pub const HYDRA_SWAP_LOOK_MS: u64 = 200;
 /// descriptors without it. Then one HSDir of each time period is enough.
 pub const HYDRA_UPLOADS_SECONDS_MAX: u64 = 10;
 
+/// How long an instance that is replaced without a flood keeps its points for all HSDirs that
+/// clients ask to take descriptors without it. Then half of these HSDirs are enough, and after
+/// another [`HYDRA_UPLOADS_SECONDS_MAX`] one of each time period is.
+pub const HYDRA_ALL_UPLOADS_SECONDS_MAX: u64 = 40;
+
 /// For how long after a swap of nodes the next order waits for the replaced node's fresh points,
 /// where no other node stands by. Then the order is refused.
 pub const HYDRA_FRESH_POINTS_SECONDS_MAX: u64 = 30;
@@ -81,6 +86,14 @@ pub const HYDRA_SWAP_SECONDS_WAIT_MAX: u64 = 90;
 
 const _: () = assert!(HYDRA_HOLD_SECONDS_DEFAULT < HYDRA_HARM_SECONDS_MAX);
 const _: () = assert!(HYDRA_HOLD_SECONDS_DEFAULT <= HYDRA_HOLD_SECONDS_MAX);
+// An upload that hangs is tried again in this time.
+const _: () = assert!(
+    HYDRA_ALL_UPLOADS_SECONDS_MAX * 1000
+        > super::UPLOAD_ATTEMPT_MS_MAX + 2 * super::UPLOAD_BACKOFF_MS_MIN
+);
+// An HSDir that is down does not delay the next swap.
+const _: () =
+    assert!(HYDRA_ALL_UPLOADS_SECONDS_MAX + HYDRA_UPLOADS_SECONDS_MAX < HYDRA_SWAP_SECONDS);
 // There must be a round for a loss for each swap of a burst.
 const _: () = assert!(HYDRA_SWAPS_BURST <= super::LOSS_ROUNDS_BURST);
 const _: () = assert!(HYDRA_SWAP_SECONDS >= super::PUBLISH_ROUND_INTERVAL_SECONDS);

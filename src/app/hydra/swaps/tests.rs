@@ -30,7 +30,7 @@ struct World {
 
 /// An instance that stands by and has three points.
 fn standby(number: usize) -> SeenSeat {
-    let (role, left) = (Role::Standby, Left::Half);
+    let (role, left) = (Role::Standby, Left::All);
     SeenSeat {
         number,
         role,
@@ -38,6 +38,7 @@ fn standby(number: usize) -> SeenSeat {
         keeps_points: true,
         flooded: false,
         left,
+        is_published_by_another: false,
         announced_at: None,
     }
 }
@@ -47,7 +48,7 @@ impl World {
     fn new(instances: usize, standby_wanted: u16) -> World {
         let rules = Hydra { mode: HydraMode::Auto, standby: standby_wanted, ..Hydra::default() };
         let seen = (0..instances).map(standby).collect();
-        let (swaps, now, hsdirs) = (Swaps::default(), Instant::now(), Left::Half);
+        let (swaps, now, hsdirs) = (Swaps::default(), Instant::now(), Left::All);
         World { swaps, seen, rules, now, hsdirs, turn: NodeTurn::Named }
     }
 
@@ -113,6 +114,31 @@ fn a_flooded_instance_goes_when_its_standby_is_named_and_comes_back_when_it_is_o
     world.seen[1].flooded = false;
     world.pass_all(2);
     assert_eq!((world.with(Role::Standby), world.swaps.total()), (vec![1], 1));
+}
+
+#[test]
+fn without_a_flood_points_stay_until_the_last_hsdir_has_the_descriptor_or_is_given_up() {
+    let (all, half) = (limits::HYDRA_ALL_UPLOADS_SECONDS_MAX, limits::HYDRA_UPLOADS_SECONDS_MAX);
+    let cases = [
+        (None, Left::All, 1),
+        (None, Left::Half, all),
+        (None, Left::Some, all + half),
+        (Some(0), Left::Half, 1),
+        (Some(0), Left::Some, half),
+        (Some(1), Left::Half, 1),
+    ];
+    for (flooded, hsdirs, seconds) in cases {
+        let mut world = World::new(3, 1);
+        world.rules.mode = HydraMode::Manual;
+        world.pass();
+        world.seen.iter_mut().for_each(|one| one.flooded = flooded == Some(one.number));
+        world.hsdirs = hsdirs;
+        world.swap(0).expect("a standby is ready");
+        world.pass_all(seconds - 1);
+        assert_eq!(world.with(Role::Replaced), [0], "{flooded:?} {hsdirs:?}");
+        world.pass();
+        assert_eq!(world.with(Role::Closed), [0], "{flooded:?} {hsdirs:?}");
+    }
 }
 
 #[test]
@@ -276,6 +302,7 @@ fn where_another_machine_publishes_points_close_after_it_has_announced_descripto
         let mut world = World::new(3, 1);
         world.pass_all(5);
         world.hsdirs = Left::Unknown;
+        world.seen.iter_mut().for_each(|one| one.is_published_by_another = true);
         let gone = world.seen.iter().find(|one| one.role == Role::Named).expect("two are").number;
         // Before the swap.
         world.seen.iter_mut().for_each(|one| one.announced_at = Some(world.now));
@@ -311,7 +338,10 @@ fn instances_and_standbys_may_come_and_go_at_any_time_and_clients_find_some() {
                 }
                 2 => world.rules.standby = rng.random_range(0..4),
                 3..8 => world.seen[at].flooded ^= true,
-                8 => world.hsdirs = [Left::Not, Left::Some, Left::Half][rng.random_range(0..3)],
+                8 => {
+                    world.hsdirs =
+                        [Left::Not, Left::Some, Left::Half, Left::All][rng.random_range(0..4)]
+                }
                 9 => drop(world.swap(world.seen[at].number)),
                 10 => world.seen[at].points = 0,
                 _ => {}
@@ -325,7 +355,7 @@ fn instances_and_standbys_may_come_and_go_at_any_time_and_clients_find_some() {
         }
         // In quiet times there are as many as shall be.
         world.seen.iter_mut().for_each(|one| one.flooded = false);
-        world.hsdirs = Left::Half;
+        world.hsdirs = Left::All;
         world.pass_all(60);
         let wanted = usize::from(world.rules.standby).min(world.seen.len() - 1);
         assert_eq!(world.with(Role::Standby).len(), wanted, "seed {seed}: {:?}", world.seen);
