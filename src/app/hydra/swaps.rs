@@ -248,14 +248,15 @@ impl Swaps {
         let find = |number: usize| seen.iter().find(|one| one.number == number);
         let is_away = |one: &SeenSeat| matches!(one.role, Role::Replaced | Role::Closed);
         self.gone.retain(|gone| find(gone.number).is_some_and(is_away));
-        // Another instance that is flooded can only be replaced when this swap is over.
-        let is_calm = !seen.iter().any(|one| one.flooded && one.role != Role::Closed);
+        // A flooded instance, or this whole node, can only be replaced when this swap is over.
+        let is_flooded = |one: &SeenSeat| one.flooded && one.role != Role::Closed;
+        let is_calm = turn.is_found() && !seen.iter().any(is_flooded);
         let mut changes = RoleChanges::new();
         for gone in &mut self.gone {
             let Some(one) = find(gone.number) else { continue };
             let waited = now.saturating_duration_since(gone.since).as_secs();
-            // Nodes hear only of half of the HSDirs: of the others, no report would come.
-            let has_time = is_calm && !gone.with_node && !one.is_published_by_another;
+            // Another machine reports only that half of the HSDirs have the descriptors.
+            let has_time = is_calm && !one.is_published_by_another;
             let enough = Left::enough(waited, has_time);
             let has_heir =
                 gone.heir.is_none_or(|heir| find(heir).is_some_and(|one| one.points > 0));

@@ -91,7 +91,7 @@ const _: () = assert!(
     HYDRA_ALL_UPLOADS_SECONDS_MAX * 1000
         > super::UPLOAD_ATTEMPT_MS_MAX + 2 * super::UPLOAD_BACKOFF_MS_MIN
 );
-// An HSDir that is down does not delay the next swap.
+// With an HSDir that is down, there may still be one swap a minute.
 const _: () =
     assert!(HYDRA_ALL_UPLOADS_SECONDS_MAX + HYDRA_UPLOADS_SECONDS_MAX < HYDRA_SWAP_SECONDS);
 // There must be a round for a loss for each swap of a burst.

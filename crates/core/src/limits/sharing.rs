@@ -12,9 +12,9 @@ pub const POINT_TURNS_MAX: usize = 8192;
 /// Uploads and look-ups at HSDirs that wait for their turn: all that services start at once.
 pub const DESCRIPTOR_TURNS_MAX: usize = 2 * UPLOADS_AT_ONCE_MAX * SERVICES_MAX;
 
-/// Least time between the beginnings of two uploads or looks, of all services together. Hundreds of
-/// circuits that begin together delay each other beyond the circuit build time-out, and arti then
-/// takes the guard for unreachable.
+/// Least time between the beginnings of two uploads, or of two looks, of all services together.
+/// Hundreds of circuits that begin together delay each other beyond the circuit build time-out, and
+/// arti then takes the guard for unreachable.
 pub const DESCRIPTOR_TURNS_APART_MS: u64 = 2;
 
 /// HSDirs of a service: two periods of two replicas, each stored four times (`hsdir_n_replicas`,

@@ -75,8 +75,10 @@ pub(super) struct Load {
     links: Mutex<Links>,
     /// Decides when requests have to wait.
     turns: Mutex<Turns>,
-    /// Held by the upload or look that begins next, for [`limits::DESCRIPTOR_TURNS_APART_MS`].
-    spacing: tokio::sync::Mutex<()>,
+    /// Held by the upload that begins next, for [`limits::DESCRIPTOR_TURNS_APART_MS`].
+    next_upload: tokio::sync::Mutex<()>,
+    /// The same for looks.
+    next_look: tokio::sync::Mutex<()>,
     /// What guards still allow.
     allowance: Mutex<GuardAllowance>,
     /// Circuits that relays refused to make, on links that have closed as well.
@@ -91,8 +93,8 @@ impl Load {
         turns.share(share, now);
         let allowance = Mutex::new(GuardAllowance::new(now));
         let (links, refused_total) = (Mutex::default(), AtomicU64::new(0));
-        let (turns, spacing) = (Mutex::new(turns), tokio::sync::Mutex::new(()));
-        Load { links, turns, spacing, allowance, refused_total }
+        let (next_upload, next_look) = Default::default();
+        Load { links, turns: Mutex::new(turns), next_upload, next_look, allowance, refused_total }
     }
 
     /// The links.
@@ -182,16 +184,25 @@ impl Load {
         Ok(built?)
     }
 
-    /// Wait for a turn. Uploads and looks also wait for those before them to begin.
+    /// Wait for a turn. An upload also waits for earlier uploads to begin, and a look for looks.
     pub(super) async fn turn(&self, purpose: Purpose) -> Result<(), CircuitLaunchError> {
-        self.queue(purpose).await?;
-        if matches!(purpose, Purpose::Upload | Purpose::Look) {
+        let spacing = match purpose {
+            Purpose::Upload => &self.next_upload,
+            Purpose::Look => &self.next_look,
+            Purpose::Point | Purpose::Rendezvous => return self.queue(purpose).await,
+        };
+        loop {
+            let was_slow = self.turns().is_slow(Instant::now());
+            self.queue(purpose).await?;
             // A busy core wakes the sleeper late, so circuits begin no faster than the core builds
             // them. A bound on their number would also slow them down where only relays are far.
-            let _next = self.spacing.lock().await;
+            let _next = spacing.lock().await;
             runtime::sleep(Duration::from_millis(limits::DESCRIPTOR_TURNS_APART_MS)).await;
+            // A turn does not count if refusals or an upgrade have begun since.
+            if was_slow || !self.turns().is_slow(Instant::now()) {
+                return Ok(());
+            }
         }
-        Ok(())
     }
 
     /// Wait in the queue of [`Turns`]. Each waiting task, when it wakes, also gives due turns to
@@ -270,13 +281,15 @@ fn number_after(text: &str, prefix: &str) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use std::pin::pin;
     use std::time::{Duration, Instant};
 
-    use futures::FutureExt as _;
+    use futures::future::{join, join_all};
+    use futures::{FutureExt as _, poll};
     use tor_circmgr::Error as ArtiError;
     use tor_proto::Error as ProtocolError;
 
-    use super::{CircuitLaunchError, Load, Purpose, Turn, number_after};
+    use super::{CircuitLaunchError, GuardShare, Load, Purpose, Turn, number_after};
     use crate::limits;
 
     /// A circuit that ended so at the first hop.
@@ -292,21 +305,35 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn uploads_and_looks_begin_one_after_another_and_hold_up_no_client() {
+    async fn uploads_and_looks_begin_one_after_another_and_hold_up_nothing_else() {
         let load = Load::new(None);
         let begin = async |purpose| {
             load.turn(purpose).await.expect("no relay refuses");
             Instant::now()
         };
-        let wanted = [Purpose::Upload, Purpose::Look].repeat(10).into_iter().map(begin);
-        let mut all = std::pin::pin!(futures::future::join_all(wanted));
-        assert!(futures::poll!(&mut all).is_pending());
+        let ten = |purpose| join_all([purpose; 10].map(begin));
+        let mut all = pin!(join(ten(Purpose::Look), ten(Purpose::Upload)));
+        assert!(poll!(&mut all).is_pending());
         for purpose in [Purpose::Point, Purpose::Rendezvous] {
             assert!(matches!(load.turn(purpose).now_or_never(), Some(Ok(()))), "{purpose:?}");
         }
+        let (looks, uploads) = all.await;
+        assert!(uploads[0] < looks[9], "uploads do not wait for the looks");
         let apart = Duration::from_millis(limits::DESCRIPTOR_TURNS_APART_MS);
-        let begun = all.await;
-        assert!(begun.windows(2).all(|pair| pair[1] >= pair[0] + apart), "{begun:?}");
+        for begun in [looks, uploads] {
+            assert!(begun.windows(2).all(|pair| pair[1] >= pair[0] + apart), "{begun:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn an_upload_that_has_not_begun_keeps_to_the_share_of_an_upgrade() {
+        let load = Load::new(None);
+        let mut upload = pin!(load.turn(Purpose::Upload));
+        assert!(poll!(&mut upload).is_pending());
+        let shared = Instant::now();
+        load.share(Some(GuardShare::Old(0)));
+        upload.await.expect("its turn comes");
+        assert!(shared.elapsed() >= Duration::from_millis(limits::SHARE_PAUSE_MS_OLD));
     }
 
     #[tokio::test]

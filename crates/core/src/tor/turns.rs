@@ -141,6 +141,11 @@ impl Turns {
         Some(first)
     }
 
+    /// Whether circuits have to be asked for slowly.
+    pub(super) fn is_slow(&self, now: Instant) -> bool {
+        self.pace.is_some() || self.brake.is_on(now)
+    }
+
     /// Whether a request waits that comes before those of clients.
     pub(super) fn is_behind(&self) -> bool {
         let [points, uploads, ..] = &self.waiting;

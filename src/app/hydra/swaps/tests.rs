@@ -142,6 +142,22 @@ fn without_a_flood_points_stay_until_the_last_hsdir_has_the_descriptor_or_is_giv
 }
 
 #[test]
+fn the_swap_of_a_node_does_not_wait_for_the_last_hsdir_of_an_instance() {
+    let mut world = World::new(3, 1);
+    world.pass();
+    world.hsdirs = Left::Half;
+    world.swap(0).expect("a standby is ready");
+    world.pass_all(5);
+    assert_eq!(world.with(Role::Replaced), [0]);
+    world.turn = NodeTurn::Replaced { is_auto: false };
+    let is_closed = |_| {
+        world.pass();
+        world.with(Role::Closed).contains(&1)
+    };
+    assert!((0..5).any(is_closed), "{:?}", world.seen);
+}
+
+#[test]
 fn its_points_stay_while_no_hsdir_takes_a_descriptor_and_while_its_heir_has_none() {
     let mut world = World::new(3, 1);
     world.pass();

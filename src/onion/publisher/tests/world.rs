@@ -326,7 +326,7 @@ impl World {
                 let built = self.highest.insert(key, revision);
                 // A node knows of another node's round only when that round is announced.
                 let highest = self.ledger.as_ref().map_or(built, |all| all.counter(number, key));
-                assert!(highest < Some(revision), "{revision} after {highest:?}");
+                assert!(highest.max(before) < Some(revision), "{revision}: {highest:?} {before:?}");
                 begun.push(Begun { at: self.at, process: number, period, first: before.is_none() });
             }
         }
