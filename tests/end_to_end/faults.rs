@@ -202,12 +202,19 @@ fn a_higher_counter_on_the_hsdirs_is_learnt_and_exceeded() {
     random_file(root.path(), "page", 1000).expect("it can be written");
     let nginx = lab.nginx(root.path()).expect("nginx starts");
     let spec = Spec { backends: vec![nginx.address.to_string()], ..Spec::default() };
-    let revisions = |service: &Service| -> Vec<u64> {
-        let status = service.service_status();
-        let list = status["descriptors"].as_array().cloned().unwrap_or_default();
-        list.iter().filter_map(|one| one["revision"].as_u64()).collect()
+    let descriptors = |service: &Service| {
+        service.service_status()["descriptors"].as_array().cloned().unwrap_or_default()
     };
     let mut first = Service::start(lab, &spec);
+    let periods: Vec<_> = descriptors(&first).iter().map(|one| one["period"].clone()).collect();
+    // A time period that begins during the test has no high counter on the HSDirs.
+    let revisions = |service: &Service| -> Vec<u64> {
+        let known = descriptors(service).into_iter().filter(|one| periods.contains(&one["period"]));
+        known.filter_map(|one| one["revision"].as_u64()).collect()
+    };
+    let are_above = |service: &Service, counter: u64| {
+        revisions(service).into_iter().min().is_some_and(|lowest| lowest > counter)
+    };
     first.signal(Signal::SIGKILL);
     first.wait(10);
     let dir = first.take_dir();
@@ -220,14 +227,14 @@ fn a_higher_counter_on_the_hsdirs_is_learnt_and_exceeded() {
     }
     std::fs::write(&file, counters.to_string()).expect("it is ours");
     let mut second = Service::start_in(lab, &spec, dir);
-    assert!(revisions(&second).iter().all(|revision| *revision > ahead));
+    assert!(are_above(&second, ahead), "{:?}", revisions(&second));
     second.signal(Signal::SIGKILL);
     second.wait(10);
     let dir = second.take_dir();
     std::fs::remove_file(&file).expect("it is there");
     let third = Service::start_in(lab, &spec, dir);
     let exceeded = wait_until("every descriptor is newer than what the HSDirs held", 60, || {
-        revisions(&third).iter().all(|revision| *revision > ahead + 1).then_some(())
+        are_above(&third, ahead + 1).then_some(())
     });
     exceeded.unwrap_or_else(|error| panic!("{error}: {:?}\n{}", revisions(&third), third.log()));
     fetch_with_older_descriptor(&third.onion, "/page");
