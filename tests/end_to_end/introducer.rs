@@ -35,6 +35,8 @@ use tor_proto::{MetaCellDisposition, MsgHandler};
 #[derive(Clone, Copy, Debug)]
 pub enum Meeting {
     /// A rendezvous point with a circuit, over which no stream is begun.
+    /// The next introduction waits until the service has come there, so this flood fills the
+    /// service's memory and cannot outrun its processor.
     Silent,
     /// An address without a relay: its listener sends nothing.
     Nowhere(SocketAddr),
@@ -46,7 +48,7 @@ pub enum Meeting {
 pub struct Introducer {
     /// Set at the end.
     over: Arc<AtomicBool>,
-    /// Introductions that a point has acknowledged.
+    /// Introductions that a point has acknowledged; silent ones count once the service has come.
     sent: Arc<AtomicUsize>,
     /// Why the last failed introduction failed.
     failed: Arc<Mutex<String>>,
@@ -207,15 +209,21 @@ fn read(onion: &str, descriptor: &str, netdir: &NetDir) -> (Vec<IntroPointDesc>,
     of_period.expect("it is a descriptor of a live period, or of one beside")
 }
 
-/// Reports the first message, and takes all of them.
-struct First(Option<tokio::sync::oneshot::Sender<()>>);
+/// Reports that messages have arrived, and takes all of them.
+struct Arrivals(tokio::sync::mpsc::Sender<()>);
 
-impl MsgHandler for First {
+impl Arrivals {
+    /// The handler, and where it reports: a circuit here gets two messages at most.
+    fn new() -> (Arrivals, tokio::sync::mpsc::Receiver<()>) {
+        let (sender, receiver) = tokio::sync::mpsc::channel(2);
+        (Arrivals(sender), receiver)
+    }
+}
+
+impl MsgHandler for Arrivals {
     fn handle_msg(&mut self, _: AnyRelayMsg) -> tor_proto::Result<MetaCellDisposition> {
-        if let Some(first) = self.0.take() {
-            // The receiver may be gone.
-            let _ = first.send(());
-        }
+        // The receiver may be gone.
+        let _ = self.0.try_send(());
         Ok(MetaCellDisposition::Consumed)
     }
 }
@@ -231,15 +239,12 @@ async fn introduce(tools: &Tools) -> Result<Option<ClientOnionServiceDataTunnel>
             let (tunnel, relay) = launched.map_err(|e| text(&e))?;
             let specs = relay.linkspecs().map_err(|e| text(&e))?;
             let key = *relay.ntor_onion_key();
-            let (sender, established) = tokio::sync::oneshot::channel();
+            let (handler, mut arrivals) = Arrivals::new();
             let last = tunnel.last_hop().map_err(|e| text(&e))?;
             let message = EstablishRendezvous::new(cookie).into();
-            tunnel
-                .start_conversation(Some(message), First(Some(sender)), last)
-                .await
-                .map_err(|e| text(&e))?;
-            established.await.map_err(|e| text(&e))?;
-            (Some(tunnel), specs, key)
+            tunnel.start_conversation(Some(message), handler, last).await.map_err(|e| text(&e))?;
+            arrivals.recv().await.ok_or("no RENDEZVOUS_ESTABLISHED")?;
+            (Some((tunnel, arrivals)), specs, key)
         }
         Meeting::Nowhere(address) => {
             let (specs, key) = nowhere(address);
@@ -265,14 +270,14 @@ async fn introduce(tools: &Tools) -> Result<Option<ClientOnionServiceDataTunnel>
     let subcredential =
         if makes_sense { tools.subcredential } else { Subcredential::from([0; 32]) };
     let message = introduce1(point, subcredential, (cookie, specs, key));
-    let (sender, acknowledged) = tokio::sync::oneshot::channel();
+    let (handler, mut arrivals) = Arrivals::new();
     let last = tunnel.last_hop().map_err(|e| text(&e))?;
-    tunnel
-        .start_conversation(Some(message.into()), First(Some(sender)), last)
-        .await
-        .map_err(|e| text(&e))?;
-    acknowledged.await.map_err(|e| text(&e))?;
-    Ok(circuit)
+    tunnel.start_conversation(Some(message.into()), handler, last).await.map_err(|e| text(&e))?;
+    arrivals.recv().await.ok_or("no INTRODUCE_ACK")?;
+    drop(tunnel);
+    let Some((circuit, mut arrivals)) = circuit else { return Ok(None) };
+    arrivals.recv().await.ok_or("no RENDEZVOUS2")?;
+    Ok(Some(circuit))
 }
 
 /// What describes a relay at this address, which has made-up keys.
