@@ -18,6 +18,7 @@
 //! the master key signs the only descriptor. Other instances ([`guest`]) report points with keys of
 //! their own; the publisher merges those points like all others.
 
+mod backlog;
 pub mod config;
 pub mod descriptor;
 pub mod eviction;

@@ -6,7 +6,7 @@
 //! | no backend is up | all on this machine | 10 s |
 //! | memory is short: new clients are refused | all on this machine | 60 s |
 //! | a guard refuses circuits: one is asked for at a time | in-process, of its Tor stack | 60 s |
-//! | introductions are dropped: their queue, or every core, is full | that one | 60 s |
+//! | introductions are dropped: a queue is full or too slow, or every core full | that one | 60 s |
 //!
 //! The last three are what *overloaded* means. Where all instances that have points are overloaded,
 //! all keep their share: no other instance could take it.
@@ -30,7 +30,7 @@ use crate::runtime;
 /// A guard refuses circuits.
 const REFUSED: &str = "overloaded: a guard refuses circuits";
 /// Introductions were dropped.
-const DROPPED: &str = "overloaded: introductions were dropped, since a queue was full";
+const DROPPED: &str = "overloaded: introductions were dropped, since a queue was full or too slow";
 
 /// What lasts.
 #[derive(Clone, Debug)]

@@ -10,15 +10,15 @@ use futures::FutureExt as _;
 use futures::future::join_all;
 use rand::RngExt as _;
 
+use super::backlog::Backlog;
 use super::instance_entry::Stage;
-use super::intro::Introduction;
 use super::points::Points;
 use super::role::Role;
 use super::service::{Seat, Service};
 use super::session::ServeStream;
 use super::{introduction, rendezvous};
 use crate::limits;
-use crate::runtime::{self, Mailbox};
+use crate::runtime;
 use crate::tor::stack::CircuitPool;
 
 /// Time between the closing of two points.
@@ -44,7 +44,7 @@ impl Instance {
     /// another; clients whose introduction arrived before that are still served. Dropping the
     /// future closes the points as well; client circuits go on in tasks of their own.
     pub async fn run(self, serve: impl ServeStream, leaving: impl Future<Output = ()>) {
-        let introductions = Mailbox::new(limits::INTRODUCTIONS_WAITING_MAX);
+        let introductions = Backlog::new(&self.seat.counters);
         let directory = self.pool.directory().as_ref();
         // After a restart of the core: what the run before had is gone.
         self.seat.set_keeps_points(false);
@@ -59,7 +59,7 @@ impl Instance {
     /// Keep points up until the instance is `leaving`, but for times in which it shall have none.
     async fn keep_points_while_wanted(
         &self,
-        introductions: &Mailbox<Introduction>,
+        introductions: &Arc<Backlog>,
         leaving: impl Future<Output = ()>,
     ) {
         let leaving = leaving.shared();
@@ -88,11 +88,7 @@ impl Instance {
     /// it next sends something to that relay. Until then the point acknowledges introductions that
     /// never reach us, and each such client waits for several seconds.
     /// An instance whose points no descriptor names any more takes more time for it.
-    async fn keep_points(
-        &self,
-        introductions: &Mailbox<Introduction>,
-        leaving: impl Future<Output = ()>,
-    ) {
+    async fn keep_points(&self, introductions: &Arc<Backlog>, leaving: impl Future<Output = ()>) {
         let points = Points::new(&self.service, &self.seat, &self.pool, introductions);
         let slots = usize::from(self.service.settings.intro_points_per_instance);
         let leaving = leaving.shared();

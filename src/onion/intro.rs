@@ -1,10 +1,11 @@
 //! One introduction point: its keys, and how it is established at a relay.
 //!
-//! The circuit's handler only puts each message that arrives into a bounded queue, and counts those
-//! that a full queue refuses. See rend-spec-v3, sections 3.1 and 3.2.
+//! The circuit's handler only counts each message that arrives, and adds it to the instance's
+//! [`Backlog`]. See rend-spec-v3, sections 3.1 and 3.2.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::time::Instant;
 
 use rand::RngExt as _;
 use tokio::sync::Notify;
@@ -15,11 +16,11 @@ use tor_linkspec::{CircTarget as _, OwnedCircTarget};
 use tor_llcrypto::pk::ed25519;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
+use super::backlog::Backlog;
 use super::config::IntroDos;
 use super::replay::SeenMessages;
 use crate::base::counters::InstanceCounters;
 use crate::limits;
-use crate::runtime::{Full, Mailbox};
 use crate::tor::circuits::{CircuitError, PointCircuit};
 use crate::tor::stack::CircuitPool;
 
@@ -117,6 +118,8 @@ pub(super) struct Introduction {
     pub(super) keys: Arc<PointKeys>,
     /// The message.
     pub(super) message: Introduce2,
+    /// When it arrived.
+    pub(super) arrived: Instant,
 }
 
 /// A point that is up. Dropping it closes its circuit.
@@ -136,23 +139,20 @@ pub(super) async fn establish(
     relay: &OwnedCircTarget,
     keys: &Arc<PointKeys>,
     dos: Option<IntroDos>,
-    introductions: &Mailbox<Introduction>,
+    introductions: &Arc<Backlog>,
     counters: &Arc<InstanceCounters>,
 ) -> Result<EstablishedPoint, IntroError> {
     let description = describe(relay, keys)?;
     let introduced = {
         let (keys, counters) = (Arc::clone(keys), Arc::clone(counters));
-        let introductions = introductions.clone();
+        let introductions = Arc::clone(introductions);
         move |message| {
             counters.note_introduction();
             if !keys.is_named() {
                 counters.note_introduction_unnamed();
             }
-            let introduction = Introduction { keys: Arc::clone(&keys), message };
-            if let Err(Full(_)) = introductions.push(introduction) {
-                counters.note_queue_full();
-            }
-            counters.set_introductions_waiting(introductions.len());
+            let (keys, arrived) = (Arc::clone(&keys), Instant::now());
+            introductions.add(Introduction { keys, message, arrived });
         }
     };
     let dos = dos.and_then(dos_params);

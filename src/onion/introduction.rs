@@ -19,12 +19,12 @@ use tor_bytes::Reader;
 use tor_cell::relaycell::hs::intro_payload::{IntroduceHandshakePayload, OnionKey};
 use tor_netdir::{NetDirProvider, Timeliness};
 
+use super::backlog::Backlog;
 use super::intro::Introduction;
 use super::rendezvous::{RendezvousPoint, RendezvousRequest};
 use super::service::{Seat, Service};
 use super::session::ClientHandshake;
 use crate::base::counters::InstanceCounters;
-use crate::runtime::Mailbox;
 
 /// Why an INTRODUCE2 led to nothing. All of these are counted. None but a panic is logged above
 /// debug, since any client of an introduction point can cause them at will.
@@ -64,7 +64,7 @@ pub(super) async fn run(
     service: &Arc<Service>,
     seat: &Seat,
     directory: &dyn NetDirProvider,
-    introductions: &Mailbox<Introduction>,
+    introductions: &Backlog,
 ) {
     let instance = seat.number();
     let accept = |one: &Introduction| accept(service, instance, directory, one, Instant::now());
@@ -73,13 +73,12 @@ pub(super) async fn run(
 
 /// Accept each introduction, and count the failures.
 async fn take_all(
-    introductions: &Mailbox<Introduction>,
+    introductions: &Backlog,
     counters: &InstanceCounters,
     accept: impl Fn(&Introduction) -> Result<(), IntroductionError>,
 ) {
     loop {
-        let introduction = introductions.recv().await;
-        counters.set_introductions_waiting(introductions.len());
+        let introduction = introductions.next().await;
         // A panic leaves no state of ours half changed: what is shared is behind locks that outlive
         // it.
         let accepted = std::panic::catch_unwind(AssertUnwindSafe(|| accept(&introduction)));
@@ -118,7 +117,7 @@ fn accept(
     now: Instant,
 ) -> Result<(), IntroductionError> {
     use IntroductionError as E;
-    let Introduction { keys, message } = introduction;
+    let Introduction { keys, message, .. } = introduction;
     if !service.referrals.is_open() && service.overload.refuses() {
         return Err(E::NoMemory);
     }

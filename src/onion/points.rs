@@ -35,10 +35,11 @@ use self::course::{Course, PointEvent};
 use self::lingering::LingeringPoints;
 use self::relays::{Relays, Reserved};
 use self::shown::ShownPoints;
-use super::intro::{self, EstablishedPoint, Introduction, PointKeys};
+use super::backlog::Backlog;
+use super::intro::{self, EstablishedPoint, PointKeys};
 use super::service::{Seat, Service};
 use crate::limits;
-use crate::runtime::{self, Mailbox};
+use crate::runtime;
 use crate::tor::circuits::PointCircuit;
 use crate::tor::stack::CircuitPool;
 
@@ -51,7 +52,7 @@ pub(super) struct Points {
     /// Circuits of this core.
     pool: CircuitPool,
     /// Where INTRODUCE2 go for decryption.
-    introductions: Mailbox<Introduction>,
+    introductions: Arc<Backlog>,
     /// The points that are up.
     shown: ShownPoints,
     /// Relays of this instance's points.
@@ -78,14 +79,14 @@ impl Points {
         service: &Arc<Service>,
         seat: &Arc<Seat>,
         pool: &CircuitPool,
-        introductions: &Mailbox<Introduction>,
+        introductions: &Arc<Backlog>,
     ) -> Arc<Points> {
         let slots = usize::from(service.settings.intro_points_per_instance);
         Arc::new(Points {
             service: Arc::clone(service),
             seat: Arc::clone(seat),
             pool: pool.clone(),
-            introductions: introductions.clone(),
+            introductions: Arc::clone(introductions),
             shown: ShownPoints::new(service, seat, slots),
             relays: Relays::new(service),
             lingering: LingeringPoints::new(PointCircuit::is_closed),

@@ -453,10 +453,6 @@ pub const REFUSED_WAIT_MS_MAX: u64 = 20_000;
 /// Wait for INTRO_ESTABLISHED, besides the circuit timeouts.
 pub const POINT_ESTABLISH_MS_MAX: u64 = 30_000;
 
-/// INTRODUCE2 that wait for decryption on one core. At 0.26 ms each (proposal 327) a full queue is
-/// a quarter of a second of work.
-pub const INTRODUCTIONS_WAITING_MAX: usize = 1024;
-
 /// Rendezvous that wait for a core. A client gives up after about a minute.
 pub const RENDEZVOUS_WAITING_MAX: usize = 512;
 

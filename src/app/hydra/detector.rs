@@ -19,7 +19,7 @@ pub(super) struct Counts {
     pub(super) rendezvous: u64,
     /// Rendezvous that were tried and could not be built.
     pub(super) failed: u64,
-    /// Introductions that were dropped because a queue was full.
+    /// Introductions that were dropped because a queue was full, or had held them for 30 s.
     pub(super) dropped: u64,
     /// Those that wait now.
     pub(super) waiting: u64,

@@ -14,7 +14,7 @@ use tor_netdir::NetDir;
 use tor_netdir::testnet::construct_netdir;
 use tor_netdir::testprovider::TestNetDirProvider;
 
-use super::{Introduction, IntroductionError, accept, count, take_all};
+use super::{Backlog, Introduction, IntroductionError, accept, count, take_all};
 use crate::base::counters::InstanceCounters;
 use crate::limits;
 use crate::onion::Service;
@@ -22,7 +22,6 @@ use crate::onion::intro::PointKeys;
 use crate::onion::rendezvous::RendezvousRequest;
 use crate::onion::service::tests::service;
 use crate::onion::session::{introduce2, parsed};
-use crate::runtime::Mailbox;
 
 /// Subcredentials of the live periods.
 const LIVE: [[u8; 32]; 2] = [[1; 32], [2; 32]];
@@ -104,7 +103,7 @@ impl Served {
     /// This message comes through another point.
     fn accept_through(&self, point: &Arc<PointKeys>, body: &[u8]) -> Result<(), IntroductionError> {
         let message = parsed(body).expect("it is well-formed");
-        let introduction = Introduction { keys: Arc::clone(point), message };
+        let introduction = Introduction { keys: Arc::clone(point), message, arrived: self.now };
         accept(&self.service, 0, &self.directory, &introduction, self.now)
     }
 
@@ -255,12 +254,12 @@ fn a_client_that_no_core_can_take_may_come_again_with_its_cookie() {
 #[test]
 fn a_panic_costs_one_introduction() {
     let served = Served::new(10);
-    let introductions = Mailbox::new(4);
+    let introductions = Backlog::new(&Arc::default());
     let (counters, accepted) = (InstanceCounters::default(), Cell::new(0));
     for cookie in 0..3 {
         let message = parsed(&served.message(cookie)).expect("it is well-formed");
-        let one = Introduction { keys: Arc::clone(&served.point), message };
-        assert!(introductions.push(one).is_ok());
+        let (keys, arrived) = (Arc::clone(&served.point), served.now);
+        introductions.add(Introduction { keys, message, arrived });
     }
     let accept = |one: &Introduction| {
         accepted.set(accepted.get() + 1);
@@ -271,7 +270,7 @@ fn a_panic_costs_one_introduction() {
     driver.block_on(async {
         let all = take_all(&introductions, &counters, accept);
         let mut all = std::pin::pin!(all.fuse());
-        while !introductions.is_empty() || accepted.get() < 3 {
+        while accepted.get() < 3 {
             assert!((&mut all).now_or_never().is_none());
         }
     });

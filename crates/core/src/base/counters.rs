@@ -26,7 +26,7 @@ pub struct InstanceCounters {
     introductions_panicked_total: AtomicU64,
     /// INTRODUCE2 and cookies that were seen before.
     replays_refused_total: AtomicU64,
-    /// Requests dropped because a queue or every core was full.
+    /// Requests dropped because a queue or every core was full, or after 30 s in a queue.
     queue_full_total: AtomicU64,
     /// Requests that were handed to another core.
     handed_off_total: AtomicU64,

@@ -1,10 +1,10 @@
 //! Which client circuits are closed when memory, or room for circuits on a core, is short, and
-//! which rendezvous are given up when too many are being built.
+//! which introductions and rendezvous are given up when too many wait or are being built.
 
 use super::{
     MEMORY_ACCEPT_AGAIN_PERCENT, MEMORY_REFUSE_PERCENT, MEMORY_TRIM_PERCENT, RELAY_BUFFER_BYTES,
     RENDEZVOUS_ATTEMPT_MS_MAX, RENDEZVOUS_FIRST_STREAM_SECONDS, RENDEZVOUS_IDLE_SECONDS,
-    SOCKET_RECEIVED_BYTES_MAX,
+    RENDEZVOUS_WAIT_MS_MAX, SOCKET_RECEIVED_BYTES_MAX,
 };
 
 /// From this part of the memory budget on, or of [`super::RENDEZVOUS_OPEN_MAX`] on one core,
@@ -62,11 +62,19 @@ pub const STREAM_STUCK_MS: u64 = 10_000;
 pub const STREAM_STUCK_BYTES: u64 =
     128 * 498 + (RELAY_BUFFER_BYTES + SOCKET_RECEIVED_BYTES_MAX) as u64;
 
+/// INTRODUCE2 that wait for decryption on one instance: five seconds of work at 5.3 ms for each
+/// rendezvous (proposal 327), and more on a core that carries bytes. One more drops the oldest.
+pub const INTRODUCTIONS_WAITING_MAX: usize = 1024;
+
+/// Once the oldest INTRODUCE2 has waited for longer, the newest is decrypted first.
+pub const INTRODUCTIONS_IN_ORDER_MS: u64 = 2_000;
+
 /// When every slot of a core is taken and a newer rendezvous waits, one that has been built for
 /// this long is given up; earlier if its first attempt has failed. Longer than the last hop takes,
 /// which for most is all that is left to build: a second on the public network.
 pub const RENDEZVOUS_SLOT_MS: u64 = 5_000;
 
+const _: () = assert!(INTRODUCTIONS_IN_ORDER_MS < RENDEZVOUS_WAIT_MS_MAX);
 const _: () = assert!(RENDEZVOUS_SLOT_MS < RENDEZVOUS_ATTEMPT_MS_MAX);
 const _: () = assert!(SHORT_GOAL_PERCENT < SHORT_PERCENT);
 const _: () = assert!(SHORT_PERCENT < MEMORY_TRIM_PERCENT);

@@ -5,9 +5,8 @@
 //!                                        '-- full: the item comes back, the sender counts it
 //! ```
 //!
-//! Used for INTRODUCE2 that wait for decryption, for rendezvous handed to another core, and for
-//! commands. A push never blocks, and the queue never grows; the sender decides what to do when it
-//! is full.
+//! Used for rendezvous handed to another core, and for commands. A push never blocks, and the queue
+//! never grows; the sender decides what to do when it is full.
 
 use std::sync::Arc;
 
