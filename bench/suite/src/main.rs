@@ -126,20 +126,20 @@ impl Suite {
         }
     }
 
-    /// Steps that it takes.
-    fn steps(self, level: Level) -> usize {
+    /// Steps that it takes; `rounds` are those of the suites that measure running subjects.
+    fn steps(self, level: Level, rounds: usize) -> usize {
         match self {
-            Suite::Bytes => bytes::steps(level),
-            Suite::Rendezvous => rendezvous::steps(level),
+            Suite::Bytes => bytes::steps(level, rounds),
+            Suite::Rendezvous => rendezvous::steps(rounds),
             Suite::Clients => clients::steps(),
             Suite::Memory => memory::steps(level),
             Suite::Flood => flood::steps(level),
             Suite::Start => start::steps(level),
-            Suite::Scale => scale::steps(level),
+            Suite::Scale => scale::steps(rounds),
             Suite::Plane => suite::plane::steps(level),
-            Suite::Dashboards => dashboards::steps(level.pick(1, 5, 5)),
-            Suite::Nodes | Suite::Hydra => nodes::steps(level.pick(1, 5, 5)),
-            Suite::Moves => moves::steps(level, level.pick(1, 5, 5)),
+            Suite::Dashboards => dashboards::steps(rounds),
+            Suite::Nodes | Suite::Hydra => nodes::steps(rounds),
+            Suite::Moves => moves::steps(level, rounds),
             Suite::Tuning => tuning::steps(level),
         }
     }
@@ -211,10 +211,10 @@ fn run(arguments: &Arguments) -> Result<bool> {
     // Vanguards full need more relays than the small lab has.
     let size = level.pick(Size::Small, Size::Full, Size::Full);
     let site = Site::start(size, &arguments.rustbalance)?;
-    let steps = suites.iter().map(|suite| suite.steps(level)).sum();
+    let rounds = arguments.rounds.unwrap_or(level.pick(1, 5, 5));
+    let steps = suites.iter().map(|suite| suite.steps(level, rounds)).sum();
     let mut bench = Bench::new(site, level, &out.join("raw.jsonl"), steps)?;
     bench.measure_idle()?;
-    let rounds = arguments.rounds.unwrap_or(level.pick(1, 5, 5));
     run_suites(&mut bench, &suites, rounds, arguments.epoll)?;
     // A smoke run shows that everything works: there a void round is a failure.
     let failed = level == Level::Smoke && bench.samples.iter().any(|one| one.void.is_some());

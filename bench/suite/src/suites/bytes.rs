@@ -32,8 +32,8 @@ pub fn calls_case_name(streams: usize) -> String {
 }
 
 /// Steps that it takes.
-pub fn steps(level: crate::bench::Level) -> usize {
-    level.pick(3, 2 * 5 + 1, 8 * 5 + 1)
+pub fn steps(level: crate::bench::Level, rounds: usize) -> usize {
+    level.pick(2, 2, 8) * rounds + 1
 }
 
 /// Measure.

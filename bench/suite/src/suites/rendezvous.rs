@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use hdrhistogram::Histogram;
 use rustbalance_lab::client::fresh_user;
 
-use crate::bench::{Bench, Level, cost_of};
+use crate::bench::{Bench, cost_of};
 use crate::sample::Values;
 use crate::site::all_at_once;
 use crate::subject::Subject;
@@ -26,8 +26,8 @@ const AT_ONCE: usize = 8;
 const LATE_MAX: Duration = Duration::from_millis(500);
 
 /// Steps that it takes.
-pub fn steps(level: Level) -> usize {
-    level.pick(2, 10, 10)
+pub fn steps(rounds: usize) -> usize {
+    2 * rounds
 }
 
 /// Measure.

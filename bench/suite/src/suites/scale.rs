@@ -21,8 +21,8 @@ pub const HELD_OUT: &str = "new clients with 200 kB each";
 const MIX_BYTES: usize = 200_000;
 
 /// Steps that it takes.
-pub fn steps(level: Level) -> usize {
-    level.pick(1, 5, 10)
+pub fn steps(rounds: usize) -> usize {
+    rounds
 }
 
 /// What one subject costs.

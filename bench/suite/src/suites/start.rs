@@ -84,6 +84,8 @@ const AFTER: Duration = Duration::from_secs(5);
 /// Kill a service at once and start it again, while clients go on asking.
 fn restart(site: &Site, subject: &mut Subject) -> Result<Values> {
     let onion = subject.onion.clone();
+    // Idle relays go on to acknowledge introductions for the points of the killed process.
+    let _stirring = site.clients[0].stirring(site.lab.relays())?;
     let ended = AtomicBool::new(false);
     // When each request began, when it ended, and whether it was served.
     let requests = Mutex::new(Vec::new());
