@@ -11,6 +11,8 @@ mod introducer;
 #[path = "end_to_end/nodes.rs"]
 #[expect(dead_code, reason = "shared with the end-to-end tests, which use all of it")]
 mod nodes;
+#[path = "long_cluster/partition.rs"]
+mod partition;
 #[path = "end_to_end/service.rs"]
 #[expect(dead_code, reason = "shared with the end-to-end tests, which use all of it")]
 mod service;
@@ -18,8 +20,7 @@ mod service;
 #[expect(dead_code, reason = "shared with the end-to-end tests, which use all of it")]
 mod upgrading;
 
-use std::io::Write as _;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use nix::sched::{CloneFlags, unshare};
@@ -33,6 +34,7 @@ use introducer::{Introducer, Meeting};
 use nodes::{
     Keys, Node, agreed, cluster, cluster_by, cluster_with, fetch, named, publisher_of, taken,
 };
+use partition::{between, cut, one_side_publishes, uploads};
 use service::{Service, Spec};
 use upgrading::{GIVEN_UP, LoggedClient, replace, under_requests};
 
@@ -453,39 +455,6 @@ fn nodes_that_are_far_from_each_other_are_one_cluster() {
     fetch(&lab.client("far").expect("a client starts"), &nodes);
 }
 
-/// The port at which other nodes reach this one.
-fn port(node: &Node) -> u16 {
-    let mut lines = node.spec.turbo_lines.lines();
-    let listen = lines.find_map(|line| line.strip_prefix("listen = \"127.0.0.1:"));
-    listen.and_then(|rest| rest.trim_end_matches('"').parse().ok()).expect("it has one")
-}
-
-/// Let no packet through from the first node of each pair to the port of the second. Takes the
-/// place of what was said before.
-fn cut(nodes: &[Node], pairs: &[(usize, usize)]) {
-    let rule = |(from, to): &(usize, usize)| {
-        let (group, port) = (nodes[*from].spec.group.expect("root runs this"), port(&nodes[*to]));
-        format!("  meta skgid {group} tcp dport {port} drop\n")
-    };
-    let rules = format!(
-        "table inet nodes\ndelete table inet nodes\ntable inet nodes {{\n chain out {{\n  type \
-         filter hook output priority 0;\n{} }}\n}}\n",
-        pairs.iter().map(rule).collect::<String>()
-    );
-    let mut nft = Command::new("nft");
-    let mut nft = nft.args(["-f", "-"]).stdin(Stdio::piped()).spawn().expect("nft is installed");
-    nft.stdin.take().expect("it is piped").write_all(rules.as_bytes()).expect("it reads");
-    assert!(nft.wait().expect("it is our child").success(), "{rules}");
-}
-
-/// All ways between nodes of different sides.
-fn between(sides: &[&[usize]]) -> Vec<(usize, usize)> {
-    let side = |node: &usize| sides.iter().position(|side| side.contains(node));
-    let all: Vec<usize> = sides.concat();
-    let pairs = all.iter().flat_map(|from| all.iter().map(move |to| (*from, *to)));
-    pairs.filter(|(from, to)| side(from) != side(to)).collect()
-}
-
 /// Wait until all nodes are one cluster, of which one publishes; how long that takes.
 fn one_cluster(nodes: &[Node]) -> Duration {
     let begun = Instant::now();
@@ -523,27 +492,28 @@ fn parted_nodes_do_not_publish_against_each_other() {
             fetch(&client, &nodes);
         }
     };
-    let ways: [(&str, &[&[usize]]); 3] = [
-        ("3|2", &[&[0, 1, 2], &[3, 4]]),
-        ("2|2|1", &[&[0, 1], &[2, 3], &[4]]),
-        ("4|1", &[&[0, 1, 2, 3], &[4]]),
-    ];
-    for (name, sides) in ways {
-        let before: Vec<_> = nodes.iter().map(taken).collect();
-        cut(&nodes, &between(sides));
-        serve_for(60);
-        let more = |node: &usize| {
-            taken(&nodes[*node]).zip(before[*node]).map_or(0, |(now, before)| now - before)
-        };
-        let uploads: Vec<u64> = sides.iter().map(|side| side.iter().map(more).sum()).collect();
-        let publish = uploads.iter().filter(|uploads| **uploads > 0).count();
+    let heal = || {
         cut(&nodes, &[]);
-        println!(
-            "{name}: {uploads:?} uploads by each side; one cluster {:?} after it",
-            one_cluster(&nodes)
-        );
-        assert!(publish <= 1, "{name}: {uploads:?}");
+        println!("one cluster {:?} after it", one_cluster(&nodes));
+    };
+    let ways: [&[&[usize]]; 3] =
+        [&[&[0, 1, 2], &[3, 4]], &[&[0, 1], &[2, 3], &[4]], &[&[0, 1, 2, 3], &[4]]];
+    for sides in ways {
+        one_side_publishes(&nodes, sides, || serve_for(60));
+        heal();
     }
+    // The publisher is cut off, and its successor after the first upload of its first round.
+    let first = agreed(&nodes, "one publishes", || nodes.iter().position(Node::publishes));
+    let mut others: Vec<usize> = (0..nodes.len()).filter(|node| *node != first).collect();
+    let before = uploads(&nodes);
+    cut(&nodes, &between(&[&others, &[first]]));
+    let second = agreed(&nodes, "another one uploads", || {
+        others.iter().copied().find(|node| taken(&nodes[*node]) > Some(before[*node]))
+    });
+    others.retain(|node| *node != second);
+    let counted = one_side_publishes(&nodes, &[&others, &[first], &[second]], || serve_for(30));
+    assert!(counted[0] > 0, "the majority has no publisher");
+    heal();
     // One that hears the others, and reaches none of them.
     cut(&nodes, &(1..5).map(|to| (0, to)).collect::<Vec<_>>());
     serve_for(30);

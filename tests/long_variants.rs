@@ -36,7 +36,11 @@ fn verified(service: &Service) -> Value {
             return None;
         }
         let found = rustbalance::admin::client::verify(&socket, None).expect("it answers");
-        found[0].is_good().then(|| serde_json::to_value(&found[0]).expect("it is JSON"))
+        // An HSDir that has the descriptor of a round begun meanwhile is "newest" as well.
+        let hsdirs = &found[0].verification.as_ref()?.hsdirs;
+        let is_of_one_round = hsdirs.iter().all(|one| one.revision == Some(one.expected_revision));
+        (found[0].is_good() && is_of_one_round)
+            .then(|| serde_json::to_value(&found[0]).expect("it is JSON"))
     })
     .unwrap_or_else(|error| panic!("{error}\n{:#}\n{}", service.service_status(), service.log()))
 }
