@@ -135,7 +135,7 @@ impl Suite {
             Suite::Memory => memory::steps(level),
             Suite::Flood => flood::steps(level),
             Suite::Start => start::steps(level),
-            Suite::Scale => scale::steps(rounds),
+            Suite::Scale => rounds,
             Suite::Plane => suite::plane::steps(level),
             Suite::Dashboards => dashboards::steps(rounds),
             Suite::Nodes | Suite::Hydra => nodes::steps(rounds),

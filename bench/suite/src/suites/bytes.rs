@@ -2,7 +2,7 @@
 
 use anyhow::{Result, ensure};
 
-use crate::bench::{Bench, Cost, cost_of};
+use crate::bench::{Bench, Cost, Level, cost_of};
 use crate::sample::Values;
 use crate::site::{Site, all_at_once};
 use crate::subject::Subject;
@@ -12,10 +12,10 @@ use crate::syscalls;
 pub const NAME: &str = "bytes";
 
 /// Directions and numbers of streams.
-fn cases(bench: &Bench) -> Vec<(bool, usize)> {
-    let streams: &[usize] = bench.level.pick(&[2], &[4], &[1, 4, 16, 64]);
+fn cases(level: Level) -> Vec<(bool, usize)> {
+    let streams: &[usize] = level.pick(&[2], &[4], &[1, 4, 16, 64]);
     let mut cases: Vec<_> = streams.iter().map(|count| (true, *count)).collect();
-    let up: &[usize] = bench.level.pick(&[2], &[4], &[1, 4, 16, 64]);
+    let up: &[usize] = level.pick(&[2], &[4], &[1, 4, 16, 64]);
     cases.extend(up.iter().map(|count| (false, *count)));
     cases
 }
@@ -32,8 +32,8 @@ pub fn calls_case_name(streams: usize) -> String {
 }
 
 /// Steps that it takes.
-pub fn steps(level: crate::bench::Level, rounds: usize) -> usize {
-    level.pick(2, 2, 8) * rounds + 1
+pub fn steps(level: Level, rounds: usize) -> usize {
+    cases(level).len() * rounds + 1
 }
 
 /// Measure.
@@ -43,7 +43,7 @@ pub fn steps(level: crate::bench::Level, rounds: usize) -> usize {
 pub fn run(bench: &mut Bench, subjects: &[Subject], rounds: usize) -> Result<()> {
     let megabytes = bench.level.pick(1, 12, 16);
     let idle = bench.idle;
-    for (down, streams) in cases(bench) {
+    for (down, streams) in cases(bench.level) {
         let bytes = megabytes * 1_000_000 / streams;
         bench.interleave(NAME, &case_name(down, streams), rounds, subjects, |site, subject| {
             let (cost, inside) = transfer(site, subject, down, streams, bytes)?;

@@ -20,11 +20,6 @@ pub const HELD_OUT: &str = "new clients with 200 kB each";
 /// Bytes that each client of the mix fetches.
 const MIX_BYTES: usize = 200_000;
 
-/// Steps that it takes.
-pub fn steps(rounds: usize) -> usize {
-    rounds
-}
-
 /// What one subject costs.
 #[derive(Clone, Copy, Debug)]
 pub struct Model {
