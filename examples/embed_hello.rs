@@ -1,4 +1,4 @@
-//! An onion address served by an axum router, without a socket: `README.md` has it in fewer lines.
+//! An onion address served by an axum router, without a socket (see `docs/embedding.md`).
 //! `embed_axum.rs` shows how such a program is steered.
 //!
 //! ```text

@@ -5,7 +5,7 @@
 //! shows the checker a small bad example, so that no checker can fall silent. Only the standard
 //! library is used, and nothing is built or run.
 //!
-//! `docs/ARCHITECTURE.md` explains the layers, `CONTRIBUTING.md` the style.
+//! `docs/architecture.md` explains the layers, `CONTRIBUTING.md` the style.
 
 #[path = "tidy/changes.rs"]
 mod changes;

@@ -4,7 +4,7 @@
 #   docker compose up --detach --wait                          # ready when clients can come
 #   docker compose exec onion rustbalance key show /data/rustbalance/main.key
 #
-# docs/operating/container.md explains each part.
+# docs/install.md explains each part.
 
 name: onion
 

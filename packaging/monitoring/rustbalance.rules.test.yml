@@ -57,7 +57,7 @@ tests:
           - exp_labels: {severity: critical, job: rustbalance, instance: 'a:9051'}
             exp_annotations:
               summary: RustBalance on a:9051 does not answer
-              runbook: docs/operating/monitoring.md#rustbalancedown
+              runbook: docs/monitoring.md#rustbalancedown
 
   - name: a service that is not published, while another drains
     interval: 1m
@@ -76,7 +76,7 @@ tests:
           - exp_labels: {severity: critical, service: main}
             exp_annotations:
               summary: 'main has no published descriptor: clients cannot come'
-              runbook: docs/operating/monitoring.md#rustbalanceservicenotready
+              runbook: docs/monitoring.md#rustbalanceservicenotready
 
   - name: a degraded service
     interval: 1m
@@ -90,7 +90,7 @@ tests:
           - exp_labels: {severity: warning, service: main, state: degraded}
             exp_annotations:
               summary: main is degraded
-              runbook: docs/operating/monitoring.md#rustbalanceservicedegraded
+              runbook: docs/monitoring.md#rustbalanceservicedegraded
 
   - name: a descriptor that is not replaced, and one that only half of the HSDirs have
     interval: 1m
@@ -108,7 +108,7 @@ tests:
           - exp_labels: {severity: critical, service: main, period: earlier}
             exp_annotations:
               summary: A descriptor of main is 2h 40m 0s old
-              runbook: docs/operating/monitoring.md#rustbalancedescriptorold
+              runbook: docs/monitoring.md#rustbalancedescriptorold
       - {alertname: RustBalanceHsdirsMissing, eval_time: 14m}
       - alertname: RustBalanceHsdirsMissing
         eval_time: 16m
@@ -116,7 +116,7 @@ tests:
           - exp_labels: {severity: warning, service: main, period: earlier}
             exp_annotations:
               summary: Only 50% of the HSDirs have a descriptor of main
-              runbook: docs/operating/monitoring.md#rustbalancehsdirsmissing
+              runbook: docs/monitoring.md#rustbalancehsdirsmissing
 
   - name: a stolen key, seen now, and found in the last hour
     interval: 1m
@@ -132,11 +132,11 @@ tests:
           - exp_labels: {severity: critical, service: main}
             exp_annotations:
               summary: Another process publishes descriptors with the key of main
-              runbook: docs/operating/monitoring.md#rustbalancekeyalarm
+              runbook: docs/monitoring.md#rustbalancekeyalarm
           - exp_labels: {severity: critical, service: other}
             exp_annotations:
               summary: Another process publishes descriptors with the key of other
-              runbook: docs/operating/monitoring.md#rustbalancekeyalarm
+              runbook: docs/monitoring.md#rustbalancekeyalarm
 
   - name: no way into the Tor network, a guard that refuses, and a wrong clock
     interval: 1m
@@ -152,14 +152,14 @@ tests:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
               summary: RustBalance on a does not reach the Tor network
-              runbook: docs/operating/monitoring.md#rustbalancenetworktrouble
+              runbook: docs/monitoring.md#rustbalancenetworktrouble
       - alertname: RustBalanceGuardRefusesCircuits
         eval_time: 9m
         exp_alerts:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: 'A guard refuses circuits of a: clients wait longer'
-              runbook: docs/operating/monitoring.md#rustbalanceguardrefusescircuits
+              runbook: docs/monitoring.md#rustbalanceguardrefusescircuits
       - {alertname: RustBalanceClockSkew, eval_time: 4m}
       - alertname: RustBalanceClockSkew
         eval_time: 6m
@@ -167,7 +167,7 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: The clock of a is 6m 40s off
-              runbook: docs/operating/monitoring.md#rustbalanceclockskew
+              runbook: docs/monitoring.md#rustbalanceclockskew
 
   - name: one of two backends down, and the only one of another port in maintenance
     interval: 1m
@@ -185,14 +185,14 @@ tests:
           - exp_labels: {severity: warning, service: main, port: '80', backend: a, state: down}
             exp_annotations:
               summary: Backend a of main:80 is down
-              runbook: docs/operating/monitoring.md#rustbalancebackenddown
+              runbook: docs/monitoring.md#rustbalancebackenddown
       - alertname: RustBalanceNoBackend
         eval_time: 2m
         exp_alerts:
           - exp_labels: {severity: critical, service: main, port: '81'}
             exp_annotations:
               summary: No backend of main:81 takes streams
-              runbook: docs/operating/monitoring.md#rustbalancenobackend
+              runbook: docs/monitoring.md#rustbalancenobackend
 
   - name: an instance that failed, so that fewer serve than are wanted
     interval: 1m
@@ -208,7 +208,7 @@ tests:
           - exp_labels: {severity: warning, service: main, instance_id: '3', state: failed}
             exp_annotations:
               summary: Instance 3 of main has failed
-              runbook: docs/operating/monitoring.md#rustbalanceinstancefailed
+              runbook: docs/monitoring.md#rustbalanceinstancefailed
       - {alertname: RustBalanceInstancesMissing, eval_time: 9m}
       - alertname: RustBalanceInstancesMissing
         eval_time: 11m
@@ -216,7 +216,7 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: Only 3 instances serve on a
-              runbook: docs/operating/monitoring.md#rustbalanceinstancesmissing
+              runbook: docs/monitoring.md#rustbalanceinstancesmissing
 
   - name: memory that runs short
     interval: 1m
@@ -231,7 +231,7 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: RustBalance on a holds 95% of its memory
-              runbook: docs/operating/monitoring.md#rustbalancememoryshort
+              runbook: docs/monitoring.md#rustbalancememoryshort
       - {alertname: RustBalanceRefusesClients, eval_time: 2m}
       - alertname: RustBalanceRefusesClients
         eval_time: 5m
@@ -239,7 +239,7 @@ tests:
           - exp_labels: {severity: critical, instance: a}
             exp_annotations:
               summary: 'RustBalance on a refuses new clients: memory is short'
-              runbook: docs/operating/monitoring.md#rustbalancerefusesclients
+              runbook: docs/monitoring.md#rustbalancerefusesclients
 
   - name: a flood of introductions after a quiet day, some of which are dropped
     interval: 1m
@@ -256,7 +256,7 @@ tests:
           - exp_labels: {severity: warning, service: main}
             exp_annotations:
               summary: 100 introductions a second at main, far more than usual
-              runbook: docs/operating/monitoring.md#rustbalanceintroductionflood
+              runbook: docs/monitoring.md#rustbalanceintroductionflood
       - {alertname: RustBalanceIntroductionsDropped, eval_time: 1439m}
       - alertname: RustBalanceIntroductionsDropped
         eval_time: 1455m
@@ -264,7 +264,7 @@ tests:
           - exp_labels: {severity: warning, service: main}
             exp_annotations:
               summary: 'main drops introductions: its cores have no room'
-              runbook: docs/operating/monitoring.md#rustbalanceintroductionsdropped
+              runbook: docs/monitoring.md#rustbalanceintroductionsdropped
 
   - name: most rendezvous fail
     interval: 1m
@@ -278,7 +278,7 @@ tests:
           - exp_labels: {severity: warning, service: main}
             exp_annotations:
               summary: 75% of the rendezvous of main fail
-              runbook: docs/operating/monitoring.md#rustbalancerendezvousfail
+              runbook: docs/monitoring.md#rustbalancerendezvousfail
 
   - name: a core that hangs, and others that are always busy
     interval: 1m
@@ -295,7 +295,7 @@ tests:
           - exp_labels: {severity: critical, instance: a, core: '1'}
             exp_annotations:
               summary: Core 1 of a has run nothing for 30s
-              runbook: docs/operating/monitoring.md#rustbalancecorehangs
+              runbook: docs/monitoring.md#rustbalancecorehangs
       - {alertname: RustBalanceCoresBusy, eval_time: 10m}
       - alertname: RustBalanceCoresBusy
         eval_time: 25m
@@ -303,7 +303,7 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: The data cores of a are 97.5% busy
-              runbook: docs/operating/monitoring.md#rustbalancecoresbusy
+              runbook: docs/monitoring.md#rustbalancecoresbusy
 
   - name: a fault of the program, and lines of the log that were not read
     interval: 1m
@@ -318,7 +318,7 @@ tests:
           - exp_labels: {severity: warning, instance: a, service: main}
             exp_annotations:
               summary: RustBalance on a has met a fault of its own
-              runbook: docs/operating/monitoring.md#rustbalancefault
+              runbook: docs/monitoring.md#rustbalancefault
       - {alertname: RustBalanceLogLinesLost, eval_time: 2m}
       - alertname: RustBalanceLogLinesLost
         eval_time: 5m
@@ -326,4 +326,4 @@ tests:
           - exp_labels: {severity: warning, instance: a}
             exp_annotations:
               summary: The log of a has lost lines
-              runbook: docs/operating/monitoring.md#rustbalanceloglineslost
+              runbook: docs/monitoring.md#rustbalanceloglineslost

@@ -1,5 +1,5 @@
 # Alerts for RustBalance, for `rule_files` of prometheus.yml. Each has a section in
-# docs/operating/monitoring.md that says what it means and what to do.
+# docs/monitoring.md that says what it means and what to do.
 #
 # severity: `critical` means that clients cannot come, or soon will not, or that the key is in
 # danger; `warning` that fewer clients are served, or that the operator should look at it today.
@@ -12,7 +12,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "RustBalance on {{ $labels.instance }} does not answer"
-          runbook: docs/operating/monitoring.md#rustbalancedown
+          runbook: docs/monitoring.md#rustbalancedown
 
       - alert: RustBalanceServiceNotReady
         expr: |
@@ -21,7 +21,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.service }} has no published descriptor: clients cannot come"
-          runbook: docs/operating/monitoring.md#rustbalanceservicenotready
+          runbook: docs/monitoring.md#rustbalanceservicenotready
 
       - alert: RustBalanceServiceDegraded
         expr: rustbalance_service_state{state="degraded"} == 1
@@ -29,7 +29,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.service }} is degraded"
-          runbook: docs/operating/monitoring.md#rustbalanceservicedegraded
+          runbook: docs/monitoring.md#rustbalanceservicedegraded
 
       # A descriptor is replaced after two hours at the latest, and HSDirs drop it after three.
       - alert: RustBalanceDescriptorOld
@@ -38,7 +38,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "A descriptor of {{ $labels.service }} is {{ humanizeDuration $value }} old"
-          runbook: docs/operating/monitoring.md#rustbalancedescriptorold
+          runbook: docs/monitoring.md#rustbalancedescriptorold
 
       - alert: RustBalanceHsdirsMissing
         expr: rustbalance_descriptor_hsdirs_ok / rustbalance_descriptor_hsdirs < 0.75
@@ -46,7 +46,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Only {{ humanizePercentage $value }} of the HSDirs have a descriptor of {{ $labels.service }}"
-          runbook: docs/operating/monitoring.md#rustbalancehsdirsmissing
+          runbook: docs/monitoring.md#rustbalancehsdirsmissing
 
       - alert: RustBalanceKeyAlarm
         expr: |
@@ -55,7 +55,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Another process publishes descriptors with the key of {{ $labels.service }}"
-          runbook: docs/operating/monitoring.md#rustbalancekeyalarm
+          runbook: docs/monitoring.md#rustbalancekeyalarm
 
       - alert: RustBalanceNetworkTrouble
         expr: rustbalance_network_trouble == 1
@@ -63,7 +63,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "RustBalance on {{ $labels.instance }} does not reach the Tor network"
-          runbook: docs/operating/monitoring.md#rustbalancenetworktrouble
+          runbook: docs/monitoring.md#rustbalancenetworktrouble
 
       - alert: RustBalanceGuardRefusesCircuits
         expr: increase(rustbalance_link_circuits_refused_total[5m]) > 3
@@ -71,7 +71,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A guard refuses circuits of {{ $labels.instance }}: clients wait longer"
-          runbook: docs/operating/monitoring.md#rustbalanceguardrefusescircuits
+          runbook: docs/monitoring.md#rustbalanceguardrefusescircuits
 
       - alert: RustBalanceClockSkew
         expr: abs(rustbalance_clock_skew_seconds) > 60
@@ -79,7 +79,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The clock of {{ $labels.instance }} is {{ humanizeDuration $value }} off"
-          runbook: docs/operating/monitoring.md#rustbalanceclockskew
+          runbook: docs/monitoring.md#rustbalanceclockskew
 
       - alert: RustBalanceBackendDown
         expr: rustbalance_backend_state{state="down"} == 1
@@ -87,7 +87,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Backend {{ $labels.backend }} of {{ $labels.service }}:{{ $labels.port }} is down"
-          runbook: docs/operating/monitoring.md#rustbalancebackenddown
+          runbook: docs/monitoring.md#rustbalancebackenddown
 
       - alert: RustBalanceNoBackend
         expr: sum without (backend, state) (rustbalance_backend_state{state="up"}) == 0
@@ -95,7 +95,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No backend of {{ $labels.service }}:{{ $labels.port }} takes streams"
-          runbook: docs/operating/monitoring.md#rustbalancenobackend
+          runbook: docs/monitoring.md#rustbalancenobackend
 
       - alert: RustBalanceInstanceFailed
         expr: rustbalance_instance_state{state="failed"} == 1
@@ -103,7 +103,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Instance {{ $labels.instance_id }} of {{ $labels.service }} has failed"
-          runbook: docs/operating/monitoring.md#rustbalanceinstancefailed
+          runbook: docs/monitoring.md#rustbalanceinstancefailed
 
       - alert: RustBalanceInstancesMissing
         expr: |
@@ -113,7 +113,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Only {{ $value }} instances serve on {{ $labels.instance }}"
-          runbook: docs/operating/monitoring.md#rustbalanceinstancesmissing
+          runbook: docs/monitoring.md#rustbalanceinstancesmissing
 
       - alert: RustBalanceMemoryShort
         expr: rustbalance_memory_held_bytes / rustbalance_memory_limit_bytes > 0.9
@@ -121,7 +121,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "RustBalance on {{ $labels.instance }} holds {{ humanizePercentage $value }} of its memory"
-          runbook: docs/operating/monitoring.md#rustbalancememoryshort
+          runbook: docs/monitoring.md#rustbalancememoryshort
 
       - alert: RustBalanceRefusesClients
         expr: rustbalance_memory_refusing == 1
@@ -129,7 +129,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "RustBalance on {{ $labels.instance }} refuses new clients: memory is short"
-          runbook: docs/operating/monitoring.md#rustbalancerefusesclients
+          runbook: docs/monitoring.md#rustbalancerefusesclients
 
       # Against the day before, so that a busy service is no flood; nothing is said on the first day.
       - alert: RustBalanceIntroductionFlood
@@ -144,7 +144,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanize }} introductions a second at {{ $labels.service }}, far more than usual"
-          runbook: docs/operating/monitoring.md#rustbalanceintroductionflood
+          runbook: docs/monitoring.md#rustbalanceintroductionflood
 
       - alert: RustBalanceIntroductionsDropped
         expr: |
@@ -154,7 +154,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.service }} drops introductions: its cores have no room"
-          runbook: docs/operating/monitoring.md#rustbalanceintroductionsdropped
+          runbook: docs/monitoring.md#rustbalanceintroductionsdropped
 
       # Some always fail, since clients choose the rendezvous point and may leave.
       - alert: RustBalanceRendezvousFail
@@ -166,14 +166,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ humanizePercentage $value }} of the rendezvous of {{ $labels.service }} fail"
-          runbook: docs/operating/monitoring.md#rustbalancerendezvousfail
+          runbook: docs/monitoring.md#rustbalancerendezvousfail
 
       - alert: RustBalanceCoreHangs
         expr: rustbalance_core_waiting_seconds > 5
         labels: {severity: critical}
         annotations:
           summary: "Core {{ $labels.core }} of {{ $labels.instance }} has run nothing for {{ humanizeDuration $value }}"
-          runbook: docs/operating/monitoring.md#rustbalancecorehangs
+          runbook: docs/monitoring.md#rustbalancecorehangs
 
       - alert: RustBalanceCoresBusy
         expr: |
@@ -182,7 +182,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The data cores of {{ $labels.instance }} are {{ humanizePercentage $value }} busy"
-          runbook: docs/operating/monitoring.md#rustbalancecoresbusy
+          runbook: docs/monitoring.md#rustbalancecoresbusy
 
       - alert: RustBalanceFault
         expr: |
@@ -191,11 +191,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "RustBalance on {{ $labels.instance }} has met a fault of its own"
-          runbook: docs/operating/monitoring.md#rustbalancefault
+          runbook: docs/monitoring.md#rustbalancefault
 
       - alert: RustBalanceLogLinesLost
         expr: increase(rustbalance_log_lines_lost_total[15m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "The log of {{ $labels.instance }} has lost lines"
-          runbook: docs/operating/monitoring.md#rustbalanceloglineslost
+          runbook: docs/monitoring.md#rustbalanceloglineslost

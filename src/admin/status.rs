@@ -1,4 +1,4 @@
-//! The status document (`rustbalance status --json`), field by field; `docs/operating/status.md`
+//! The status document (`rustbalance status --json`), field by field; `docs/reference/status.md`
 //! explains them. Fields are added, never renamed. What is not known is `null`.
 
 mod hydra;

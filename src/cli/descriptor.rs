@@ -197,7 +197,7 @@ mod tests {
     use super::{in_one_line, is_good, published, verified};
     use crate::admin::status::{PublishedStatus, VerifiedStatus};
 
-    /// What the admin socket says, as `docs/operating/descriptor.md` shows it.
+    /// What the admin socket says, as `docs/reference/descriptors.md` shows it.
     const VERIFIED: &str = r#"{ "service": "main", "onion": "x.onion", "reason": null,
       "alarm": false, "nodes": { "256": "b" },
       "verification": { "number": 3, "checked_at": "2026-01-01T00:00:00Z",

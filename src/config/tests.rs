@@ -12,7 +12,7 @@ use super::{Config, ConfigError, InstanceCount, Overrides, Problem, StackCount, 
 use crate::plane::config::{BackendAddress, PortTarget};
 
 /// The annotated example.
-const EXAMPLE: &str = include_str!("../../docs/operating/rustbalance.example.toml");
+const EXAMPLE: &str = include_str!("../../docs/reference/rustbalance.example.toml");
 
 /// A service in as few words as possible.
 const MINIMAL: &str =

@@ -101,7 +101,7 @@ pub fn under_requests<T>(
 }
 
 /// Upgrade so many times in a row under requests on fresh circuits; none may fail but for the two
-/// causes that docs/operating/upgrade.md names.
+/// causes that docs/operating.md names.
 pub fn upgrade_under_requests(lab: &Lab, times: usize) {
     let spec = Spec { top_lines: "drain_s = 5".to_owned(), ..Spec::default() };
     upgrade_during(lab, times, &spec, |_, _| {});
@@ -144,7 +144,7 @@ pub fn upgrade_during<T>(
     // C tor's SOCKS error 1 has other causes as well: its own log bounds how many are excused.
     let by_client = failed.iter().filter(|error| error.ends_with("SOCKS error 1")).count();
     // An introduction that is on its way just when the old process's point closes is lost as well,
-    // as docs/operating/upgrade.md says: its client makes another one, and only takes longer.
+    // as docs/operating.md says: its client makes another one, and only takes longer.
     assert!(
         failed.len() == by_client && by_client <= given_up,
         "{} of {fetched} failed: {failed:?}\n{}",

@@ -9,7 +9,7 @@ use crate::machine::Machine;
 use crate::made;
 
 /// C tor's log line when it gives a request up by itself: at the start of a time period it may look
-/// for a point in a descriptor that no longer has it. `docs/operating/upgrade.md` has the rest.
+/// for a point in a descriptor that no longer has it. `docs/operating.md` has the rest.
 const GIVEN_UP: &str = "Unable to find introduction point for service";
 /// Requests before the upgrade and after it, at least.
 const REQUESTS_EACH: usize = 5;

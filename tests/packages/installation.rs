@@ -1,4 +1,4 @@
-//! What a newcomer reads: every command of `docs/operating/install.md`, in its order, from a copy
+//! What a newcomer reads: every command of `docs/install.md`, in its order, from a copy
 //! of this machine without RustBalance to a page that a Tor client gets.
 
 use rustbalance_lab::{Lab, Size};
@@ -16,7 +16,7 @@ fn every_command_of_the_installation_works_and_its_page_is_reached() {
     let Some(machine) = machine(true) else { return };
     let lab = Lab::shared(Size::Small).expect("a lab can be had");
     let client = lab.client("newcomer").expect("a client starts");
-    let page = file("docs/operating/install.md");
+    let page = file("docs/install.md");
     let commands = commands(&page);
     assert!(commands.len() > 10, "{commands:?}");
     let (package, scripts) = (released(".deb"), concat!(env!("CARGO_MANIFEST_DIR"), "/scripts"));

@@ -31,13 +31,13 @@ fn analyzed(name: &str, text: &str) -> (f64, Vec<String>) {
 
 #[test]
 fn the_units_are_confined_and_each_open_point_has_its_reason_in_the_documentation() {
-    let documentation = file("docs/operating/systemd.md");
+    let documentation = file("docs/reference/systemd.md");
     for name in ["rustbalance.service", "rustbalance@.service"] {
         let unit = file(&format!("packaging/systemd/{name}"));
         let (rating, mut open) = analyzed(&name.replace('@', "@shop"), &unit);
         assert!(rating < EXPOSURE_MAX, "{name}: {rating}");
         let told = format!("rates the unit {rating:.1} of 10");
-        assert!(documentation.contains(&told), "docs/operating/systemd.md does not say: {told}");
+        assert!(documentation.contains(&told), "docs/reference/systemd.md does not say: {told}");
         let rows =
             documentation.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` |"));
         let mut reasons: Vec<String> = rows

@@ -1,11 +1,11 @@
-//! The table of `docs/ARCHITECTURE.md` that says which files a change touches: they exist, and they
+//! The table of `docs/architecture.md` that says which files a change touches: they exist, and they
 //! are few.
 
 use crate::Findings;
 use crate::tree::Tree;
 
 /// Where the table stands, and under which heading.
-const DOCUMENT: &str = "docs/ARCHITECTURE.md";
+const DOCUMENT: &str = "docs/architecture.md";
 const HEADING: &str = "## Where a change goes";
 
 /// Files that a change may touch. A change that needs more is a reason to move a boundary.
@@ -71,7 +71,7 @@ mod tests {
         let rows: String = CHANGES.iter().map(row).collect();
         let head = "# A\n## Where a change goes\n| to change | touch |\n|---|---|\n";
         let document = format!("{head}{rows}");
-        check(&Tree::of(&[("docs/ARCHITECTURE.md", &document), ("src/a.rs", "")])).len()
+        check(&Tree::of(&[("docs/architecture.md", &document), ("src/a.rs", "")])).len()
     }
 
     #[test]
@@ -80,7 +80,7 @@ mod tests {
         assert_eq!(findings("`src/b.rs`"), CHANGES.len());
         assert_eq!(findings("many"), CHANGES.len());
         assert_eq!(findings("`src/a.rs`, `src/a.rs`, `src/a.rs`, `src/a.rs`"), CHANGES.len());
-        let none = Tree::of(&[("docs/ARCHITECTURE.md", "# A\n")]);
+        let none = Tree::of(&[("docs/architecture.md", "# A\n")]);
         assert_eq!(check(&none).len(), CHANGES.len());
     }
 }

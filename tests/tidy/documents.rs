@@ -1,4 +1,4 @@
-//! Documents: one title each, links that resolve, decisions that are listed, and no path that
+//! Documents: one title each, links that resolve, decisions that exist, and no path that
 //! exists only on one machine.
 
 use crate::Findings;
@@ -9,9 +9,8 @@ use crate::tree::{File, Tree};
 const MACHINE_PATHS: &[&str] =
     &[concat!("/wo", "rk/"), concat!("/ro", "ot/"), concat!("shared/", "reference")];
 
-/// Where the decisions stand, and their list.
-const DECISIONS: &str = "docs/adr/";
-const DECISION_LIST: &str = "docs/adr/README.md";
+/// The page of decisions, each below a heading `## ADR NNNN: title`.
+const DECISIONS: &str = "docs/decisions.md";
 
 /// Everything that is wrong with the documents.
 pub fn check(tree: &Tree) -> Findings {
@@ -104,29 +103,30 @@ fn machine_paths(tree: &Tree) -> Findings {
     findings
 }
 
-/// Each decision is in the list, and its number is used once.
+/// Each decision has a number of its own, and each number that a text cites is a decision's.
 fn decisions(tree: &Tree) -> Findings {
-    let Some(list) = tree.get(DECISION_LIST) else {
-        return vec![format!("{DECISION_LIST}: write the list of decisions")];
+    let Some(page) = tree.get(DECISIONS) else {
+        return vec![format!("{DECISIONS}: write the page of decisions")];
     };
-    let listed: Vec<String> = targets(&list.text).map(|(_, target)| target).collect();
-    let mut findings = Vec::new();
-    let mut last = String::new();
-    for file in tree.markdown().filter(|file| file.path.starts_with(DECISIONS)) {
-        let name = &file.path[DECISIONS.len()..];
-        if file.path == DECISION_LIST {
-            continue;
+    let number = |text: &str| {
+        let digits = text.strip_prefix("ADR ")?.get(..4)?;
+        digits.bytes().all(|byte| byte.is_ascii_digit()).then(|| digits.to_owned())
+    };
+    let (mut findings, mut numbers) = (Vec::new(), Vec::new());
+    for (line, heading) in prose(&page.text).filter(|(_, line)| line.starts_with("## ")) {
+        match number(&heading["## ".len()..]) {
+            None => findings.push(format!("{DECISIONS}:{line}: write `## ADR NNNN: title`")),
+            Some(taken) if numbers.contains(&taken) => {
+                findings.push(format!("{DECISIONS}:{line}: number {taken} is taken: use the next"));
+            }
+            Some(new) => numbers.push(new),
         }
-        let number = name.split('-').next().unwrap_or_default();
-        if number.len() != 4 || !number.bytes().all(|byte| byte.is_ascii_digit()) {
-            findings.push(format!("{}: begin its name with four digits", file.path));
-        }
-        if number == last {
-            findings.push(format!("{}: number {number} is taken: use the next", file.path));
-        }
-        number.clone_into(&mut last);
-        if !listed.iter().any(|target| target == name) {
-            findings.push(format!("{}: list it in {DECISION_LIST}", file.path));
+    }
+    for file in tree.files().filter(|file| !file.path.starts_with("tests/tidy")) {
+        for (at, _) in file.text.match_indices("ADR ") {
+            if let Some(cited) = number(&file.text[at..]).filter(|one| !numbers.contains(one)) {
+                findings.push(format!("{}: {DECISIONS} has no ADR {cited}", file.place(at)));
+            }
         }
     }
     findings
@@ -221,13 +221,12 @@ mod tests {
     }
 
     #[test]
-    fn a_decision_that_is_not_listed_is_found() {
+    fn a_decision_without_a_number_of_its_own_or_one_that_is_only_cited_is_found() {
         let tree = Tree::of(&[
-            ("docs/adr/0001-a.md", "# A\n"),
-            ("docs/adr/0001-b.md", "# B\n"),
-            ("docs/adr/README.md", "# List\n[a](0001-a.md)\n"),
+            ("docs/decisions.md", "# Decisions\n## ADR 0001: a\n## ADR 0001: b\n## c\n"),
+            ("src/a.rs", "//! See ADR 0001 and ADR 0002.\n"),
         ]);
-        assert_eq!(decisions(&tree).len(), 2, "{:?}", decisions(&tree));
+        assert_eq!(decisions(&tree).len(), 3, "{:?}", decisions(&tree));
         assert_eq!(decisions(&Tree::of(&[])).len(), 1);
     }
 }

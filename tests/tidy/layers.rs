@@ -7,7 +7,7 @@ use crate::tree::Tree;
 /// An area and what it may import. Besides this, `config`, `cli` and `generate` may import every
 /// `<area>::config`, and `admin` every `<area>::status`: plain values that the area owns.
 ///
-/// The table of `docs/ARCHITECTURE.md` says the same; change both.
+/// The table of `docs/architecture.md` says the same; change both.
 const TABLE: &[(&str, &[&str])] = &[
     ("main", &["cli"]),
     ("cli", &["app", "generate", "admin", "config", "runtime", "vault", "base", "limits"]),
@@ -46,7 +46,7 @@ pub fn check(tree: &Tree) -> Findings {
         let Some((_, allowed)) = TABLE.iter().find(|(name, _)| *name == area) else {
             findings.push(format!(
                 "{}: `{area}` is in no layer: add it to the table of tests/tidy/layers.rs and of \
-                 docs/ARCHITECTURE.md, or put the file into an area",
+                 docs/architecture.md, or put the file into an area",
                 file.path
             ));
             continue;

@@ -1,7 +1,7 @@
-//! The bounds that docs/SPECIFICATION.md promises, and whether a run holds them.
-//!
-//! The document is read, not copied: each row of its table *Checked by `bench/run --check`* is
-//! ``| `name` | what | at most 1.60 | ...``.
+//! How each bounded figure is computed from a run, and whether the run holds the bounds of
+//! `bench/bounds.txt`.
+
+mod file;
 
 use std::path::Path;
 
@@ -12,9 +12,12 @@ use crate::sample::{Sample, Summary, summary};
 use crate::subject::Kind;
 use crate::suites::{bytes, dashboards, hydra, memory, moves, nodes, plane, rendezvous, start};
 
+/// The file of bounds, from the root of the repository.
+pub const FILE: &str = "bench/bounds.txt";
+
 /// What one bound is about.
 struct Rule {
-    /// Its name in the document.
+    /// Its name in the file of bounds.
     name: &'static str,
     /// The suite that measures it.
     suite: &'static str,
@@ -129,7 +132,7 @@ type Compare = fn(f64, f64) -> f64;
 
 /// What one subject may cost beside others, which are equal.
 struct Beside {
-    /// Its name in the document.
+    /// Its name in the file of bounds.
     name: &'static str,
     /// The suite that measures it, and its subjects: the one that is meant first.
     of: (&'static str, &'static [&'static str]),
@@ -254,16 +257,16 @@ fn rules_of_tor() -> Vec<Rule> {
 /// Compare a run with the bounds of the suites that it ran.
 ///
 /// # Errors
-/// When the document lacks a bound.
-pub fn check(samples: &[Sample], suites: &[&str], document: &Path) -> Result<Vec<Verdict>> {
-    let text = std::fs::read_to_string(document)
-        .with_context(|| format!("cannot read {}", document.display()))?;
+/// When the file of bounds cannot be read, or lacks a bound.
+pub fn check(samples: &[Sample], suites: &[&str], path: &Path) -> Result<Vec<Verdict>> {
+    let bounds = file::read(path)?;
     let mut verdicts = Vec::new();
     for (name, _, measured) in
         measured(samples).into_iter().filter(|(_, suite, _)| suites.contains(suite))
     {
-        let at_most = bound(&text, name)
-            .with_context(|| format!("{} has no bound `{name}`", document.display()))?;
+        let at_most = *bounds
+            .get(name)
+            .with_context(|| format!("{} has no bound `{name}`", path.display()))?;
         // What could not be measured, since every round was void, does not hold.
         let measured = measured.unwrap_or(f64::NAN);
         verdicts.push(Verdict { name: name.to_owned(), at_most, measured });
@@ -271,38 +274,9 @@ pub fn check(samples: &[Sample], suites: &[&str], document: &Path) -> Result<Vec
     Ok(verdicts)
 }
 
-/// The bound of this name: the number after `at most` in the row that begins with it.
-fn bound(document: &str, name: &str) -> Option<f64> {
-    let row = format!("| `{name}` |");
-    let line = document.lines().find(|line| line.starts_with(&row))?;
-    let (_, after) = line.split_once("at most ")?;
-    let number = after.split(|c: char| !c.is_ascii_digit() && c != '.').next()?;
-    number.parse().ok()
-}
-
 #[cfg(test)]
 mod tests {
-    use std::path::Path;
-
-    use super::{Verdict, bound, measured};
-
-    #[test]
-    fn every_rule_stands_in_the_specification() {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2);
-        let root = root.expect("the package lies two below the root");
-        let text = std::fs::read_to_string(root.join("docs").join("SPECIFICATION.md"))
-            .expect("the document is there");
-        for (name, ..) in measured(&[]) {
-            assert!(bound(&text, name).is_some_and(|bound| bound > 0.0), "{name}");
-        }
-    }
-
-    #[test]
-    fn a_bound_is_read_from_its_row() {
-        let text = "| `x.y` | what it is | at most 1.45 x C tor | **1.7** |\n";
-        assert_eq!(bound(text, "x.y"), Some(1.45));
-        assert_eq!(bound(text, "x"), None);
-    }
+    use super::Verdict;
 
     #[test]
     fn no_number_holds_no_bound() {

@@ -43,7 +43,7 @@ use self::suites::{
     after_help = "Examples:\n  \
     bench/run --quick            everything in a quarter of an hour\n  \
     bench/run bytes rendezvous   two suites, thoroughly\n  \
-    bench/run --check            and exit with 1 when a bound of the specification is broken"
+    bench/run --check            and exit with 1 when a bound does not hold"
 )]
 struct Arguments {
     /// Everything smaller: a quarter of an hour in all
@@ -52,7 +52,7 @@ struct Arguments {
     /// Everything once and as small as can be: shows that the suites work, measures nothing
     #[arg(long, conflicts_with = "quick")]
     smoke: bool,
-    /// Exit with 1 when a bound of docs/SPECIFICATION.md does not hold
+    /// Exit with 1 when a bound of bench/bounds.txt does not hold
     #[arg(long, conflicts_with = "smoke")]
     check: bool,
     /// The rustbalance binary, built with `cargo build --release`
@@ -228,10 +228,9 @@ fn report(dir: &Path, run: report::Run<'_>) -> Result<bool> {
     let measured = |suite: &&str| run.samples.iter().any(|one| one.suite == *suite);
     let names = Suite::value_variants().iter().map(|suite| suite.name());
     let names: Vec<&str> = names.filter(measured).collect();
-    let document = Path::new("docs/SPECIFICATION.md");
     let verdicts = match run.level {
         Level::Smoke => Vec::new(),
-        _ => bounds::check(run.samples, &names, document)?,
+        _ => bounds::check(run.samples, &names, Path::new(bounds::FILE))?,
     };
     let command = std::env::args().skip(1).collect::<Vec<_>>().join(" ");
     let command = format!("bench/run {command}");

@@ -38,7 +38,7 @@ pub fn write(dir: &Path, run: Run<'_>, verdicts: &[Verdict], command: &str) -> R
     text.push_str(&answers(run));
     text.push_str(&better_and_worse(samples));
     if !verdicts.is_empty() {
-        text.push_str("\n## Bounds of docs/SPECIFICATION.md\n\n");
+        text.push_str("\n## Bounds\n\n");
         text.push_str(&bounds(verdicts));
     }
     text.push_str("\n## What larger machines would carry\n\n");

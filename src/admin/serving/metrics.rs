@@ -8,7 +8,7 @@
 //! Nothing is counted here: a scrape takes one status document and writes its numbers down, so both
 //! always agree. The labels are bounded by the configuration: services, instances, cores, ports,
 //! backends, listeners and fixed words; never a client's circuit, a relay or an onion address.
-//! `docs/operating/monitoring.md` has a table of all metrics, which a test holds current.
+//! `docs/reference/metrics.md` has a table of all metrics, which a test holds current.
 
 mod backends;
 mod cluster;

@@ -18,7 +18,7 @@ table! {
         /// `true`: this process is a node of a cluster. One of its nodes publishes at a time, and
         /// the descriptor names the introduction points of all.
         ///
-        /// Until it is in one, it publishes nothing. See [cluster](cluster.md).
+        /// Until it is in one, it publishes nothing. See [cluster](docs/cluster.md).
         enabled: Switch = switch(false), Restart, |config| config.cluster.enabled;
 
         /// Its name in log and status of all nodes, up to 64 letters, digits, dots, hyphens and
@@ -75,7 +75,7 @@ table! {
         /// others. One of them takes the place of a node that dies, or at `rustbalance cluster
         /// swap`.
         ///
-        /// See [Hydra](hydra.md#nodes).
+        /// See [Hydra](docs/defences.md#standby-nodes).
         standby: Number = number(0), Restart, |config| config.cluster.hydra.standby;
 
         /// `"auto"`: one of them takes the place of a node whose introduction points are flooded,
@@ -120,7 +120,7 @@ table! {
         /// `"off"`, `"calm"`: other nodes after each epoch, or `"panic"`: every five minutes. It
         /// holds until `rustbalance cluster roulette` says something else.
         ///
-        /// See [Roulette](roulette.md).
+        /// See [Roulette](docs/defences.md#roulette).
         level: Text = text("off"), Restart,
             |config| word(&RouletteLevel::ALL, &config.cluster.roulette.level);
 
@@ -137,7 +137,7 @@ table! {
         /// ones in each turn, and the old ones close after `grace_s`.
         ///
         /// Each fresh point is one more relay that sees circuits of the service: see
-        /// [Roulette](roulette.md#fresh-points-in-each-turn).
+        /// [Roulette](docs/defences.md#fresh-points).
         reuse_points: Switch = switch(true), Restart,
             |config| config.cluster.roulette.reuse_points;
 

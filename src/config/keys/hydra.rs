@@ -18,7 +18,7 @@ table! {
         /// flood, and `rustbalance hydra swap` replaces an instance. `"off"`: nothing is looked
         /// for.
         ///
-        /// See [Hydra](hydra.md).
+        /// See [Hydra](docs/defences.md#hydra).
         mode: Text = text("manual"), Reload, |config| word(&HydraMode::ALL, &config.hydra.mode);
 
         /// In-process instances that stand by, fewer than there are: they have introduction points

@@ -45,7 +45,7 @@ table! {
         /// looked up past Tor, when this is read and at each interval, never because a client has
         /// come.
         ///
-        /// See [Host names](#host-names).
+        /// See [Host names](docs/backends.md#host-names).
         allow_hostnames: Texts = unset("none", "[\"app.internal\"]"), "looked up past Tor", Reload,
             |port| names(port);
 
@@ -139,7 +139,7 @@ table! {
         /// `"preferred"` or `"banned"`: it gets the streams of such circuits and no other
         /// (`rustbalance circuit`).
         ///
-        /// See [Circuits](#circuits).
+        /// See [Circuits](docs/defences.md#limits-and-bans-for-circuits).
         lane: Text = text("normal"), Reload, |backend| match backend.lane {
             Verdict::Normal => Shown::Nothing,
             lane => Shown::from(word(&LANES, &lane)),

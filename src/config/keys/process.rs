@@ -77,7 +77,7 @@ table! {
         /// `"credential:NAME"`, one of both in a credential of systemd; `"wait"`, nothing until
         /// `rustbalance vault unlock`.
         ///
-        /// See [vault](vault.md).
+        /// See [vault](docs/keys.md#sealed-keys).
         unlock: Text = text("prompt"), Reload, |config| config.vault.unlock.to_string();
 
         /// `"auto"`: a master key is kept in memory that no other process can read, or that is not
@@ -213,7 +213,7 @@ table! {
         /// A second unix socket that tells status in OnionBalance's form, for what watches
         /// OnionBalance today; below `state_dir` where it is relative.
         ///
-        /// See [the status socket](onionbalance.md#the-status-socket).
+        /// See [the status socket](docs/migrating.md#the-status-socket).
         onionbalance_socket: Text = unset("none", "\"/run/onionbalance/control\""), Restart,
             |config| config.onionbalance_socket().as_deref();
 
@@ -221,7 +221,7 @@ table! {
         /// off. `rustbalance admin token` prints what opens them.
         ///
         /// An address that is not loopback brings a warning: plain HTTP shows the token to the
-        /// network. See [the dashboard](dashboard.md).
+        /// network. See [the dashboard](docs/operating.md#dashboard).
         listen: Text = text(""), Restart,
             |config| config.admin.listen.map(|address| address.to_string()).unwrap_or_default();
 

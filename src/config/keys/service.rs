@@ -24,10 +24,10 @@ table! {
         /// or Docker mounts. A file that is named here must exist. By default it is made at the
         /// first start. Any machine with this file can serve the address: keep a copy offline.
         ///
-        /// `"cluster"`: another node of the [cluster](cluster.md) gives the key, and with it the
-        /// address, when this one joins. Until then the service is not there.
+        /// `"cluster"`: another node of the [cluster](docs/cluster.md) gives the key, and with it
+        /// the address, when this one joins. Until then the service is not there.
         ///
-        /// See [Keys](#keys).
+        /// See [Keys](docs/keys.md#key-files).
         key: Text = text("/var/lib/rustbalance/main.key").or_rather("`<name>.key` in `state_dir`"),
             Reload, |service| match service.credentials_path {
                 Some(_) => Shown::Nothing,
@@ -39,7 +39,7 @@ table! {
         /// derive` makes where the master key is. Such a node serves and publishes like any other
         /// until they end, and the address cannot be stolen from it.
         ///
-        /// See [offline master key](offline-master.md).
+        /// See [offline master key](docs/keys.md#offline-master-key).
         credentials: Text = unset("the master key is on this machine", "\"main.periods\""), Reload,
             |service| service.credentials_path.as_deref();
 
@@ -116,7 +116,7 @@ table! {
         /// 30 kB for each of 16 HSDirs, and tells their operators that RustBalance serves the
         /// address.
         ///
-        /// See [descriptors](descriptor.md).
+        /// See [descriptors](docs/reference/descriptors.md).
         verify_interval_s: Number = number(0), "0: only when asked", Reload,
             |service| service.settings.verify_interval.unwrap_or_default();
 
@@ -124,7 +124,7 @@ table! {
         /// the key has signed and that was not published here, in seconds, 60 to 604800, half of it
         /// by chance; 0: never. The HSDir sees one more fetch.
         ///
-        /// See [the alarm](descriptor.md#the-alarm).
+        /// See [the alarm](docs/keys.md#the-theft-alarm).
         theft_check_s: Number = number(THEFT_CHECK_SECONDS_DEFAULT), "0: never", Reload,
             |service| service.settings.theft_check_interval.unwrap_or_default();
 

@@ -30,16 +30,15 @@ const END: &str = "<!-- end of what is made from src/config/keys -->";
 /// Proves that each document has every key, and says only what the declaration says.
 #[test]
 fn the_documents_say_what_the_declarations_of_the_keys_say() {
-    let operating = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operating");
-    let written = |name: &str| {
-        std::fs::read_to_string(operating.join(name)).expect("it is in the repository")
-    };
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference");
+    let written =
+        |name: &str| std::fs::read_to_string(folder.join(name)).expect("it is in the repository");
     let page = written("configuration.md");
     for (name, made) in
         [("rustbalance.example.toml", example()), ("configuration.md", reference(&page))]
     {
         if std::env::var_os("RUSTBALANCE_BLESS").is_some() {
-            std::fs::write(operating.join(name), &made).expect("the repository can be written");
+            std::fs::write(folder.join(name), &made).expect("the repository can be written");
         }
         let written = written(name);
         let differs = written.lines().zip(made.lines()).find(|(written, made)| written != made);
@@ -270,7 +269,9 @@ fn rows(table: &Table) -> String {
             ("", _) => String::new(),
             (words, _) => format!("{words} "),
         };
-        rows.push_str(&format!("| `{}` | {default}| {} |\n", key.name, text.join(" ")));
+        // A declaration links to a page from the root of the repository, where tidy looks for it.
+        let text = text.join(" ").replace("](docs/reference/", "](").replace("](docs/", "](../");
+        rows.push_str(&format!("| `{}` | {default}| {text} |\n", key.name));
     }
     rows
 }

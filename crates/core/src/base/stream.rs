@@ -226,7 +226,7 @@ mod tests {
     /// The table that tells operators how to read an address: its rows, an address as text and the
     /// circuit's id.
     fn documented() -> Vec<(String, String)> {
-        let page = include_str!("../../../../docs/operating/configuration.md");
+        let page = include_str!("../../../../docs/backends.md");
         let cells = |line: &str| {
             let mut cells = line.split('|').map(|cell| cell.trim().trim_matches('`').to_owned());
             Some((cells.nth(1)?, cells.next()?))

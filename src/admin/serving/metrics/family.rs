@@ -253,7 +253,7 @@ impl Family {
         format!("{}_{}{unit}{end}", super::PREFIX, self.name)
     }
 
-    /// Its row in the table of `docs/operating/monitoring.md`.
+    /// Its row in the table of `docs/reference/metrics.md`.
     #[cfg(test)]
     pub(super) fn row(&self) -> String {
         let kind = self.kind.as_str();

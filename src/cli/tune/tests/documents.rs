@@ -29,7 +29,7 @@ fn the_file_for_sysctl_d_and_the_page_say_what_the_data_says() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let read = |path: &str| std::fs::read_to_string(root.join(path)).unwrap_or_default();
     let profile = Profile::built_in();
-    let (file, page) = ("tuning/sysctl.d/60-rustbalance.conf", "docs/operating/tuning.md");
+    let (file, page) = ("tuning/sysctl.d/60-rustbalance.conf", "docs/reference/tuning.md");
     for (path, made) in [(file, sysctl_file(&profile)), (page, with_table(&read(page), &profile))] {
         if std::env::var_os("RUSTBALANCE_BLESS").is_some() {
             std::fs::write(root.join(path), &made).expect("the repository can be written");

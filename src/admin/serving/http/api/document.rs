@@ -1,6 +1,6 @@
 //! The OpenAPI document and the routes that it describes, made together.
 //!
-//! `docs/operating/openapi.json` is the same document, for readers without a running process. With
+//! `docs/reference/openapi.json` is the same document, for readers without a running process. With
 //! `RUSTBALANCE_BLESS=1` in the environment the test at the end writes it anew.
 
 use std::sync::Arc;
@@ -77,7 +77,7 @@ pub(super) enum Refusals {
     TooMany(Refusal),
 }
 
-/// Documents whose fields `docs/operating/` explains.
+/// Documents whose fields `docs/reference/` explains.
 macro_rules! explained {
     ($($(#[doc = $text:literal])* $name:ident;)*) => {$(
         $(#[doc = $text])*
@@ -94,12 +94,12 @@ macro_rules! explained {
 }
 
 explained! {
-    /// The status document, field by field in docs/operating/status.md. Fields are added, never
+    /// The status document, field by field in docs/reference/status.md. Fields are added, never
     /// renamed; what is not known is null.
     StatusDocument;
-    /// What one service has published, HSDir by HSDir: docs/operating/descriptor.md.
+    /// What one service has published, HSDir by HSDir: docs/reference/descriptors.md.
     PublishedDocument;
-    /// What the HSDirs of one service hold: docs/operating/descriptor.md.
+    /// What the HSDirs of one service hold: docs/reference/descriptors.md.
     VerifiedDocument;
 }
 
@@ -147,7 +147,7 @@ mod tests {
     #[test]
     fn the_document_in_the_repository_is_the_one_that_is_served() {
         let made = text(&routes().1);
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operating/openapi.json");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/openapi.json");
         if std::env::var_os("RUSTBALANCE_BLESS").is_some() {
             std::fs::write(&path, &made).expect("the repository can be written");
         }

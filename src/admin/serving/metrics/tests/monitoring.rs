@@ -9,8 +9,10 @@ use serde_json::Value;
 use super::super::families;
 use super::tools::{run, said};
 
-/// The documentation.
-const DOCUMENT: &str = "docs/operating/monitoring.md";
+/// The page with a section for each alert.
+const DOCUMENT: &str = "docs/monitoring.md";
+/// The page with the table of metrics.
+const REFERENCE: &str = "docs/reference/metrics.md";
 /// The alert rules.
 const RULES: &str = "packaging/monitoring/rustbalance.rules.yml";
 /// Their tests.
@@ -43,11 +45,12 @@ fn unknown(text: &str) -> BTreeSet<&str> {
 
 #[test]
 fn the_documentation_has_the_table_of_all_metrics() {
-    let document = read(DOCUMENT);
+    let document = read(REFERENCE);
     let written: Vec<&str> =
         document.lines().filter(|line| line.starts_with("| `rustbalance_")).collect();
     let rows: Vec<String> = families().map(|family| family.row()).collect();
-    assert!(written == rows, "{DOCUMENT}: the table of metrics is:\n{}", rows.join("\n"));
+    assert!(written == rows, "{REFERENCE}: the table of metrics is:\n{}", rows.join("\n"));
+    assert_eq!(unknown(&document), BTreeSet::new(), "{REFERENCE}");
 }
 
 #[test]

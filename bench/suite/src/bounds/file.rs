@@ -1,0 +1,132 @@
+//! The file of bounds: a name and a number on each line, `#` before a comment. Its tests hold
+//! `docs/performance.md` to this file and to the reports under `perf/runs`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use anyhow::{Context as _, Result, bail};
+
+/// The most that may be measured, by the name of the bound.
+pub type Bounds = BTreeMap<String, f64>;
+
+/// Read the file.
+///
+/// # Errors
+/// When it cannot be read, a line is not a name and a number above 0, or a name stands twice.
+pub fn read(path: &Path) -> Result<Bounds> {
+    let text =
+        std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
+    parse(&text).with_context(|| format!("cannot use {}", path.display()))
+}
+
+/// The bounds of a text.
+fn parse(text: &str) -> Result<Bounds> {
+    let mut bounds = Bounds::new();
+    for (number, line) in (1..).zip(text.lines()) {
+        let line = line.split('#').next().unwrap_or_default();
+        let words: Vec<&str> = line.split_whitespace().collect();
+        let (name, at_most) = match words[..] {
+            [] => continue,
+            [name, at_most] => (name, at_most.parse::<f64>().ok()),
+            _ => ("", None),
+        };
+        let Some(at_most) = at_most.filter(|at_most| at_most.is_finite() && *at_most > 0.0) else {
+            bail!("line {number}: write a name and a number above 0, as in `bytes.shared 1.6`");
+        };
+        if bounds.insert(name.to_owned(), at_most).is_some() {
+            bail!("line {number}: `{name}` has a bound already");
+        }
+    }
+    Ok(bounds)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::path::Path;
+
+    use super::{Bounds, parse};
+    use crate::bounds::{FILE, measured};
+
+    /// The page with the figures.
+    const PAGE: &str = "docs/performance.md";
+
+    /// What the page has in place of a figure that no run has.
+    const NOT_MEASURED: &str = "not measured";
+
+    /// A file of the repository.
+    fn text(file: &str) -> String {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(file);
+        std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{file}: {error}"))
+    }
+
+    /// The cells of each row of the first table below a heading, without the table's head.
+    fn rows<'a>(page: &'a str, heading: &str) -> Vec<Vec<&'a str>> {
+        let below = page.lines().skip_while(|line| *line != heading);
+        let table = below.skip_while(|line| !line.starts_with('|'));
+        let rows = table.take_while(|line| line.starts_with('|')).skip(2);
+        let rows: Vec<Vec<&str>> =
+            rows.map(|row| row.trim_matches('|').split('|').map(str::trim).collect()).collect();
+        assert!(!rows.is_empty(), "no table below `{heading}`");
+        rows
+    }
+
+    #[test]
+    fn a_bound_is_read_from_its_line_and_a_wrong_line_is_named() {
+        let bounds = parse("# x 1\n\nx.y  1.45 # why\n").expect("it is right");
+        assert_eq!(bounds, Bounds::from([("x.y".to_owned(), 1.45)]));
+        for wrong in ["x", "x 1 2", "x one", "x 0", "x inf", "x NaN", "a 2"] {
+            let error = parse(&format!("a 1\n{wrong}\n")).expect_err(wrong);
+            assert!(error.to_string().starts_with("line 2: "), "{wrong}: {error}");
+        }
+    }
+
+    #[test]
+    fn every_rule_has_a_bound_and_every_bound_a_rule() {
+        let bounds = parse(&text(FILE)).expect("the file is right");
+        let rules: BTreeSet<&str> = measured(&[]).into_iter().map(|(name, ..)| name).collect();
+        assert_eq!(bounds.keys().map(String::as_str).collect::<BTreeSet<_>>(), rules);
+    }
+
+    #[test]
+    fn the_page_has_the_bounds_of_the_file() {
+        let page = text(PAGE);
+        let line = |row: &Vec<&str>| format!("{} {}\n", row[0].trim_matches('`'), row[2]);
+        let told: String = rows(&page, "## Bounds").iter().map(line).collect();
+        assert_eq!(parse(&told).expect(PAGE), parse(&text(FILE)).expect(FILE));
+    }
+
+    #[test]
+    fn each_figure_of_the_page_is_that_of_its_run_and_a_miss_is_marked() {
+        let page = text(PAGE);
+        let runs = rows(&page, "## Runs");
+        for row in rows(&page, "## Bounds") {
+            let [name, _, at_most, figure] = row[..] else { panic!("{PAGE}: {row:?}") };
+            if figure == NOT_MEASURED {
+                continue;
+            }
+            let rule = measured(&[]).into_iter().find(|rule| rule.0 == name.trim_matches('`'));
+            let suite = format!("`{}`", rule.expect("each bound has a rule").1);
+            let run = runs.iter().find(|run| run[0].contains(&suite));
+            let run = run.unwrap_or_else(|| panic!("{PAGE} names no run of {suite}"));
+            let link = run[0].split_once("](../").expect("the suite links to its report").1;
+            let report = text(link.trim_end_matches(')'));
+            let at_most: f64 = at_most.parse().expect("a bound is a number");
+            let (figure, holds) = match figure.strip_suffix(", **missed**") {
+                Some(figure) => (figure, "**NO**"),
+                None => (figure, "yes"),
+            };
+            let reported = format!("| {name} | {figure} | {at_most:.2} | {holds} |");
+            assert!(report.contains(&reported), "the run of {suite} does not say {reported}");
+        }
+    }
+
+    #[test]
+    fn the_figures_of_the_readme_are_those_of_the_page() {
+        let (readme, page) = (text("README.md"), text(PAGE));
+        let figures = rows(&page, "## Beside C tor");
+        for row in rows(&readme, "## Figures") {
+            assert!(figures.contains(&row), "{PAGE} does not have {row:?}");
+        }
+    }
+}
