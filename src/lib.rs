@@ -35,8 +35,9 @@ pub mod cluster;
 pub mod config;
 pub mod ctor;
 pub mod generate;
+pub mod limits;
 pub mod onion;
 pub mod plane;
 pub mod vault;
 
-pub use rustbalance_core::{base, limits, runtime, tor};
+pub use rustbalance_core::{base, runtime, tor};

@@ -1,5 +1,7 @@
 //! Bounds of the look-up of host names.
 
+use super::BLOCKING_THREADS_MAX;
+
 /// Look-ups that have a thread at the same time. A thread hangs for as long as the resolver does;
 /// this bounds the number of such threads. No other job waits for a look-up.
 pub const LOOK_UPS_MAX: usize = 16;
@@ -8,4 +10,4 @@ pub const LOOK_UPS_MAX: usize = 16;
 /// resolv.conf(5)), twice.
 pub const LOOK_UP_SECONDS_MAX: u64 = 20;
 
-const _: () = assert!(LOOK_UPS_MAX > super::BLOCKING_THREADS_MAX);
+const _: () = assert!(LOOK_UPS_MAX > BLOCKING_THREADS_MAX);

@@ -1,10 +1,7 @@
 //! Bounds of requests to guards: their order while a guard refuses circuits, their number while two
 //! processes have a link to it, and their interval while no guard can be reached.
 
-use super::{
-    HANDOVER_POINTS_SECONDS_MAX, HANDOVER_PUBLISH_SECONDS_MAX, HANDOVER_SECONDS_MAX, INSTANCES_MAX,
-    INTRO_POINTS_MAX, REFUSED_PAUSE_MS_MIN, REFUSED_WAIT_MS_MAX, SERVICES_MAX, UPLOADS_AT_ONCE_MAX,
-};
+use super::{REFUSED_PAUSE_MS_MIN, REFUSED_WAIT_MS_MAX, SERVICES_MAX, UPLOADS_AT_ONCE_MAX};
 
 /// Introduction points that wait for their turn to ask for a circuit.
 pub const POINT_TURNS_MAX: usize = 8192;
@@ -16,10 +13,6 @@ pub const DESCRIPTOR_TURNS_MAX: usize = 2 * UPLOADS_AT_ONCE_MAX * SERVICES_MAX;
 /// Hundreds of circuits that begin together delay each other beyond the circuit build time-out, and
 /// arti then takes the guard for unreachable.
 pub const DESCRIPTOR_TURNS_APART_MS: u64 = 2;
-
-/// HSDirs of a service: two periods of two replicas, each stored four times (`hsdir_n_replicas`,
-/// `hsdir_spread_store`).
-pub const HSDIRS_OF_A_SERVICE: u64 = 16;
 
 /// Looks at HSDirs and points wait behind all other requests, but one goes after this many turns.
 pub const TURNS_FOR_A_LOOK: u32 = 8;
@@ -50,13 +43,6 @@ pub const SHARE_PAUSE_MS_SERVING: u64 = 700;
 /// The same for the process that ends.
 pub const SHARE_PAUSE_MS_LEAVING: u64 = 3_000;
 
-/// How late a guard may notice that the links of an ended process are gone.
-pub const SHARE_AFTER_MS: u64 = 3_000;
-
-/// Longest wait of a new process before it opens its first link, for a guard that has just made
-/// many circuits.
-pub const HANDOVER_REST_MS_MAX: u64 = 15_000;
-
 /// While there is no directory, one is asked for at least this often. arti leaves relays alone that
 /// have just failed, and does so for longer: 150 s and more.
 pub const NETWORK_RETRY_SECONDS: u64 = 30;
@@ -77,14 +63,6 @@ pub const DIRECTORY_RENEW_SECONDS: u64 = 300;
 /// Up to this: the last manager may have ended, as at a full disk, and then only another one helps.
 pub const DIRECTORY_RENEW_SECONDS_MAX: u64 = 3600;
 
-/// Longest wait for points, and then for uploads, of a new process that has too many to make to be
-/// ready sooner at the pace that its guard allows.
-pub const HANDOVER_SLOW_SECONDS_MAX: u64 = 600;
-
-/// Longest wait of a new process that has published for its remaining uploads, before the old one
-/// drains.
-pub const HANDOVER_UPLOADS_SECONDS_MAX: u64 = 60;
-
 /// How often the results of connections to relays are checked while there is no directory.
 pub const NETWORK_LOOK_MS: u64 = 1_000;
 
@@ -93,12 +71,6 @@ pub const NETWORK_LOOK_MS: u64 = 1_000;
 pub const DIRECTORY_ATTEMPTS_MAX: u32 = u32::MAX;
 
 const _: () = assert!(RENDEZVOUS_TURNS_MAX as u64 * REFUSED_PAUSE_MS_MIN <= REFUSED_WAIT_MS_MAX);
-const _: () = assert!(POINT_TURNS_MAX > INSTANCES_MAX as usize * INTRO_POINTS_MAX as usize);
-const _: () = assert!(
-    2 * HANDOVER_SLOW_SECONDS_MAX + HANDOVER_UPLOADS_SECONDS_MAX < HANDOVER_SECONDS_MAX
-        && HANDOVER_PUBLISH_SECONDS_MAX <= HANDOVER_SLOW_SECONDS_MAX
-        && HANDOVER_POINTS_SECONDS_MAX <= HANDOVER_SLOW_SECONDS_MAX
-);
 const _: () = assert!(2 * GUARD_CREATES_RESERVE <= GUARD_CREATES_BURST);
 // Both processes together ask for less than the guard allows.
 const _: () = assert!(
@@ -108,9 +80,4 @@ const _: () = assert!(
 const _: () = assert!(
     1_000 * (SHARE_PAUSE_MS_SERVING + SHARE_PAUSE_MS_LEAVING)
         < GUARD_CREATES_PER_SECOND * SHARE_PAUSE_MS_SERVING * SHARE_PAUSE_MS_LEAVING
-);
-// The pause is long enough for the reserve to come back while one process asks.
-const _: () = assert!(
-    GUARD_CREATES_RESERVE * 1_000 * SHARE_PAUSE_MS_OLD
-        <= HANDOVER_REST_MS_MAX * (GUARD_CREATES_PER_SECOND * SHARE_PAUSE_MS_OLD - 1_000)
 );

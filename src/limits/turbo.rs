@@ -1,5 +1,7 @@
 //! Bounds of the change of the number of instances at run time.
 
+use super::PUBLISH_ROUND_INTERVAL_SECONDS;
+
 /// How often a change under way is looked at.
 pub const TURBO_LOOK_MS: u64 = 200;
 
@@ -22,4 +24,4 @@ pub const TURBO_UPLOADS_SECONDS_MAX: u64 = 10;
 pub const TURBO_LEAVE_SECONDS_MAX: u64 = 180;
 
 const _: () = assert!(TURBO_UPLOADS_SECONDS_MAX < TURBO_LEAVE_SECONDS_MAX);
-const _: () = assert!(2 * super::PUBLISH_ROUND_INTERVAL_SECONDS < TURBO_LEAVE_SECONDS_MAX);
+const _: () = assert!(2 * PUBLISH_ROUND_INTERVAL_SECONDS < TURBO_LEAVE_SECONDS_MAX);

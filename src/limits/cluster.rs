@@ -1,8 +1,8 @@
 //! Bounds of what the members of a cluster agree on.
 
 use super::{
-    DESCRIPTOR_LIFETIME_MINUTES, DOCUMENTS_PER_PERIOD_MAX, PERIODS_LIVE_MAX, REPUBLISH_SECONDS_MAX,
-    SERVICES_MAX,
+    DESCRIPTOR_LIFETIME_MINUTES, DOCUMENTS_PER_PERIOD_MAX, HTTP_BODY_BYTES_MAX, INTRO_POINTS_MAX,
+    PERIODS_LIVE_MAX, POINTS_LINGERING_MAX, REPUBLISH_SECONDS_MAX, SERVICES_MAX,
 };
 
 /// Members of a cluster: one a machine.
@@ -137,7 +137,7 @@ pub const ISLAND_LOOK_SECONDS: u64 = 600;
 pub const ISLAND_HSDIRS_ASKED: usize = 2;
 
 /// A descriptor of others that is older is replaced: HSDirs drop it after
-/// [`super::DESCRIPTOR_LIFETIME_MINUTES`], and a publisher replaces its own after two hours.
+/// [`DESCRIPTOR_LIFETIME_MINUTES`], and a publisher replaces its own after two hours.
 pub const ISLAND_DESCRIPTOR_AGE_SECONDS: u64 = 130 * 60;
 
 /// How long such a node publishes at most before it looks again.
@@ -236,7 +236,7 @@ pub const ROULETTE_PANIC_GRACE_SECONDS: u64 = 60;
 // A grace lasts an epoch at most, and a swap can name a node again in the epoch after its turn: an
 // instance has the old points of two turns then. A node or an instance that a swap replaces closes
 // its points, those that linger too.
-const _: () = assert!(2 * super::INTRO_POINTS_MAX as usize <= super::POINTS_LINGERING_MAX);
+const _: () = assert!(2 * INTRO_POINTS_MAX as usize <= POINTS_LINGERING_MAX);
 
 /// How many nodes are named at a time, unless the operator says it.
 pub const ROULETTE_DRAW_DEFAULT: u16 = 3;
@@ -270,7 +270,7 @@ const _: () = assert!(
         < DESCRIPTOR_LIFETIME_MINUTES as u64 * 60
 );
 const _: () = assert!(ISLAND_DESCRIPTOR_AGE_SECONDS > REPUBLISH_SECONDS_MAX);
-const _: () = assert!(CLUSTER_TICKET_BYTES_MAX < super::HTTP_BODY_BYTES_MAX);
+const _: () = assert!(CLUSTER_TICKET_BYTES_MAX < HTTP_BODY_BYTES_MAX);
 const _: () = assert!(CLUSTER_SERVES_BYTES_MAX < CLUSTER_FRAME_BYTES_MAX as usize);
 const _: () = assert!(CLUSTER_MACHINES_MAX >= CLUSTER_MEMBERS_MAX);
 const _: () = assert!(CLUSTER_SILENCE_MS >= 3 * CLUSTER_REPORT_MS);

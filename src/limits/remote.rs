@@ -1,5 +1,7 @@
 //! Bounds of remote instances, and of how the points are divided among instances.
 
+use super::BACKEND_RETRY_MS;
+
 /// Remote instances of one service: with the in-process instances they fill every descriptor many
 /// times over.
 pub const REMOTES_MAX: usize = 64;
@@ -70,7 +72,7 @@ pub const PROBE_BODY_BYTES: usize = 32 + 246 + 32;
 
 const _: () = assert!(WELLNESS_LOOK_MS < OVERLOAD_DROPPED_MS && OVERLOAD_DROPPED_MS < WELLNESS_MS);
 const _: () = assert!(WELLNESS_MS < OVERLOAD_RECOVERY_MS);
-const _: () = assert!(super::BACKEND_RETRY_MS < WELLNESS_MS);
+const _: () = assert!(BACKEND_RETRY_MS < WELLNESS_MS);
 const _: () = assert!(REMOTE_INTERVAL_SECONDS_MIN_DEFAULT <= REMOTE_INTERVAL_SECONDS_MAX_DEFAULT);
 const _: () = assert!(REMOTE_INTERVAL_SECONDS_MAX_DEFAULT <= REMOTE_INTERVAL_SECONDS_MAX);
 const _: () = assert!(REMOTE_INTERVAL_SECONDS_CALM_MIN <= REMOTE_INTERVAL_SECONDS_MIN_DEFAULT);

@@ -4,12 +4,8 @@
 use super::{
     MEMORY_ACCEPT_AGAIN_PERCENT, MEMORY_REFUSE_PERCENT, MEMORY_TRIM_PERCENT, RELAY_BUFFER_BYTES,
     RENDEZVOUS_ATTEMPT_MS_MAX, RENDEZVOUS_FIRST_STREAM_SECONDS, RENDEZVOUS_IDLE_SECONDS,
-    RENDEZVOUS_WAIT_MS_MAX, SOCKET_RECEIVED_BYTES_MAX,
+    RENDEZVOUS_WAIT_MS_MAX, SHORT_PERCENT, SOCKET_RECEIVED_BYTES_MAX,
 };
-
-/// From this part of the memory budget on, or of [`super::RENDEZVOUS_OPEN_MAX`] on one core,
-/// circuits without a stream are closed: the room above is for new clients.
-pub const SHORT_PERCENT: u64 = 75;
 
 /// Circuits without a stream are closed until this part is held.
 pub const SHORT_GOAL_PERCENT: u64 = 72;
@@ -17,14 +13,6 @@ pub const SHORT_GOAL_PERCENT: u64 = 72;
 /// What a rendezvous circuit without a stream costs: 100 of them were measured at 107 kB each, with
 /// full vanguards.
 pub const CIRCUIT_BYTES: u64 = 107_000;
-
-/// What arti's quota counts for a circuit or a stream whose queues are empty, at most: 16 KiB for
-/// each end of a queue (`MAX_CACHE` in tor-memquota). A stream has two queues; a circuit has two,
-/// and an end of its link's.
-pub const QUEUE_ADVANCES_BYTES_MAX: u64 = 5 * 16 * 1024;
-
-/// The same for a new one, in whose two queues only one end has an advance.
-pub const QUEUE_ADVANCES_BYTES_NEW: u64 = 2 * 16 * 1024;
 
 /// From this part of the memory budget on, closing circuits by our estimates has not been enough,
 /// and arti's quota is as tight as it can be: to lose a link costs less than to be killed.

@@ -1,18 +1,14 @@
 //! Bounds of the event log, and of the commands that watch a running service.
 
-/// Events that a log book keeps; a new one takes the place of the oldest.
-pub const EVENTS_MAX: usize = 1000;
-
-/// Bytes of one event's text; the rest is cut off.
-pub const EVENT_TEXT_BYTES_MAX: usize = 2048;
+use super::{ADMIN_ANSWER_BYTES_MAX, EVENT_TEXT_BYTES_MAX, EVENTS_MAX, HTTP_BODY_BYTES_MAX};
 
 // A few megabytes at the most, and one answer on the admin socket even if each byte is escaped.
-const _: () = assert!(EVENTS_MAX * EVENT_TEXT_BYTES_MAX * 6 <= super::ADMIN_ANSWER_BYTES_MAX);
+const _: () = assert!(EVENTS_MAX * EVENT_TEXT_BYTES_MAX * 6 <= ADMIN_ANSWER_BYTES_MAX);
 
 /// Directives of a log's level, in bytes: they come in the body of one request.
 pub const LOG_DIRECTIVES_BYTES_MAX: usize = 2048;
 
-const _: () = assert!(LOG_DIRECTIVES_BYTES_MAX < super::HTTP_BODY_BYTES_MAX);
+const _: () = assert!(LOG_DIRECTIVES_BYTES_MAX < HTTP_BODY_BYTES_MAX);
 
 /// Between two questions of `rustbalance events --follow` and of `rustbalance turbo`.
 pub const WATCH_MS: u64 = 1000;

@@ -1,5 +1,10 @@
 //! Bounds of Hydra: when an instance counts as flooded, and how often others take its place.
 
+use super::{
+    CLUSTER_SWAP_SECONDS_MAX, LOSS_ROUNDS_BURST, PUBLISH_ROUND_INTERVAL_SECONDS,
+    ROULETTE_EPOCH_SECONDS_MIN, UPLOAD_ATTEMPT_MS_MAX, UPLOAD_BACKOFF_MS_MIN, WELLNESS_MS,
+};
+
 /// Introductions a second, as a multiple of what is usual, from which on a flood is looked for.
 pub const HYDRA_RATE_FACTOR_DEFAULT: u32 = 8;
 /// The highest multiple that can be configured.
@@ -18,7 +23,7 @@ pub const HYDRA_HOLD_SECONDS_DEFAULT: u64 = 5;
 /// The longest that can be configured. A steady flood is found within twice this time, and
 /// `wellness` waits for as long, so that of two reasons to publish the one with a standby comes
 /// first.
-pub const HYDRA_HOLD_SECONDS_MAX: u64 = super::WELLNESS_MS / 2000;
+pub const HYDRA_HOLD_SECONDS_MAX: u64 = WELLNESS_MS / 2000;
 
 /// Of the time in which a flood pauses, one part in so many is taken from the time for which it has
 /// lasted. So short bursts with pauses that are this many times as long are not found.
@@ -88,21 +93,19 @@ const _: () = assert!(HYDRA_HOLD_SECONDS_DEFAULT < HYDRA_HARM_SECONDS_MAX);
 const _: () = assert!(HYDRA_HOLD_SECONDS_DEFAULT <= HYDRA_HOLD_SECONDS_MAX);
 // An upload that hangs is tried again in this time.
 const _: () = assert!(
-    HYDRA_ALL_UPLOADS_SECONDS_MAX * 1000
-        > super::UPLOAD_ATTEMPT_MS_MAX + 2 * super::UPLOAD_BACKOFF_MS_MIN
+    HYDRA_ALL_UPLOADS_SECONDS_MAX * 1000 > UPLOAD_ATTEMPT_MS_MAX + 2 * UPLOAD_BACKOFF_MS_MIN
 );
 // With an HSDir that is down, there may still be one swap a minute.
 const _: () =
     assert!(HYDRA_ALL_UPLOADS_SECONDS_MAX + HYDRA_UPLOADS_SECONDS_MAX < HYDRA_SWAP_SECONDS);
 // There must be a round for a loss for each swap of a burst.
-const _: () = assert!(HYDRA_SWAPS_BURST <= super::LOSS_ROUNDS_BURST);
-const _: () = assert!(HYDRA_SWAP_SECONDS >= super::PUBLISH_ROUND_INTERVAL_SECONDS);
+const _: () = assert!(HYDRA_SWAPS_BURST <= LOSS_ROUNDS_BURST);
+const _: () = assert!(HYDRA_SWAP_SECONDS >= PUBLISH_ROUND_INTERVAL_SECONDS);
 // There is a round for each swap and for the nodes of each of Roulette's epochs, and with it a
 // place for its digests (`PUBLISHED_KEPT_MAX`).
 const _: () = assert!(
-    HYDRA_SWAPS_PER_HOUR_MAX as u64 + 3600 / super::ROULETTE_EPOCH_SECONDS_MIN
-        <= 3600 / super::PUBLISH_ROUND_INTERVAL_SECONDS
+    HYDRA_SWAPS_PER_HOUR_MAX as u64 + 3600 / ROULETTE_EPOCH_SECONDS_MIN
+        <= 3600 / PUBLISH_ROUND_INTERVAL_SECONDS
 );
-const _: () = assert!(
-    HYDRA_FRESH_POINTS_SECONDS_MAX + HYDRA_UPLOADS_SECONDS_MAX <= super::CLUSTER_SWAP_SECONDS_MAX
-);
+const _: () =
+    assert!(HYDRA_FRESH_POINTS_SECONDS_MAX + HYDRA_UPLOADS_SECONDS_MAX <= CLUSTER_SWAP_SECONDS_MAX);

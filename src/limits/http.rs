@@ -8,7 +8,7 @@ pub const HTTP_CONNECTIONS_MAX: usize = 128;
 
 /// From the first moment of a connection, or from the last answer, until the next request's head is
 /// whole; then it is closed.
-pub const HTTP_HEAD_SECONDS_MAX: u64 = if cfg!(test) { 3 } else { 15 };
+pub const HTTP_HEAD_SECONDS_MAX: u64 = 15;
 
 /// The head of a request; a longer one is answered with 431. hyper takes no less than 8 kB.
 pub const HTTP_HEAD_BYTES_MAX: usize = 16 * 1024;
