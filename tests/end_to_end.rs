@@ -6,8 +6,6 @@
 
 #[path = "end_to_end/arti.rs"]
 mod arti;
-#[path = "end_to_end/arti_client.rs"]
-mod arti_client;
 #[path = "end_to_end/backends.rs"]
 mod backends;
 #[path = "end_to_end/classic.rs"]
@@ -16,16 +14,12 @@ mod classic;
 mod cluster;
 #[path = "end_to_end/cores.rs"]
 mod cores;
-#[path = "end_to_end/daemon.rs"]
-mod daemon;
 #[path = "end_to_end/daemons.rs"]
 mod daemons;
 #[path = "end_to_end/dashboard.rs"]
 mod dashboard;
 #[path = "end_to_end/descriptor.rs"]
 mod descriptor;
-#[path = "support/drop_in.rs"]
-mod drop_in;
 #[path = "end_to_end/embed.rs"]
 mod embed;
 #[path = "end_to_end/exhaustion.rs"]
@@ -36,29 +30,16 @@ mod faults;
 mod filter;
 #[path = "end_to_end/hydra.rs"]
 mod hydra;
-#[path = "end_to_end/instances.rs"]
-mod instances;
-#[path = "end_to_end/introducer.rs"]
-mod introducer;
 #[path = "end_to_end/listeners.rs"]
 mod listeners;
 #[path = "end_to_end/losses.rs"]
 mod losses;
 #[path = "end_to_end/machine.rs"]
 mod machine;
-#[path = "support/named.rs"]
-mod named;
-#[path = "end_to_end/nodes.rs"]
-mod nodes;
 #[path = "end_to_end/offline.rs"]
 mod offline;
-#[path = "support/offline.rs"]
-mod offline_master;
 #[path = "end_to_end/onionbalance.rs"]
 mod onionbalance;
-#[expect(dead_code, reason = "shared with the long tests, which use all of it")]
-#[path = "end_to_end/recovery.rs"]
-mod recovery;
 #[path = "end_to_end/reload.rs"]
 mod reload;
 #[path = "end_to_end/sealed.rs"]
@@ -67,23 +48,21 @@ mod sealed;
 mod secrets;
 #[path = "end_to_end/serve.rs"]
 mod serve;
-#[path = "end_to_end/service.rs"]
-mod service;
-#[path = "support/spellings.rs"]
-mod spellings;
 #[path = "end_to_end/systemd.rs"]
 mod systemd;
 #[path = "end_to_end/turbo.rs"]
 mod turbo;
 #[path = "end_to_end/upgrade.rs"]
 mod upgrade;
-#[path = "end_to_end/upgrading.rs"]
-mod upgrading;
 
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
 use rustbalance_lab::{Client, Lab, Size};
+use support::{
+    arti_client, daemon, drop_in, instances, introducer, named, nodes, offline as offline_master,
+    recovery, service, spellings, upgrading,
+};
 
 /// One lab and one client for all tests.
 fn lab() -> &'static (Lab, Client) {

@@ -19,7 +19,7 @@ use crate::admin::status::{
 use crate::admin::{ClusterGrant, ClusterOrder, SecretText, client};
 use crate::limits::CLUSTER_TICKET_BYTES_MAX;
 
-/// What `tests/long_moves.rs` has measured; `docs/performance.md` has the runs.
+/// What `tests/long/moves.rs` has measured; `docs/performance.md` has the runs.
 const COST_OF_MOVES: &str = "\
     On a test network, 200 moves of all introduction points, five minutes apart, failed 1 of\n\
     10,092 requests, and 1 other took over 5 s. C tor's client asked 1.1 HSDirs for a move; it\n\

@@ -8,7 +8,7 @@ use rustbalance_lab::wait_until;
 use crate::service::{Service, Spec};
 use crate::upgrading::{process, serving, upgrade, upgrade_under_requests};
 
-/// One: each takes a minute, since both processes build circuits slowly. `long_upgrades` has ten.
+/// One: each takes a minute, since both processes build circuits slowly. `long/upgrades` has ten.
 #[test]
 fn an_upgrade_loses_no_request() {
     let (lab, _) = crate::lab();

@@ -32,7 +32,7 @@ impl DropIn {
             lab.arti_toml()
         );
         std::fs::write(&base, text).expect("the directory is writable");
-        let mut command = lab.command(env!("CARGO_BIN_EXE_rustbalance"));
+        let mut command = lab.command(crate::binary());
         command
             .args(["run", "--onionbalance"])
             .arg(&frontend.config)

@@ -66,7 +66,7 @@ impl Machine {
         let mut holder = Command::new("unshare")
             .args(["--mount", "--pid", "--fork", "--kill-child"])
             .args(network)
-            .args(["--propagation", "private", "bash", "-c", HOLD, env!("CARGO_MANIFEST_DIR")])
+            .args(["--propagation", "private", "bash", "-c", HOLD, crate::repository()])
             .arg(shared)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -95,7 +95,7 @@ impl Machine {
         });
         let machine = machine.ok()?;
         // In its place: apt gives the scripts of packages a PATH of its own.
-        let stand_in = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/support/systemctl");
+        let stand_in = concat!(env!("CARGO_MANIFEST_DIR"), "/systemctl");
         machine.does(&format!(
             "touch /run/systemctl.calls && cp {stand_in} /usr/bin/systemctl
              printf '#!/bin/sh\ncat /run/rustbalance.log\n' >/usr/bin/journalctl"

@@ -13,7 +13,7 @@ pub const MANY: &str = "366";
 
 /// `rustbalance key ...`: what it prints.
 pub fn key(arguments: &[&str]) -> String {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_rustbalance"));
+    let mut command = Command::new(crate::binary());
     let output = command.arg("key").args(arguments).output().expect("the binary was built");
     let text = |bytes| String::from_utf8(bytes).expect("UTF-8");
     assert!(output.status.success(), "{arguments:?}: {}", text(output.stderr));
@@ -24,6 +24,12 @@ pub fn key(arguments: &[&str]) -> String {
 pub struct Master {
     /// Its directory.
     offline: tempfile::TempDir,
+}
+
+impl Default for Master {
+    fn default() -> Master {
+        Master::new()
+    }
 }
 
 impl Master {

@@ -36,6 +36,12 @@ pub struct Place {
     dir: tempfile::TempDir,
 }
 
+impl Default for Place {
+    fn default() -> Place {
+        Place::new()
+    }
+}
+
 impl Place {
     /// An empty one.
     pub fn new() -> Place {
@@ -58,7 +64,7 @@ impl Place {
 
     /// The binary, ready to start here.
     pub fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_rustbalance"));
+        let mut command = Command::new(crate::binary());
         command
             .args(arguments)
             .current_dir(self.dir.path())

@@ -1,7 +1,8 @@
 //! `rustbalance run` without a network, watched from outside.
 
+use std::collections::BTreeMap;
 use std::fs::File;
-use std::process::{Child, Command, ExitStatus};
+use std::process::{Child, Command, ExitStatus, Stdio};
 
 use nix::sys::signal::Signal;
 use rustbalance_lab::wait_until;
@@ -80,5 +81,42 @@ impl<'a> Process<'a> {
         let ended =
             wait_until("it ends", SECONDS_MAX, || self.child.try_wait().expect("it is our child"));
         ended.unwrap_or_else(|error| panic!("{error}\n{}", self.read("err")))
+    }
+
+    /// Start it with a log of everything, and its output elsewhere.
+    pub fn with_output(
+        place: &'a Place,
+        out: impl Into<Stdio>,
+        err: impl Into<Stdio>,
+    ) -> Process<'a> {
+        let mut command = place.command(&["run", "--config", "rustbalance.toml"]);
+        command.env("RUSTBALANCE_LOG", "trace").stdout(out).stderr(err);
+        let child = command.spawn().expect("the binary was built");
+        // Nothing is in `err`, which is only there to be read.
+        std::fs::write(place.path("err"), "").expect("the directory is writable");
+        Process { place, child }
+    }
+
+    /// What the kernel tells of it.
+    pub fn proc(&self, name: &str) -> String {
+        let path = format!("/proc/{}/{name}", self.child.id());
+        std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{path}: {error}"))
+    }
+
+    /// Its threads: name, and the CPUs that each may use.
+    pub fn threads(&self) -> BTreeMap<String, String> {
+        let tasks = std::fs::read_dir(format!("/proc/{}/task", self.child.id()));
+        let mut threads = BTreeMap::new();
+        for task in tasks.expect("it runs") {
+            let task = task.expect("it runs").path();
+            // A thread may end meanwhile.
+            let Ok(status) = std::fs::read_to_string(task.join("status")) else { continue };
+            let field = |key: &str| {
+                let value = status.lines().find_map(|line| line.strip_prefix(key));
+                value.unwrap_or_else(|| panic!("no {key} in {status}")).trim().to_owned()
+            };
+            threads.insert(field("Name:"), field("Cpus_allowed_list:"));
+        }
+        threads
     }
 }

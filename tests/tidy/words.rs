@@ -39,7 +39,7 @@ const BANS: &[Ban] = &[
     ban("mpsc::channel()", EVERYWHERE, &[], "use `sync_channel`: the other has no bound"),
     ban("env::set_var", EVERYWHERE, &[], "pass the value, or `Command::env` for a child"),
     ban("env::remove_var", EVERYWHERE, &[], "pass the value, or `Command::env_remove`"),
-    ban("#[ignore", EVERYWHERE, &[], "call a slow test's file tests/long_*.rs: it does run then"),
+    ban("#[ignore", EVERYWHERE, &[], "call a slow test's file tests/long/NAME.rs: it runs then"),
     ban("process::exit", PROGRAM, MAY_PRINT, "return an error: a library never ends the process"),
     ban("#[allow(", PROGRAM, &[], "use `#[expect(.., reason = \"..\")]`: it ends with its cause"),
 ];

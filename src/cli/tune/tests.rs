@@ -1,5 +1,5 @@
 //! Tests of `tune` on a copied tree: a machine with eight CPUs and one network card. What a real
-//! kernel does with the writes is in `tests/tuning.rs`.
+//! kernel does with the writes is in `tests/no_network/tuning.rs`.
 
 mod documents;
 mod profiles;

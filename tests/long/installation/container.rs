@@ -1,0 +1,111 @@
+//! The image, and the examples for containers.
+
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::Value;
+
+use super::{file, released};
+use support::python::programs;
+
+/// Validators from PyPI, which have the schemas of Compose and Kubernetes in them.
+const VALIDATORS: [&str; 2] = ["check-jsonschema==0.40.0", "kubernetes-validate==1.37.0"];
+
+/// Whether the validator takes an example, and what it says.
+fn validated(validators: &Path, name: &str, text: &str) -> (bool, String) {
+    let dir = tempfile::tempdir().expect("a temporary directory can be made");
+    let path = dir.path().join(name);
+    std::fs::write(&path, text).expect("it is writable");
+    let (program, arguments): (_, &[&str]) = match name {
+        "compose.yaml" => ("check-jsonschema", &["--builtin-schema", "vendor.compose-spec"]),
+        _ => ("kubernetes-validate", &["--strict"]),
+    };
+    let output = Command::new(validators.join(program)).args(arguments).arg(path).output();
+    let output = output.expect("it was installed");
+    let said = [output.stdout, output.stderr].concat();
+    (output.status.success(), String::from_utf8_lossy(&said).into_owned())
+}
+
+#[test]
+fn the_examples_for_containers_follow_their_schemas() {
+    let Some(validators) = programs("validators", &VALIDATORS) else { return };
+    for (name, key) in [
+        ("compose.yaml", "stop_grace_period"),
+        ("kubernetes.yaml", "terminationGracePeriodSeconds"),
+    ] {
+        let text = file(&format!("packaging/container/{name}"));
+        let (valid, said) = validated(&validators, name, &text);
+        assert!(valid, "{name}: {said}");
+        let (valid, said) = validated(&validators, name, &text.replace(key, "patience"));
+        assert!(!valid && said.contains("patience"), "a wrong key is found in {name}: {said}");
+    }
+}
+
+/// The block of text below a key of a YAML file, without its indentation.
+fn block(yaml: &str, key: &str) -> String {
+    let (_, rest) = yaml.split_once(&format!("{key}: |\n")).expect("the key is there");
+    let indented = rest.len() - rest.trim_start_matches(' ').len();
+    let lines = rest.lines().take_while(|line| {
+        line.trim().is_empty() || line.len() - line.trim_start().len() >= indented
+    });
+    lines.map(|line| format!("{}\n", line.get(indented..).unwrap_or_default())).collect()
+}
+
+#[test]
+fn the_examples_have_a_right_configuration_and_stop_later_than_it_drains() {
+    for (name, key, patience) in [
+        ("compose.yaml", "content", "stop_grace_period: "),
+        ("kubernetes.yaml", "rustbalance.toml", "terminationGracePeriodSeconds: "),
+    ] {
+        let example = file(&format!("packaging/container/{name}"));
+        let dir = tempfile::tempdir().expect("a temporary directory can be made");
+        let path = dir.path().join("rustbalance.toml");
+        std::fs::write(&path, block(&example, key)).expect("it is writable");
+        let config = rustbalance::config::Config::load(&path);
+        let config = config.unwrap_or_else(|error| panic!("{name}: {error}"));
+        let (_, seconds) = example.split_once(patience).expect("it has one");
+        let seconds: String = seconds.chars().take_while(char::is_ascii_digit).collect();
+        let seconds: u64 = seconds.parse().expect("it is in seconds");
+        assert!(seconds >= config.drain.as_secs() + 10, "{name}: {seconds} s");
+    }
+}
+
+#[test]
+fn the_image_is_complete_and_runs_as_a_user_without_rights() {
+    let dir = tempfile::tempdir().expect("a temporary directory can be made");
+    let unpacked = Command::new("tar")
+        .arg("--extract")
+        .arg("--directory")
+        .arg(dir.path())
+        .arg("--file")
+        .arg(released(".oci.tar"))
+        .status();
+    assert!(unpacked.expect("there is tar").success());
+    let read = |name: &str| -> Value {
+        let text = std::fs::read(dir.path().join(name)).expect("it is in the archive");
+        serde_json::from_slice(&text).expect("it is JSON")
+    };
+    // Each document names the next one by its hash.
+    let blob = |descriptor: &Value| {
+        let digest = descriptor["digest"].as_str().expect("it has one");
+        let path = format!("blobs/{}", digest.replace(':', "/"));
+        let bytes = std::fs::read(dir.path().join(&path)).expect("it is in the archive");
+        assert_eq!(format!("sha256:{}", rustbalance_lab::client::sha256(&bytes)), digest);
+        assert_eq!(descriptor["size"], bytes.len());
+        path
+    };
+    let manifest = read(&blob(&read("index.json")["manifests"][0]));
+    let config = read(&blob(&manifest["config"]));
+    assert_eq!(config["config"]["User"], "65532:65532");
+    let layer = blob(&manifest["layers"][0]);
+    let docker = &read("manifest.json")[0];
+    assert_eq!(
+        (&docker["Layers"][0], &docker["Config"]),
+        (&layer.clone().into(), &blob(&manifest["config"]).into())
+    );
+    let list = Command::new("tar").arg("-tvzf").arg(dir.path().join(layer)).output();
+    let list = String::from_utf8(list.expect("there is tar").stdout).expect("UTF-8");
+    let line = |path: &str| list.lines().find(|line| line.ends_with(path)).expect("it is there");
+    assert!(line(" usr/bin/rustbalance").starts_with("-rwxr-xr-x 0/0"), "{list}");
+    assert!(line(" data/").starts_with("drwx------ 65532/65532"), "{list}");
+}

@@ -1,0 +1,26 @@
+//! The long tier: tests of more than two minutes, which `scripts/test --long` runs.
+//!
+//! Each test starts a private Tor network of its own, since many stop relays or change the
+//! consensus.
+
+mod cluster;
+mod daemons;
+mod dashboard;
+mod faults;
+mod guards;
+mod installation;
+mod memory;
+mod migration;
+mod moves;
+mod offline;
+mod onionbalance;
+mod packages;
+mod peers;
+mod relays;
+mod remotes;
+mod rotation;
+mod scripts;
+mod soak;
+mod turbo;
+mod upgrades;
+mod variants;

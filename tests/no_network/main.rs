@@ -1,0 +1,7 @@
+//! The real binary without a Tor network: its commands, its answers to bad input, its process.
+
+mod bad_input;
+mod commands;
+mod process;
+mod starting;
+mod tuning;

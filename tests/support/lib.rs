@@ -1,0 +1,49 @@
+//! What the test programs share: RustBalance's processes with and without a lab, clients that
+//! behave in given ways, and machines to install on. It has no tests of its own.
+
+#![expect(clippy::missing_errors_doc, reason = "an error here is a text for a test to show")]
+
+pub mod arti_client;
+pub mod daemon;
+pub mod disk;
+pub mod drop_in;
+pub mod far;
+pub mod instances;
+pub mod introducer;
+pub mod machine;
+pub mod named;
+pub mod nodes;
+pub mod offline;
+pub mod over;
+pub mod program;
+pub mod python;
+pub mod recovery;
+pub mod running;
+pub mod service;
+pub mod spellings;
+pub mod upgrading;
+
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+/// The binary that is tested. cargo puts it one directory above the test programs.
+pub fn binary() -> &'static str {
+    static BINARY: OnceLock<String> = OnceLock::new();
+    BINARY.get_or_init(|| profile_dir().join("rustbalance").display().to_string())
+}
+
+/// The root of the repository.
+fn repository() -> &'static str {
+    env!("CARGO_MANIFEST_DIR").strip_suffix("/tests/support").expect("this crate stands there")
+}
+
+/// The directory that test programs know as `CARGO_TARGET_TMPDIR`.
+fn scratch() -> PathBuf {
+    profile_dir().with_file_name("tmp")
+}
+
+/// `target/debug`, or its like.
+fn profile_dir() -> PathBuf {
+    let program = std::env::current_exe().expect("a test program is a file");
+    program.parent().and_then(Path::parent).expect("it stands in deps/").to_owned()
+}
