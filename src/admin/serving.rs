@@ -15,6 +15,7 @@ pub mod onionbalance;
 mod server;
 pub mod succession;
 
+pub(crate) use self::server::serve_through_upgrades;
 pub use self::server::{AdminError, PathState, check, serve};
 
 use futures::FutureExt as _;

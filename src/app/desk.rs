@@ -103,23 +103,10 @@ impl Desk {
         if owner.wait_for(|owner| *owner).await.is_err() {
             return std::future::pending().await;
         }
-        let (mut place, mut went_on) = (place(replace), self.went_on.subscribe());
-        let mut is_new = true;
-        loop {
-            let ended = tokio::select! {
-                ended = crate::admin::serve(path, place, Arc::clone(self) as _) => ended,
-                _ = went_on.changed() => {
-                    (place, is_new) = (PathState::Predecessor, false);
-                    continue;
-                }
-            };
-            match ended {
-                Ok(()) => return std::future::pending().await,
-                Err(error) if is_new => return error.to_string(),
-                // Clients are worth more than the socket.
-                Err(error) => tracing::error!("this process takes no orders: {error}"),
-            }
-            tokio::time::sleep(Duration::from_secs(limits::SOCKET_RETRY_SECONDS)).await;
+        let (source, went_on) = (Arc::clone(self) as _, self.went_on.subscribe());
+        match crate::admin::serve_through_upgrades(path, place(replace), source, went_on).await {
+            Ok(()) => std::future::pending().await,
+            Err(error) => error.to_string(),
         }
     }
 
@@ -132,21 +119,15 @@ impl Desk {
         replace: bool,
     ) {
         let Some(path) = &self.onionbalance_socket else { return std::future::pending().await };
-        let (mut place, mut went_on) = (place(replace), self.went_on.subscribe());
+        let mut place = place(replace);
         if owner.wait_for(|owner| *owner).await.is_err() {
             return std::future::pending().await;
         }
         let source: Arc<dyn StatusSource> = Arc::clone(self) as _;
         let mut told = String::new();
         loop {
-            let ended = tokio::select! {
-                ended = onionbalance::serve(path, place, &source) => ended,
-                // OnionBalance itself may have it by now.
-                _ = went_on.changed() => {
-                    place = PathState::Free;
-                    continue;
-                }
-            };
+            let went_on = self.went_on.subscribe();
+            let ended = onionbalance::serve_through_upgrades(path, place, &source, went_on).await;
             let error = ended.err().map(|error| error.to_string()).unwrap_or_default();
             // The words are those for the other socket.
             let error = error.replace("the admin socket", "the socket");

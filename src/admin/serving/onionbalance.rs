@@ -13,6 +13,7 @@ use serde::Serialize;
 use serde_json::ser::Formatter;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::UnixStream;
+use tokio::sync::watch;
 
 use super::server::serve_each;
 use super::status::{DescriptorStatus, InstanceStatus, ProcessStatus, ServiceStatus};
@@ -76,6 +77,17 @@ pub async fn serve(
     place: PathState,
     source: &Arc<dyn StatusSource>,
 ) -> Result<(), AdminError> {
+    serve_through_upgrades(path, place, source, watch::channel(()).1).await
+}
+
+/// As [`serve`]. `went_on` changes when this process goes on after an upgrade that has failed: a
+/// socket that is not ours any more is made again, unless OnionBalance itself has it by then.
+pub(crate) async fn serve_through_upgrades(
+    path: &Path,
+    place: PathState,
+    source: &Arc<dyn StatusSource>,
+    went_on: watch::Receiver<()>,
+) -> Result<(), AdminError> {
     let told = |stream| {
         let text = answer(&source.status());
         async move {
@@ -84,7 +96,8 @@ pub async fn serve(
             let _ = tokio::time::timeout(deadline, tell(stream, &text)).await;
         }
     };
-    serve_each(path, place, "the socket for OnionBalance's status", told).await
+    let name = "the socket for OnionBalance's status";
+    serve_each(path, place, (went_on, PathState::Free), name, told).await
 }
 
 /// Write the answer, and close.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{UnixListener, UnixStream};
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use zeroize::Zeroizing;
 
 use super::http::local;
@@ -117,6 +117,17 @@ pub async fn serve(
     place: PathState,
     source: Arc<dyn StatusSource>,
 ) -> Result<(), AdminError> {
+    serve_through_upgrades(path, place, source, watch::channel(()).1).await
+}
+
+/// As [`serve`]. `went_on` changes when this process goes on after an upgrade that has failed: the
+/// socket stays if it is still ours, and else takes the place of the other process's.
+pub(crate) async fn serve_through_upgrades(
+    path: &Path,
+    place: PathState,
+    source: Arc<dyn StatusSource>,
+    went_on: watch::Receiver<()>,
+) -> Result<(), AdminError> {
     let answer = |stream| {
         let source = Arc::clone(&source);
         async move {
@@ -125,7 +136,7 @@ pub async fn serve(
             }
         }
     };
-    serve_each(path, place, "admin socket", answer).await
+    serve_each(path, place, (went_on, PathState::Predecessor), "admin socket", answer).await
 }
 
 /// Answer one connection: the API, or what begins with a line.
@@ -137,13 +148,15 @@ async fn converse(stream: UnixStream, source: Arc<dyn StatusSource>) -> io::Resu
 }
 
 /// Answer each connection to a new socket, so many at a time, for as long as the future is polled;
-/// the socket goes away with it. The log calls the socket `name`.
+/// the socket goes away with it. The log calls the socket `name`. At each change of `went_on` a
+/// socket whose file is not ours any more is made again, and `place_then` says what is there.
 ///
 /// # Errors
 /// [`AdminError`], at the start.
 pub(super) async fn serve_each<Talk: Future<Output = ()> + Send + 'static>(
     path: &Path,
     place: PathState,
+    (mut went_on, place_then): (watch::Receiver<()>, PathState),
     name: &str,
     answer: impl Fn(UnixStream) -> Talk,
 ) -> Result<(), AdminError> {
@@ -151,11 +164,14 @@ pub(super) async fn serve_each<Talk: Future<Output = ()> + Send + 'static>(
     let slots = Arc::new(Semaphore::new(limits::ADMIN_CONNECTIONS_MAX));
     let repeats = Repeats::new();
     loop {
-        let Ok(slot) = Arc::clone(&slots).acquire_owned().await else { return Ok(()) };
-        let (stream, _) = tokio::select! {
-            accepted = next_connection(|| listener.accept(), name, &repeats) => accepted,
-            () = is_lost(path, &file) => {
-                match listen(path, PathState::Free) {
+        let next = async {
+            let slot = Arc::clone(&slots).acquire_owned().await;
+            (slot, next_connection(|| listener.accept(), name, &repeats).await)
+        };
+        let (slot, (stream, _)) = tokio::select! {
+            accepted = next => accepted,
+            place = is_to_be_made_again(path, &file, &mut went_on, place_then) => {
+                match listen(path, place) {
                     Ok(again) => {
                         (listener, file) = again;
                         tracing::warn!("{name}: its file was gone, and is there again");
@@ -173,8 +189,29 @@ pub(super) async fn serve_each<Talk: Future<Output = ()> + Send + 'static>(
     }
 }
 
-/// Ready once no process can be reached at a socket's path. Two looks, since a new process replaces
-/// the file in two steps.
+/// Ready when the socket has to be made again, with what is at its path.
+async fn is_to_be_made_again(
+    path: &Path,
+    file: &SocketFile,
+    went_on: &mut watch::Receiver<()>,
+    place_then: PathState,
+) -> PathState {
+    let is_replaced = async {
+        while went_on.changed().await.is_ok() {
+            if !file.is_there() {
+                return;
+            }
+        }
+        std::future::pending().await
+    };
+    tokio::select! {
+        () = is_lost(path, file) => PathState::Free,
+        () = is_replaced => place_then,
+    }
+}
+
+/// Ready once no process can be reached at a socket's path. Two looks, since a new process may
+/// replace the file in two steps.
 async fn is_lost(path: &Path, file: &SocketFile) {
     let mut looks = 0;
     while looks < 2 {
@@ -186,8 +223,24 @@ async fn is_lost(path: &Path, file: &SocketFile) {
 
 /// Bind the socket, for our own user alone; a socket that a dead process left is replaced.
 fn listen(path: &Path, place: PathState) -> Result<(UnixListener, SocketFile), AdminError> {
-    let io_error = |action, source| AdminError::Io { action, path: path.to_owned(), source };
+    // In one step, so that a command finds the one socket or the other. That takes a second name,
+    // which may be too long for a socket.
+    if place == PathState::Predecessor && matches!(socket_file::is_socket(path), Ok(Some(true))) {
+        let mut beside = path.as_os_str().to_owned();
+        beside.push(format!(".{}", std::process::id()));
+        if let Ok((listener, file)) = listen_at(Path::new(&beside))
+            && let Ok(file) = file.move_to(path)
+        {
+            return Ok((listener, file));
+        }
+    }
     make_room(path, place)?;
+    listen_at(path)
+}
+
+/// Bind a socket where nothing is.
+fn listen_at(path: &Path) -> Result<(UnixListener, SocketFile), AdminError> {
+    let io_error = |action, source| AdminError::Io { action, path: path.to_owned(), source };
     let (socket, file) = SocketFile::bind(path).map_err(|source| io_error("bind", source))?;
     let listener = socket.listen(QUEUE).and_then(|()| socket.set_nonblocking(true));
     let listener = listener.and_then(|()| UnixListener::from_std(socket.into()));

@@ -1,5 +1,7 @@
 //! The socket, asked by its own client and by clients that misbehave.
 
+mod upgrades;
+
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::{UnixListener, UnixStream};
