@@ -483,7 +483,7 @@ fn parted_nodes_do_not_publish_against_each_other() {
     let ways: [&[&[usize]]; 3] =
         [&[&[0, 1, 2], &[3, 4]], &[&[0, 1], &[2, 3], &[4]], &[&[0, 1, 2, 3], &[4]]];
     for sides in ways {
-        one_side_publishes(&nodes, sides, || serve_for(60));
+        one_side_publishes(&nodes, sides, 60, || fetch(&client, &nodes));
         heal();
     }
     // The publisher is cut off, and its successor after the first upload of its first round.
@@ -495,7 +495,8 @@ fn parted_nodes_do_not_publish_against_each_other() {
         others.iter().copied().find(|node| taken(&nodes[*node]) > Some(before[*node]))
     });
     others.retain(|node| *node != second);
-    let counted = one_side_publishes(&nodes, &[&others, &[first], &[second]], || serve_for(30));
+    let counted =
+        one_side_publishes(&nodes, &[&others, &[first], &[second]], 30, || fetch(&client, &nodes));
     assert!(counted[0] > 0, "the majority has no publisher");
     heal();
     // One that hears the others, and reaches none of them.

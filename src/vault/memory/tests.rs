@@ -9,7 +9,7 @@ use nix::sys::signal::Signal;
 
 use super::{Protection, SecretMemory};
 
-/// Environment variable that has [`a_process_that_does_harm`] do this harm.
+/// Environment variable that has a test do this harm, and nothing else.
 const HARM: &str = "RUSTBALANCE_TEST_MEMORY_HARM";
 
 #[test]
@@ -60,14 +60,11 @@ fn each_kind_is_what_it_says() {
     }
 }
 
-/// Does one kind of harm: [`harmed`] runs this test alone, in another process. In the run of all
-/// tests it does nothing.
-#[test]
-fn a_process_that_does_harm() {
-    let Ok(harm) = std::env::var(HARM) else { return };
+/// Do one kind of harm, in the process that [`harmed`] has started.
+fn do_harm(harm: &str) {
     let mut secret = SecretMemory::<64>::zeroed();
     let first = secret.expose_mut().as_mut_ptr();
-    match harm.as_str() {
+    match harm {
         "past the end" => {
             // SAFETY: none: the guard page has to stop it.
             unsafe { first.add(64).write_volatile(1) };
@@ -95,7 +92,8 @@ fn a_process_that_does_harm() {
 fn harmed(harm: &str, without_rights: bool) -> ExitStatus {
     use std::os::unix::process::CommandExt as _;
     let mut command = Command::new(std::env::current_exe().expect("this program"));
-    command.args(["--exact", "vault::memory::tests::a_process_that_does_harm"]).env(HARM, harm);
+    let test = "vault::memory::tests::a_process_that_writes_past_a_secret_is_stopped";
+    command.args(["--exact", test]).env(HARM, harm);
     if without_rights {
         command.uid(65_534).gid(65_534);
     }
@@ -104,6 +102,9 @@ fn harmed(harm: &str, without_rights: bool) -> ExitStatus {
 
 #[test]
 fn a_process_that_writes_past_a_secret_is_stopped() {
+    if let Ok(harm) = std::env::var(HARM) {
+        return do_harm(&harm);
+    }
     for (harm, signal) in [
         ("past the end", Signal::SIGSEGV),
         ("below the page", Signal::SIGSEGV),

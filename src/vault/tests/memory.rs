@@ -22,7 +22,7 @@ use crate::vault::config::Unlock;
 use crate::vault::unlock::{Found, KeySource, Unlocker};
 use crate::vault::{Credentials, MasterKey, Protection, PublicPeriod, ServiceKeys, Window};
 
-/// Environment variable that makes [`a_process_that_publishes`] do its work: the key's file.
+/// Environment variable that makes a test [`publish_and_wait`]: the key's file.
 const KEY_FILE: &str = "RUSTBALANCE_TEST_MEMORY_KEY";
 
 /// Makes the process keep what it must not keep: the control of the scan.
@@ -83,12 +83,8 @@ fn kept(key: &MasterKey) -> Vec<Zeroizing<Vec<u8>>> {
     .collect()
 }
 
-/// The process whose memory is read: [`scan`] runs this test alone, in another process. In the run
-/// of all tests it does nothing.
-#[test]
-fn a_process_that_publishes() {
-    let Some(path) = std::env::var_os(KEY_FILE) else { return };
-    let path = Path::new(&path);
+/// What the process does whose memory is read, which [`scan`] has started.
+fn publish_and_wait(path: &Path) {
     let open = match std::env::var_os(LOCK) {
         Some(_) => {
             open_and_lock(path);
@@ -172,7 +168,9 @@ fn dump(pid: u32) -> Vec<u8> {
 /// `order`, [`KEEP`] or [`LOCK`], the process does this as well.
 fn scan(path: &Path, order: Option<&str>, memory: fn(u32) -> Vec<u8>) -> (Vec<u8>, usize) {
     let mut command = Command::new(std::env::current_exe().expect("this program"));
-    command.args(["--exact", "vault::tests::memory::a_process_that_publishes", "--nocapture"]);
+    let test =
+        "vault::tests::memory::the_master_is_in_memory_once_at_most_and_a_blinded_key_nowhere";
+    command.args(["--exact", test, "--nocapture"]);
     command.env(KEY_FILE, path).stdin(Stdio::piped()).stdout(Stdio::piped());
     command.envs(order.map(|order| (order, "1")));
     let mut process = command.spawn().expect("it can be started");
@@ -207,6 +205,9 @@ fn file(contents: &[u8]) -> (tempfile::TempDir, std::path::PathBuf) {
 /// all, that the scan finds each.
 #[test]
 fn the_master_is_in_memory_once_at_most_and_a_blinded_key_nowhere() {
+    if let Some(path) = std::env::var_os(KEY_FILE) {
+        return publish_and_wait(Path::new(&path));
+    }
     let key = MasterKey::generate();
     let bytes = key.to_tor_file_bytes();
     let (_directory, path) = file(&bytes);

@@ -51,19 +51,33 @@ pub fn uploads(nodes: &[Node]) -> Vec<u64> {
     nodes.iter().map(|node| taken(node).expect("it answers")).collect()
 }
 
-/// Part the nodes into these `sides` while `work` is done, and fail if more than one side
-/// publishes. Returns the uploads of each side.
+/// Part the nodes into these `sides`, and fail if more than one side publishes. `request` is made
+/// again and again, from the cut until `seconds` after the end of all leases.
+/// Returns the uploads of each side.
 ///
 /// A publisher keeps its right until its lease ends, and a round that it has begun goes on until
 /// then. So uploads of a side without a majority count only after [`LAPSE`].
-pub fn one_side_publishes(nodes: &[Node], sides: &[&[usize]], work: impl FnOnce()) -> Vec<u64> {
+pub fn one_side_publishes(
+    nodes: &[Node],
+    sides: &[&[usize]],
+    seconds: u64,
+    request: impl Fn(),
+) -> Vec<u64> {
     let at_cut = uploads(nodes);
     cut(nodes, &between(sides));
     let begun = Instant::now();
-    wait_until("leases have ended", 60, || (begun.elapsed() >= LAPSE).then_some(()))
-        .expect("time passes");
-    let at_lapse = uploads(nodes);
-    work();
+    // On a thread of its own: a request may go on for longer than a lease.
+    let at_lapse = std::thread::scope(|scope| {
+        let at_lapse = scope.spawn(|| {
+            wait_until("leases have ended", 60, || (begun.elapsed() >= LAPSE).then_some(()))
+                .expect("time passes");
+            uploads(nodes)
+        });
+        while begun.elapsed() < LAPSE + Duration::from_secs(seconds) {
+            request();
+        }
+        at_lapse.join().expect("every node answers")
+    });
     let at_end = uploads(nodes);
     let of = |side: &[usize], from: &[u64], to: &[u64]| -> u64 {
         side.iter().map(|node| to[*node] - from[*node]).sum()
