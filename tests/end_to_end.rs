@@ -1,8 +1,8 @@
 //! RustBalance as its users run it: the real binary beside a private Tor network of C tor nodes, a
 //! stock C tor client that reaches it, and a real nginx behind it.
 //!
-//! The lab is the one that `RUSTBALANCE_LAB_DIR` names, or a new one; run with one test thread, as
-//! `scripts/test` does, since two cores carry the network as well.
+//! The lab is the one that `RUSTBALANCE_LAB_DIR` names, or a new one. `.config/nextest.toml` says
+//! which tests run beside others; under `cargo test`, run them with one test thread.
 
 #[path = "end_to_end/arti.rs"]
 mod arti;
@@ -64,11 +64,11 @@ use support::{
     recovery, service, spellings, upgrading,
 };
 
-/// One lab and one client for all tests.
+/// One lab and one client for all tests of this process.
 fn lab() -> &'static (Lab, Client) {
     static LAB: OnceLock<(Lab, Client)> = OnceLock::new();
     LAB.get_or_init(|| {
-        let lab = Lab::shared(Size::Small).expect("a lab can be had");
+        let lab = Lab::shared(Size::Full).expect("a lab can be had");
         let torrc = format!("Log [rend]info file {}", client_log(&lab).display());
         let client = lab.client_with("test", &torrc).expect("a client starts");
         (lab, client)

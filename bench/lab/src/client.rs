@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, Result, bail};
 use sha2::{Digest as _, Sha256};
@@ -162,7 +162,8 @@ impl Client {
     /// dropped; relays of the public network do so all the time. A C tor relay that gets the ends
     /// of two circuits at once, for the same next relay, passes the second one on only with what it
     /// has to say there next: without this a point of a service that was killed may seem to be
-    /// there for minutes.
+    /// there for minutes. All who ask for this on one lab, in whichever process, take turns: the
+    /// relays get one round in three seconds.
     ///
     /// # Errors
     /// When tor does not answer.
@@ -174,8 +175,13 @@ impl Client {
         let relays = relays.to_vec();
         let (over, is_over) = mpsc::sync_channel::<()>(1);
         let thread = std::thread::spawn(move || {
+            // In a relay's directory, which every handle of the lab knows.
+            let Some(stamp) = relays.first().map(|relay| relay.dir.join("stirred")) else { return };
             while is_over.recv_timeout(STIRRING_PAUSE) == Err(RecvTimeoutError::Timeout) {
-                last = stir(&mut tor, &relays, last);
+                // Without the file, a round too many does less harm than none.
+                if takes_turn(&stamp, SystemTime::now()).unwrap_or(true) {
+                    last = stir(&mut tor, &relays, last);
+                }
             }
         });
         Ok(Stirring { over: Some(over), thread: Some(thread) })
@@ -233,6 +239,20 @@ impl Drop for Stirring {
     }
 }
 
+/// Whether the caller makes the next round of stirring. The file `stamp` has the time of the last.
+fn takes_turn(stamp: &Path, now: SystemTime) -> std::io::Result<bool> {
+    let file = std::fs::File::options().create(true).append(true).open(stamp)?;
+    file.lock()?;
+    let found = file.metadata()?;
+    let is_recent = now.duration_since(found.modified()?).is_ok_and(|age| age < STIRRING_PAUSE);
+    if found.len() > 0 && is_recent {
+        return Ok(false);
+    }
+    file.set_len(1)?;
+    file.set_modified(now)?;
+    Ok(true)
+}
+
 /// Build a circuit from each relay to each other one, and close those that were built `before`;
 /// their numbers.
 fn stir(tor: &mut Control, relays: &[Relay], before: Vec<String>) -> Vec<String> {
@@ -286,4 +306,19 @@ pub fn random_file(root: &Path, name: &str, bytes: usize) -> Result<String> {
     let path: PathBuf = root.join(name);
     std::fs::write(&path, &content).with_context(|| format!("cannot write {}", path.display()))?;
     Ok(sha256(&content))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Duration, SystemTime, takes_turn};
+
+    #[test]
+    fn of_all_who_stir_a_lab_one_makes_each_round() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let (stamp, start) = (dir.path().join("stirred"), SystemTime::now());
+        let turn =
+            |second| takes_turn(&stamp, start + Duration::from_secs(second)).expect("a file");
+        let rounds: Vec<u64> = (0..10).filter(|second| turn(*second)).collect();
+        assert_eq!(rounds, [0, 3, 6, 9]);
+    }
 }

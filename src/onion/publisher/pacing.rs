@@ -23,7 +23,8 @@ struct Tokens {
 impl Tokens {
     /// All are left.
     fn new(max: u32, refill_seconds: u64, now: Instant) -> Tokens {
-        Tokens { left: max, max, refill: Duration::from_secs(refill_seconds), refilled: now }
+        let refill = limits::shortened(Duration::from_secs(refill_seconds));
+        Tokens { left: max, max, refill, refilled: now }
     }
 
     /// Give back those that time has brought.

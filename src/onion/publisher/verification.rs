@@ -424,7 +424,7 @@ impl Verifier {
     fn next_theft_time(&self, now: Instant, chance: &mut dyn CryptoRng) -> Option<Instant> {
         let bounds = limits::THEFT_CHECK_PERCENT_MIN..=limits::THEFT_CHECK_PERCENT_MAX;
         let share = chance.random_range(bounds);
-        self.theft_interval.map(|interval| now + interval * share / 100)
+        self.theft_interval.map(|interval| now + limits::shortened(interval) * share / 100)
     }
 
     /// Checks of some HSDirs so far, and when the last one ended.
