@@ -17,6 +17,7 @@ readonly PACKAGES_TO_RELEASE=(binutils dpkg-dev jq)
 # prometheus: for promtool, and 100 MB large. nftables keeps nodes apart. The last three drive the
 # dashboard in a browser.
 readonly PACKAGES_OF_LONG_TESTS=(valgrind prometheus nftables chromium nodejs npm)
+readonly NEXTEST_VERSION=0.9.143
 
 # Debian keeps nginx and haproxy here, and not in everybody's PATH.
 export PATH="$PATH:/usr/sbin:/sbin"
@@ -116,7 +117,7 @@ progress_text() {
         printf 'longer than the %s that were expected' "$(duration "$estimate")"
     fi
     crates=$(count_lines '^ *(Compiling|Checking) ' "$log")
-    tests=$(count_lines '^test .* \.\.\. ' "$log")
+    tests=$(count_lines '^test .* \.\.\. |^ +(TRY [0-9]+ )?(PASS|LEAK) \[' "$log")
     if ((tests > 0)); then
         printf ' (%d done)' "$tests"
     elif ((crates > 0)); then
@@ -171,9 +172,15 @@ stop_group() {
 
 # --- What tests and lints say -------------------------------------------------------------------
 
-# sum_of passed|failed LOG: over every "test result:" line of cargo.
+# sum_of passed|failed LOG: over the summaries of nextest and the "test result:" lines of the
+# harness. nextest indents those of the tests that it runs. What has run and not passed has failed.
 sum_of() {
-    awk -v what="$1;" '/^test result: / { for (i = 2; i <= NF; i++) if ($i == what) sum += $(i - 1) }
+    awk -v what="$1" '
+        /^test result: / { for (i = 2; i <= NF; i++) if ($i == what ";") sum += $(i - 1) }
+        /^ +Summary \[.* tests? run: / {
+            for (i = 2; $i != "run:"; i++);
+            sum += what == "passed" ? $(i + 1) : $(i - 2) - $(i + 1)
+        }
         END { print sum + 0 }' "$2"
 }
 
@@ -182,12 +189,16 @@ failed_of() {
     awk '/^failures:$/ { listed = 1; next }
         /^test result: |^---- / { listed = 0 }
         listed && /^    [^ ]+$/ { print $1 }
-        /^test .*: no end within [0-9]+ s: / { sub(/:$/, "", $2); print $2 }' "$1" | sort --unique
+        /^ +Summary \[/ { final = 1; next }
+        final && /^ +[A-Z][A-Z0-9 +-]* \[/ { print $NF }' "$1" | sort --unique
 }
+
+# retried_of LOG: the names of tests that have passed only at a retry, a line each.
+retried_of() { awk '/^ +FLAKY [0-9]+\/[0-9]+ \[/ { print $NF }' "$1" | sort --unique; }
 
 # panics_of LOG: where and why tests have panicked, the first lines of each message.
 panics_of() {
-    awk '/^thread .* panicked at / { left = 6; print "" }
+    awk '/^ *thread .* panicked at / { left = 6; print "" }
         left > 0 { print substr($0, 1, 400); left-- }' "$1"
 }
 
@@ -325,10 +336,16 @@ compile_with_lints() {
     export RUSTC_WORKSPACE_WRAPPER
 }
 
-# Unit tests that simulate, and compute for up to minutes.
-# shellcheck disable=SC2034 # For scripts/test and scripts/test-long.
-readonly SIMULATIONS=(cluster::raft::simulation cluster::gathering cluster::worlds
-    app::hydra::detector onion::publisher)
+# Installs cargo-nextest, which runs the tests, where it is missing or too old for our configuration.
+ensure_nextest() {
+    local log status=0
+    if (cd "$REPO" && cargo nextest show-config version) >/dev/null 2>&1; then return 0; fi
+    log=$(mktemp --tmpdir rustbalance-nextest.XXXXXX)
+    run_step "cargo install cargo-nextest" 600 "$log" \
+        cargo install --debug --locked "cargo-nextest@$NEXTEST_VERSION" || status=$?
+    if ((status == 0)); then rm --force "$log"; fi
+    return "$status"
+}
 
 # The folder that cargo builds into.
 target_dir() {

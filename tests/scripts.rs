@@ -2,7 +2,7 @@
 //! warnings fail. Only the standard library is used, so that `scripts/test` need not build anything
 //! for it.
 
-#[path = "support/hanging.rs"]
+#[path = "scripts/hanging.rs"]
 mod hanging;
 
 use std::io::Read as _;
@@ -29,32 +29,51 @@ fn bash(directory: &Path, commands: &str) -> (bool, String) {
     (status.success(), String::from_utf8(text).expect("UTF-8"))
 }
 
-#[test]
-fn a_test_that_hangs_is_ended_by_its_name_and_the_others_run() {
-    let directory = Directory::new("hanging");
-    let answer = run(directory.path(), 5, &["--test-threads=1"]);
+/// What scripts/test reads from this output: tests passed and failed, the names of those that have
+/// failed, of those that have needed a retry, and why some were skipped.
+fn read(directory: &Directory, out: &str) -> String {
+    std::fs::write(directory.path().join("log"), out).expect("it is writable");
+    let commands = "echo $(sum_of passed log) $(sum_of failed log) \\
+        / $(failed_of log) / $(retried_of log) / $(reasons_of SKIPPED log)";
+    let (worked, said) = bash(directory.path(), commands);
+    assert!(worked, "{said}");
+    said.trim().to_owned()
+}
+
+/// Run all tests of the small program, so many at a time.
+fn one_hangs(threads: &str) {
+    let directory = Directory::new(&format!("hanging-{threads}"));
+    let answer = run(directory.path(), &["--test-threads", threads]);
     let out = &answer.out;
-    assert_eq!(answer.code, Some(101), "{out}");
+    assert_eq!(answer.code, Some(100), "{out}");
     assert_eq!(answer.child_runs, Some(false), "what it had started is ended with it");
-    assert!(out.contains("test b_hangs: no end within 5 s"), "{out}");
+    assert!(out.lines().any(|line| line.contains("TIMEOUT") && line.ends_with("b_hangs")), "{out}");
     for line in ["test a_passes ... ok", "test c_passes ... ok", "test e_panics - should panic"] {
         assert_eq!(out.matches(line).count(), 1, "{line}: {out}");
     }
-    assert!(out.contains("as it is told"), "what a failed test says is told: {out}");
-    let sums = "printf '%s %s\n' \"$(sum_of passed log)\" \"$(sum_of failed log)\"";
-    std::fs::write(directory.path().join("log"), out).expect("it is writable");
-    assert_eq!(bash(directory.path(), sums), (true, "3 2\n".to_owned()), "{out}");
-    let (_, names) = bash(directory.path(), "failed_of log; panics_of log");
-    assert!(names.starts_with("b_hangs\nd_fails\n"), "{names}");
-    assert!(names.contains("panicked at") && names.contains("as it is told"), "{names}");
+    assert_eq!(out.matches("test d_fails ... FAILED").count(), 1, "it has no retry: {out}");
+    let expected = "5 2 / b_hangs d_fails / f_fails_once / as it is asked";
+    assert_eq!(read(&directory, out), expected, "{out}");
+    let (_, panics) = bash(directory.path(), "panics_of log");
+    assert!(panics.contains("panicked at") && panics.contains("as it is told"), "{panics}");
+}
+
+#[test]
+fn a_test_that_hangs_is_ended_by_its_name_and_the_others_run() {
+    one_hangs("1");
+}
+
+#[test]
+fn a_test_that_hangs_beside_others_is_ended_by_its_name() {
+    one_hangs("2");
 }
 
 #[test]
 fn without_a_test_that_hangs_nothing_is_changed() {
     let directory = Directory::new("not-hanging");
-    let answer = run(directory.path(), 60, &["--test-threads=1", "--skip=d_fails", "_passes"]);
+    let answer = run(directory.path(), &["_passes"]);
     assert_eq!(answer.code, Some(0), "{}", answer.out);
-    assert!(answer.out.contains("test result: ok. 2 passed; 0 failed"), "{}", answer.out);
+    assert_eq!(read(&directory, &answer.out), "2 0 / / /", "{}", answer.out);
 }
 
 #[test]

@@ -19,7 +19,6 @@ mod peers;
 mod relays;
 mod remotes;
 mod rotation;
-mod scripts;
 mod soak;
 mod turbo;
 mod upgrades;

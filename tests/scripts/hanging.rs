@@ -1,5 +1,5 @@
-//! A small test program in which a test hangs, run by `scripts/test-program`. Only the standard
-//! library is used.
+//! A small test program in which a test hangs, run by nextest with our default settings. Only the
+//! standard library is used.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -33,38 +33,64 @@ fn d_fails() {
 fn e_panics() {
     panic!("as it shall");
 }
+
+#[test]
+fn f_fails_once() {
+    assert_eq!(std::env::var("NEXTEST_ATTEMPT").expect("it is set"), "2");
+}
+
+#[test]
+fn g_skips() {
+    eprintln!("SKIPPED: as it is asked [g_skips]");
+}
 "#;
 
-/// What the program said by way of the script.
+/// What the program said by way of nextest.
 pub struct Answer {
     /// Its exit code.
     pub code: Option<i32>,
-    /// Its standard output.
+    /// Its output.
     pub out: String,
     /// Whether the process that the test had started is still there, if it was begun.
     pub child_runs: Option<bool>,
 }
 
-/// Compile it in `directory`, and run it with this limit for a test.
-pub fn run(directory: &Path, seconds_max: u32, arguments: &[&str]) -> Answer {
-    let (source, program) = (directory.join("hanging.rs"), directory.join("hanging"));
-    std::fs::write(&source, SOURCE).expect("the directory is writable");
-    let mut rustc = Command::new("rustc");
-    rustc.args(["--edition", "2024", "--test", "-o"]).arg(&program).arg(&source);
-    assert!(rustc.status().expect("there is a compiler").success());
+/// Our settings for all tests, with a limit of six seconds, and a retry for one test.
+fn settings() -> String {
+    let ours = std::fs::read_to_string(root().join(".config/nextest.toml")).expect("it is there");
+    let (general, _) = ours.split_once("[test-groups]").expect("what names tests follows");
+    let lines = general.lines().filter(|line| !line.starts_with("default-filter"));
+    let general = lines.collect::<Vec<_>>().join("\n").replace("\"60s\"", "\"3s\"");
+    general + "\n[[profile.default.overrides]]\nfilter = 'test(f_fails_once)'\nretries = 1\n"
+}
+
+/// Compile it in `directory`, and run it.
+pub fn run(directory: &Path, arguments: &[&str]) -> Answer {
+    let package = "[package]\nname = 'hanging'\nedition = '2024'\n[workspace]\n\
+                   [lib]\npath = 'hanging.rs'\n";
+    let settings = settings();
+    for (name, text) in [("Cargo.toml", package), ("hanging.rs", SOURCE), ("n.toml", &settings)] {
+        std::fs::write(directory.join(name), text).expect("the directory is writable");
+    }
     let child_file = directory.join("child");
-    let output = Command::new(root().join("scripts/test-program"))
-        .arg(seconds_max.to_string())
-        .arg(&program)
+    let mut cargo = Command::new("cargo");
+    for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("NEXTEST")) {
+        cargo.env_remove(name);
+    }
+    let output = cargo
+        .args(["nextest", "run", "--offline", "--config-file=n.toml", "--profile=logged"])
+        .args(["--color=never", "--target-dir=target"])
         .args(arguments)
+        .current_dir(directory)
+        .env_remove("RUSTC_WORKSPACE_WRAPPER")
         .env("CHILD_FILE", &child_file)
         .output()
-        .expect("the script is there");
+        .expect("there is cargo");
     let child_runs = std::fs::read_to_string(child_file).ok().map(|child| {
         let command = std::fs::read(Path::new("/proc").join(child).join("cmdline"));
         command.is_ok_and(|command| command.starts_with(b"tail"))
     });
-    let out = String::from_utf8(output.stdout).expect("UTF-8");
+    let out = String::from_utf8([output.stdout, output.stderr].concat()).expect("UTF-8");
     Answer { code: output.status.code(), out, child_runs }
 }
 
