@@ -12,7 +12,7 @@ use anyhow::{Context as _, Result, bail};
 use sha2::{Digest as _, Sha256};
 
 use crate::control::{Control, ControlAddress};
-use crate::node::{self, Side};
+use crate::node;
 use crate::socks;
 pub use crate::socks::{SocksAddress, Stream};
 use crate::wait::{free_port, wait_until};
@@ -20,6 +20,10 @@ use crate::{Lab, Relay};
 
 /// How long one request may take, unless said otherwise.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The line of a torrc for a client with the public network's patience. There a client learns a
+/// circuit build timeout of about 1 s, and leaves its rendezvous point 4 s after its introduction.
+pub const IMPATIENT: &str = "CircuitBuildTimeout 1\n";
 
 /// Between two rounds of [`Client::stirring`].
 const STIRRING_PAUSE: Duration = Duration::from_secs(3);
@@ -114,8 +118,7 @@ impl Lab {
         node::write_torrc(&dir, &torrc)?;
         let mut progress = self.progress(&format!("client {name}"), 5);
         progress.tell("starting");
-        let namespaces = self.record().namespaces.as_ref();
-        let mut child = node::start(self.keeper(), namespaces, Side::Services, &dir)?;
+        let mut child = node::start(self.keeper(), self.command("tor"), &dir)?;
         node::wait_for_log(&dir, &mut child, "Bootstrapped 100%", 90)?;
         let client = Client { socks, control, pid: child.id(), timeout: REQUEST_TIMEOUT };
         // With part of the directory it could build circuits, but not find every HSDir: it would

@@ -16,12 +16,15 @@
 mod backend;
 pub mod client;
 pub mod control;
+mod far;
 mod keeper;
 mod log;
 pub mod measure;
 pub mod namespaces;
 mod network;
 mod node;
+mod parameters;
+mod path;
 pub mod peers;
 pub mod service;
 mod socks;
@@ -36,10 +39,12 @@ use serde::{Deserialize, Serialize};
 
 pub use self::backend::backend;
 pub use self::client::{Client, Response};
+pub use self::far::Far;
 use self::keeper::Keeper;
 pub use self::log::Log;
 use self::namespaces::Namespaces;
 pub use self::network::Relay;
+pub use self::path::{Latency, NetworkPath};
 pub use self::peers::{Frontend, Haproxy, Nginx, OnionBalance};
 pub use self::service::{OnionService, OnionServiceSpec};
 pub use self::wait::{Progress, free_port, require, skipped, skipped_in_part, wait_until};
@@ -72,7 +77,7 @@ pub struct LabOptions {
     /// Relays in one network namespace and all other processes in another, joined by veth, with the
     /// public network's DoS parameters in the consensus. Needs root.
     pub netns: bool,
-    /// Further parameters for the consensus.
+    /// Parameters for the consensus, besides or in place of the public network's.
     pub extra_params: Vec<(String, i64)>,
     /// Seconds between two consensuses; 20 by default. A time period is 24 times as long. With 300,
     /// the least for a client without `TestingTorNetwork`, the lab is up after some eight minutes.
@@ -110,6 +115,8 @@ pub struct Lab {
     counter: AtomicU32,
     /// Say less.
     quiet: bool,
+    /// The namespace of this handle's services, if they are far away ([`Lab::far`]).
+    far: Option<String>,
 }
 
 /// The file that [`Record`] is in.
@@ -137,7 +144,7 @@ impl Lab {
         let record = network::bring_up(&dir, &keeper, &options, namespaces)?;
         let text = serde_json::to_vec_pretty(&record)?;
         std::fs::write(dir.join(RECORD), text).context("cannot write the lab's record")?;
-        Ok(Lab { dir, record, keeper, counter: AtomicU32::new(0), quiet: options.quiet })
+        Ok(Lab { dir, record, keeper, counter: AtomicU32::new(0), quiet: options.quiet, far: None })
     }
 
     /// Use a lab that another process holds. Processes started through this handle end with the
@@ -147,9 +154,14 @@ impl Lab {
     /// When there is no lab in `dir`.
     pub fn attach(dir: &Path) -> Result<Lab> {
         let (dir, record) = read_record(dir)?;
-        let own = tempfile::Builder::new().prefix("user-").tempdir_in(&dir)?.keep();
+        Lab::below(&dir, record)
+    }
+
+    /// A handle with a directory of its own below `dir`, and a keeper of its own.
+    fn below(dir: &Path, record: Record) -> Result<Lab> {
+        let own = tempfile::Builder::new().prefix("user-").tempdir_in(dir)?.keep();
         let keeper = Keeper::start(&own, true)?;
-        Ok(Lab { dir: own, record, keeper, counter: AtomicU32::new(0), quiet: true })
+        Ok(Lab { dir: own, record, keeper, counter: AtomicU32::new(0), quiet: true, far: None })
     }
 
     /// Use a lab that another process holds; what is started through this handle ends with the lab.
@@ -159,7 +171,7 @@ impl Lab {
     pub fn join(dir: &Path) -> Result<Lab> {
         let (dir, record) = read_record(dir)?;
         let keeper = Keeper::of_another(&dir);
-        Ok(Lab { dir, record, keeper, counter: AtomicU32::new(0), quiet: true })
+        Ok(Lab { dir, record, keeper, counter: AtomicU32::new(0), quiet: true, far: None })
     }
 
     /// The lab that the caller's environment names in `RUSTBALANCE_LAB_DIR`, or a new one.
@@ -211,9 +223,10 @@ impl Lab {
 
     /// A command that runs where services run: in the service side's namespace, if there is one.
     pub fn command(&self, program: &str) -> Command {
-        match &self.record.namespaces {
-            Some(namespaces) => namespaces.service_command(program),
-            None => Command::new(program),
+        match (&self.far, &self.record.namespaces) {
+            (Some(far), _) => namespaces::inside(far, program),
+            (None, Some(namespaces)) => namespaces.service_command(program),
+            (None, None) => Command::new(program),
         }
     }
 

@@ -1,13 +1,15 @@
 //! `lab`: a private Tor network for people and scripts.
 
 use std::io::Write as _;
+use std::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{Command, ExitCode, ExitStatus, Stdio};
 
 use anyhow::{Context as _, Result, bail};
 use clap::{Parser, Subcommand, ValueEnum};
-use rustbalance_lab::{Client, Lab, LabOptions, Size, client, wait_until};
+use nix::sys::signal::{SigSet, Signal};
+use rustbalance_lab::{Client, Lab, LabOptions, Latency, Size, client, wait_until};
 
 /// A private Tor network on this machine: authorities, relays, clients, services. Nothing leaves
 /// the machine, and `lab down` leaves nothing behind.
@@ -46,6 +48,9 @@ enum What {
     Client {
         /// Its name.
         name: String,
+        /// With the public network's patience: a circuit build timeout of 1 s.
+        #[arg(long)]
+        impatient: bool,
         /// Where the lab is.
         #[command(flatten)]
         place: Place,
@@ -67,6 +72,8 @@ enum What {
         #[command(flatten)]
         place: Place,
     },
+    /// Run a command far from the relays, in a network namespace; needs root
+    Far(FarArguments),
     /// Print the [arti] tables of a configuration for this network
     ArtiToml(Place),
     /// Print the consensus
@@ -113,6 +120,26 @@ struct Up {
     place: Place,
 }
 
+/// What `far` takes.
+#[derive(clap::Args)]
+struct FarArguments {
+    /// Milliseconds each way between the command and the relays
+    #[arg(long, default_value_t = 75)]
+    delay: u64,
+    /// Up to so many milliseconds more, at random
+    #[arg(long, default_value_t = 0)]
+    jitter: u64,
+    /// A backend on loopback that the command reaches without delay, IP:PORT
+    #[arg(long)]
+    reach: Vec<SocketAddr>,
+    /// Where the lab is.
+    #[command(flatten)]
+    place: Place,
+    /// The command; the relays that it has dialled go to standard error at its end
+    #[arg(last = true, required = true)]
+    command: Vec<String>,
+}
+
 impl Place {
     /// The directory.
     fn dir(&self) -> PathBuf {
@@ -155,8 +182,9 @@ fn run(what: &What) -> Result<ExitCode> {
             writeln!(out, "{} of {} relays run", running, lab.relays().len())?;
             writeln!(out, "{}", lab.dir().display())?;
         }
-        What::Client { name, place } => {
-            let client = Lab::join(&place.dir())?.client(name)?;
+        What::Client { name, impatient, place } => {
+            let torrc = if *impatient { client::IMPATIENT } else { "" };
+            let client = Lab::join(&place.dir())?.client_with(name, torrc)?;
             writeln!(out, "{}", socks_text(&client))?;
         }
         What::Curl { url, place } => {
@@ -173,6 +201,7 @@ fn run(what: &What) -> Result<ExitCode> {
         }
         What::ArtiToml(place) => write!(out, "{}", Lab::join(&place.dir())?.arti_toml())?,
         What::Consensus(place) => write!(out, "{}", Lab::join(&place.dir())?.consensus()?)?,
+        What::Far(far) => return run_far(far),
         What::Run { size, netns, command } => return run_in(size.size(), *netns, command),
     }
     Ok(ExitCode::SUCCESS)
@@ -234,7 +263,6 @@ fn bring_up(up: &Up) -> Result<()> {
 
 /// Hold a lab until SIGTERM or SIGINT.
 fn hold(up: &Up) -> Result<()> {
-    use nix::sys::signal::{SigSet, Signal};
     let mut ends = SigSet::empty();
     ends.add(Signal::SIGTERM);
     ends.add(Signal::SIGINT);
@@ -280,5 +308,28 @@ fn run_in(size: Size, netns: bool, command: &[String]) -> Result<ExitCode> {
         .status()
         .with_context(|| format!("cannot run {program}"))?;
     drop(lab);
-    Ok(ExitCode::from(u8::try_from(status.code().unwrap_or(1)).unwrap_or(1)))
+    Ok(exit_code(status))
+}
+
+/// Run a command far from the relays. The command decides when both end: this process takes no
+/// SIGINT or SIGTERM, which a terminal or a script sends to the whole process group.
+fn run_far(arguments: &FarArguments) -> Result<ExitCode> {
+    let (program, rest) = arguments.command.split_first().context("no command")?;
+    let latency = Latency::ms(arguments.delay, arguments.jitter);
+    // Before any thread starts.
+    SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT]).thread_block()?;
+    let (lab, far) = Lab::join(&arguments.place.dir())?.far(latency)?;
+    arguments.reach.iter().try_for_each(|backend| far.reach(*backend))?;
+    let mut command = lab.command("env");
+    let mut child = command.args(["--default-signal=INT,TERM", program]).args(rest).spawn()?;
+    // It may have ended already.
+    let _ = lab.keep(child.id());
+    let status = child.wait()?;
+    eprintln!("dialled: {}", Vec::from_iter(far.dialled()).join(" "));
+    Ok(exit_code(status))
+}
+
+/// End as a command has ended.
+fn exit_code(status: ExitStatus) -> ExitCode {
+    ExitCode::from(u8::try_from(status.code().unwrap_or(1)).unwrap_or(1))
 }

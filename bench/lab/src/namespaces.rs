@@ -31,7 +31,7 @@ pub struct Namespaces {
 static SERVICE_ADDRESSES: AtomicU32 = AtomicU32::new(0);
 
 /// Run `ip` with these arguments.
-fn ip(arguments: &str) -> Result<()> {
+pub(crate) fn ip(arguments: &str) -> Result<()> {
     let output = Command::new("ip")
         .args(arguments.split_whitespace())
         .output()
@@ -96,6 +96,11 @@ impl Namespaces {
         bail!("no address left in the service side's namespace")
     }
 
+    /// The name of the service side's namespace.
+    pub(crate) fn services(&self) -> &str {
+        &self.services
+    }
+
     /// A command in the relays' namespace.
     pub(crate) fn relay_command(&self, program: &str) -> Command {
         inside(&self.relays, program)
@@ -109,7 +114,7 @@ impl Namespaces {
 
 /// A command inside a namespace. `ip netns exec` replaces itself by the program, so the process
 /// number is the program's.
-fn inside(namespace: &str, program: &str) -> Command {
+pub(crate) fn inside(namespace: &str, program: &str) -> Command {
     let mut command = Command::new("ip");
     command.args(["netns", "exec", namespace, program]);
     command

@@ -13,7 +13,8 @@ use serde::{Deserialize, Serialize};
 use crate::control::{Control, ControlAddress};
 use crate::keeper::Keeper;
 use crate::namespaces::Namespaces;
-use crate::node::{self, Side};
+use crate::node;
+use crate::parameters::consensus_params;
 use crate::wait::{Progress, last_lines, wait_until};
 use crate::{LabOptions, Record};
 
@@ -61,6 +62,14 @@ impl Relay {
         command.contains(&*self.dir.to_string_lossy()).then_some(pid)
     }
 
+    /// A conversation with its control socket.
+    ///
+    /// # Errors
+    /// When it does not answer.
+    pub fn control(&self) -> Result<Control> {
+        Control::connect(&ControlAddress::Unix(self.dir.join(CONTROL)))
+    }
+
     /// Circuits that its DoS defence has refused since it started.
     ///
     /// # Errors
@@ -72,7 +81,7 @@ impl Relay {
             log.lines().filter(|line| line.contains(TELLS)).map(str::to_owned).collect()
         };
         let before = reports().len();
-        let mut tor = Control::connect(&ControlAddress::Unix(self.dir.join(CONTROL)))?;
+        let mut tor = self.control()?;
         tor.command("SIGNAL HEARTBEAT")?;
         let line = wait_until("the relay's report", 10, || reports().get(before).cloned())?;
         let (head, _) =
@@ -93,7 +102,7 @@ impl Relay {
             let (_, counters) = message.split_once("sent a destroy")?;
             counters.split_once("global counter is now ")?.1.trim().parse::<u64>().ok()
         };
-        let mut tor = Control::connect(&ControlAddress::Unix(self.dir.join(CONTROL)))?;
+        let mut tor = self.control()?;
         let least = tor.debug_messages(during)?.iter().filter_map(queued).min();
         least.with_context(|| format!("{} has sent no DESTROY", self.nickname))
     }
@@ -108,9 +117,14 @@ impl Relay {
 
     /// Start it again.
     pub(crate) fn start(&self, keeper: &Keeper, namespaces: Option<&Namespaces>) -> Result<()> {
-        let mut child = node::start(keeper, namespaces, Side::Relays, &self.dir)?;
+        let mut child = node::start(keeper, tor_of_relay(namespaces), &self.dir)?;
         node::wait_for_log(&self.dir, &mut child, "Bootstrapped 100%", 60)
     }
+}
+
+/// A tor that runs with the relays.
+fn tor_of_relay(namespaces: Option<&Namespaces>) -> Command {
+    namespaces.map_or_else(|| Command::new("tor"), |pair| pair.relay_command("tor"))
 }
 
 /// Make all nodes, start them, and wait until a consensus has them all.
@@ -131,7 +145,7 @@ pub(crate) fn bring_up(
     let mut children = Vec::new();
     for (relay, own) in relays.iter().zip(&own) {
         node::write_torrc(&relay.dir, &format!("{own}{dir_authorities}"))?;
-        children.push(node::start(keeper, namespaces.as_ref(), Side::Relays, &relay.dir)?);
+        children.push(node::start(keeper, tor_of_relay(namespaces.as_ref()), &relay.dir)?);
     }
     wait_for_consensus(&relays, options, &mut children, &mut progress)?;
     progress.done(&format!("{} relays in the consensus", relays.len()));
@@ -238,7 +252,9 @@ fn own_torrc(relay: &Relay, options: &LabOptions) -> String {
              V3AuthDistDelay 4\nAuthDirFastGuarantee 1KB\n",
             voting_seconds(options)
         );
-        let _ = writeln!(text, "ConsensusParams {}", consensus_params(options));
+        // A time period is 24 voting intervals.
+        let params = consensus_params(options, 24 * voting_seconds(options) / 60);
+        let _ = writeln!(text, "ConsensusParams {params}");
         let _ = writeln!(text, "V3BandwidthsFile {}", bandwidths(relay).display());
     }
     text
@@ -265,31 +281,6 @@ fn write_bandwidths(relays: &[Relay]) -> Result<()> {
 /// Seconds between two consensuses.
 fn voting_seconds(options: &LabOptions) -> u32 {
     options.voting_seconds.unwrap_or(20)
-}
-
-/// The consensus's parameters.
-fn consensus_params(options: &LabOptions) -> String {
-    // 24 voting intervals, in minutes: C tor derives the length of a time period from them on a
-    // testing network; arti reads it here, and so does a C tor client that is not told of the test.
-    let minutes = i64::from(24 * voting_seconds(options) / 60);
-    let mut params = vec![("hsdir_interval".to_owned(), minutes)];
-    if options.netns {
-        // The public network's; without them the guards' DoS defence would never act.
-        params.extend(
-            [
-                ("DoSCircuitCreationEnabled", 1),
-                ("DoSCircuitCreationMinConnections", 2),
-                ("DoSCircuitCreationRate", 2),
-                ("DoSCircuitCreationBurst", 60),
-                ("DoSConnectionEnabled", 1),
-                ("DoSConnectionMaxConcurrentCount", 50),
-            ]
-            .map(|(name, value)| (name.to_owned(), value)),
-        );
-    }
-    params.extend(options.extra_params.iter().cloned());
-    let one = |(name, value): &(String, i64)| format!("{name}={value}");
-    params.iter().map(one).collect::<Vec<_>>().join(" ")
 }
 
 /// Have each tor make its keys, and read what they are.
@@ -397,8 +388,6 @@ pub(crate) fn arti_toml(relays: &[Relay]) -> String {
         "[arti.tor_network]\nfallback_caches = [\n{caches}]\n\n\
          [arti.tor_network.authorities]\nv3idents = {idents:?}\nuploads = {dirs:?}\n\
          downloads = {dirs:?}\n\n\
-         [arti.address_filter]\nallow_local_addrs = true\n\n\
-         # arti learns a circuit timeout of about 10 ms on loopback, and bursts fail.\n\
-         [arti.override_net_params]\ncbtmintimeout = 2000\n"
+         [arti.address_filter]\nallow_local_addrs = true\n"
     )
 }

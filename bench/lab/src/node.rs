@@ -6,7 +6,6 @@ use std::process::{Child, Command, Stdio};
 use anyhow::{Context as _, Result, bail};
 
 use crate::keeper::Keeper;
-use crate::namespaces::Namespaces;
 use crate::wait::{last_lines, wait_until};
 
 /// What every node has in its torrc.
@@ -58,40 +57,11 @@ pub(crate) fn write_torrc(dir: &Path, own: &str) -> Result<PathBuf> {
     Ok(path)
 }
 
-/// On which side of the lab a process runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Side {
-    /// With the relays.
-    Relays,
-    /// With clients and services.
-    Services,
-}
-
-/// A command for `program` on one side.
-pub(crate) fn command(namespaces: Option<&Namespaces>, side: Side, program: &str) -> Command {
-    match (namespaces, side) {
-        (None, _) => Command::new(program),
-        (Some(namespaces), Side::Relays) => namespaces.relay_command(program),
-        (Some(namespaces), Side::Services) => namespaces.service_command(program),
-    }
-}
-
-/// Start the tor whose torrc is in `dir`.
-pub(crate) fn start(
-    keeper: &Keeper,
-    namespaces: Option<&Namespaces>,
-    side: Side,
-    dir: &Path,
-) -> Result<Child> {
+/// Start a `tor` with the torrc in `dir`.
+pub(crate) fn start(keeper: &Keeper, mut tor: Command, dir: &Path) -> Result<Child> {
     let _ = std::fs::remove_file(log(dir));
-    keeper.spawn(
-        command(namespaces, side, "tor")
-            .arg("-f")
-            .arg(dir.join("torrc"))
-            .arg("--quiet")
-            .stdout(Stdio::null())
-            .stderr(Stdio::null()),
-    )
+    tor.arg("-f").arg(dir.join("torrc")).arg("--quiet");
+    keeper.spawn(tor.stdout(Stdio::null()).stderr(Stdio::null()))
 }
 
 /// Wait until the node's log has `text`.

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result};
 
 use crate::client::fresh_user;
 use crate::measure::has_ended;
-use crate::node::{self, Side};
+use crate::node;
 use crate::wait::wait_until;
 use crate::{Client, Lab, free_port};
 
@@ -57,7 +57,7 @@ impl Lab {
             "SocksPort 0\nControlPort 127.0.0.1:{control_port}\nVanguardsLiteEnabled {}\n",
             u8::from(spec.vanguards_lite)
         );
-        if let Some(namespaces) = &self.record().namespaces {
+        if let (Some(namespaces), None) = (&self.record().namespaces, &self.far) {
             let address = namespaces.add_service_address()?;
             torrc.push_str(&format!("OutboundBindAddress {address}\n"));
         }
@@ -67,8 +67,7 @@ impl Lab {
         }
         torrc.push_str(&format!("{}\n{}", spec.extra, self.record().dir_authorities));
         node::write_torrc(&dir, &torrc)?;
-        let namespaces = self.record().namespaces.as_ref();
-        let mut child = node::start(self.keeper(), namespaces, Side::Services, &dir)?;
+        let mut child = node::start(self.keeper(), self.command("tor"), &dir)?;
         node::wait_for_log(&dir, &mut child, "Bootstrapped 100%", 90)?;
         let hostname = std::fs::read_to_string(hs_dir.join("hostname"))
             .context("the service has no hostname")?;
@@ -98,8 +97,7 @@ impl Lab {
         // Else the first run's line that it is ready would be taken for this run's.
         let log = node::log(&dir);
         std::fs::rename(&log, log.with_extension("earlier.log"))?;
-        let namespaces = self.record().namespaces.as_ref();
-        let mut child = node::start(self.keeper(), namespaces, Side::Services, &dir)?;
+        let mut child = node::start(self.keeper(), self.command("tor"), &dir)?;
         node::wait_for_log(&dir, &mut child, "Bootstrapped 100%", 90)?;
         Ok(OnionService { pid: child.id(), control_port, ..service.clone() })
     }

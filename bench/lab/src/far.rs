@@ -1,0 +1,173 @@
+//! Puts services far from the relays, without netem.
+//!
+//! ```text
+//!   a namespace of its own                         where the lab's services run otherwise
+//!   service --> a relay's address, on loopback --[ NetworkPath ]--> the relay
+//!           --> a backend's address            --------------------> the backend
+//! ```
+//!
+//! The namespace has no way out but these listeners, so [`Far`] knows every relay that was dialled.
+//! It needs root.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::os::fd::AsRawFd as _;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use anyhow::{Context as _, Result, anyhow};
+use nix::sched::{CloneFlags, setns};
+use nix::sys::socket;
+use rand::RngExt as _;
+
+use crate::namespaces::ip;
+use crate::path::{Latency, NetworkPath};
+use crate::{Lab, Relay, require};
+
+/// The way between the relays and the services of one namespace. Dropping it cuts them off.
+#[derive(Debug)]
+pub struct Far {
+    /// The namespace of the services.
+    namespace: String,
+    /// The namespace from which relays and backends are reached; `None` for the caller's.
+    outside: Option<String>,
+    /// What all links go over.
+    path: NetworkPath,
+    /// The listeners' threads write it.
+    links: Arc<Mutex<Links>>,
+    /// The listeners in the namespace.
+    listeners: Mutex<Vec<TcpListener>>,
+}
+
+/// The links to relays.
+#[derive(Debug, Default)]
+struct Links {
+    /// Each connection so far, with its relay's nickname.
+    dialled: Vec<(String, TcpStream)>,
+    /// Nicknames of the relays that cannot be reached.
+    blocked: BTreeSet<String>,
+}
+
+impl Lab {
+    /// A handle whose [`Lab::command`] and [`Lab::onion_service`] run far from the relays, and the
+    /// way in between. Start clients and backends through this handle, not through the new one.
+    ///
+    /// # Errors
+    /// When no network namespace can be made.
+    pub fn far(&self, latency: Latency) -> Result<(Lab, Far)> {
+        require(&["ip"])?;
+        let namespace = format!("rblab{}f", rand::rng().random_range(0..1_000_000));
+        let mut lab = Lab::below(self.dir(), self.record().clone())?;
+        ip(&format!("netns add {namespace}"))?;
+        // The keeper that ends first removes the other's directory.
+        for keeper in [lab.keeper(), self.keeper()] {
+            keeper.undo(&format!("ip netns delete {namespace}"))?;
+        }
+        ip(&format!("-n {namespace} link set lo up"))?;
+        lab.far = Some(namespace.clone());
+        let outside = self.record().namespaces.as_ref().map(|pair| pair.services().to_owned());
+        let (links, listeners) = Default::default();
+        let far = Far { namespace, outside, path: NetworkPath::new(latency), links, listeners };
+        self.relays().iter().try_for_each(|relay| far.lead_to(relay))?;
+        Ok((lab, far))
+    }
+}
+
+impl Far {
+    /// The name of the services' namespace, for `ip netns exec`.
+    pub fn namespace(&self) -> &str {
+        &self.namespace
+    }
+
+    /// Change the latency of all links, open ones included.
+    pub fn set(&self, latency: Latency) {
+        self.path.set(latency);
+    }
+
+    /// Let the services reach a backend on loopback, without delay.
+    ///
+    /// # Errors
+    /// When the address is in use in the namespace.
+    pub fn reach(&self, backend: SocketAddr) -> Result<()> {
+        self.listen(backend, NetworkPath::default(), |_| true)
+    }
+
+    /// Nicknames of the relays that the services have dialled so far.
+    pub fn dialled(&self) -> BTreeSet<String> {
+        lock(&self.links).dialled.iter().map(|(relay, _)| relay.clone()).collect()
+    }
+
+    /// Close the links to a relay, and each new one: for these services the relay is gone.
+    pub fn block(&self, nickname: &str) {
+        let mut links = lock(&self.links);
+        links.blocked.insert(nickname.to_owned());
+        for (_, link) in links.dialled.iter().filter(|(relay, _)| relay == nickname) {
+            // It may have closed already.
+            let _ = link.shutdown(Shutdown::Both);
+        }
+    }
+
+    /// Give the namespace a relay's address, and lead its ORPort to the relay.
+    fn lead_to(&self, relay: &Relay) -> Result<()> {
+        ip(&format!("-n {} address add {}/32 dev lo", self.namespace, relay.address))?;
+        let (links, nickname) = (Arc::clone(&self.links), relay.nickname.clone());
+        self.listen(relay.or_address().parse()?, self.path.clone(), move |link| {
+            let mut links = lock(&links);
+            links.dialled.extend(link.try_clone().map(|link| (nickname.clone(), link)));
+            !links.blocked.contains(&nickname)
+        })
+    }
+
+    /// Lead the connections to an address in the namespace that `admit` accepts over `path` to the
+    /// same address outside.
+    fn listen(
+        &self,
+        address: SocketAddr,
+        path: NetworkPath,
+        admit: impl Fn(&TcpStream) -> bool + Send + 'static,
+    ) -> Result<()> {
+        // A socket stays in the namespace in which it was made.
+        let bind = || enter(&self.namespace).and_then(|()| Ok(TcpListener::bind(address)?));
+        let listener = std::thread::scope(|scope| scope.spawn(bind).join());
+        let listener = listener.map_err(|_| anyhow!("a thread of the lab has panicked"))?;
+        let listener = listener.with_context(|| format!("cannot listen on {address}"))?;
+        lock(&self.listeners).push(listener.try_clone()?);
+        let outside = self.outside.clone();
+        std::thread::spawn(move || -> Result<()> {
+            outside.as_deref().map_or(Ok(()), enter)?;
+            for near in listener.incoming().map_while(Result::ok) {
+                let connect = || {
+                    // The round trip of TCP's handshake.
+                    std::thread::sleep(2 * path.latency().delay);
+                    path.join(&near, &TcpStream::connect(address)?)
+                };
+                if !admit(&near) || connect().is_err() {
+                    let _ = near.shutdown(Shutdown::Both);
+                }
+            }
+            Ok(())
+        });
+        Ok(())
+    }
+}
+
+impl Drop for Far {
+    fn drop(&mut self) {
+        // The threads that accept end with an error.
+        for listener in lock(&self.listeners).iter() {
+            let _ = socket::shutdown(listener.as_raw_fd(), socket::Shutdown::Both);
+        }
+        self.dialled().iter().for_each(|relay| self.block(relay));
+    }
+}
+
+/// Move the calling thread into a network namespace of `ip netns`.
+fn enter(namespace: &str) -> Result<()> {
+    let file = File::open(format!("/run/netns/{namespace}"))?;
+    setns(file, CloneFlags::CLONE_NEWNET).with_context(|| format!("cannot enter {namespace}"))
+}
+
+/// Lock what no panic leaves half changed.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
