@@ -28,7 +28,7 @@ use self::bench::{Bench, C_TORS, Level};
 use self::site::Site;
 use self::subject::{Kind, Subject};
 use self::suites::{
-    self as suite, bytes, clients, dashboards, flood, hydra, memory, moves, nodes, rendezvous,
+    self as suite, bytes, clients, dashboards, far, flood, hydra, memory, moves, nodes, rendezvous,
     scale, start, tuning,
 };
 
@@ -36,7 +36,7 @@ use self::suites::{
 ///
 /// Brings a private Tor network up on this machine, lets the subjects take turns, and writes raw
 /// data (JSON lines), a report and pictures to a new directory. Nothing touches the public Tor
-/// network. Without SUITE all suites run; with --quick all but the last six.
+/// network. Without SUITE all suites run; with --quick all but the last seven.
 #[derive(Parser)]
 #[command(
     name = "bench/run",
@@ -92,6 +92,8 @@ enum Suite {
     Start,
     /// A mix that holds the model of costs to account, and what it predicts
     Scale,
+    /// First byte and download of a service that is 75 ms from its guards; as root
+    Far,
     /// From listeners to backends without Tor, beside HAProxy and nginx
     Plane,
     /// What ten open dashboards and a scraper take from the clients
@@ -117,6 +119,7 @@ impl Suite {
             Suite::Flood => flood::NAME,
             Suite::Start => start::NAME,
             Suite::Scale => scale::NAME,
+            Suite::Far => far::NAME,
             Suite::Plane => suite::plane::NAME,
             Suite::Dashboards => dashboards::NAME,
             Suite::Nodes => nodes::NAME,
@@ -136,6 +139,7 @@ impl Suite {
             Suite::Flood => flood::steps(level),
             Suite::Start => start::steps(level),
             Suite::Scale => rounds,
+            Suite::Far => far::steps(rounds),
             Suite::Plane => suite::plane::steps(level),
             Suite::Dashboards => dashboards::steps(rounds),
             Suite::Nodes | Suite::Hydra => nodes::steps(rounds),
@@ -195,6 +199,7 @@ fn run(arguments: &Arguments) -> Result<bool> {
         // Each of these takes minutes of a quarter of an hour, and few changes concern it.
         true if level == Level::Quick => {
             let left_out = [
+                Suite::Far,
                 Suite::Plane,
                 Suite::Dashboards,
                 Suite::Nodes,
@@ -247,6 +252,7 @@ fn run_suites(bench: &mut Bench, suites: &[Suite], rounds: usize, epoll: bool) -
             Suite::Start => start::run(bench)?,
             Suite::Memory => memory::run(bench)?,
             Suite::Clients => clients::run(bench)?,
+            Suite::Far => far::run(bench, rounds)?,
             Suite::Plane => suite::plane::run(bench)?,
             Suite::Dashboards => dashboards::run(bench, rounds)?,
             Suite::Nodes => nodes::run(bench, rounds)?,
@@ -281,6 +287,7 @@ fn run_suites(bench: &mut Bench, suites: &[Suite], rounds: usize, epoll: bool) -
             | Suite::Nodes
             | Suite::Hydra
             | Suite::Moves
+            | Suite::Far
             | Suite::Plane
             | Suite::Dashboards
             | Suite::Tuning => {}

@@ -3,6 +3,7 @@
 pub mod bytes;
 pub mod clients;
 pub mod dashboards;
+pub mod far;
 pub mod flood;
 pub mod hydra;
 pub mod memory;
