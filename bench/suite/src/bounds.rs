@@ -10,7 +10,9 @@ use anyhow::{Context as _, Result};
 use crate::bench::{C_TOR, C_TORS};
 use crate::sample::{Sample, Summary, summary};
 use crate::subject::Kind;
-use crate::suites::{bytes, dashboards, hydra, memory, moves, nodes, plane, rendezvous, start};
+use crate::suites::{
+    bytes, dashboards, far, hydra, memory, moves, nodes, plane, rendezvous, start,
+};
 
 /// The file of bounds, from the root of the repository.
 pub const FILE: &str = "bench/bounds.txt";
@@ -102,6 +104,27 @@ fn rules_of_plane() -> [Rule; 5] {
     ]
 }
 
+/// How long clients wait for a service that is far from its guards.
+fn rules_of_far() -> [Rule; 3] {
+    fn ratio(samples: &[Sample], case: &str, figure: &str) -> Option<f64> {
+        to_c_tor(samples, far::NAME, case, &Kind::rustbalance(2), figure)
+    }
+    let suite = far::NAME;
+    [
+        Rule { name: "far.alone", suite, measure: |all| ratio(all, far::ALONE, far::FIRST_BYTE) },
+        Rule {
+            name: "far.together",
+            suite,
+            measure: |all| ratio(all, far::TOGETHER, far::FIRST_BYTE),
+        },
+        Rule {
+            name: "far.download",
+            suite,
+            measure: |all| ratio(all, far::DOWNLOAD, far::SPEED).map(f64::recip),
+        },
+    ]
+}
+
 /// How long clients may find the old introduction points, in the worst round.
 fn rules_of_moves() -> [Rule; 4] {
     fn worst(samples: &[Sample], case: &str, kind: &Kind) -> Option<f64> {
@@ -179,7 +202,8 @@ fn rules_beside() -> [Beside; 10] {
 
 /// Each bound's name and suite, and what was measured of it, if something was.
 fn measured(samples: &[Sample]) -> Vec<(&'static str, &'static str, Option<f64>)> {
-    let rules = rules_of_tor().into_iter().chain(rules_of_plane()).chain(rules_of_moves());
+    let rules = rules_of_tor().into_iter().chain(rules_of_far());
+    let rules = rules.chain(rules_of_plane()).chain(rules_of_moves());
     let rules = rules.map(|rule| (rule.name, rule.suite, (rule.measure)(samples)));
     let beside = rules_beside().into_iter();
     let beside = beside.map(|rule| (rule.name, rule.of.0, rule.measure(samples)));
