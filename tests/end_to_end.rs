@@ -28,6 +28,8 @@ mod exhaustion;
 mod faults;
 #[path = "end_to_end/filter.rs"]
 mod filter;
+#[path = "end_to_end/guards.rs"]
+mod guards;
 #[path = "end_to_end/hydra.rs"]
 mod hydra;
 #[path = "end_to_end/listeners.rs"]

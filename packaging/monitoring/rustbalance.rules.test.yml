@@ -21,6 +21,8 @@ tests:
       - {series: 'rustbalance_foreign_descriptors_total{service="main"}', values: '0x60'}
       - {series: 'rustbalance_network_trouble', values: '0x60'}
       - {series: 'rustbalance_link_circuits_refused_total', values: '5x60'}
+      - {series: 'rustbalance_guards_last_day', values: '6x60'}
+      - {series: 'rustbalance_stacks', values: '2x60'}
       - {series: 'rustbalance_clock_skew_seconds', values: '-0.5x60'}
       - {series: 'rustbalance_backend_state{service="main",port="80",backend="a",state="up"}', values: '1x60'}
       - {series: 'rustbalance_backend_state{service="main",port="80",backend="a",state="down"}', values: '0x60'}
@@ -137,6 +139,21 @@ tests:
             exp_annotations:
               summary: Another process publishes descriptors with the key of other
               runbook: docs/monitoring.md#rustbalancekeyalarm
+
+  - name: more guards in a day than a stack has primary ones
+    interval: 1m
+    input_series:
+      - {series: 'rustbalance_guards_last_day{instance="a"}', values: '2x2 4x8'}
+      - {series: 'rustbalance_stacks{instance="a"}', values: '1x10'}
+    alert_rule_test:
+      - {alertname: RustBalanceManyGuards, eval_time: 2m}
+      - alertname: RustBalanceManyGuards
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: 'a has used 4 guards in a day'
+              runbook: docs/monitoring.md#rustbalancemanyguards
 
   - name: no way into the Tor network, a guard that refuses, and a wrong clock
     interval: 1m

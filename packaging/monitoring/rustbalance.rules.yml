@@ -73,6 +73,15 @@ groups:
           summary: "A guard refuses circuits of {{ $labels.instance }}: clients wait longer"
           runbook: docs/monitoring.md#rustbalanceguardrefusescircuits
 
+      # A stack uses two of its three primary guards.
+      - alert: RustBalanceManyGuards
+        expr: rustbalance_guards_last_day > 3 * clamp_min(rustbalance_stacks, 1)
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has used {{ $value }} guards in a day"
+          runbook: docs/monitoring.md#rustbalancemanyguards
+
       - alert: RustBalanceClockSkew
         expr: abs(rustbalance_clock_skew_seconds) > 60
         for: 5m

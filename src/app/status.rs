@@ -76,6 +76,7 @@ fn network(cores: &Cores, bootstrap: &Bootstrap, stacks: &Stacks) -> NetworkStat
         bytes_in_total,
         bytes_out_total,
         creates_refused_total: up.map(|stack| stack.creates_refused_total()).sum(),
+        guards_last_day: cores.group.guards_last_day() as u64,
     }
 }
 
@@ -115,7 +116,7 @@ fn time_of_day(at: Instant) -> String {
 fn links(cores: &Cores, stacks: &Stacks) -> Vec<LinkStatus> {
     let records = cores.group.links();
     let guard = |record: &LinkRecord| {
-        let first = records.iter().find(|other| other.peer == record.peer);
+        let first = records.iter().find(|other| other.has_relay_of(record));
         first.map_or(record.number, |other| other.number)
     };
     let counted = |record: &LinkRecord| stacks.get(record.stack)?.circuits_on(record.number);

@@ -98,12 +98,12 @@ pub const POINT_BACKOFF_MS_MAX: u64 = 60_000;
 /// one cell.
 pub const POINT_CLOSE_GAP_MS: u64 = 30;
 
-/// Rendezvous that wait for a core. A client gives up after about a minute.
+/// Rendezvous that wait for a core; one more is refused.
 pub const RENDEZVOUS_WAITING_MAX: usize = 512;
 
 /// Rendezvous circuits that one core builds at the same time: 42 kB each, so 22 MB. A client that
-/// names a rendezvous point that never answers holds one of these slots for
-/// [`RENDEZVOUS_BUILD_MS_MAX`], or for [`super::RENDEZVOUS_SLOT_MS`] while newer ones wait.
+/// names a rendezvous point that never answers holds one of these slots, with two circuits, for up
+/// to [`RENDEZVOUS_BUILD_MS_MAX`], or for `RENDEZVOUS_SLOT_MS` while newer ones wait.
 pub const RENDEZVOUS_BUILDING_MAX: usize = 512;
 
 /// Rendezvous circuits open on one core: 42 kB each, so about 340 MB.

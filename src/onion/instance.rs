@@ -45,13 +45,12 @@ impl Instance {
     /// future closes the points as well; client circuits go on in tasks of their own.
     pub async fn run(self, serve: impl ServeStream, leaving: impl Future<Output = ()>) {
         let introductions = Backlog::new(&self.seat.counters);
-        let directory = self.pool.directory().as_ref();
         // After a restart of the core: what the run before had is gone.
         self.seat.set_keeps_points(false);
         self.seat.set_alive(true);
         tokio::join!(
             self.keep_points_while_wanted(&introductions, leaving),
-            introduction::run(&self.service, &self.seat, directory, &introductions),
+            introduction::run(&self.service, &self.seat, &self.pool, &introductions),
             rendezvous::run(&self.service, &self.seat, &self.pool, &serve),
         );
     }

@@ -25,6 +25,7 @@ use super::rendezvous::{RendezvousPoint, RendezvousRequest};
 use super::service::{Seat, Service};
 use super::session::ClientHandshake;
 use crate::base::counters::InstanceCounters;
+use crate::tor::stack::CircuitPool;
 
 /// Why an INTRODUCE2 led to nothing. All of these are counted. None but a panic is logged above
 /// debug, since any client of an introduction point can cause them at will.
@@ -42,7 +43,7 @@ pub(super) enum IntroductionError {
     /// It asks for a key type or a capability that we did not advertise.
     #[error("INTRODUCE2 asks for what we did not advertise")]
     Unsupported,
-    /// The rendezvous point's link specifiers are not usable.
+    /// No circuit could end at the rendezvous point.
     #[error("unusable rendezvous point")]
     BadTarget,
     /// No directory.
@@ -63,11 +64,13 @@ pub(super) enum IntroductionError {
 pub(super) async fn run(
     service: &Arc<Service>,
     seat: &Seat,
-    directory: &dyn NetDirProvider,
+    pool: &CircuitPool,
     introductions: &Backlog,
 ) {
-    let instance = seat.number();
-    let accept = |one: &Introduction| accept(service, instance, directory, one, Instant::now());
+    let (instance, directory) = (seat.number(), pool.directory().as_ref());
+    let accept = |one: &Introduction| {
+        accept(service, instance, directory, pool.allows_local_addrs(), one, Instant::now())
+    };
     take_all(introductions, &seat.counters, accept).await;
 }
 
@@ -113,11 +116,12 @@ fn accept(
     service: &Service,
     instance: usize,
     directory: &dyn NetDirProvider,
+    allows_local_addrs: bool,
     introduction: &Introduction,
     now: Instant,
 ) -> Result<(), IntroductionError> {
     use IntroductionError as E;
-    let Introduction { keys, message, .. } = introduction;
+    let Introduction { keys, message, arrived } = introduction;
     if !service.referrals.is_open() && service.overload.refuses() {
         return Err(E::NoMemory);
     }
@@ -144,12 +148,15 @@ fn accept(
     let netdir = directory.netdir(Timeliness::Timely).map_err(|_| E::NoDirectory)?;
     let specifiers = payload.link_specifiers().to_vec();
     let point = Box::new(RendezvousPoint { specifiers, ntor_key: *ntor_key });
-    point.target(&netdir).ok_or(E::BadTarget)?;
+    if !point.is_usable(&netdir, allows_local_addrs) {
+        return Err(E::BadTarget);
+    }
     let cookie = *payload.cookie();
     if !service.cookies.insert(cookie.into(), now) {
         return Err(E::CookieSeen);
     }
-    let request = RendezvousRequest { point, client, cookie, congestion_control, received: now };
+    let request =
+        RendezvousRequest { point, client, cookie, congestion_control, received: *arrived };
     if service.place(instance, request, has_memory) {
         return Ok(());
     }

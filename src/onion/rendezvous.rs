@@ -4,15 +4,19 @@
 //! circuits at a time ([`super::slots`] decides which are given up for newer requests), and keeps
 //! at most [`limits::RENDEZVOUS_OPEN_MAX`] open. See rend-spec-v3, sections 3.3 and 4.
 
+mod attempts;
+mod point;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tor_hscrypto::RendCookie;
+use tor_linkspec::OwnedCircTarget;
 use tor_linkspec::verbatim::VerbatimLinkSpecCircTarget;
-use tor_linkspec::{EncodedLinkSpec, OwnedCircTarget};
-use tor_llcrypto::pk::curve25519;
 use tor_netdir::{NetDir, Timeliness};
 
+use self::attempts::{BuildTimes, CircuitAttempts};
+pub(super) use self::point::RendezvousPoint;
 use super::service::{Seat, Service};
 use super::session::{ClientHandshake, RendezvousCircuit, ServeStream, Session};
 use super::slots::{Slot, Slots};
@@ -20,25 +24,6 @@ use crate::limits;
 use crate::runtime;
 use crate::tor::circuits::CircuitError;
 use crate::tor::stack::CircuitPool;
-use crate::tor::turns::Purpose;
-
-/// A rendezvous point, exactly as the client gave it.
-pub(super) struct RendezvousPoint {
-    /// Its link specifiers.
-    pub(super) specifiers: Vec<EncodedLinkSpec>,
-    /// Its key for circuits.
-    pub(super) ntor_key: curve25519::PublicKey,
-}
-
-impl RendezvousPoint {
-    /// The point as the end of a circuit; `None` if no circuit could end there.
-    pub(super) fn target(
-        &self,
-        netdir: &NetDir,
-    ) -> Option<VerbatimLinkSpecCircTarget<OwnedCircTarget>> {
-        netdir.circ_target_from_verbatim_linkspecs(&self.specifiers, &self.ntor_key).ok()
-    }
-}
 
 /// A client that waits at a rendezvous point. The core that decrypted the INTRODUCE2 makes it; the
 /// core it is handed to serves it.
@@ -51,7 +36,7 @@ pub(super) struct RendezvousRequest {
     pub(super) cookie: RendCookie,
     /// Whether the client asks for congestion control.
     pub(super) congestion_control: bool,
-    /// When the INTRODUCE2 was decrypted.
+    /// When the INTRODUCE2 arrived.
     pub(super) received: Instant,
 }
 
@@ -90,16 +75,29 @@ pub(super) async fn run(
 ) {
     let instance = seat.number();
     let slots = Slots::new(service.settings.rendezvous_building_max, &seat.counters);
+    let times = Arc::new(BuildTimes::new());
     loop {
-        let request = seat.rendezvous.recv().await;
+        let mut request = seat.rendezvous.recv().await;
         let (open, young) = (seat.counters.open_rendezvous(), seat.counters.young_rendezvous());
+        let is_rationed = slots.are_all_taken();
         let slot = slots.take().await;
+        // In the order of arrival each slot would go to a client that has left.
+        let in_order = Duration::from_millis(limits::INTRODUCTIONS_IN_ORDER_MS);
+        while is_rationed
+            && request.received.elapsed() > in_order
+            && let Some(newer) = seat.rendezvous.try_recv()
+        {
+            let dropped = std::mem::replace(&mut request, newer);
+            note_failed(service, seat, dropped.cookie, &RendezvousError::GivenUp);
+        }
+        let times = Arc::clone(&times);
         let (service, seat, pool, serve) =
             (Arc::clone(service), Arc::clone(seat), pool.clone(), serve.clone());
         runtime::spawn(async move {
-            let (cookie, received) = (request.cookie.into(), request.received);
+            let (cookie, received) = (request.cookie, request.received);
             let deadline = Duration::from_millis(limits::RENDEZVOUS_BUILD_MS_MAX);
-            let built = runtime::timeout(deadline, meet(&service, &pool, request, &slot)).await;
+            let met = meet(&service, &pool, request, &slot, &times);
+            let built = runtime::timeout(deadline, met).await;
             drop(slot);
             match built.unwrap_or(Err(RendezvousError::Timeout)) {
                 Ok(session) => {
@@ -107,22 +105,25 @@ pub(super) async fn run(
                     seat.counters.rendezvous_times.note(received.elapsed());
                     session.run(&seat, young, instance, &serve).await;
                 }
-                Err(error) => {
-                    seat.counters.note_rendezvous_failed();
-                    match &error {
-                        RendezvousError::Circuit(error) if error.is_braked() => {
-                            seat.counters.note_rendezvous_braked();
-                        }
-                        RendezvousError::GivenUp => seat.counters.note_rendezvous_given_up(),
-                        _ => {}
-                    }
-                    service.cookies.forget(&cookie);
-                    tracing::debug!(instance, "rendezvous: {error}");
-                }
+                Err(error) => note_failed(&service, &seat, cookie, &error),
             }
             drop(open);
         });
     }
+}
+
+/// Count a rendezvous that has failed. Its client may come again with the same cookie.
+fn note_failed(service: &Service, seat: &Seat, cookie: RendCookie, error: &RendezvousError) {
+    seat.counters.note_rendezvous_failed();
+    match error {
+        RendezvousError::Circuit(error) if error.is_braked() => {
+            seat.counters.note_rendezvous_braked();
+        }
+        RendezvousError::GivenUp => seat.counters.note_rendezvous_given_up(),
+        _ => {}
+    }
+    service.cookies.forget(&cookie.into());
+    tracing::debug!(instance = seat.number(), "rendezvous: {error}");
 }
 
 /// Build the circuit, add the client as its last hop, and tell the client.
@@ -131,6 +132,7 @@ async fn meet(
     pool: &CircuitPool,
     request: RendezvousRequest,
     slot: &Slot,
+    times: &BuildTimes,
 ) -> Result<Session, RendezvousError> {
     if request.received.elapsed() > Duration::from_millis(limits::RENDEZVOUS_WAIT_MS_MAX) {
         return Err(RendezvousError::TooLate);
@@ -138,7 +140,7 @@ async fn meet(
     let netdir = pool.directory().netdir(Timeliness::Timely).map_err(CircuitError::from)?;
     let target = request.point.target(&netdir).ok_or(RendezvousError::BadPoint)?;
     let circuit = tokio::select! {
-        circuit = build(pool, &netdir, &target, slot) => circuit?,
+        circuit = build(pool, &netdir, &target, request.received, slot, times) => circuit?,
         () = slot.given_up() => return Err(RendezvousError::GivenUp),
     };
     drop(netdir);
@@ -147,34 +149,37 @@ async fn meet(
     Ok(circuit.meet(client, congestion_control, cookie, streams_max).await?)
 }
 
-/// A circuit to the rendezvous point, tried as often as the consensus says
-/// (`hs_service_rendezvous_failures_max`).
+/// A circuit to the rendezvous point of a client whose introduction has `arrived`.
 async fn build(
     pool: &CircuitPool,
     netdir: &Arc<NetDir>,
     target: &VerbatimLinkSpecCircTarget<OwnedCircTarget>,
+    arrived: Instant,
     slot: &Slot,
+    times: &BuildTimes,
 ) -> Result<RendezvousCircuit, RendezvousError> {
-    let patience = Duration::from_millis(limits::RENDEZVOUS_ATTEMPT_MS_MAX);
-    let attempts_max: u32 = netdir.params().hs_service_rendezvous_failures_max.into();
-    let mut attempt = 1;
-    loop {
-        pool.turn(Purpose::Rendezvous).await.map_err(CircuitError::from)?;
-        let built = RendezvousCircuit::build(pool, netdir, target);
-        let error = match runtime::timeout(patience, built).await {
-            Ok(Ok(circuit)) => return Ok(circuit),
-            // Another attempt would use the same parameters.
-            Ok(Err(error @ CircuitError::Parameters)) => return Err(error.into()),
-            Ok(Err(error)) => RendezvousError::Circuit(error),
-            Err(_) => RendezvousError::Timeout,
-        };
-        if attempt >= attempts_max {
-            return Err(error);
+    let turn = || async move { Ok(pool.client_turn(arrived).await.map_err(CircuitError::from)?) };
+    let build = |number: u32| async move {
+        if number > 0 {
+            tracing::debug!(number, "another attempt at a rendezvous circuit");
+            slot.note_failed();
         }
-        tracing::debug!(attempt, "rendezvous circuit: {error}");
-        slot.note_failed();
-        attempt += 1;
-    }
+        let patience = Duration::from_millis(limits::RENDEZVOUS_ATTEMPT_MS_MAX);
+        let begun = Instant::now();
+        let built = runtime::timeout(patience, RendezvousCircuit::build(pool, netdir, target));
+        let circuit = built.await.map_err(|_| RendezvousError::Timeout)??;
+        times.note(begun.elapsed());
+        Ok(circuit)
+    };
+    let retries = netdir.params().hs_service_rendezvous_failures_max.into();
+    let is_refusal = |error: &RendezvousError| match error {
+        RendezvousError::Circuit(error) => error.is_refused(),
+        _ => false,
+    };
+    // In a box: the task lives on with the session.
+    let attempts =
+        CircuitAttempts { retries, late_after: times.late_after(), turn, build, is_refusal };
+    Box::pin(attempts.first_built()).await
 }
 
 impl Seat {

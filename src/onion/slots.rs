@@ -66,7 +66,7 @@ impl Drop for Slot {
 }
 
 impl Slot {
-    /// An attempt has failed: this place is among the first to be given up.
+    /// An attempt has failed, or is late: this place is among the first to be given up.
     pub(super) fn note_failed(&self) {
         self.taken.failed.store(true, Ordering::Relaxed);
         self.slots.failed.notify_one();
@@ -92,6 +92,11 @@ impl Slots {
     /// The taken places.
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<TakenSlot>>> {
         self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether [`Slots::take`] would have to wait.
+    pub(super) fn are_all_taken(&self) -> bool {
+        self.free.available_permits() == 0
     }
 
     /// Take a place as soon as one is free; while this waits, places are given up. One task at a

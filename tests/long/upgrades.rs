@@ -1,11 +1,14 @@
 //! New processes take over while a client fetches on fresh circuits: no request fails.
 
-use std::time::Duration;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
+use nix::sys::signal::{Signal, kill};
+use rustbalance_lab::client::{IMPATIENT, fresh_user};
 use rustbalance_lab::{Lab, Size, wait_until};
 
 use support::introducer::{Introducer, Meeting};
-use support::service::Spec;
+use support::service::{Service, Spec, echo, reaches, sum_of_instances};
 use support::upgrading;
 
 #[test]
@@ -36,4 +39,43 @@ fn an_upgrade_while_a_flooded_instance_is_out_loses_no_request() {
         .unwrap_or_else(|error| panic!("{error}: {}\n{}", flood.failure(), service.log()));
         flood
     });
+}
+
+/// Proves that nearly every circuit serves a client where an upgrade allows 1.4 circuits a second,
+/// and five clients come in a second that leave their rendezvous points after 4 s.
+#[test]
+fn the_circuits_of_an_upgrade_go_to_clients_that_still_wait() {
+    let lab = Lab::shared(Size::Small).expect("a lab can be had");
+    let spec =
+        Spec { backends: vec![echo()], top_lines: "drain_s = 300".into(), ..Spec::default() };
+    let service = Service::start(&lab, &spec);
+    let (onion, old) = (&service.onion, upgrading::serving(&service));
+    // The old process drains, and so keeps its links, for as long as this stream is open.
+    let holder = lab.client("holder").expect("a client starts");
+    let _held = holder.stream(onion, 80, &fresh_user()).expect("it serves");
+    service.signal(Signal::SIGUSR2);
+    let new = wait_until("a new process has published", 180, || {
+        let pid = upgrading::serving(&service).filter(|pid| Some(*pid) != old)?;
+        (service.service_status()["state"] == "ready").then_some(pid)
+    });
+    let new = new.unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    lab.keep(new.try_into().expect("pids are small")).expect("it runs");
+    let client = |name| lab.client_with(name, IMPATIENT).expect("a client starts");
+    let clients = ["a", "b", "c"].map(client).map(|one| one.with_timeout(Duration::from_secs(30)));
+    let (served, begun) = (AtomicU64::new(0), Instant::now());
+    let count = |name| sum_of_instances(&service.service_status(), name);
+    let (built, served) = std::thread::scope(|scope| {
+        for (turn, client) in (0..125).zip(clients.iter().cycle()) {
+            let due = begun + Duration::from_millis(200) * turn;
+            wait_until("its time", 1, || (Instant::now() >= due).then_some(())).expect("it comes");
+            scope.spawn(|| served.fetch_add(reaches(client, onion).into(), Ordering::Relaxed));
+        }
+        // Before the first client gives up for good.
+        (count("rendezvous_total"), served.load(Ordering::Relaxed))
+    });
+    let braked = count("rendezvous_braked_total");
+    kill(upgrading::process(new), Signal::SIGKILL).expect("it runs");
+    println!("{built} circuits, {served} clients served, {braked} introductions without a turn");
+    assert!(built >= 20 && braked >= 50, "circuits were not rationed: {built}, {braked}");
+    assert!(10 * served >= 9 * built, "{served} of {built}\n{}", service.log());
 }

@@ -440,3 +440,18 @@ fn little_locked_memory_leaves_cores_on_epoll_and_doctor_counts_their_rings() {
         assert!(strict.err.contains("limit of locked memory is 256 kB"), "{}", strict.err);
     }
 }
+
+#[test]
+fn daemons_that_would_bypass_the_outbound_proxy_are_refused() {
+    let tables = "[ctor]\ninstances = 1\nextra_torrc = \"more.torrc\"\n\
+                  [arti.channel]\noutbound_proxy = \"socks5://127.0.0.1:9\"\n";
+    let place = place("hello = true", tables);
+    let check = |torrc: &str| {
+        std::fs::write(place.path("more.torrc"), torrc).expect("the directory is writable");
+        place.rustbalance(&["check", "--config", "rustbalance.toml"])
+    };
+    let refused = check("# Socks5Proxy 127.0.0.1:9\n");
+    assert!(refused.code == 78 && refused.err.contains("outbound_proxy"), "{}", refused.err);
+    let accepted = check("socks5proxy 127.0.0.1:9\n");
+    assert_eq!(accepted.code, 0, "{}", accepted.err);
+}

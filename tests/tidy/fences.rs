@@ -53,7 +53,7 @@ const FENCES: &[Fence] = &[
             "crates/core/src/tor/load.rs",
             "crates/core/src/tor/skew.rs",
             "crates/core/src/tor/skew/",
-            "crates/core/src/tor/stack.rs",
+            "crates/core/src/tor/pool.rs",
             "crates/core/src/tor/visit.rs",
             "src/onion/session.rs",
             "src/onion/session/",
@@ -168,7 +168,7 @@ mod tests {
     #[test]
     fn inside_the_fence_and_our_own_names_are_no_finding() {
         assert_eq!(
-            findings("crates/core/src/tor/stack.rs", "use tor_proto::stream::DataStream;"),
+            findings("crates/core/src/tor/pool.rs", "use tor_proto::stream::DataStream;"),
             0
         );
         assert_eq!(

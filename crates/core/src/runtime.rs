@@ -20,6 +20,7 @@ mod cgroup;
 pub mod core;
 pub mod driver;
 pub mod executor;
+pub(crate) mod first_hop;
 pub mod kernel_socket;
 mod lag;
 pub mod link_stream;

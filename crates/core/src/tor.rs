@@ -8,9 +8,11 @@
 pub mod circuits;
 pub mod config;
 mod directory;
+mod guards;
 pub mod load;
 pub mod network;
 mod partition;
+mod pool;
 mod quota;
 mod sharing;
 mod skew;

@@ -72,3 +72,33 @@ fn a_wrong_value_is_refused_in_artis_words() {
     let errors = check("[vanguards]\nmode = \"some\"").expect_err("no such mode");
     assert!(errors[0].contains("vanguards.mode"), "{errors:?}");
 }
+
+#[test]
+fn a_key_that_would_have_no_effect_is_refused() {
+    for (text, named) in [
+        ("[stream_timeouts]\nconnect_timeout = \"5 s\"", "stream_timeouts"),
+        ("[address_filter]\nallow_resolving_local_addrs = true", "allow_resolving_local_addrs"),
+        ("[address_filter]\nallow_onion_addrs = false", "allow_onion_addrs"),
+        ("[path_rules]\nlong_lived_ports = [22]", "long_lived_ports"),
+        ("[bridges]\nenabled = true", "bridge"),
+        (
+            "[bridges]\nbridges = [\"192.0.2.1:443 0123456789ABCDEF0123456789ABCDEF01234567\"]",
+            "bridge",
+        ),
+        ("[[bridges.transports]]\nprotocols = [\"obfs4\"]", "transports"),
+        ("[override_net_params]\ncbtmintimeuot = 5", "cbtmintimeuot"),
+        ("[override_net_params]\ncbtmintimeout = 5\nDoSConnectionEnabled = 1", "DoSConnection"),
+    ] {
+        let errors = check(text).expect_err(text);
+        assert!(errors[0].contains(named), "{text}: {errors:?}");
+    }
+}
+
+#[test]
+fn the_password_of_a_proxy_is_in_no_error() {
+    for proxy in ["socks5://me:hunter2@[::1:9", "socks5://me:hunter2@127.0.0.1:9/path"] {
+        let errors = check(&format!("[channel]\noutbound_proxy = {proxy:?}")).expect_err(proxy);
+        let said = errors.concat();
+        assert!(said.contains("outbound_proxy") && !said.contains("hunter2"), "{said}");
+    }
+}

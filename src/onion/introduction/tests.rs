@@ -104,7 +104,7 @@ impl Served {
     fn accept_through(&self, point: &Arc<PointKeys>, body: &[u8]) -> Result<(), IntroductionError> {
         let message = parsed(body).expect("it is well-formed");
         let introduction = Introduction { keys: Arc::clone(point), message, arrived: self.now };
-        accept(&self.service, 0, &self.directory, &introduction, self.now)
+        accept(&self.service, 0, &self.directory, false, &introduction, self.now)
     }
 
     /// The next request that waits for the core.
@@ -264,7 +264,7 @@ fn a_panic_costs_one_introduction() {
     let accept = |one: &Introduction| {
         accepted.set(accepted.get() + 1);
         assert_ne!(accepted.get(), 2, "a fault");
-        accept(&served.service, 0, &served.directory, one, served.now)
+        accept(&served.service, 0, &served.directory, false, one, served.now)
     };
     let driver = crate::runtime::Driver::new().expect("a driver can be made");
     driver.block_on(async {

@@ -10,14 +10,13 @@ pub const POINT_TURNS_MAX: usize = 8192;
 pub const DESCRIPTOR_TURNS_MAX: usize = 2 * UPLOADS_AT_ONCE_MAX * SERVICES_MAX;
 
 /// Least time between the beginnings of two uploads, or of two looks, of all services together.
-/// Hundreds of circuits that begin together delay each other beyond the circuit build time-out, and
-/// arti then takes the guard for unreachable.
+/// Hundreds of circuits that begin together delay each other, and those of clients.
 pub const DESCRIPTOR_TURNS_APART_MS: u64 = 2;
 
 /// Looks at HSDirs and points wait behind all other requests, but one goes after this many turns.
 pub const TURNS_FOR_A_LOOK: u32 = 8;
 
-/// Rendezvous that wait for their turn. More could not get it within [`REFUSED_WAIT_MS_MAX`].
+/// Rendezvous that wait for their turn; one more drops the oldest.
 pub const RENDEZVOUS_TURNS_MAX: usize = 40;
 
 /// Circuits that a guard makes in a second for an address with two links or more
@@ -70,7 +69,7 @@ pub const NETWORK_LOOK_MS: u64 = 1_000;
 /// be away for months.
 pub const DIRECTORY_ATTEMPTS_MAX: u32 = u32::MAX;
 
-const _: () = assert!(RENDEZVOUS_TURNS_MAX as u64 * REFUSED_PAUSE_MS_MIN <= REFUSED_WAIT_MS_MAX);
+const _: () = assert!(RENDEZVOUS_TURNS_MAX as u64 * REFUSED_PAUSE_MS_MIN >= REFUSED_WAIT_MS_MAX);
 const _: () = assert!(2 * GUARD_CREATES_RESERVE <= GUARD_CREATES_BURST);
 // Both processes together ask for less than the guard allows.
 const _: () = assert!(

@@ -11,12 +11,13 @@ use std::cell::RefCell;
 use std::future::Future;
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
 use super::attempts::{Attempts, Record};
 use super::executor::{self, RunQueue};
+use super::first_hop::{FirstHop, GuardHistory};
 use super::lag::Lag;
-use super::ring;
+use super::{ring, time};
 
 /// Which core of a group: 0 is the control core, data core `n` is `n + 1`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -89,7 +90,7 @@ impl CoreHandle {
 pub struct LinkRecord {
     /// Stands for the relay's address without revealing it: links are numbered as they open.
     pub number: u64,
-    /// The relay's address. Never shown; tells links to one relay from links to several.
+    /// The relay's address, or that of the `outbound_proxy`. Never shown.
     pub peer: std::net::SocketAddr,
     /// Index of the core that polls the link now (as in [`CoreId`]).
     pub core: AtomicUsize,
@@ -101,6 +102,10 @@ pub struct LinkRecord {
     pub bytes_out: AtomicU64,
     /// Where its bytes are added when it has closed.
     closed: Arc<LinkBytes>,
+    /// What its relay has done as a first hop.
+    first_hop: Mutex<FirstHop>,
+    /// Where its relay is noted when it has closed.
+    guards: Arc<GuardHistory>,
 }
 
 impl Drop for LinkRecord {
@@ -108,6 +113,9 @@ impl Drop for LinkRecord {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         self.closed.received.fetch_add(read(&self.bytes_in), Ordering::Relaxed);
         self.closed.sent.fetch_add(read(&self.bytes_out), Ordering::Relaxed);
+        if let Some(guard) = self.first_hop().guard() {
+            self.guards.note_closed(guard, time::now());
+        }
     }
 }
 
@@ -125,6 +133,25 @@ impl LinkRecord {
     pub fn data_core(&self) -> Option<u16> {
         let index = u16::try_from(self.core.load(Ordering::Relaxed)).ok()?;
         CoreId(index).data_index()
+    }
+
+    /// Whether the other link leads to the same relay. Behind a proxy that is known only once both
+    /// have had a circuit.
+    pub fn has_relay_of(&self, other: &LinkRecord) -> bool {
+        match (self.first_hop().relay, other.first_hop().relay) {
+            (Some(one), Some(other)) => one == other,
+            _ => self.peer == other.peer,
+        }
+    }
+
+    /// What its relay has done as a first hop so far.
+    pub(crate) fn first_hop(&self) -> FirstHop {
+        *self.first_hop.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// See [`Self::first_hop`]; for the link's stream.
+    pub(super) fn set_first_hop(&self, first_hop: FirstHop) {
+        *self.first_hop.lock().unwrap_or_else(PoisonError::into_inner) = first_hop;
     }
 }
 
@@ -145,6 +172,8 @@ pub struct CoreGroup {
     links: RwLock<Vec<std::sync::Weak<LinkRecord>>>,
     /// Bytes of links that have closed.
     links_closed: Arc<LinkBytes>,
+    /// Guards of links that have closed.
+    guards: Arc<GuardHistory>,
     /// The most that [`CoreGroup::link_bytes`] has returned.
     links_told: LinkBytes,
     /// Numbers handed out to links so far.
@@ -303,6 +332,8 @@ impl CoreGroup {
             bytes_in: AtomicU64::new(0),
             bytes_out: AtomicU64::new(0),
             closed: Arc::clone(&self.links_closed),
+            first_hop: Mutex::default(),
+            guards: Arc::clone(&self.guards),
         });
         let mut links = self.links.write().unwrap_or_else(PoisonError::into_inner);
         links.retain(|link| link.strong_count() > 0);
@@ -324,6 +355,13 @@ impl CoreGroup {
     pub fn links(&self) -> Vec<Arc<LinkRecord>> {
         let links = self.links.read().unwrap_or_else(PoisonError::into_inner);
         links.iter().filter_map(std::sync::Weak::upgrade).collect()
+    }
+
+    /// How many different relays were asked to be the first hop of a circuit that leads further,
+    /// over links that were open in the last 24 hours.
+    pub fn guards_last_day(&self) -> usize {
+        let open = self.links().iter().filter_map(|link| link.first_hop().guard()).collect();
+        self.guards.count(open, time::now())
     }
 
     /// Bytes received and sent on all links so far, those that have closed included. Never fewer

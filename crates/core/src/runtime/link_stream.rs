@@ -18,6 +18,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use futures::io::{AsyncRead, AsyncWrite};
 use nix::sys::socket::setsockopt;
@@ -104,11 +105,15 @@ impl LinkStream {
                 LinkSocket::Tokio(socket.connect(peer).await?, current_core())
             }
         };
+        let options = match &socket {
+            LinkSocket::Tokio(socket, _) => socket2::SockRef::from(socket),
+            LinkSocket::Ring(socket) => socket2::SockRef::from(socket),
+        };
         // Cells are batched above this layer; flushed bytes shall leave at once.
-        match &socket {
-            LinkSocket::Tokio(socket, _) => socket.set_nodelay(true)?,
-            LinkSocket::Ring(socket) => socket2::SockRef::from(socket).set_tcp_nodelay(true)?,
-        }
+        options.set_tcp_nodelay(true)?;
+        // A link to a guard that has lost its network fails when arti gives the guard up. The
+        // kernel would keep it for a quarter of an hour, and arti would try it again and again.
+        options.set_tcp_user_timeout(Some(Duration::from_millis(limits::GUARD_ANSWER_MS_MAX)))?;
         Ok(LinkStream {
             socket: Some(socket),
             ahead: Box::default(),
@@ -116,6 +121,11 @@ impl LinkStream {
             end: 0,
             record: group.map(|group| group.record_link(peer)),
         })
+    }
+
+    /// What status shows of this link.
+    pub(super) fn record(&self) -> Option<Arc<LinkRecord>> {
+        self.record.clone()
     }
 
     /// The socket, on the calling core's driver.

@@ -11,7 +11,7 @@
 //! for the pinned arti version only; when it no longer does, the test
 //! `one_link_to_a_guard_and_reactors_where_they_belong` in `tests/end_to_end/serve.rs` fails.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
@@ -38,6 +38,7 @@ use super::executor;
 use super::link_stream::LinkStream;
 use super::time::{self, Sleep};
 
+mod creates;
 mod late_destroy;
 
 /// The runtime of the calling core.
@@ -59,6 +60,15 @@ fn spawn_kind(caller: &Location<'_>) -> Option<SpawnKind> {
 thread_local! {
     /// Whether the task that runs here builds a circuit.
     static IN_BUILD: Cell<bool> = const { Cell::new(false) };
+    /// The tasks that arti has spawned within [`without_spawning`].
+    static HELD_BACK: RefCell<Option<Vec<FutureObj<'static, ()>>>> = const { RefCell::new(None) };
+}
+
+/// Call arti, and return the tasks that it spawns meanwhile, for the caller to spawn.
+pub(crate) fn without_spawning<T>(call: impl FnOnce() -> T) -> (T, Vec<FutureObj<'static, ()>>) {
+    HELD_BACK.set(Some(Vec::new()));
+    let returned = call();
+    (returned, HELD_BACK.take().unwrap_or_default())
 }
 
 /// A task that builds a circuit. Of the two that tor-circmgr's `build.rs` starts for each circuit
@@ -85,6 +95,10 @@ impl Future for Build {
 impl Spawn for CoreRuntime {
     #[track_caller]
     fn spawn_obj(&self, future: FutureObj<'static, ()>) -> Result<(), SpawnError> {
+        if HELD_BACK.with_borrow(Option::is_some) {
+            HELD_BACK.with_borrow_mut(|held| held.get_or_insert_default().push(future));
+            return Ok(());
+        }
         let kind = spawn_kind(Location::caller());
         if kind == Some(SpawnKind::Circuit) && !IN_BUILD.get() {
             return spawned(Build(future));

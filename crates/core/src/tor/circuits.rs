@@ -86,6 +86,12 @@ impl CircuitError {
     pub fn is_braked(&self) -> bool {
         matches!(self, CircuitError::Launch(error) if matches!(**error, CircuitLaunchError::Braked))
     }
+
+    /// Whether the guard has refused the circuit, so that no other relay has seen it.
+    pub fn is_refused(&self) -> bool {
+        let CircuitError::Launch(error) = self else { return false };
+        matches!(&**error, CircuitLaunchError::Circuit(error) if super::load::is_refusal(error))
+    }
 }
 
 impl CircuitPool {

@@ -2,19 +2,31 @@
 //!
 //! Our defaults: the place of arti's state (`storage.*` belongs to the state directory and is
 //! refused); full vanguards unless another mode is set (arti's `auto` means lite even for
-//! services); no preemptive circuits, since there is no local client; and no limit to the attempts
-//! to get a directory.
+//! services); no preemptive circuits, since there is no local client; no limit to the attempts to
+//! get a directory; and no learned circuit timeout, by which arti would give up guards under load.
+//!
+//! Keys that only arti's SOCKS client reads are refused: each key that is accepted has its effect.
 
 use std::path::{Path, PathBuf};
 
 use arti_client::TorClientConfig;
+use tor_chanmgr::{ChannelConfig, ChannelConfigBuilder, ProxyProtocol};
 use tor_config::load::ResolutionResults;
 use tor_config::{ConfigurationSource, ConfigurationSources, sources::MustRead};
 use tor_hscrypto::pk::HsId;
+use tor_netdir::params::NetParameters;
 use tor_netdoc::doc::netstatus::NetParams;
 use tor_netdoc::types::policy::AddrPortPattern;
 
 use crate::limits;
+
+/// Keys and tables for streams to exits, which a service does not open.
+const WITHOUT_EFFECT: [&str; 4] = [
+    "stream_timeouts",
+    "address_filter.allow_onion_addrs",
+    "address_filter.allow_resolving_local_addrs",
+    "path_rules.long_lived_ports",
+];
 
 /// What is wrong with the `[arti]` tables.
 #[derive(Debug, thiserror::Error)]
@@ -60,6 +72,10 @@ pub struct ArtiSettings {
     config: TorClientConfig,
     /// Parameters that override the consensus's (testing networks).
     override_net_params: NetParams<i32>,
+    /// Padding and proxy of links (`channel`).
+    channel: ChannelConfig,
+    /// Whether circuits may end at private addresses (`address_filter.allow_local_addrs`).
+    allows_local_addrs: bool,
     /// Addresses that guards may have (`path_rules.reachable_addrs`).
     reachable: Vec<AddrPortPattern>,
     /// How much the queues of circuits and streams may hold (`system.memory`).
@@ -90,6 +106,16 @@ impl ArtiSettings {
                 errors.push(ArtiSettingsError::Ours { key: key.to_owned() });
             }
         }
+        errors.extend(without_effect(tables).map(|problem| ArtiSettingsError::Refused { problem }));
+        // arti would repeat the value in its error, with the password.
+        let proxy = written(tables, "channel.outbound_proxy").and_then(toml::Value::as_str);
+        if proxy.is_some_and(|url| !url.trim().is_empty() && url.parse::<ProxyProtocol>().is_err())
+        {
+            table.remove("channel");
+            let problem = "channel.outbound_proxy has to be socks5://, socks4:// or http://, then \
+                           USER:PASSWORD@ if needed, an IP address and a port";
+            errors.push(ArtiSettingsError::Refused { problem: problem.to_owned() });
+        }
         put_defaults(&mut table, state_dir);
         match resolve(&table) {
             Ok(settings) if errors.is_empty() => Ok(settings),
@@ -104,6 +130,16 @@ impl ArtiSettings {
     /// Addresses that guards may have, as the user restricted them.
     pub fn reachable(&self) -> &[AddrPortPattern] {
         &self.reachable
+    }
+
+    /// Padding and proxy of links.
+    pub(super) fn channel(&self) -> &ChannelConfig {
+        &self.channel
+    }
+
+    /// Whether circuits may end at private addresses.
+    pub(super) fn allows_local_addrs(&self) -> bool {
+        self.allows_local_addrs
     }
 
     /// The same, for a process that takes over from another: the other locks arti's state until it
@@ -169,6 +205,29 @@ impl ArtiSettings {
     }
 }
 
+/// What is wrong with each key that arti accepts and that would change nothing.
+fn without_effect(table: &toml::Table) -> impl Iterator<Item = String> {
+    let for_streams = WITHOUT_EFFECT.into_iter().filter(|key| written(table, key).is_some());
+    // arti ignores a parameter that it does not know, and has no list of those that it knows.
+    let with = |name: &str, value: i32| {
+        let params: NetParams<i32> = [(name, value)].into_iter().collect();
+        format!("{:?}", NetParameters::from_map(&params))
+    };
+    let params = written(table, "override_net_params").and_then(toml::Value::as_table);
+    let params = params.into_iter().flat_map(toml::Table::keys);
+    let unknown = params.filter(move |name| with(name, i32::MIN) == with(name, i32::MAX));
+    for_streams
+        .map(|key| format!("{key} is for a Tor client's streams, and has no effect here"))
+        .chain(unknown.map(|name| format!("override_net_params has {name:?}, which arti ignores")))
+}
+
+/// The value of a key with dots, if it is set.
+fn written<'table>(table: &'table toml::Table, key: &str) -> Option<&'table toml::Value> {
+    let mut steps = key.split('.');
+    let first = table.get(steps.next()?)?;
+    steps.try_fold(first, |value, step| value.get(step))
+}
+
 /// Set `table[path] = value` unless the user has set it.
 fn put_default(table: &mut toml::Table, path: &[&str], value: toml::Value) {
     let Some((key, above)) = path.split_last() else { return };
@@ -202,6 +261,10 @@ fn put_defaults(table: &mut toml::Table, state_dir: &Path) {
     put_default(table, &["preemptive_circuits", "disable_at_threshold"], 0.into());
     let no_ports = toml::Value::Array(Vec::new());
     put_default(table, &["preemptive_circuits", "initial_predicted_ports"], no_ports);
+    // Callers have deadlines of their own, which blame no guard: see `super::guards`.
+    let timeout = i64::try_from(limits::GUARD_ANSWER_MS_MAX).unwrap_or(i64::MAX);
+    put_default(table, &["override_net_params", "cbtdisabled"], 1.into());
+    put_default(table, &["override_net_params", "cbtinitialtimeout"], timeout.into());
 }
 
 /// Let arti read and check the tables.
@@ -227,10 +290,18 @@ fn resolve(table: &toml::Table) -> Result<ArtiSettings, Vec<ArtiSettingsError>> 
     let (memory, memory_is_set) = queue_memory(table).map_err(|error| vec![error])?;
     let directory = config.dir_mgr_config().map_err(|error| refused(report(&error)))?;
     let override_net_params = directory.override_net_params;
+    let channel = written(table, "channel").cloned().map(toml::Value::try_into).transpose();
+    let channel: Option<ChannelConfigBuilder> =
+        channel.map_err(|error: toml::de::Error| refused(error.message().to_owned()))?;
+    let channel = channel.unwrap_or_default().build().map_err(|error| refused(report(&error)))?;
+    let allows_local_addrs = written(table, "address_filter.allow_local_addrs");
+    let allows_local_addrs = allows_local_addrs.and_then(toml::Value::as_bool).unwrap_or(false);
     let shares_state = false;
     Ok(ArtiSettings {
         config,
         override_net_params,
+        channel,
+        allows_local_addrs,
         reachable,
         memory,
         memory_is_set,
@@ -243,8 +314,7 @@ fn resolve(table: &toml::Table) -> Result<ArtiSettings, Vec<ArtiSettingsError>> 
 /// default C tor's value of `MaxMemInQueues` for this machine.
 fn queue_memory(table: &toml::Table) -> Result<(tor_memquota::Config, bool), ArtiSettingsError> {
     let refused = |problem| ArtiSettingsError::Refused { problem };
-    let system = table.get("system").and_then(toml::Value::as_table);
-    let written = system.and_then(|system| system.get("memory"));
+    let written = written(table, "system.memory");
     let builder = match written {
         Some(memory) => memory.clone().try_into().map_err(|error| refused(error.to_string()))?,
         None => tor_memquota::ConfigBuilder::default(),
@@ -255,9 +325,7 @@ fn queue_memory(table: &toml::Table) -> Result<(tor_memquota::Config, bool), Art
 
 /// The user's `path_rules.reachable_addrs`, which arti has checked and does not show.
 fn reachable_addresses(table: &toml::Table) -> Vec<AddrPortPattern> {
-    let rules = table.get("path_rules").and_then(toml::Value::as_table);
-    let listed =
-        rules.and_then(|rules| rules.get("reachable_addrs")).and_then(toml::Value::as_array);
+    let listed = written(table, "path_rules.reachable_addrs").and_then(toml::Value::as_array);
     let parse = |one: &toml::Value| one.as_str()?.parse().ok();
     match listed {
         Some(listed) => listed.iter().filter_map(parse).collect(),

@@ -1,12 +1,12 @@
-//! Counts, for each link, our open circuits and those that its relay has refused. While a relay
-//! refuses circuits, or another process has a link to the guard, fewer circuits are asked for:
+//! Counts, for each link, our open circuits and those that its relay has refused. While all guards
+//! refuse circuits, or another process has a link to the guard, fewer circuits are asked for:
 //! [`super::turns`] decides whose turn it is. Uploads and looks, which all services may want at the
 //! same moment, always begin one after another.
 //!
 //! A guard refuses a circuit by DESTROY instead of CREATED, which is what its defence against
 //! denial of service does (dos-spec, `DoSCircuitCreation*`): asking on at full speed keeps that
 //! defence up. Only the relay at the other end of a link can answer so: refusals by later relays
-//! look different, and do not slow us down.
+//! look different, and do not slow us down. Nor does one busy guard while another makes circuits.
 //!
 //! The circuit pools of one stack share this, as they share its links. Circuits that arti builds
 //! ahead are counted when we use them; refusals of them are not seen here. arti builds one at a
@@ -23,14 +23,15 @@ use tor_proto::Error as ProtocolError;
 use tor_proto::channel::Channel;
 use tor_proto::circuit::UniqId;
 
+use super::guards::first_hops;
 use super::turns::{GuardAllowance, GuardShare, Purpose, Turn, Turns};
 use crate::{limits, runtime};
 
 /// Why there is no circuit.
 #[derive(Debug, thiserror::Error)]
 pub enum CircuitLaunchError {
-    /// It was not asked for: a relay refuses circuits, or another process has a link to it, and too
-    /// many requests wait.
+    /// It was not asked for: guards refuse circuits or do not answer, or another process has a link
+    /// to them, and too many requests wait.
     #[error("circuits are asked for slowly now, and too many wait for one")]
     Braked,
     /// It could not be built.
@@ -71,6 +72,8 @@ impl Drop for CountedCircuit {
 /// See the module.
 #[derive(Debug)]
 pub(super) struct Load {
+    /// The stack's number.
+    stack: u16,
     /// The counts of all links.
     links: Mutex<Links>,
     /// Decides when requests have to wait.
@@ -87,14 +90,15 @@ pub(super) struct Load {
 
 impl Load {
     /// No circuits yet; with this share of what guards allow.
-    pub(super) fn new(share: Option<GuardShare>) -> Load {
+    pub(super) fn new(stack: u16, share: Option<GuardShare>) -> Load {
         let now = Instant::now();
         let mut turns = Turns::default();
         turns.share(share, now);
         let allowance = Mutex::new(GuardAllowance::new(now));
         let (links, refused_total) = (Mutex::default(), AtomicU64::new(0));
         let (next_upload, next_look) = Default::default();
-        Load { links, turns: Mutex::new(turns), next_upload, next_look, allowance, refused_total }
+        let turns = Mutex::new(turns);
+        Load { stack, links, turns, next_upload, next_look, allowance, refused_total }
     }
 
     /// The links.
@@ -160,18 +164,7 @@ impl Load {
         self.turns().is_behind()
     }
 
-    /// Ask for a circuit when its turn has come: at once, unless circuits have to be asked for
-    /// slowly.
-    pub(super) async fn launch<T>(
-        &self,
-        purpose: Purpose,
-        circuit: impl Future<Output = Result<T, ArtiError>>,
-    ) -> Result<T, CircuitLaunchError> {
-        self.turn(purpose).await?;
-        self.build(circuit).await
-    }
-
-    /// See [`Load::launch`]; the turn has come already.
+    /// Ask for a circuit whose turn has come.
     pub(super) async fn build<T>(
         &self,
         circuit: impl Future<Output = Result<T, ArtiError>>,
@@ -189,11 +182,12 @@ impl Load {
         let spacing = match purpose {
             Purpose::Upload => &self.next_upload,
             Purpose::Look => &self.next_look,
-            Purpose::Point | Purpose::Rendezvous => return self.queue(purpose).await,
+            Purpose::Point => return self.queue(purpose, Instant::now()).await,
+            Purpose::Rendezvous => return self.client_turn(Instant::now()).await,
         };
         loop {
             let was_slow = self.turns().is_slow(Instant::now());
-            self.queue(purpose).await?;
+            self.queue(purpose, Instant::now()).await?;
             // A busy core wakes the sleeper late, so circuits begin no faster than the core builds
             // them. A bound on their number would also slow them down where only relays are far.
             let _next = spacing.lock().await;
@@ -205,16 +199,24 @@ impl Load {
         }
     }
 
+    /// Wait for the turn of a client whose introduction has `arrived`.
+    pub(super) async fn client_turn(&self, arrived: Instant) -> Result<(), CircuitLaunchError> {
+        let unanswered: usize = first_hops(self.stack).map(|hop| hop.unanswered).sum();
+        if unanswered >= limits::CREATES_UNANSWERED_MAX {
+            return Err(CircuitLaunchError::Braked);
+        }
+        self.queue(Purpose::Rendezvous, arrived).await
+    }
+
     /// Wait in the queue of [`Turns`]. Each waiting task, when it wakes, also gives due turns to
     /// the first in the queue.
-    async fn queue(&self, purpose: Purpose) -> Result<(), CircuitLaunchError> {
-        let begun = Instant::now();
-        let mut told = match self.turns().ask(purpose, begun) {
+    async fn queue(&self, purpose: Purpose, since: Instant) -> Result<(), CircuitLaunchError> {
+        let mut told = match self.turns().ask(purpose, since, Instant::now()) {
             Turn::Now => return Ok(()),
             Turn::Later(told) => told,
-            Turn::Full => return Err(CircuitLaunchError::Braked),
+            Turn::Never => return Err(CircuitLaunchError::Braked),
         };
-        let until = purpose.patience().map(|patience| begun + patience);
+        let until = purpose.deadline(since);
         loop {
             let next = self.turns().next(Instant::now());
             let wake = until.map_or(next, |until| until.min(next));
@@ -250,15 +252,16 @@ impl Load {
 
     /// Note a failure, if the first relay has refused the circuit.
     fn note_failed(&self, error: &ArtiError) {
-        let ArtiError::Protocol { error: ProtocolError::CircRefused(_), unique_id, .. } = error
-        else {
+        let (true, ArtiError::Protocol { unique_id, .. }) = (is_refusal(error), error) else {
             return;
         };
         self.refused_total.fetch_add(1, Ordering::Relaxed);
         if let Some(link) = unique_id.as_ref().and_then(|circuit| self.link_of(circuit)) {
             link.refused_total.fetch_add(1, Ordering::Relaxed);
         }
-        if self.turns().brake.note_refused(Instant::now()) {
+        let now = Instant::now();
+        let has_another = first_hops(self.stack).any(|hop| hop.makes_circuits(now));
+        if !has_another && self.turns().brake.note_refused(now) {
             tracing::warn!("a guard refuses circuits: asking for fewer for a while");
         }
     }
@@ -272,6 +275,11 @@ impl Load {
     pub(super) fn is_refused(&self) -> bool {
         self.turns().brake.is_on(Instant::now())
     }
+}
+
+/// Whether the first relay has refused a circuit.
+pub(super) fn is_refusal(error: &ArtiError) -> bool {
+    matches!(error, ArtiError::Protocol { error: ProtocolError::CircRefused(_), .. })
 }
 
 /// The number that stands behind `prefix`, and nothing else.
@@ -289,7 +297,7 @@ mod tests {
     use tor_circmgr::Error as ArtiError;
     use tor_proto::Error as ProtocolError;
 
-    use super::{CircuitLaunchError, GuardShare, Load, Purpose, Turn, number_after};
+    use super::{CircuitLaunchError, GuardShare, Load, Purpose, number_after};
     use crate::limits;
 
     /// A circuit that ended so at the first hop.
@@ -306,7 +314,7 @@ mod tests {
 
     #[tokio::test]
     async fn uploads_and_looks_begin_one_after_another_and_hold_up_nothing_else() {
-        let load = Load::new(None);
+        let load = Load::new(0, None);
         let begin = async |purpose| {
             load.turn(purpose).await.expect("no relay refuses");
             Instant::now()
@@ -327,7 +335,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_upload_that_has_not_begun_keeps_to_the_share_of_an_upgrade() {
-        let load = Load::new(None);
+        let load = Load::new(0, None);
         let mut upload = pin!(load.turn(Purpose::Upload));
         assert!(poll!(&mut upload).is_pending());
         let shared = Instant::now();
@@ -337,31 +345,28 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_guard_that_refuses_is_asked_no_more_once_enough_wait() {
-        let load = Load::new(None);
+    async fn once_a_guard_refuses_clients_that_have_left_get_no_turn() {
+        let load = Load::new(0, None);
         let fail = |error| async { Err::<(), _>(failed(error)) };
-        let purpose = Purpose::Rendezvous;
         // What fails further on is no refusal.
         for _ in 0..10 {
-            load.launch(purpose, fail(ProtocolError::CircuitClosed)).await.expect_err("it fails");
+            load.build(fail(ProtocolError::CircuitClosed)).await.expect_err("it fails");
         }
-        let refuse = || fail(ProtocolError::CircRefused("no"));
+        let patience = Duration::from_millis(limits::REFUSED_WAIT_MS_MAX);
+        let long_ago = Instant::now().checked_sub(patience).expect("the machine runs for longer");
         for _ in 0..limits::REFUSED_MAX {
             assert!(!load.is_refused());
-            let error = load.launch(purpose, refuse()).await.expect_err("it is refused");
-            assert!(matches!(error, CircuitLaunchError::Circuit(_)));
+            load.client_turn(long_ago).await.expect("circuits are not rationed");
+            let error = load.build(fail(ProtocolError::CircRefused("no"))).await;
+            assert!(matches!(error, Err(CircuitLaunchError::Circuit(_))));
         }
         assert!(load.is_refused());
-        load.launch(purpose, async { Ok(()) }).await.expect("the first waits for nothing");
-        let mut waiting = Vec::new();
-        while let Turn::Later(told) = load.turns().ask(purpose, Instant::now()) {
-            waiting.push(told);
-        }
-        assert_eq!(waiting.len(), limits::RENDEZVOUS_TURNS_MAX);
-        let error = load.launch(purpose, async { Ok(()) }).await.expect_err("too many wait");
-        assert!(matches!(error, CircuitLaunchError::Braked));
-        // A point has its turn before all of them.
-        load.launch(Purpose::Point, async { Ok(()) }).await.expect("it waits for one pause");
-        assert!(waiting.iter_mut().all(|told| told.try_recv().is_err()), "one came first");
+        assert!(matches!(load.client_turn(long_ago).await, Err(CircuitLaunchError::Braked)));
+        load.turn(Purpose::Rendezvous).await.expect("the first waits for nothing");
+        let mut waiting = pin!(load.turn(Purpose::Rendezvous));
+        assert!(poll!(&mut waiting).is_pending());
+        // A point has its turn before it.
+        load.turn(Purpose::Point).await.expect("it waits for one pause");
+        assert!(!matches!(poll!(&mut waiting), std::task::Poll::Ready(Ok(()))), "it came first");
     }
 }

@@ -14,7 +14,6 @@
 //! tasks run on the core that made the stack; each pool's tasks on the core that made the pool.
 
 use std::path::PathBuf;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -24,25 +23,28 @@ use tor_circmgr::CircMgr;
 use tor_circmgr::hspool::HsCircPool;
 use tor_dirmgr::DirProvider;
 use tor_guardmgr::GuardMgr;
-use tor_linkspec::{HasAddrs as _, HasRelayIds as _, OwnedChanTarget};
+use tor_linkspec::{HasRelayIds as _, OwnedChanTarget};
+use tor_llcrypto::pk::ed25519::Ed25519Identity;
 use tor_netdir::params::NetParameters;
 use tor_netdir::{NetDirProvider, Timeliness};
 use tor_netdoc::types::policy::AddrPortPattern;
 use tor_persist::{FsStateMgr, StateMgr};
-use tor_proto::circuit::UniqId;
 use tor_rtcompat::scheduler::TaskHandle;
 
 use super::config::{ArtiSettings, report};
 use super::directory::Directory;
-use super::load::{CircuitLaunchError, CountedCircuit, Load};
+use super::guards::GuardKeeper;
+use super::load::Load;
 use super::network::{self, DirectoryReport};
 use super::partition::GuardPlan;
+pub use super::pool::CircuitPool;
 use super::quota::QueueQuota;
 use super::sharing::Unasked;
 use super::skew::{FastProof, Skews};
 use super::state::StateFiles;
-use super::turns::{GuardShare, Purpose};
+use super::turns::GuardShare;
 use crate::limits;
+use crate::runtime::rtcompat::without_spawning;
 use crate::runtime::{self, CoreRuntime, circuits_started, open_links};
 
 /// Why a Tor stack could not be made or started.
@@ -86,7 +88,7 @@ pub(super) fn manager<E: std::error::Error>(action: &'static str) -> impl FnOnce
 /// The managers of one stack.
 struct Managers {
     /// Guards: asked for their persistent state and for clock skew.
-    guardmgr: GuardMgr<CoreRuntime>,
+    guards: Arc<GuardKeeper>,
     /// Circuits: every pool stands on it.
     circmgr: Arc<CircMgr<CoreRuntime>>,
     /// Links.
@@ -127,19 +129,22 @@ impl Managers {
         let params = NetParameters::from_map(settings.override_net_params());
         let chanmgr = ChanMgr::new(
             runtime,
-            ChanMgrConfig::new(Default::default()),
+            ChanMgrConfig::new(settings.channel().clone()),
             Dormancy::Active,
             &params,
             Arc::clone(&memory.tracker),
         )
         .map_err(manager("start the link manager"))?;
         let chanmgr = Arc::new(chanmgr);
-        let guardmgr = GuardMgr::new(runtime, state.clone(), config)
-            .map_err(manager("start the guard manager"))?;
+        let (guardmgr, tasks) = without_spawning(|| {
+            GuardMgr::new(runtime, state.clone(), config)
+                .map_err(manager("start the guard manager"))
+        });
+        let guards = GuardKeeper::start(guardmgr?, tasks, number);
         let circmgr =
-            CircMgr::new(config, state.clone(), &runtime, Arc::clone(&chanmgr), &guardmgr)
+            CircMgr::new(config, state.clone(), &runtime, Arc::clone(&chanmgr), &guards.manager)
                 .map_err(manager("start the circuit manager"))?;
-        Ok(Managers { guardmgr, circmgr: Arc::new(circmgr), chanmgr, state })
+        Ok(Managers { guards, circmgr: Arc::new(circmgr), chanmgr, state })
     }
 
     /// Start their tasks on the calling core; with this `share` of what guards allow.
@@ -174,6 +179,8 @@ pub struct TorStack {
     number: u16,
     /// Addresses that guards may have, as the user restricted them.
     reachable: Vec<AddrPortPattern>,
+    /// Whether circuits may end at private addresses.
+    allows_local_addrs: bool,
     /// What relays report of our clock.
     skews: Skews,
     /// Circuits by link, and refusals.
@@ -237,8 +244,9 @@ impl TorStack {
             plan,
             number: 0,
             reachable: settings.reachable().to_vec(),
+            allows_local_addrs: settings.allows_local_addrs(),
             skews: Skews::default(),
-            load: Arc::new(Load::new(share)),
+            load: Arc::new(Load::new(0, share)),
             unasked,
             memory,
             tasks,
@@ -263,7 +271,7 @@ impl TorStack {
         let directory = first.directory();
         // Before the managers see the directory and choose guards from it.
         let reachable = settings.reachable().to_vec();
-        plan.share(number).apply(&reachable, &managers.guardmgr, &directory);
+        plan.share(number).apply(&reachable, &managers.guards.manager, &directory);
         let (unasked, tasks) = managers.launch(&directory, share)?;
         let (fetched, skews) = (None, Skews::default());
         Ok(Arc::new(TorStack {
@@ -273,8 +281,9 @@ impl TorStack {
             plan,
             number,
             reachable,
+            allows_local_addrs: first.allows_local_addrs,
             skews,
-            load: Arc::new(Load::new(share)),
+            load: Arc::new(Load::new(number, share)),
             unasked,
             memory,
             tasks,
@@ -294,7 +303,7 @@ impl TorStack {
     /// before any circuit is asked for.
     pub fn bind_guards(&self) {
         let share = self.plan.share(self.number);
-        share.apply(&self.reachable, &self.managers.guardmgr, &self.directory);
+        share.apply(&self.reachable, &self.managers.guards.manager, &self.directory);
     }
 
     /// Fetch a directory that circuits can be built with, however long it takes. Cancel by
@@ -418,12 +427,27 @@ impl TorStack {
     pub fn circuit_pool(&self) -> Result<CircuitPool, StackError> {
         let pool = Arc::new(HsCircPool::new(&self.managers.circmgr));
         let provider = self.directory();
-        let tasks = pool
-            .launch_background_tasks(&CoreRuntime, &provider)
-            .map_err(manager("start a circuit pool's tasks"))?;
+        let (tasks, futures) = without_spawning(|| {
+            pool.launch_background_tasks(&CoreRuntime, &provider)
+                .map_err(manager("start a circuit pool's tasks"))
+        });
+        let tasks = tasks?;
+        let guards = Arc::clone(&self.managers.guards);
+        for future in futures {
+            let guards = Arc::clone(&guards);
+            runtime::spawn(async move { guards.choosing(future).await });
+        }
         let (load, tasks) = (Arc::clone(&self.load), Arc::new(tasks));
         self.unasked.add(&tasks);
-        Ok(CircuitPool { pool, directory: provider, load, _tasks: tasks })
+        let allows_local_addrs = self.allows_local_addrs;
+        Ok(CircuitPool {
+            pool,
+            directory: provider,
+            guards,
+            load,
+            allows_local_addrs,
+            _tasks: tasks,
+        })
     }
 
     /// Take no more than this share of what guards allow from now on, and have arti build nothing
@@ -461,9 +485,13 @@ impl TorStack {
         let numbers: Vec<u64> = links.iter().map(|link| link.number).collect();
         self.skews.keep_only(&numbers);
         self.load.keep_only(&numbers);
+        let Ok(netdir) = self.directory.netdir(Timeliness::Unchecked) else { return };
+        // When arti gets the lock of its state after an upgrade, it learns a circuit timeout until
+        // it is told the parameters again.
+        self.managers.circmgr.builder().update_network_parameters(netdir.params());
         for link in links.into_iter().filter(|link| !self.skews.knows(link.number)) {
-            let Ok(netdir) = self.directory.netdir(Timeliness::Unchecked) else { return };
-            let relay = netdir.relays().find(|relay| relay.addrs().any(|addr| addr == link.peer));
+            let Some(identity) = link.first_hop().relay else { continue };
+            let relay = netdir.by_id(&Ed25519Identity::new(identity));
             // Not in the consensus: a directory cache that was used before there was one.
             let Some(relay) = relay.map(|relay| OwnedChanTarget::from_chan_target(&relay)) else {
                 self.skews.note_silent(link.number);
@@ -512,73 +540,8 @@ impl TorStack {
 
     /// Write guards and vanguards to disk now.
     pub fn store_state(&self) {
-        if let Err(error) = self.managers.guardmgr.store_persistent_state() {
+        if let Err(error) = self.managers.guards.manager.store_persistent_state() {
             tracing::warn!("cannot write the guard state: {}", report(&error));
         }
-    }
-}
-
-/// Circuits for one core.
-#[derive(Clone)]
-pub struct CircuitPool {
-    /// arti's pool.
-    pool: Arc<HsCircPool<CoreRuntime>>,
-    /// The directory the pool builds by.
-    directory: Arc<dyn NetDirProvider>,
-    /// Circuits by link, and refusals.
-    load: Arc<Load>,
-    /// Schedules of the pool's tasks.
-    _tasks: Arc<Vec<TaskHandle>>,
-}
-
-impl CircuitPool {
-    /// arti's pool: for [`super::circuits`], and for `onion::session`, which asks for rendezvous
-    /// circuits.
-    pub fn circuits(&self) -> &Arc<HsCircPool<CoreRuntime>> {
-        &self.pool
-    }
-
-    /// Ask for a circuit: when its turn has come, if a guard refuses circuits or another process
-    /// has a link to it; else at once. In a box of its own: arti's futures that build circuits are
-    /// large, and the tasks that ask for them live on with what is built.
-    ///
-    /// # Errors
-    /// [`CircuitLaunchError`].
-    pub async fn launch<T>(
-        &self,
-        purpose: Purpose,
-        circuit: Pin<Box<impl Future<Output = tor_circmgr::Result<T>>>>,
-    ) -> Result<T, CircuitLaunchError> {
-        self.load.launch(purpose, circuit).await
-    }
-
-    /// Wait until a circuit may be asked for, which [`Self::build`] then does: for callers whose
-    /// deadline begins with the turn.
-    ///
-    /// # Errors
-    /// [`CircuitLaunchError`].
-    pub async fn turn(&self, purpose: Purpose) -> Result<(), CircuitLaunchError> {
-        self.load.turn(purpose).await
-    }
-
-    /// Ask for a circuit whose turn has come; see [`Self::launch`] for the box.
-    ///
-    /// # Errors
-    /// [`CircuitLaunchError`].
-    pub async fn build<T>(
-        &self,
-        circuit: Pin<Box<impl Future<Output = tor_circmgr::Result<T>>>>,
-    ) -> Result<T, CircuitLaunchError> {
-        self.load.build(circuit).await
-    }
-
-    /// Count a circuit as open until the returned value is dropped.
-    pub fn count_open(&self, circuit: &UniqId) -> CountedCircuit {
-        self.load.open(circuit)
-    }
-
-    /// The directory of the pool.
-    pub fn directory(&self) -> &Arc<dyn NetDirProvider> {
-        &self.directory
     }
 }

@@ -18,6 +18,10 @@ use crate::base::repeats::Repeats;
 /// start, so two stacks with the same file would overwrite each other's sets.
 const VANGUARDS: &str = "vanguards";
 
+/// The key of the circuit timeout that arti has learned. It is never read: without the lock arti
+/// would use that timeout, whatever the parameters say, and give up guards by it.
+const TIMEOUTS: &str = "circuit_timeouts";
+
 /// arti's state files. A write without the lock is skipped.
 #[derive(Clone, Debug)]
 pub(super) struct StateFiles {
@@ -46,6 +50,7 @@ impl StateFiles {
 impl StateMgr for StateFiles {
     fn load<D: DeserializeOwned>(&self, key: &str) -> Result<Option<D>, Error> {
         match &self.leader {
+            _ if key == TIMEOUTS => Ok(None),
             Some(leader) if key != VANGUARDS => leader.load(key),
             _ => self.own.load(key),
         }
@@ -114,6 +119,15 @@ mod tests {
         assert!(new.try_lock().expect("it can be tried").held());
         new.store("guards", &"the new one's").expect("it is ours");
         assert_eq!(read(&new, "guards").as_deref(), Some("the new one's"));
+    }
+
+    #[test]
+    fn a_circuit_timeout_that_was_learned_earlier_is_not_read() {
+        let dir = tempfile::tempdir().expect("a temporary directory can be made");
+        let state = StateFiles::new(files(dir.path()), None);
+        assert!(state.try_lock().expect("it can be tried").held());
+        state.store("circuit_timeouts", &"a second").expect("it is locked");
+        assert_eq!(read(&state, "circuit_timeouts"), None);
     }
 
     #[test]

@@ -42,4 +42,7 @@ pub struct NetworkStatus {
     /// Circuits that relays refused on all links so far.
     #[serde(default)]
     pub creates_refused_total: u64,
+    /// Different relays that were dialled as guards, with a link in the last 24 hours.
+    #[serde(default)]
+    pub guards_last_day: u64,
 }

@@ -8,6 +8,9 @@
 //!   looks        --'
 //! ```
 //!
+//! The first rendezvous is that of the newest client, and a full row of them drops the oldest: a
+//! client waits for some seconds only, so in the order of arrival each turn would come too late.
+//!
 //! [`super::load`] uses it, and does the waiting. Nothing here waits or reads a clock.
 
 use std::collections::VecDeque;
@@ -40,11 +43,11 @@ impl Purpose {
         }
     }
 
-    /// How long a request waits at most. Points, uploads and looks wait for as long as it takes:
-    /// their own deadlines begin with their turns.
-    pub(super) fn patience(self) -> Option<Duration> {
+    /// Until when a request that has waited `since` then is of use. Points, uploads and looks wait
+    /// for as long as it takes: their own deadlines begin with their turns.
+    pub(super) fn deadline(self, since: Instant) -> Option<Instant> {
         let longest = Duration::from_millis(limits::REFUSED_WAIT_MS_MAX);
-        (self == Purpose::Rendezvous).then_some(longest)
+        (self == Purpose::Rendezvous).then_some(since + longest)
     }
 }
 
@@ -81,8 +84,17 @@ pub(super) enum Turn {
     Now,
     /// The receiver is told when the turn has come.
     Later(oneshot::Receiver<()>),
-    /// Too many requests wait.
-    Full,
+    /// Too many requests wait, or the client has left.
+    Never,
+}
+
+/// A request that waits.
+#[derive(Debug)]
+struct TurnRequest {
+    /// When it was made; for a rendezvous, when the client's introduction arrived.
+    since: Instant,
+    /// Tells of its turn.
+    tell: oneshot::Sender<()>,
 }
 
 /// See the module.
@@ -93,43 +105,54 @@ pub(super) struct Turns {
     /// Slows requests down while another process has links to our guards.
     pace: Option<CircuitRate>,
     /// The waiting requests, by [`Purpose`].
-    waiting: [VecDeque<oneshot::Sender<()>>; 4],
+    waiting: [VecDeque<TurnRequest>; 4],
     /// Turns of other purposes since the last look.
     since_look: u32,
 }
 
 impl Turns {
-    /// Ask for a turn.
-    pub(super) fn ask(&mut self, purpose: Purpose, now: Instant) -> Turn {
+    /// Ask for a turn, for what has waited `since` then.
+    pub(super) fn ask(&mut self, purpose: Purpose, since: Instant, now: Instant) -> Turn {
         self.advance(now);
+        if self.is_slow(now) && purpose.deadline(since).is_some_and(|until| until <= now) {
+            return Turn::Never;
+        }
         if self.next(now) <= now {
             // `advance` has served all waiting requests.
             self.take(now);
             return Turn::Now;
         }
         let row = &mut self.waiting[purpose as usize];
-        row.retain(|waiting| !waiting.is_closed());
-        if row.len() >= purpose.waiting_max() {
-            return Turn::Full;
+        row.retain(|waiting| !waiting.tell.is_closed());
+        let place = match purpose {
+            Purpose::Rendezvous => row.partition_point(|waiting| waiting.since > since),
+            Purpose::Point | Purpose::Upload | Purpose::Look => row.len(),
+        };
+        if place >= purpose.waiting_max() {
+            return Turn::Never;
         }
         let (tell, told) = oneshot::channel();
-        row.push_back(tell);
+        row.insert(place, TurnRequest { since, tell });
+        row.truncate(purpose.waiting_max());
         Turn::Later(told)
     }
 
     /// Give the turns that are due to the waiting requests.
     pub(super) fn advance(&mut self, now: Instant) {
+        let clients = &mut self.waiting[Purpose::Rendezvous as usize];
+        let is_in_time = |one: &TurnRequest| Purpose::Rendezvous.deadline(one.since) > Some(now);
+        clients.truncate(clients.partition_point(is_in_time));
         while self.next(now) <= now {
             let Some(first) = self.first() else { return };
             // A request whose receiver is gone passes its turn on.
-            if first.send(()).is_ok() {
+            if first.tell.send(()).is_ok() {
                 self.take(now);
             }
         }
     }
 
     /// The request with the next turn. Looks come last, but get a turn after so many others.
-    fn first(&mut self) -> Option<oneshot::Sender<()>> {
+    fn first(&mut self) -> Option<TurnRequest> {
         let look = &mut self.waiting[Purpose::Look as usize];
         let due = self.since_look >= limits::TURNS_FOR_A_LOOK;
         if let Some(look) = if due { look.pop_front() } else { None } {
@@ -149,7 +172,7 @@ impl Turns {
     /// Whether a request waits that comes before those of clients.
     pub(super) fn is_behind(&self) -> bool {
         let [points, uploads, ..] = &self.waiting;
-        points.iter().chain(uploads).any(|waiting| !waiting.is_closed())
+        points.iter().chain(uploads).any(|waiting| !waiting.tell.is_closed())
     }
 
     /// When the next circuit may be asked for.

@@ -1,5 +1,7 @@
 //! Metrics of the process as a whole: Turbo, the way into the Tor network, memory.
 
+use std::collections::BTreeSet;
+
 use super::family::Measure::{Bytes, Seconds, Things};
 use super::family::{Family, counter, gauge, info};
 use crate::admin::status::TurboStatus;
@@ -67,6 +69,17 @@ pub(super) static FAMILIES: &[Family] = &[
     gauge("links", Things, &[], "Open links to relays.", |status, out| {
         out.add(&[], status.links.len() as u64);
     }),
+    gauge("stacks", Things, &[], "Tor stacks that have an open link.", |status, out| {
+        let stacks: BTreeSet<u16> = status.links.iter().map(|link| link.stack).collect();
+        out.add(&[], stacks.len() as u64);
+    }),
+    gauge(
+        "guards_last_day",
+        Things,
+        &[],
+        "Different relays that were dialled as guards in the last 24 hours.",
+        |status, out| out.add(&[], status.network.guards_last_day),
+    ),
     gauge("link_circuits", Things, &[], "Circuits in use on all links together.", |status, out| {
         out.add(&[], status.links.iter().filter_map(|link| link.circuits).sum::<u64>());
     }),

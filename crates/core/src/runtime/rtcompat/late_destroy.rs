@@ -12,7 +12,8 @@
 //! ```
 //!
 //! No cell moves: a PADDING cell, which the reactor ignores, takes the DESTROY's place. Cells are
-//! as in tor-spec, "Cell format". [`super`] puts this stream between arti and rustls.
+//! as in tor-spec, "Cell format". [`super`] puts this stream between arti and rustls;
+//! [`super::creates`] reads along.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -26,6 +27,7 @@ use futures::io::{AsyncRead, AsyncWrite};
 use tor_rtcompat::tls::{RustlsProvider, TlsConnector};
 use tor_rtcompat::{CertifiedConn, StreamOps, TlsProvider};
 
+use super::creates::Creates;
 use crate::limits;
 use crate::runtime::link_stream::LinkStream;
 use crate::runtime::time::{self, Sleep};
@@ -33,15 +35,25 @@ use crate::runtime::time::{self, Sleep};
 /// A cell of fixed length: circuit ID, command, 509 bytes.
 const CELL_BYTES: usize = 514;
 /// The longest start of a cell that tells its length: circuit ID, command, length.
-const START_BYTES: usize = 7;
+pub(super) const START_BYTES: usize = 7;
 /// The command PADDING.
 const PADDING: u8 = 0;
 /// The command DESTROY.
-const DESTROY: u8 = 4;
+pub(super) const DESTROY: u8 = 4;
 /// The command VERSIONS, of the one cell below 128 that has a length.
 const VERSIONS: u8 = 7;
 /// From this command on, cells have a length.
 const VARIABLE: u8 = 128;
+
+/// The length of a cell, by its start: a circuit ID of `id_bytes`, and three bytes more.
+pub(super) fn cell_bytes(start: &[u8], id_bytes: usize) -> usize {
+    let command = start[id_bytes];
+    if command == VERSIONS || command >= VARIABLE {
+        let length = u16::from_be_bytes([start[id_bytes + 1], start[id_bytes + 2]]);
+        return id_bytes + 3 + usize::from(length);
+    }
+    id_bytes + 1 + 509
+}
 
 /// A DESTROY that arti does not know of yet.
 struct HeldCell {
@@ -90,19 +102,14 @@ impl Cells {
     /// The length of the cell that begins here; a DESTROY becomes a PADDING.
     fn begin(&mut self, cell: &mut [u8], now: Instant) -> usize {
         let id_bytes = std::mem::replace(&mut self.id_bytes, 4);
-        let command = cell[id_bytes];
-        if command == VERSIONS || command >= VARIABLE {
-            let length = u16::from_be_bytes([cell[id_bytes + 1], cell[id_bytes + 2]]);
-            return id_bytes + 3 + usize::from(length);
-        }
-        if command == DESTROY && id_bytes == 4 {
+        if cell[id_bytes] == DESTROY && id_bytes == 4 {
             let mut held = [0; 6];
             held.copy_from_slice(&cell[..6]);
             let due = now + Duration::from_millis(limits::DESTROY_HELD_MS);
             self.held.push_back(HeldCell { cell: held, due });
             cell[..6].fill(PADDING);
         }
-        id_bytes + 1 + 509
+        cell_bytes(cell, id_bytes)
     }
 
     /// When arti gets the oldest that is held: at once when there are too many.
@@ -134,12 +141,14 @@ pub struct LateDestroy<S> {
     cells: Cells,
     /// Ready when a DESTROY is due, and when that is.
     timer: Option<(Instant, Sleep)>,
+    /// Reads what passes.
+    creates: Creates,
 }
 
 impl<S> LateDestroy<S> {
     /// On a link that has only been opened.
-    fn new(tls: S) -> LateDestroy<S> {
-        LateDestroy { tls, cells: Cells::new(), timer: None }
+    fn new(tls: S, creates: Creates) -> LateDestroy<S> {
+        LateDestroy { tls, cells: Cells::new(), timer: None, creates }
     }
 
     /// Ready when a DESTROY is due.
@@ -183,6 +192,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for LateDestroy<S> {
                     if length == 0 {
                         return Poll::Ready(Ok(begun));
                     }
+                    this.creates.received(&wanted[begun..begun + length]);
                     let whole = this.cells.hold(&mut wanted[..begun + length], now);
                     if whole > 0 {
                         return Poll::Ready(Ok(whole));
@@ -202,7 +212,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for LateDestroy<S> {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.get_mut().tls).poll_write(cx, bytes)
+        self.poll_write_vectored(cx, &[io::IoSlice::new(bytes)])
     }
 
     fn poll_write_vectored(
@@ -210,7 +220,15 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for LateDestroy<S> {
         cx: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.get_mut().tls).poll_write_vectored(cx, slices)
+        let this = self.get_mut();
+        let written = ready!(Pin::new(&mut this.tls).poll_write_vectored(cx, slices))?;
+        let mut left = written;
+        for slice in slices {
+            let sent = &slice[..left.min(slice.len())];
+            this.creates.sent(sent);
+            left -= sent.len();
+        }
+        Poll::Ready(Ok(written))
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -270,7 +288,8 @@ impl TlsConnector<LinkStream> for Connector {
         stream: LinkStream,
         sni_hostname: &str,
     ) -> io::Result<Self::Conn> {
-        Ok(LateDestroy::new(self.0.negotiate_unvalidated(stream, sni_hostname).await?))
+        let creates = Creates::new(stream.record());
+        Ok(LateDestroy::new(self.0.negotiate_unvalidated(stream, sni_hostname).await?, creates))
     }
 }
 

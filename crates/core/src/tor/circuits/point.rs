@@ -88,8 +88,11 @@ impl CircuitPool {
         introduced: impl FnMut(Introduce2) + Send + 'static,
     ) -> Result<PointCircuit, CircuitError> {
         let netdir = self.netdir()?;
+        self.turn(Purpose::Point).await?;
         let tunnel = self.circuits().get_or_launch_svc_intro(&netdir, relay.clone());
-        let tunnel = self.launch(Purpose::Point, Box::pin(tunnel)).await?;
+        let wait = Duration::from_millis(limits::POINT_BUILD_MS_MAX);
+        let tunnel = runtime::timeout(wait, self.build(Box::pin(tunnel))).await;
+        let tunnel = tunnel.map_err(|_| CircuitError::NoAnswer("circuit"))??;
         drop(netdir);
         let supported =
             relay.protovers().supports_named_subver(tor_protover::named::HSINTRO_RATELIM);

@@ -3,13 +3,14 @@
 use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
+use tokio::sync::oneshot::error::TryRecvError;
 
 use super::{Brake, CircuitRate, GuardAllowance, GuardShare, Purpose, Turn, Turns};
 use crate::limits;
 
 /// A request that has to wait.
 fn wait(turns: &mut Turns, purpose: Purpose, now: Instant) -> oneshot::Receiver<()> {
-    match turns.ask(purpose, now) {
+    match turns.ask(purpose, now, now) {
         Turn::Later(told) => told,
         other => panic!("{purpose:?}: {other:?}"),
     }
@@ -21,7 +22,7 @@ fn braked(now: Instant) -> Turns {
     for _ in 0..limits::REFUSED_MAX {
         turns.brake.note_refused(now);
     }
-    assert!(matches!(turns.ask(Purpose::Rendezvous, now), Turn::Now));
+    assert!(matches!(turns.ask(Purpose::Rendezvous, now, now), Turn::Now));
     turns
 }
 
@@ -30,13 +31,13 @@ fn looks_come_last_and_one_has_its_turn_after_so_many_others() {
     let start = Instant::now();
     let mut turns = braked(start);
     let mut look = wait(&mut turns, Purpose::Look, start);
-    let mut clients: Vec<_> =
-        (0..12).map(|_| wait(&mut turns, Purpose::Rendezvous, start)).collect();
+    let mut clients = vec![wait(&mut turns, Purpose::Rendezvous, start)];
     assert!(!turns.is_behind(), "neither has its turn before clients");
     let pause = Duration::from_millis(limits::REFUSED_PAUSE_MS_MIN);
     let mut before = 0;
     for turn in 1.. {
         turns.advance(start + pause * turn);
+        clients.push(wait(&mut turns, Purpose::Rendezvous, start + pause * turn));
         if look.try_recv().is_ok() {
             break;
         }
@@ -49,24 +50,17 @@ fn looks_come_last_and_one_has_its_turn_after_so_many_others() {
 }
 
 #[test]
-fn points_come_first_then_uploads_then_rendezvous_each_in_order() {
+fn points_come_first_then_uploads_each_in_order_then_the_newest_rendezvous() {
     let start = Instant::now();
     let mut turns = braked(start);
+    let pause = Duration::from_millis(limits::REFUSED_PAUSE_MS_MIN);
     // The requests of a loaded service that loses a point, in order.
-    let asked = [
-        Purpose::Rendezvous,
-        Purpose::Rendezvous,
-        Purpose::Upload,
-        Purpose::Point,
-        Purpose::Rendezvous,
-        Purpose::Upload,
-        Purpose::Point,
-    ];
+    use Purpose::{Point, Rendezvous, Upload};
+    let asked = [Rendezvous, Upload, Point, Rendezvous, Upload, Point];
     let mut waiting: Vec<_> =
         asked.iter().map(|purpose| wait(&mut turns, *purpose, start)).enumerate().collect();
-    let pause = Duration::from_millis(limits::REFUSED_PAUSE_MS_MIN);
     let mut had = Vec::new();
-    for turn in 1..=7 {
+    for turn in 1..=5 {
         let at = start + pause * turn;
         turns.advance(at - Duration::from_millis(1));
         assert!(waiting.iter_mut().all(|(_, told)| told.try_recv().is_err()), "too early");
@@ -81,26 +75,47 @@ fn points_come_first_then_uploads_then_rendezvous_each_in_order() {
         });
         assert_eq!(waiting.len() + 1, before, "one a pause");
     }
-    assert_eq!(had, [3, 6, 2, 5, 0, 1, 4]);
+    assert_eq!(had, [2, 5, 1, 4, 3]);
 }
 
 #[test]
-fn a_row_that_is_full_says_so_and_the_others_go_on() {
+fn a_full_row_of_clients_drops_the_oldest_and_the_others_go_on() {
     let start = Instant::now();
+    let at = |ms: usize| start + Duration::from_millis(ms as u64);
     let mut turns = braked(start);
-    let mut waiting: Vec<_> = (0..limits::RENDEZVOUS_TURNS_MAX)
-        .map(|_| wait(&mut turns, Purpose::Rendezvous, start))
+    let mut waiting: Vec<_> = (1..=limits::RENDEZVOUS_TURNS_MAX + 1)
+        .map(|ms| wait(&mut turns, Purpose::Rendezvous, at(ms)))
         .collect();
-    assert!(matches!(turns.ask(Purpose::Rendezvous, start), Turn::Full));
-    let mut point = wait(&mut turns, Purpose::Point, start);
-    // A request that is dropped makes room, and costs no turn.
-    waiting.remove(0);
-    waiting.push(wait(&mut turns, Purpose::Rendezvous, start));
+    assert_eq!(waiting[0].try_recv(), Err(TryRecvError::Closed));
+    assert_eq!(waiting[1].try_recv(), Err(TryRecvError::Empty));
+    assert!(matches!(turns.ask(Purpose::Rendezvous, start, at(100)), Turn::Never), "it is older");
+    let mut point = wait(&mut turns, Purpose::Point, at(100));
+    // A request that is dropped costs no turn.
+    waiting.pop();
     let pause = Duration::from_millis(limits::REFUSED_PAUSE_MS_MIN);
     turns.advance(start + pause);
     point.try_recv().expect("the point is first");
     turns.advance(start + 2 * pause);
-    waiting[0].try_recv().expect("the next one is second");
+    waiting.pop().expect("many wait").try_recv().expect("the newest is second");
+}
+
+/// Five clients a second for a minute, during an upgrade, and then none.
+#[test]
+fn no_turn_goes_to_a_client_that_has_left() {
+    let (start, mut turns) = (Instant::now(), Turns::default());
+    turns.share(Some(GuardShare::Old(0)), start);
+    let (mut waiting, mut waited) = (Vec::new(), Vec::new());
+    for ms in (0..120_000).step_by(10) {
+        let now = start + Duration::from_millis(ms);
+        turns.advance(now);
+        if ms < 60_000 && ms % 200 == 0 {
+            waiting.push((ms, wait(&mut turns, Purpose::Rendezvous, now)));
+        }
+        let served = waiting.extract_if(.., |(_, told)| told.try_recv().is_ok());
+        waited.extend(served.map(|(arrived, _)| ms - arrived));
+    }
+    assert!(waited.len() as u64 >= 60_000 / limits::SHARE_PAUSE_MS_OLD, "{waited:?}");
+    assert!(waited.iter().all(|ms| *ms < 3_000), "{waited:?}");
 }
 
 #[test]
@@ -197,7 +212,7 @@ fn a_share_that_ends_lets_all_go_that_wait() {
     let start = Instant::now();
     let mut turns = Turns::default();
     turns.share(Some(GuardShare::Old(1)), start);
-    assert!(matches!(turns.ask(Purpose::Rendezvous, start), Turn::Now));
+    assert!(matches!(turns.ask(Purpose::Rendezvous, start, start), Turn::Now));
     let mut waiting: Vec<_> =
         (0..5).map(|_| wait(&mut turns, Purpose::Rendezvous, start)).collect();
     turns.share(None, start);

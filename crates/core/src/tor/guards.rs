@@ -1,0 +1,85 @@
+//! Keeps a stack's guards while their links are open.
+//!
+//! arti takes a guard for unreachable when a CREATE gets no CREATED, and then dials another one.
+//! Clients can cause that by load, and repeat it until the guard is a relay of theirs.
+//!
+//! | the CREATE | arti | here |
+//! |---|---|---|
+//! | is answered late | after a learned time, about 1 s | after 60 s ([`super::config`]) |
+//! | is answered with DESTROY | at once | never: the verdict is undone |
+//! | cannot be sent: no link opens | at once | at once |
+//!
+//! arti passes its verdicts in one task. After a refusal each poll of that task is followed by
+//! `mark_all_guards_retriable`, and no task that chooses guards runs between the two. The call has
+//! a price: a guard that is really gone is dialled once more.
+
+use std::future::{Future, poll_fn};
+use std::pin::{Pin, pin};
+use std::sync::{Arc, PoisonError, RwLock};
+
+use futures::task::FutureObj;
+use tor_guardmgr::GuardMgr;
+
+use crate::limits;
+use crate::runtime::first_hop::FirstHop;
+use crate::runtime::{self, CoreRuntime, open_links};
+
+/// The first hops of a stack's open links.
+pub(super) fn first_hops(stack: u16) -> impl Iterator<Item = FirstHop> {
+    open_links().into_iter().filter(move |link| link.stack == stack).map(|link| link.first_hop())
+}
+
+/// See the module.
+pub(super) struct GuardKeeper {
+    /// arti's guard manager.
+    pub(super) manager: GuardMgr<CoreRuntime>,
+    /// The stack's number.
+    stack: u16,
+    /// Read during each poll that may choose a guard; written while a verdict is passed and undone.
+    choice: RwLock<()>,
+}
+
+impl GuardKeeper {
+    /// Spawn the `tasks` of a stack's new guard `manager` on the calling core.
+    pub(super) fn start(
+        manager: GuardMgr<CoreRuntime>,
+        tasks: Vec<FutureObj<'static, ()>>,
+        stack: u16,
+    ) -> Arc<GuardKeeper> {
+        let guards = Arc::new(GuardKeeper { manager, stack, choice: RwLock::default() });
+        for mut task in tasks {
+            // The tasks end with the manager, so they must not keep it.
+            let guards = Arc::downgrade(&guards);
+            runtime::spawn(poll_fn(move |cx| match guards.upgrade() {
+                Some(guards) => guards.undoing_verdicts(|| Pin::new(&mut task).poll(cx)),
+                None => Pin::new(&mut task).poll(cx),
+            }));
+        }
+        guards
+    }
+
+    /// Run a future that may choose guards: it never sees a verdict that is about to be undone.
+    pub(super) async fn choosing<F: Future>(&self, future: F) -> F::Output {
+        let mut future = pin!(future);
+        poll_fn(|cx| {
+            let _choice = self.choice.read().unwrap_or_else(PoisonError::into_inner);
+            future.as_mut().poll(cx)
+        })
+        .await
+    }
+
+    /// Let arti pass its verdicts, and undo them if a guard has just refused a circuit.
+    fn undoing_verdicts<T>(&self, pass: impl FnOnce() -> T) -> T {
+        let was_refused = || {
+            let now = runtime::time::now();
+            first_hops(self.stack).any(|hop| hop.has_refused(limits::GUARD_VERDICT_MS_MAX, now))
+        };
+        let lock = || self.choice.write().unwrap_or_else(PoisonError::into_inner);
+        let choice = was_refused().then(lock);
+        let passed = pass();
+        if choice.is_some() || was_refused() {
+            self.manager.mark_all_guards_retriable();
+        }
+        passed
+    }
+}

@@ -1,0 +1,222 @@
+//! A service far from the relays keeps its guards, whatever clients and its links do to it, and
+//! replaces a guard that is gone. What it dials is seen from outside of the process.
+
+use std::collections::BTreeSet;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::Signal;
+use rustbalance_lab::client::random_file;
+use rustbalance_lab::measure::connections_to_relays;
+use rustbalance_lab::{
+    Client, Far, Lab, LabOptions, Latency, NetworkPath, Relay, backend, skipped, wait_until,
+};
+use support::service::{Service, Spec, sum_of_instances};
+
+/// A service's usual way to its guards.
+const USUAL: Latency = Latency::ms(75, 0);
+
+/// A place far from the shared lab's relays, where the caller may make one.
+fn far(latency: Latency) -> Option<(Lab, Far)> {
+    if !nix::unistd::geteuid().is_root() {
+        skipped("a network namespace needs root");
+        return None;
+    }
+    Some(crate::lab().0.far(latency).expect("root can make a namespace"))
+}
+
+/// Fetch a page as so many new clients, `at_once` at a time; what those say that have failed.
+fn fetch(client: &Client, service: &Service, clients: usize, at_once: usize) -> Vec<String> {
+    let (next, onion) = (AtomicUsize::new(0), &service.onion);
+    let worker = || -> Vec<String> {
+        let turns = std::iter::from_fn(|| Some(next.fetch_add(1, Ordering::Relaxed)));
+        let fetched = turns.take_while(|turn| *turn < clients);
+        let failed = fetched.filter_map(|_| client.fetch_fresh(onion, 80, "/").err());
+        failed.map(|error| format!("{error:#}")).collect()
+    };
+    std::thread::scope(|scope| {
+        let workers: Vec<_> = (0..at_once).map(|_| scope.spawn(worker)).collect();
+        workers.into_iter().flat_map(|one| one.join().expect("no client panics")).collect()
+    })
+}
+
+/// Let time pass: the length of a disturbance, not a wait for something.
+fn last(span: Duration) {
+    let end = Instant::now() + span;
+    wait_until("time passes", span.as_secs() + 2, || (Instant::now() >= end).then_some(()))
+        .expect("it does");
+}
+
+/// Have a new client come twice a second for so many seconds, whatever becomes of it.
+fn with_clients(client: &Client, service: &Service, seconds: u32) {
+    let client = client.clone().with_timeout(Duration::from_secs(10));
+    for _ in 0..2 * seconds {
+        let (client, onion) = (client.clone(), service.onion.clone());
+        std::thread::spawn(move || client.fetch_fresh(&onion, 80, "/").is_ok());
+        last(Duration::from_millis(500));
+    }
+}
+
+/// The guards of the last day, by the service's own count.
+fn guards(service: &Service) -> u64 {
+    service.status()["network"]["guards_last_day"].as_u64().unwrap_or_default()
+}
+
+/// Proves that links which stall, a link that downloads fill, and cores that do not run make the
+/// service dial no relay, and that it loses no client afterwards.
+#[test]
+fn guards_are_kept_through_a_stall_a_full_link_and_a_full_core() {
+    let Some((lab, far)) = far(USUAL) else { return };
+    let (near, client) = crate::lab();
+    let site = tempfile::tempdir().expect("a temporary directory can be made");
+    for (name, bytes) in [("index.html", 100), ("large", 1_000_000)] {
+        random_file(site.path(), name, bytes).expect("the directory is writable");
+    }
+    let nginx = near.nginx(site.path()).expect("nginx starts");
+    far.reach(nginx.address).expect("the address is free there");
+    let backends = vec![nginx.address.to_string()];
+    let service = Service::start(&lab, &Spec { backends, ..Spec::default() });
+    // arti would learn a circuit timeout from a hundred circuits.
+    fetch(client, &service, 110, 8);
+    let before = far.dialled();
+    let check = |cause: &str| {
+        far.set(USUAL);
+        let failed = fetch(client, &service, 24, 24);
+        let dialled = &far.dialled() - &before;
+        println!("{cause}: {} relays dialled, {} of 24 clients lost", dialled.len(), failed.len());
+        assert!(dialled.is_empty(), "{cause}: {dialled:?} after {before:?}\n{}", service.log());
+        assert!(failed.is_empty(), "{cause}: {failed:?}\n{}", service.log());
+        assert_eq!(guards(&service), 2, "{cause}");
+    };
+
+    far.set(Latency::ms(3_000, 0));
+    with_clients(client, &service, 25);
+    check("a stall");
+
+    far.set(Latency { bytes_per_second: Some(100_000), ..USUAL });
+    for _ in 0..4 {
+        let (client, onion) = (client.clone(), service.onion.clone());
+        std::thread::spawn(move || client.fetch_fresh(&onion, 80, "/large").is_ok());
+    }
+    with_clients(client, &service, 10);
+    check("a full link");
+
+    for _ in 0..3 {
+        with_clients(client, &service, 1);
+        service.signal(Signal::SIGSTOP);
+        with_clients(client, &service, 2);
+        service.signal(Signal::SIGCONT);
+    }
+    check("cores that do not run");
+}
+
+#[test]
+fn guards_that_are_gone_are_replaced_and_counted() {
+    let Some((lab, far)) = far(USUAL) else { return };
+    let client = crate::lab().1.clone().with_timeout(Duration::from_secs(15));
+    let service = Service::start(&lab, &Spec::default());
+    let (gone, before) = (far.dialled(), guards(&service));
+    gone.iter().for_each(|relay| far.block(relay));
+    wait_until("it serves again", 180, || client.fetch_fresh(&service.onion, 80, "/").ok())
+        .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    assert!(far.dialled().len() > gone.len() && guards(&service) > before, "{gone:?}");
+}
+
+/// Proves that at most 3 % of the rendezvous are given up where the delay of links varies.
+#[test]
+fn rendezvous_are_built_over_links_of_varying_delay() {
+    let Some((lab, far)) = far(Latency::ms(75, 50)) else { return };
+    let service = Service::start(&lab, &Spec::default());
+    let mut failed = Vec::new();
+    for (clients, jitter) in [(110, 50), (30, 400), (50, 50), (30, 400), (45, 150)] {
+        far.set(Latency::ms(75, jitter));
+        failed.extend(fetch(&crate::lab().1, &service, clients, 15));
+    }
+    let status = service.service_status();
+    let given_up = sum_of_instances(&status, "rendezvous_failed_total");
+    let all = given_up + sum_of_instances(&status, "rendezvous_total");
+    println!("{given_up} of {all} rendezvous given up, {} of 265 clients lost", failed.len());
+    assert!(all >= 250 && 100 * given_up <= 3 * all, "{given_up} of {all}\n{}", service.log());
+}
+
+/// Proves that a guard which answers CREATE with DESTROY is kept; that clients go over the other
+/// guard at full speed meanwhile; and that circuits are rationed once both refuse.
+#[test]
+fn guards_that_refuse_circuits_are_kept() {
+    let lab = Lab::start(LabOptions { quiet: true, ..LabOptions::default() }).expect("it starts");
+    let configure = |relay: &Relay, options: &str| {
+        let mut tor = relay.control().expect("the relay answers");
+        tor.command(&format!("SETCONF {options}")).expect("the relay takes it");
+    };
+    // Relays count connections from now on, and defend themselves only when the test says so.
+    for relay in lab.relays() {
+        configure(relay, "DoSCircuitCreationEnabled=1 DoSCircuitCreationMinConnections=100");
+    }
+    let service = Service::start(&lab, &Spec::default());
+    let linked =
+        || connections_to_relays(service.pid(), lab.relays()).into_keys().collect::<BTreeSet<_>>();
+    let before = linked();
+    let (used, others): (Vec<_>, Vec<_>) =
+        lab.relays().iter().partition(|relay| before.contains(&relay.nickname));
+    let others: Vec<_> = others.iter().map(|relay| relay.fingerprint.as_str()).collect();
+    let client = lab.client_with("elsewhere", &format!("EntryNodes {}", others.join(",")));
+    let client = client.expect("a client starts");
+    let refusals = || service.status()["network"]["creates_refused_total"].as_u64();
+    let is_rationed = || service.log().contains("a guard refuses circuits");
+    // Some of the links are those of the bootstrap.
+    let mut relays = used.iter();
+    let mut refuse_next = || {
+        let defence = "DoSCircuitCreationMinConnections=1 DoSCircuitCreationRate=1 \
+                       DoSCircuitCreationBurst=1";
+        relays.next().map(|relay| configure(relay, defence))
+    };
+    while refusals() == Some(0) {
+        refuse_next().expect("one of them is a guard");
+        assert_eq!(fetch(&client, &service, 24, 12), [""; 0], "{}", service.log());
+    }
+    assert_eq!(fetch(&client, &service, 40, 8), [""; 0], "{}", service.log());
+    println!("{:?} circuits refused by one guard", refusals());
+    assert!(refusals() > Some(3) && !is_rationed(), "{:?}\n{}", refusals(), service.log());
+    while refuse_next().is_some() {}
+    wait_until("circuits are rationed", 60, || {
+        with_clients(&client, &service, 1);
+        is_rationed().then_some(())
+    })
+    .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    assert!(linked().is_subset(&before), "{:?} after {before:?}", linked());
+    assert_eq!(guards(&service), 2);
+}
+
+/// Answer an HTTP CONNECT, and carry the bytes.
+fn proxy(mut from: TcpStream) -> Option<()> {
+    // The client sends nothing more before the answer.
+    let lines = BufReader::new(from.try_clone().ok()?).lines().map_while(Result::ok);
+    let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+    let to = TcpStream::connect(head.first()?.split(' ').nth(1)?).ok()?;
+    from.write_all(b"HTTP/1.1 200 OK\r\n\r\n").ok()?;
+    NetworkPath::default().join(&from, &to).ok()
+}
+
+/// Proves that with `outbound_proxy` no relay is dialled directly, and that guards and their clocks
+/// are known all the same.
+#[test]
+fn all_links_go_through_the_outbound_proxy() {
+    let (lab, client) = crate::lab();
+    let address = backend(|from| proxy(from).unwrap_or_default()).expect("loopback has ports");
+    let turbo_lines = format!("[arti.channel]\noutbound_proxy = \"http://{address}\"");
+    let service = Service::start(lab, &Spec { turbo_lines, ..Spec::default() });
+    assert_eq!(fetch(client, &service, 4, 4), [""; 0], "{}", service.log());
+    let direct = connections_to_relays(service.pid(), lab.relays());
+    assert!(direct.is_empty(), "{direct:?}");
+    assert_eq!(guards(&service), 2);
+    wait_until("status tells the guards apart, and has their clocks", 30, || {
+        let status = service.status();
+        let used =
+            status["links"].as_array()?.iter().filter(|link| link["circuits"].as_u64() > Some(0));
+        let guards: BTreeSet<_> = used.map(|link| link["guard"].as_u64()).collect();
+        (guards.len() == 2 && status["clock_skew_ms"].is_number()).then_some(())
+    })
+    .unwrap_or_else(|error| panic!("{error}\n{:#}", service.status()));
+}
