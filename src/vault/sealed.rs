@@ -10,14 +10,17 @@
 //! the whole file, byte for byte. Without the feature `sealed` such a file is known as one, and
 //! refused.
 
+mod visible;
+
 use std::fmt;
 use std::io::Write as _;
 
 use age::armor::ArmoredReader;
-use age::secrecy::SecretString;
+use age::secrecy::{ExposeSecret as _, SecretString};
 use age::{DecryptError, Decryptor, Encryptor, IdentityFile, scrypt, x25519};
 use zeroize::Zeroizing;
 
+use self::visible::visible;
 use super::error::SealedError;
 use crate::base::redact::REDACTED;
 use crate::base::secret;
@@ -42,7 +45,8 @@ impl SealTo {
     }
 }
 
-/// A passphrase. `Debug` prints `[redacted]`.
+/// A passphrase, as it was given. A file is sealed to what a person sees of it: without control
+/// characters, characters of no width, and space at its ends. `Debug` prints `[redacted]`.
 #[derive(Clone)]
 pub struct Passphrase(SecretString);
 
@@ -57,6 +61,29 @@ impl Passphrase {
             Ok(text) if !text.is_empty() => Ok(Passphrase(SecretString::from(text.to_owned()))),
             _ => Err(SealedError::NoPassphrase),
         }
+    }
+
+    /// The text that a new file is sealed to.
+    fn for_sealing(&self) -> Result<SecretString, SealedError> {
+        let several = "the passphrase has several lines, which cannot be typed; give one line";
+        match visible(self.0.expose_secret()) {
+            Some(text) if text.is_empty() => Err(SealedError::NoPassphrase),
+            Some(text) => Ok(SecretString::from(text.as_str())),
+            None => Err(SealedError::Seal(several.to_owned())),
+        }
+    }
+
+    /// The texts that a file may be sealed to, each once. `age` and older versions seal to the text
+    /// as it is given, which from a file with CR LF ends in a CR that no terminal passes on.
+    fn for_opening(&self) -> Vec<SecretString> {
+        let mut texts = Vec::from_iter(self.for_sealing().ok());
+        let with_cr = texts.first().map(|text| [text.expose_secret(), "\r"].concat().into());
+        for text in [self.0.clone()].into_iter().chain(with_cr) {
+            if texts.iter().all(|known| known.expose_secret() != text.expose_secret()) {
+                texts.push(text);
+            }
+        }
+        texts
     }
 }
 
@@ -105,26 +132,41 @@ impl Opener {
     /// # Errors
     /// [`SealedError`].
     pub fn open(&self, sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, SealedError> {
-        let file = Decryptor::new_buffered(ArmoredReader::new(sealed)).map_err(refusal)?;
-        let identity;
-        let identities: Vec<&dyn age::Identity> = match (self, file.is_scrypt()) {
-            (Opener::Passphrase(passphrase), true) => {
-                let mut of_passphrase = scrypt::Identity::new(passphrase.0.clone());
-                // Before any memory is taken: it takes 2^20 times a kilobyte at most.
-                of_passphrase.set_max_work_factor(SCRYPT_LOG_MAX);
-                identity = of_passphrase;
-                vec![&identity]
+        let passphrase = match self {
+            Opener::Passphrase(passphrase) => passphrase,
+            Opener::Identities(identities) => {
+                let identities = identities.iter().map(|one| &**one as &dyn age::Identity);
+                return decrypt(sealed, false, identities);
             }
-            (Opener::Identities(identities), false) => {
-                identities.iter().map(|one| &**one as &dyn age::Identity).collect()
-            }
-            (_, true) => return Err(SealedError::WantsPassphrase),
-            (_, false) => return Err(SealedError::WantsIdentity),
         };
-        let reader = file.decrypt(identities.into_iter()).map_err(refusal)?;
-        // The contents are shorter than the sealed file, so this reads to their end.
-        secret::read(reader, sealed.len()).map_err(|_| SealedError::Damaged)
+        for text in passphrase.for_opening() {
+            let mut identity = scrypt::Identity::new(text);
+            // Before any memory is taken: it takes 2^20 times a kilobyte at most.
+            identity.set_max_work_factor(SCRYPT_LOG_MAX);
+            match decrypt(sealed, true, std::iter::once(&identity as &dyn age::Identity)) {
+                Err(SealedError::Wrong) => {}
+                opened => return opened,
+            }
+        }
+        Err(SealedError::Wrong)
     }
+}
+
+/// The contents of a sealed file, by identities that are those of a passphrase or of recipients.
+fn decrypt<'a>(
+    sealed: &[u8],
+    is_passphrase: bool,
+    identities: impl Iterator<Item = &'a dyn age::Identity>,
+) -> Result<Zeroizing<Vec<u8>>, SealedError> {
+    let file = Decryptor::new_buffered(ArmoredReader::new(sealed)).map_err(refusal)?;
+    match (file.is_scrypt(), is_passphrase) {
+        (true, false) => return Err(SealedError::WantsPassphrase),
+        (false, true) => return Err(SealedError::WantsIdentity),
+        _ => {}
+    }
+    let reader = file.decrypt(identities).map_err(refusal)?;
+    // The contents are shorter than the sealed file, so this reads to their end.
+    secret::read(reader, sealed.len()).map_err(|_| SealedError::Damaged)
 }
 
 impl fmt::Debug for Opener {
@@ -136,7 +178,8 @@ impl fmt::Debug for Opener {
 /// Seal a file.
 ///
 /// # Errors
-/// [`SealedError::Seal`].
+/// [`SealedError::Seal`], also for a passphrase of several lines; [`SealedError::NoPassphrase`] for
+/// one of which nothing is visible.
 pub fn seal(contents: &[u8], to: &SealTo) -> Result<Vec<u8>, SealedError> {
     seal_with(contents, to, SCRYPT_LOG_NEW)
 }
@@ -147,7 +190,7 @@ pub(crate) fn seal_with(contents: &[u8], to: &SealTo, log: u8) -> Result<Vec<u8>
     let of_passphrase;
     let recipients: Vec<&dyn age::Recipient> = match to {
         SealTo::Passphrase(passphrase) => {
-            let mut recipient = scrypt::Recipient::new(passphrase.0.clone());
+            let mut recipient = scrypt::Recipient::new(passphrase.for_sealing()?);
             recipient.set_work_factor(log);
             of_passphrase = recipient;
             vec![&of_passphrase]

@@ -33,10 +33,65 @@ fn a_passphrase_opens_what_it_has_sealed_and_no_other_does() {
     let sealed = by_passphrase(b"secret");
     assert_eq!(open("right", &sealed).expect("it is right"), b"secret");
     assert_eq!(open("right\n", &sealed).expect("one newline does not count"), b"secret");
-    assert_eq!(open("right\n\n", &sealed), Err(SealedError::Wrong));
     assert_eq!(open("wrong", &sealed), Err(SealedError::Wrong));
     assert!(matches!(Passphrase::from_bytes(b"\n"), Err(SealedError::NoPassphrase)));
     assert!(matches!(Passphrase::from_bytes(&[0xff]), Err(SealedError::NoPassphrase)));
+}
+
+/// Ways to give the passphrase `blue d\u{f6}or` that look alike.
+const ALIKE: [&str; 9] = [
+    "blue d\u{f6}or\r\n",
+    "blue d\u{f6}or\n\n",
+    "\n blue d\u{f6}or \t\n",
+    "\u{feff}blue d\u{f6}or",
+    "blue\u{a0}d\u{f6}or",
+    "blue\td\u{f6}or",
+    "bl\u{ad}ue \u{200b}d\u{f6}or\u{200e}",
+    "blue d\u{f6}\u{7f}or\0",
+    "blue do\u{308}or",
+];
+
+/// A file that is sealed to exactly this text, as `age` and older versions seal it.
+fn sealed_to_exactly(text: &str) -> Vec<u8> {
+    let mut recipient = age::scrypt::Recipient::new(text.into());
+    recipient.set_work_factor(LITTLE);
+    age::encrypt(&recipient, b"secret").expect("it is sealed")
+}
+
+#[test]
+fn what_a_person_cannot_see_is_no_part_of_a_passphrase() {
+    let typed = "blue d\u{f6}or";
+    for given in ALIKE {
+        let sealed = seal_with(b"secret", &SealTo::Passphrase(passphrase(given)), LITTLE);
+        let sealed = sealed.expect("it is one line");
+        let by_age = age::decrypt(&age::scrypt::Identity::new(typed.into()), &sealed);
+        assert_eq!(by_age.ok(), Some(b"secret".into()), "{given:?}");
+        assert_eq!(open(given, &sealed_to_exactly(typed)), Ok(b"secret".into()), "{given:?}");
+        for other in ["blue  d\u{f6}or", "blued\u{f6}or", "Blue d\u{f6}or", "blue door"] {
+            assert_eq!(open(other, &sealed), Err(SealedError::Wrong), "{other:?}");
+        }
+    }
+}
+
+#[test]
+fn nothing_is_sealed_to_several_lines_or_to_nothing_visible() {
+    let refusal = |given| seal_with(b"", &SealTo::Passphrase(passphrase(given)), LITTLE).err();
+    for given in ["blue\ndoor", "blue\rdoor\n", "blue\r\nuser: me\r\n", "blue\u{2028}door"] {
+        let error = refusal(given).expect("it is refused").to_string();
+        assert!(error.contains("several lines"), "{given:?}: {error}");
+    }
+    for given in ["\r\n", "  ", "\u{feff}\n"] {
+        assert_eq!(refusal(given), Some(SealedError::NoPassphrase), "{given:?}");
+    }
+}
+
+#[test]
+fn a_file_that_is_sealed_to_invisible_characters_opens_with_them() {
+    for given in ALIKE.into_iter().chain(["blue\ndoor\n", "\r\n", "  "]) {
+        let sealed = sealed_to_exactly(given.strip_suffix('\n').unwrap_or(given));
+        assert_eq!(open(given, &sealed), Ok(b"secret".into()), "{given:?}");
+    }
+    assert_eq!(open("blue door", &sealed_to_exactly("blue door\r")), Ok(b"secret".into()));
 }
 
 #[test]
