@@ -11,6 +11,7 @@
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use crate::base::whole_file;
 use crate::onion::{Role, Service, point_text};
 use crate::runtime;
 
@@ -57,7 +58,7 @@ pub(super) fn leak(service: &Service) {
     let points: Vec<_> = standby.flat_map(|seat| seat.points().to_vec()).collect();
     let texts: Vec<String> = points.iter().filter_map(point_text::write).collect();
     // The test waits for them.
-    let _ = std::fs::write(path, texts.join("\n"));
+    let _ = whole_file::replace(path.as_ref(), texts.join("\n").as_bytes());
 }
 
 /// What a core does.

@@ -129,7 +129,7 @@ pub(super) fn sources(config: &Config) -> Vec<(String, KeySource)> {
 }
 
 /// Where the address of a service is kept whose keys are sealed.
-fn address_file(state_dir: &Path, service: &str) -> PathBuf {
+pub(super) fn address_file(state_dir: &Path, service: &str) -> PathBuf {
     state_dir.join(format!("address-{service}"))
 }
 
@@ -455,7 +455,7 @@ impl Vault {
         let mut gone = Vec::new();
         // One that is not configured any more, and still has clients, has no file.
         for (service, source) in services.iter().filter_map(|one| Some((one, self.source(one)?))) {
-            match file::wipe(source.path()) {
+            match file::wipe_sealed(source.path()) {
                 Ok(()) => {
                     tracing::warn!(service, "the operator has removed its sealed keys");
                     gone.push(source.path().to_owned());

@@ -3,7 +3,7 @@
 //! Names, options and examples come from the definition of the command line, so a page cannot say
 //! what `--help` does not. Exit codes, files and environment stand here.
 
-use std::io;
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, SystemTime};
@@ -14,6 +14,7 @@ use clap_mangen::roff::{Roff, bold, roman};
 
 use super::args::{Cli, EXIT_FAILED, ManArgs};
 use crate::base::clock::rfc3339;
+use crate::base::no_follow;
 
 /// A term, and what it means.
 type Meaning = (&'static str, &'static str);
@@ -90,7 +91,9 @@ fn write(directory: &Path) -> Result<Vec<PathBuf>, (PathBuf, io::Error)> {
     while let Some((command, above)) = commands.pop() {
         let path = directory.join(format!("{}.1", name(&command)));
         let page = page(&command, above.as_deref()).map_err(|error| (path.clone(), error))?;
-        std::fs::write(&path, page).map_err(|error| (path.clone(), error))?;
+        let written =
+            no_follow::create(&path, 0o666).and_then(|mut file| file.write_all(page.as_bytes()));
+        written.map_err(|error| (path.clone(), error))?;
         paths.push(path);
         let above = Some(name(&command).to_owned());
         commands.extend(shown(&command).map(|one| (one.clone(), above.clone())));

@@ -12,9 +12,9 @@
 //! which passes them on to be merged. tor closes all of the points at once when the shared random
 //! value changes; the next query, within a second, finds the new ones.
 
-use std::fs::{DirBuilder, File, OpenOptions, TryLockError};
+use std::fs::{DirBuilder, File, TryLockError};
 use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -23,6 +23,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::control::{Control, ControlError};
 use super::process::Process;
 use super::torrc::{HiddenService, Torrc, TorrcError, ob_config};
+use crate::base::no_follow;
 use crate::limits;
 
 /// What a daemon is started with.
@@ -474,13 +475,7 @@ fn make_directory(path: &Path) -> Result<(), DaemonError> {
 /// Replace a file, whole or not at all.
 fn write(path: &Path, text: &str) -> Result<(), DaemonError> {
     let beside = path.with_extension("new");
-    let mut options = OpenOptions::new();
-    options
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&beside)
+    no_follow::create(&beside, 0o600)
         .and_then(|mut file| file.write_all(text.as_bytes()))
         .and_then(|()| std::fs::rename(&beside, path))
         .map_err(|source| DaemonError::File { action: "write", path: path.to_owned(), source })

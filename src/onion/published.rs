@@ -16,15 +16,13 @@
 //! of one line.)
 
 use std::collections::BTreeMap;
-use std::fs::OpenOptions;
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 use digest::Digest as _;
 use tor_llcrypto::d::Sha3_256;
 
-use crate::base::whole_file;
+use crate::base::{no_follow, whole_file};
 use crate::limits;
 
 /// Why the list of what was published is incomplete; descriptors are published all the same.
@@ -190,7 +188,7 @@ impl Published {
             return Ok(());
         }
         let mut file =
-            OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(&self.path)?;
+            no_follow::options().read(true).append(true).create(true).open(&self.path)?;
         let mut line = Vec::new();
         let length = file.metadata()?.len();
         if length > 0 {

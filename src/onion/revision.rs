@@ -196,15 +196,15 @@ mod tests {
         let mut revisions = Revisions::load(&path).expect("no file is an empty file");
         assert_eq!(revisions.next(key, 100, 1), 100);
         revisions.store().expect("there is room");
-        // Every write to /dev/full says that the disk is full.
-        let new = path.with_extension("new");
-        std::os::unix::fs::symlink("/dev/full", &new).expect("a new link");
+        // No file can be made, as on a full disk.
+        let new = path.with_added_extension("new");
+        std::fs::create_dir(&new).expect("a new directory");
         assert_eq!(revisions.next(key, 100, 2), 101);
         let error = revisions.store().expect_err("the disk is full");
         assert!(error.to_string().contains("revisions.json"), "{error}");
         let on_disk = Revisions::load(&path).expect("the file is as it was");
         assert_eq!(on_disk.highest.values().map(|one| one.counter).max(), Some(100));
-        std::fs::remove_file(&new).expect("it is there");
+        std::fs::remove_dir(&new).expect("it is there");
         revisions.store().expect("there is room again");
         let on_disk = Revisions::load(&path).expect("the file is ours");
         assert_eq!(on_disk.highest.values().map(|one| one.counter).max(), Some(101));

@@ -11,7 +11,8 @@ use zeroize::Zeroizing;
 use super::error::KeyError;
 use super::format;
 use super::guard::{self, Guard};
-use crate::base::{secret, whole_file};
+use crate::base::{no_follow, secret, whole_file};
+use crate::limits::CREDENTIALS_FILE_BYTES_MAX;
 
 /// Read a file of keys, of `bytes_max` bytes at most, after checking that only we (or root) can
 /// read and replace it, or that a platform guards it ([`Guard`]).
@@ -93,10 +94,9 @@ pub fn create_new(path: &Path, contents: &[u8]) -> Result<(), KeyError> {
     temporary_name.push(name);
     temporary_name.push(format!(".{:016x}", rand::random::<u64>()));
     let temporary = Temporary(directory.join(temporary_name));
-    let mut file = OpenOptions::new()
+    let mut file = no_follow::options()
         .write(true)
         .create_new(true)
-        .mode(0o600)
         .open(&temporary.0)
         .map_err(|source| failed("create a file beside it", source))?;
     file.write_all(contents).map_err(|source| failed("write it", source))?;
@@ -120,22 +120,51 @@ pub fn sealed_address_file(sealed: &Path) -> PathBuf {
 }
 
 /// Overwrite a file with zeros, and remove it, also where it cannot be overwritten. A disk may keep
-/// the old bytes elsewhere.
+/// the old bytes elsewhere. A symbolic link is removed, and its target stays as it is.
 ///
 /// # Errors
 /// An answer of the system.
 pub fn wipe(path: &Path) -> Result<(), KeyError> {
     let failed =
         |action, source| KeyError::io(action, path, source, "overwrite and remove it yourself");
-    let overwritten = OpenOptions::new().write(true).open(path).and_then(|mut file| {
-        let length = file.metadata()?.len();
-        io::copy(&mut io::repeat(0).take(length), &mut file)?;
-        file.sync_all()
-    });
+    let overwritten = if path.is_symlink() { Ok(()) } else { overwrite(path) };
     std::fs::remove_file(path).map_err(|source| failed("remove it", source))?;
     whole_file::sync_name(path)
         .map_err(|source| failed("sync its directory to the disk", source))?;
     overwritten.map_err(|source| failed("overwrite it", source))
+}
+
+/// [`wipe`] a sealed file. Where `path` is a symbolic link, its target is wiped as well, if
+/// [`read`] accepts the way to it and it is sealed: no other file is lost through a link.
+///
+/// # Errors
+/// As [`wipe`] and [`read`]; a link to a file that is not sealed.
+pub(crate) fn wipe_sealed(path: &Path) -> Result<(), KeyError> {
+    if path.is_symlink() {
+        let failed = |source| KeyError::io("wipe it", path, source, "remove the key yourself");
+        let target = path.canonicalize().map_err(failed)?;
+        if !format::is_sealed(&read(path, CREDENTIALS_FILE_BYTES_MAX)?.0) {
+            return Err(failed(io::Error::other("it is a link to a file that is not sealed")));
+        }
+        wipe(&target)?;
+    }
+    wipe(path)
+}
+
+/// Overwrite a file with zeros.
+fn overwrite(path: &Path) -> io::Result<()> {
+    let mut file = no_follow::options().write(true).open(path)?;
+    let length = file.metadata()?.len();
+    io::copy(&mut io::repeat(0).take(length), &mut file)?;
+    file.sync_all()
+}
+
+/// Whether only this user and root can change what is in a directory, or can make it if it is not
+/// there.
+#[cfg(feature = "cli")]
+pub(crate) fn is_protected(directory: &Path) -> bool {
+    let checked = mistrust().and_then(|mistrust| check_directory(&mistrust, directory));
+    matches!(checked, Ok(()) | Err(fs_mistrust::Error::NotFound(_)))
 }
 
 /// Make the directory of `path`, and those above it, with mode 0700, if they do not exist.

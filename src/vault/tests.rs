@@ -3,6 +3,7 @@
 mod credentials;
 mod files;
 mod guards;
+mod links;
 mod memory;
 mod offline;
 mod openssl;

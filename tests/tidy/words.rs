@@ -64,12 +64,24 @@ const PUBLISHER: &[&str] = &[
 /// The publisher's loop.
 const MAY_READ_CLOCKS: &[&str] = &["src/onion/publisher/outside.rs"];
 
+/// Files that may open a file with options of their own: to read, or with `create_new`.
+const MAY_OPEN: &[&str] =
+    &["crates/core/src/base/no_follow.rs", "src/vault/file.rs", "src/generate.rs"];
+
+/// What to use in place of a call that writes through a link.
+const NO_FOLLOW: &str = "it follows links: use `base::no_follow` or `base::whole_file`";
+
 /// What is banned in code that is no test: a test prints its seed, and starts a clock.
 const BANNED_OUTSIDE_OF_TESTS: &[Ban] = &[
     ban("println!", PROGRAM, MAY_PRINT, "return the value to `cli`, or use `tracing`"),
     ban("print!", PROGRAM, MAY_PRINT, "return the value to `cli`, or use `tracing`"),
     ban("eprintln!", PROGRAM, MAY_PRINT, "use `tracing::warn!`"),
     ban("eprint!", PROGRAM, MAY_PRINT, "use `tracing::warn!`"),
+    ban("fs::write", PROGRAM, &[], NO_FOLLOW),
+    ban("fs::copy", PROGRAM, &[], NO_FOLLOW),
+    ban("File::create", PROGRAM, &[], NO_FOLLOW),
+    ban("File::options", PROGRAM, &[], NO_FOLLOW),
+    ban("OpenOptions::new", PROGRAM, MAY_OPEN, NO_FOLLOW),
     ban("Instant::now", PUBLISHER, MAY_READ_CLOCKS, "take `now: Now` as an argument"),
     ban("SystemTime::now", PUBLISHER, MAY_READ_CLOCKS, "take `now: Now` as an argument"),
     ban(".elapsed()", PUBLISHER, MAY_READ_CLOCKS, "take `now: Now` as an argument"),

@@ -342,10 +342,7 @@ fn keep(
         }
         KeysKind::Credentials => {
             let path = wanted.credentials_file.clone();
-            whole_file::replace(&path, &handed.contents).inspect_err(|_| {
-                // A part of them, if the disk is full.
-                let _ = std::fs::remove_file(path.with_extension("new"));
-            })?;
+            whole_file::replace(&path, &handed.contents)?;
             KeySource::Credentials(path, wanted.warn_before)
         }
     };

@@ -78,8 +78,6 @@ impl Vault {
             Err(error) => Err(std::io::Error::other(error)),
         };
         if let Err(error) = written {
-            // A part of them, if the disk is full.
-            let _ = std::fs::remove_file(path.with_extension("new"));
             tracing::warn!(
                 service = name,
                 "cannot store credentials: {error}; a start without its keys does not publish"

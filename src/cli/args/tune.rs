@@ -18,7 +18,8 @@ pub(super) const LONG: &str = "Tune this machine for an onion service: show what
         `apply` raises values and never lowers them where that is meant so. It skips what this \
         machine does not have, and keeps what a file of yours in sysctl.d says. Nothing outlives \
         a restart of the machine: docs/tuning.md has a unit that applies it again.\n\n\
-        The originals lie in $STATE_DIRECTORY, else in /var/lib/rustbalance.")]
+        The originals lie in /var/lib/rustbalance.tune, or in $STATE_DIRECTORY if only root can \
+        change that.")]
 pub struct TuneArgs {
     /// What to do; `plan` by default
     #[command(subcommand)]

@@ -11,6 +11,7 @@ use nix::sys::statvfs::{FsFlags, statvfs};
 use super::machine::{Card, Machine};
 use super::profile::{Setting, SettingKind};
 use super::value::{Notation, Value, list_text};
+use crate::base::no_follow;
 
 /// The file that tells irqbalance, until the machine starts anew (systemd.unit(5)).
 const IRQBALANCE: &str = "/run/systemd/system/irqbalance.service.d/60-rustbalance.conf";
@@ -231,10 +232,8 @@ impl Attribute {
         match self {
             Attribute::File(path) => {
                 // Never makes one: what the kernel does not have is skipped.
-                let mut file = std::fs::OpenOptions::new()
-                    .write(true)
-                    .truncate(true)
-                    .open(machine.path(path))?;
+                let mut file =
+                    no_follow::options().write(true).truncate(true).open(machine.path(path))?;
                 // In one call, and never empty: the kernel takes each write as a whole value.
                 file.write_all(format!("{text}\n").as_bytes())
             }
@@ -258,7 +257,8 @@ fn tell_irqbalance(machine: &Machine, cpus: &str) -> io::Result<()> {
         std::fs::remove_file(&file)?;
     } else {
         std::fs::create_dir_all(file.parent().unwrap_or(Path::new("/")))?;
-        std::fs::write(&file, format!("{IRQBALANCE_HEAD}{cpus}\n"))?;
+        let text = format!("{IRQBALANCE_HEAD}{cpus}\n");
+        no_follow::create(&file, 0o644)?.write_all(text.as_bytes())?;
     }
     let Some(programs) = &machine.programs else { return Ok(()) };
     run(&programs.systemctl, &["daemon-reload"])?;

@@ -2,21 +2,27 @@
 //! first write, so that `rollback` finds them also after a crash.
 //!
 //! The kernel forgets all of it when the machine starts anew, and so does this file. Each network
-//! namespace has one of its own. The service's user may own the directory, so nothing here is
-//! trusted: `rollback` writes only attributes that the profile names, and only values of their
-//! form.
+//! namespace has one of its own, in a directory that only root can change.
+//!
+//! An older version keeps the file in the service's state directory. A file that is found there is
+//! moved, and the service's user may have changed it. So `rollback` writes only attributes that the
+//! profile names, and only values of their form.
 
-use std::fs::{DirBuilder, File, TryLockError};
+use std::fs::{DirBuilder, File, Metadata, TryLockError};
 use std::io::{self, Read as _};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
 use super::machine::Machine;
-use crate::base::whole_file;
+use crate::base::{no_follow, whole_file};
 use crate::config::place::SYSTEM_STATE_DIR;
 use crate::limits;
+use crate::vault::file::is_protected;
+
+/// The directory, below the root. No instance of `rustbalance@.service` has a name like it.
+const DIRECTORY: &str = "var/lib/rustbalance.tune";
 
 /// Why there are no originals to work with.
 #[derive(Debug, thiserror::Error)]
@@ -31,6 +37,16 @@ pub(super) enum OriginalsError {
         /// What the system said.
         #[source]
         source: io::Error,
+    },
+    /// Another user could change what is in the directory.
+    #[error(
+        "{path} belongs to another user, or others may write to it; run this as root, or move it \
+         away",
+        path = .path.display()
+    )]
+    Exposed {
+        /// The directory.
+        path: PathBuf,
     },
     /// Another `tune` runs.
     #[error(
@@ -98,7 +114,8 @@ impl Originals {
     /// [`OriginalsError::Broken`], and [`OriginalsError::Io`] where they are there and cannot be
     /// read.
     pub(super) fn look(machine: &Machine, root: &Path) -> Result<Originals, OriginalsError> {
-        Originals::open(machine, &directory(root), None)
+        let directories = Directories::find(root, named_directory());
+        Ok(Originals::open(machine, &directories, None)?.0)
     }
 
     /// Read them, and keep others from writing them.
@@ -106,50 +123,60 @@ impl Originals {
     /// # Errors
     /// [`OriginalsError`].
     pub(super) fn take(machine: &Machine, root: &Path) -> Result<Originals, OriginalsError> {
-        let directory = directory(root);
-        let failed = |action| {
-            let path = directory.clone();
+        Originals::take_in(machine, &Directories::find(root, named_directory()))
+    }
+
+    /// [`Originals::take`], in these directories.
+    pub(super) fn take_in(
+        machine: &Machine,
+        directories: &Directories,
+    ) -> Result<Originals, OriginalsError> {
+        let directory = &directories.own;
+        let failed = |action, path: &Path| {
+            let path = path.to_owned();
             move |source| OriginalsError::Io { action, path, source }
         };
         let mut builder = DirBuilder::new();
-        builder.recursive(true).mode(0o700).create(&directory).map_err(failed("make"))?;
-        let lock = File::open(&directory).map_err(failed("open"))?;
-        match lock.try_lock() {
-            Ok(()) => Originals::open(machine, &directory, Some(lock)),
-            Err(TryLockError::WouldBlock) => Err(OriginalsError::InUse { path: directory }),
-            Err(TryLockError::Error(source)) => Err(failed("lock")(source)),
+        builder.recursive(true).mode(0o700).create(directory).map_err(failed("make", directory))?;
+        let lock = File::open(directory).map_err(failed("open", directory))?;
+        let found = lock.metadata().map_err(failed("open", directory))?;
+        if !is_ours(&found) || found.mode() & 0o022 != 0 {
+            return Err(OriginalsError::Exposed { path: directory.clone() });
         }
+        lock.try_lock().map_err(|error| match error {
+            TryLockError::WouldBlock => OriginalsError::InUse { path: directory.clone() },
+            TryLockError::Error(source) => failed("lock", directory)(source),
+        })?;
+        let (mut originals, former) = Originals::open(machine, directories, Some(lock))?;
+        if let Some(former) = former {
+            originals.save()?;
+            std::fs::remove_file(&former).map_err(failed("remove", &former))?;
+        }
+        Ok(originals)
     }
 
-    /// See [`Originals::look`].
+    /// See [`Originals::look`]; also returns the file in the state directory, if they are from it.
     fn open(
         machine: &Machine,
-        directory: &Path,
+        directories: &Directories,
         lock: Option<File>,
-    ) -> Result<Originals, OriginalsError> {
+    ) -> Result<(Originals, Option<PathBuf>), OriginalsError> {
         let name = match machine.network_namespace() {
             Some(number) => format!("tuning-{number}.json"),
             None => "tuning.json".to_owned(),
         };
-        let path = directory.join(name);
+        let path = directories.own.join(&name);
         let boot = machine.text("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-        let mut text = Vec::new();
-        let read = File::open(&path)
-            .and_then(|file| file.take(limits::ORIGINALS_BYTES_MAX).read_to_end(&mut text));
-        let saved = match read {
-            Ok(_) => serde_json::from_slice(&text)
-                .map_err(|source| OriginalsError::Broken { path: path.clone(), source })?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => OriginalsFile::default(),
-            Err(source) => return Err(OriginalsError::Io { action: "read", path, source }),
+        let on_disk = read(&path)?;
+        let former = directories.former_file(&name).filter(|_| on_disk.is_none());
+        let saved = match &former {
+            Some(former) => read(former)?,
+            None => on_disk.clone(),
         };
-        let on_disk = saved.clone();
         // What an earlier run of the machine had is forgotten.
-        let saved = if saved.boot == boot {
-            saved
-        } else {
-            OriginalsFile { boot, ..OriginalsFile::default() }
-        };
-        Ok(Originals { path, saved, on_disk, _lock: lock })
+        let saved = saved.filter(|saved| saved.boot == boot);
+        let saved = saved.unwrap_or(OriginalsFile { boot, ..OriginalsFile::default() });
+        Ok((Originals { path, saved, on_disk: on_disk.unwrap_or_default(), _lock: lock }, former))
     }
 
     /// All, in the order of the first writes.
@@ -218,11 +245,57 @@ impl Originals {
     }
 }
 
-/// Where they lie: systemd's state directory, else ours.
-fn directory(root: &Path) -> PathBuf {
-    let named = std::env::var("STATE_DIRECTORY").unwrap_or_default();
-    match named.split(':').next().filter(|first| !first.is_empty()) {
-        Some(first) => PathBuf::from(first),
-        None => root.join(SYSTEM_STATE_DIR.trim_start_matches('/')),
+/// Where the file is kept and looked for.
+pub(super) struct Directories {
+    /// Where it is kept.
+    own: PathBuf,
+    /// Whether `own` is not there yet.
+    is_first_use: bool,
+    /// The service's state directory, where an older version may have left the file.
+    former: Option<PathBuf>,
+}
+
+impl Directories {
+    /// The directory that is `named`, if no other user can change it; else ours below `root`.
+    pub(super) fn find(root: &Path, named: Option<PathBuf>) -> Directories {
+        let state_dir = root.join(SYSTEM_STATE_DIR.trim_start_matches('/'));
+        let (own, former) = match named {
+            Some(named) if is_protected(&named) => (named, None),
+            named => (root.join(DIRECTORY), Some(named.unwrap_or(state_dir))),
+        };
+        Directories { is_first_use: !own.exists(), own, former }
+    }
+
+    /// The file of this name that an older version has left. systemd gives all files of a state
+    /// directory to the service's user, so a file of another user counts, but at the first use
+    /// only.
+    fn former_file(&self, name: &str) -> Option<PathBuf> {
+        let path = self.former.as_ref()?.join(name);
+        let found = path.symlink_metadata().ok()?;
+        (found.is_file() && (is_ours(&found) || self.is_first_use)).then_some(path)
+    }
+}
+
+/// The first directory of systemd's `$STATE_DIRECTORY`.
+fn named_directory() -> Option<PathBuf> {
+    let named = std::env::var("STATE_DIRECTORY").ok()?;
+    named.split(':').next().filter(|first| !first.is_empty()).map(PathBuf::from)
+}
+
+/// Whether a file belongs to the user of this process.
+fn is_ours(file: &Metadata) -> bool {
+    file.uid() == nix::unistd::geteuid().as_raw()
+}
+
+/// What a file says, if it is there.
+fn read(path: &Path) -> Result<Option<OriginalsFile>, OriginalsError> {
+    let (path, mut text) = (path.to_owned(), Vec::new());
+    let file = no_follow::options().read(true).open(&path);
+    match file.and_then(|file| file.take(limits::ORIGINALS_BYTES_MAX).read_to_end(&mut text)) {
+        Ok(_) => serde_json::from_slice(&text)
+            .map(Some)
+            .map_err(|source| OriginalsError::Broken { path, source }),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(source) => Err(OriginalsError::Io { action: "read", path, source }),
     }
 }

@@ -2,6 +2,7 @@
 //! kernel does with the writes is in `tests/no_network/tuning.rs`.
 
 mod documents;
+mod originals;
 mod profiles;
 mod programs;
 
@@ -140,7 +141,7 @@ impl Tree {
 
     /// The file of originals.
     fn originals(&self) -> PathBuf {
-        self.root.path().join("var/lib/rustbalance/tuning.json")
+        self.root.path().join("var/lib/rustbalance.tune/tuning.json")
     }
 }
 

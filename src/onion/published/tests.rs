@@ -180,7 +180,7 @@ fn a_full_disk_loses_nothing_and_the_next_line_has_what_did_not_fit() {
     let (_directory, path) = place();
     let mut published = Published::load(&path);
     published.record([digest(1)].into_iter(), 1);
-    // Every write to /dev/full says that the disk is full.
+    // Nothing can be written, as on a full disk.
     let aside = path.with_extension("aside");
     std::fs::rename(&path, &aside).expect("it is there");
     symlink("/dev/full", &path).expect("a new link");
@@ -191,13 +191,24 @@ fn a_full_disk_loses_nothing_and_the_next_line_has_what_did_not_fit() {
     let after = Published::load(&path);
     assert!((1..=3).all(|one| after.contains(&digest(one))));
     // The same when the file would be rewritten.
-    symlink("/dev/full", path.with_extension("new")).expect("a new link");
+    std::fs::create_dir(path.with_added_extension("new")).expect("a new directory");
     published.in_file = limits::PUBLISHED_KEPT_MAX * limits::PUBLISHED_FILE_GROWTH;
     published.record([digest(4)].into_iter(), 4);
     let after = Published::load(&path);
     assert!((1..=3).all(|one| after.contains(&digest(one))) && !after.contains(&digest(4)));
-    std::fs::remove_file(path.with_extension("new")).expect("it is there");
+    std::fs::remove_dir(path.with_added_extension("new")).expect("it is there");
     published.record([digest(5)].into_iter(), 5);
     let after = Published::load(&path);
     assert!((1..=5).all(|one| after.contains(&digest(one))));
+}
+
+#[test]
+fn nothing_is_appended_through_a_link() {
+    let (directory, path) = place();
+    let mut published = Published::load(&path);
+    let other = directory.path().join("other");
+    std::fs::write(&other, "kept").expect("the directory is ours");
+    symlink(&other, &path).expect("a new link");
+    published.record([digest(1)].into_iter(), 1);
+    assert_eq!(std::fs::read(&other).expect("it is there"), b"kept");
 }

@@ -108,9 +108,9 @@ fn what_expires_while_the_machine_sleeps_is_published_anew() {
 fn with_a_full_disk_only_what_would_run_out_is_published() {
     let mut world = World::new(QUIET, seed());
     world.pass(HOUR);
-    // Every write to /dev/full says that the disk is full.
-    let new = world.state.path().join("revisions-0.new");
-    std::os::unix::fs::symlink("/dev/full", &new).expect("a new link");
+    // No file can be made, as on a full disk.
+    let new = world.state.path().join("revisions-0.json.new");
+    std::fs::create_dir(&new).expect("a new directory");
     let before = world.begun.len();
     world.set_points(0, 1, 3);
     world.pass(MINUTE * 30);
@@ -126,7 +126,7 @@ fn with_a_full_disk_only_what_would_run_out_is_published() {
     // A change that waits for room: the first one was published with a renewal long ago.
     world.set_points(0, 1, 2);
     world.pass(SECOND * 5);
-    std::fs::remove_file(&new).expect("it is there");
+    std::fs::remove_dir(&new).expect("it is there");
     let before = world.begun.len();
     world.pass(MINUTE * 2);
     assert!(world.begun.len() > before, "there is room again");

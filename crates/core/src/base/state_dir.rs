@@ -11,16 +11,16 @@
 //!     admin.sock
 //! ```
 
-use std::fs::{File, OpenOptions, TryLockError};
+use std::fs::{File, TryLockError};
 use std::io::Read as _;
-use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use nix::sys::statvfs::statvfs;
 use nix::unistd::{AccessFlags, access};
 
-use super::whole_file;
+use super::{no_follow, whole_file};
 use crate::limits;
 
 /// How often the lock is tried for while the process that held it releases it.
@@ -292,8 +292,8 @@ fn check_writable(path: &Path, existing: &Path) -> Result<(), StateDirError> {
 /// Open the file that carries the lock of `directory`, and make it if need be.
 fn open_lock(directory: &Path) -> Result<File, StateDirError> {
     let path = directory.join("lock");
-    let mut options = OpenOptions::new();
-    options.create(true).truncate(false).write(true).mode(0o600);
+    let mut options = no_follow::options();
+    options.create(true).truncate(false).write(true);
     options.open(&path).map_err(|source| StateDirError::Io { action: "open", path, source })
 }
 

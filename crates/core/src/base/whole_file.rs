@@ -1,23 +1,26 @@
 //! Files that are replaced as a whole: a reader, and a process that starts after a crash, finds the
 //! old bytes or the new ones, never a part.
 
-use std::fs::{File, OpenOptions};
+use std::fs::File;
 use std::io::{self, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
-/// Write the bytes to a new file for our own user alone, sync it, and rename it over the old one.
+use super::no_follow;
+
+/// Write the bytes to a new file for our own user alone, `PATH.new`, sync it, and rename it over
+/// the old one. A link at either name is replaced, not followed.
 ///
 /// # Errors
 /// What the system said; the old file is as it was, unless it is the directory that could not be
-/// synced.
+/// synced, and no part of the new one is left.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let new = path.with_extension("new");
-    let mut file =
-        OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    std::fs::rename(&new, path)?;
+    let new = path.with_added_extension("new");
+    let mut file = no_follow::create(&new, 0o600)?;
+    let written = file.write_all(bytes).and_then(|()| file.sync_all());
+    written.and_then(|()| std::fs::rename(&new, path)).inspect_err(|_| {
+        // The first error is the one to report.
+        let _ = std::fs::remove_file(&new);
+    })?;
     sync_name(path)
 }
 
