@@ -15,6 +15,7 @@
 //! expanded key, scalar and nonce prefix together, through arti's key types.
 
 pub mod address;
+pub(crate) mod authorized_clients;
 pub mod config;
 mod counter;
 pub mod credentials;

@@ -330,15 +330,6 @@ pub(super) fn services(
             }
             None => {
                 let path = config.key_file(service);
-                let granted = config.clusters_credentials_file(service);
-                if granted.exists() {
-                    return Err(vec![format!(
-                        "service {:?} has no key, but credentials that came from a cluster, and a \
-                         new key would be another address: write credentials = {granted:?}, or \
-                         remove that file",
-                        service.settings.name
-                    )]);
-                }
                 let (key, _) =
                     MasterKey::load_or_create(&path).map_err(|error| vec![error.to_string()])?;
                 tell(Notice::NewKey(path));

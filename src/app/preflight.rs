@@ -10,18 +10,21 @@
 //! ```
 
 use std::collections::HashMap;
+use std::path::Path;
 
 use super::desk;
+use super::roster::revisions_file;
 use super::sizing::turbo_options;
-use super::vault::source;
+use super::vault::{address_file, source};
 use crate::base::state_dir::{StateDir, StateDirError};
-use crate::config::Config;
+use crate::config::{Config, Service};
 use crate::plane::config::{BackendAddress, PortConfig, PortTarget};
 use crate::plane::front::Front;
 use crate::plane::handler::Handlers;
 use crate::plane::passed::PassedSockets;
 use crate::runtime::link_stream::check_source;
 use crate::tor::ArtiSettings;
+use crate::vault::authorized_clients::AuthorizedClients;
 use crate::vault::unlock::{Found, Unlocker};
 use crate::vault::{KeyError, Protection, memory};
 
@@ -237,7 +240,8 @@ pub fn check_handlers(config: &Config, handlers: &Handlers) -> Result<(), Vec<St
 /// configuration names has to exist; any other is made at the first start. Nothing is written.
 ///
 /// # Errors
-/// Each key that cannot be used, or that two services share.
+/// Each key that cannot be used, that two services share, that is gone from a service which has had
+/// one, or that C tor serves to authorized clients only.
 pub fn existing_keys(
     config: &Config,
     unlocker: &Unlocker,
@@ -250,7 +254,12 @@ pub fn existing_keys(
             let text = format!("service {:?}: {text}", service.settings.name);
             errors.push(StartProblem { what: KEY, text, lasts });
         };
-        match unlocker.load(&source(config, service)) {
+        let source = source(config, service);
+        if let Some(text) = private_service(service, source.path()) {
+            wrong(Lasts::Always, text);
+            continue;
+        }
+        match unlocker.load(&source) {
             Ok(found) => {
                 let own = match &found {
                     Found::Keys(keys) => Some(keys.onion_address()),
@@ -272,10 +281,54 @@ pub fn existing_keys(
                 }
                 keys.push(Some(found));
             }
-            Err(KeyError::Missing { .. }) if service.key_path.is_none() => keys.push(None),
+            Err(KeyError::Missing { .. }) if service.key_path.is_none() => {
+                match lost_key(config, service) {
+                    Some(text) => wrong(Lasts::Always, text),
+                    None => keys.push(None),
+                }
+            }
             Err(error) if error.is_locked() => wrong(Lasts::ForNow, error.to_string()),
             Err(error) => wrong(Lasts::Always, error.to_string()),
         }
     }
     if errors.is_empty() { Ok(keys) } else { Err(errors) }
+}
+
+/// Why a service would become public without its operator's word, if it would.
+fn private_service(service: &Service, key: &Path) -> Option<String> {
+    if service.is_declared_public {
+        return None;
+    }
+    let clients = AuthorizedClients::beside(key)?;
+    Some(format!(
+        "{clients}, and RustBalance would serve everybody who knows the address: keep the service \
+         on C tor; or, to make it public, write `public = true` in [service.clients] or move \
+         authorized_clients away"
+    ))
+}
+
+/// Why no key is made for a service without one, if the state directory shows that it had an
+/// address.
+fn lost_key(config: &Config, service: &Service) -> Option<String> {
+    // No key is made for it: another node gives the one that it had.
+    if service.has_clusters_key {
+        return None;
+    }
+    let granted = config.clusters_credentials_file(service);
+    if granted.exists() {
+        return Some(format!(
+            "it has no key, but credentials that came from a cluster, and a new key would be \
+             another address: write credentials = {granted:?}, or remove that file"
+        ));
+    }
+    let (state_dir, name) = (&config.state_dir, &service.settings.name);
+    let traces = [revisions_file(state_dir, name), address_file(state_dir, name)];
+    let trace = traces.iter().find(|trace| trace.exists())?;
+    Some(format!(
+        "its key file {key} is gone, and {trace} shows that it has had an address; put the key \
+         back, or name its file with `key`; or make a new key, which is a new onion address: \
+         `rustbalance key new {key}`",
+        key = config.key_file(service).display(),
+        trace = trace.display()
+    ))
 }

@@ -6,7 +6,7 @@
 //! roster. A service that changes is two forms of one address for a while.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::watch;
@@ -101,8 +101,7 @@ impl ServiceShared {
         replaces: Vec<Arc<ServiceShared>>,
     ) -> Result<Arc<ServiceShared>, RevisionError> {
         let ServiceOptions { settings, ports, circuit_limits, keys } = options;
-        let file = format!("revisions-{}.json", settings.name);
-        let revisions = Revisions::load(&common.state_dir.join(file))?;
+        let revisions = Revisions::load(&revisions_file(&common.state_dir, &settings.name))?;
         let onion = keys.onion_address().to_string();
         let plane = match replaces.last() {
             // What is known of backends and circuits, and what they hold, goes on. The caller gives
@@ -178,6 +177,11 @@ impl ServiceShared {
         // The sender is ours, so this ends for no other reason.
         let _ = self.order.subscribe().wait_for(|order| *order >= at_least).await;
     }
+}
+
+/// Where the revision counters of a service are kept.
+pub(super) fn revisions_file(state_dir: &Path, service: &str) -> PathBuf {
+    state_dir.join(format!("revisions-{service}.json"))
 }
 
 /// The instances of a service that are not in this process.

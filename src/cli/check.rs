@@ -8,7 +8,7 @@ use super::args::{CheckArgs, EXIT_CONFIG, EXIT_FAILED, configuration};
 use crate::app::launch::existing_keys;
 use crate::app::preflight::{self, Lasts, StartProblem};
 use crate::app::sizing::chosen_instances;
-use crate::config::explain;
+use crate::config::{Overrides, explain};
 use crate::vault::unlock::Unlocker;
 
 /// Run the command.
@@ -28,7 +28,8 @@ fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::i
     // clap asks for one of them.
     let config = configuration(args.config.as_deref(), args.onionbalance.as_deref());
     let Some(config) = config else { return Ok(EXIT_CONFIG) };
-    let config = match config {
+    let overrides = Overrides { state_dir: args.state_dir.clone(), instances: None };
+    let config = match config.and_then(|config| config.with_overrides(&overrides)) {
         Ok(config) => config,
         Err(error) => {
             writeln!(err, "{error}")?;

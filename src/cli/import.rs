@@ -10,6 +10,7 @@ use super::key::GOBALANCE_LEAKS;
 use crate::config::ConfigError;
 use crate::config::import::first_rustbalance::FirstRustBalance;
 use crate::config::import::onionbalance::OnionBalance;
+use crate::vault::authorized_clients::AuthorizedClients;
 use crate::vault::{KeyError, KeyFormat, KeyFormatError, MasterKey, OnionAddress};
 
 /// Run the command: 0, or 78 where the file cannot be read.
@@ -63,6 +64,7 @@ fn onionbalance(file: &Path, is_gobalance: bool) -> Imported {
     let mut warnings: Vec<String> =
         found.warnings.iter().map(|one| format!("{}:{one}", file.display())).collect();
     for service in &found.services {
+        warnings.extend(private_service(file, &service.key));
         let loaded = MasterKey::load_with_format(&service.key);
         // One that cannot be read may be in any form.
         if is_gobalance && !matches!(loaded, Ok((_, KeyFormat::Pem))) {
@@ -95,6 +97,7 @@ fn first_rustbalance(path: &Path) -> Imported {
     let file = found.file.display();
     let mut warnings: Vec<String> =
         found.warnings.iter().map(|one| format!("{file}: {one}")).collect();
+    warnings.extend(private_service(&found.file, &found.key));
     let (address, imported) = match MasterKey::load(&found.key) {
         Ok(key) => (Some(key.onion_address()), None),
         Err(KeyError::Format { source: KeyFormatError::BareSeed, .. }) => {
@@ -120,6 +123,11 @@ fn first_rustbalance(path: &Path) -> Imported {
         ));
     }
     Ok((found.to_toml(imported.as_deref()), warnings))
+}
+
+/// A warning, if C tor serves a key that `file` names to authorized clients only.
+fn private_service(file: &Path, key: &Path) -> Option<String> {
+    AuthorizedClients::beside(key).map(|one| format!("{}: {}", file.display(), one.warning()))
 }
 
 /// Where a seed goes in tor's form: beside itself.

@@ -13,6 +13,7 @@ use super::args::{EXIT_FAILED, KeyArgs, KeyCommand, OpeningArgs, PublishedBy};
 use super::passphrase;
 use crate::base::clock::rfc3339;
 use crate::limits::{CREDENTIALS_FILE_BYTES_MAX, KEY_FILE_BYTES_MAX};
+use crate::vault::authorized_clients::AuthorizedClients;
 use crate::vault::config::Unlock;
 use crate::vault::file;
 use crate::vault::sealed::{self, SealTo};
@@ -55,6 +56,9 @@ fn execute(
     let OpeningArgs { identity, passphrase_fd } = opening;
     let unlock = identity.clone().map_or(Unlock::Prompt, Unlock::Identity);
     let unlocker = || passphrase::unlocker_with(&unlock, *passphrase_fd);
+    if let Some(clients) = copied(command).and_then(AuthorizedClients::beside) {
+        writeln!(err, "warning: {}", clients.warning()).context("cannot print a warning")?;
+    }
     match command {
         KeyCommand::New { file } => new(file, out),
         KeyCommand::Import { source, file, published_by } => {
@@ -89,6 +93,17 @@ fn execute(
             Some(format) => told(*published_by, Some(format), err),
             None => Ok(()),
         },
+    }
+}
+
+/// The file of keys from which a command makes another, with which a service can be run.
+fn copied(command: &KeyCommand) -> Option<&Path> {
+    match command {
+        KeyCommand::Import { source, .. }
+        | KeyCommand::Seal { source, .. }
+        | KeyCommand::Unseal { file: source, .. }
+        | KeyCommand::Derive { key: source, .. } => Some(source),
+        KeyCommand::New { .. } | KeyCommand::Show { .. } => None,
     }
 }
 

@@ -92,6 +92,8 @@ pub struct Service {
     pub credentials_path: Option<PathBuf>,
     /// Whether the keys come from another node of the cluster.
     pub has_clusters_key: bool,
+    /// Whether everybody is to be served even if C tor has authorized clients for the key.
+    pub is_declared_public: bool,
     /// What clients' circuits may do.
     pub circuit_limits: CircuitLimits,
     /// At least one; their ranges do not overlap.

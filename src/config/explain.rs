@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use super::checked::{Config, Service};
 use super::keys::{
-    RawAdmin, RawBackend, RawCheck, RawCluster, RawClusterHydra, RawConfig, RawCtor, RawHydra,
-    RawListen, RawLog, RawPort, RawRemote, RawRoulette, RawService, RawTurbo, RawVault,
+    RawAdmin, RawBackend, RawCheck, RawClients, RawCluster, RawClusterHydra, RawConfig, RawCtor,
+    RawHydra, RawListen, RawLog, RawPort, RawRemote, RawRoulette, RawService, RawTurbo, RawVault,
 };
 use super::schema::RawTable;
 use crate::base::redact::REDACTED;
@@ -133,6 +133,7 @@ fn write_service(config: &Config, service: &Service, out: &mut String) -> std::f
         let path = quoted_path(&config.key_file(service));
         writeln!(out, "# The key is made at the first start, in {path}.")?;
     }
+    write_table::<RawClients>(service, out)?;
     for port in &service.ports {
         write_table::<RawPort>(port, out)?;
         match &port.check {

@@ -20,4 +20,4 @@ pub(super) use self::port::{RawBackend, RawCheck, RawPort};
 pub(super) use self::process::{
     RawAdmin, RawConfig, RawCtor, RawListen, RawLog, RawTurbo, RawVault,
 };
-pub(super) use self::service::{RawRemote, RawService};
+pub(super) use self::service::{RawClients, RawRemote, RawService};

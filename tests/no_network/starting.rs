@@ -3,6 +3,7 @@
 //!
 //! The real binary; the only relay that it knows is a closed port of loopback.
 
+mod addresses;
 mod sealed;
 
 use std::io::{Read as _, Write as _};

@@ -27,6 +27,10 @@ pub struct CheckArgs {
     #[arg(long, value_name = "CONFIG.yaml")]
     pub onionbalance: Option<PathBuf>,
 
+    /// Where keys, sockets and Tor's state lie, as `run --state-dir` takes it
+    #[arg(long, value_name = "DIR")]
+    pub state_dir: Option<PathBuf>,
+
     /// Print the effective configuration, defaults filled in, as TOML
     #[arg(long)]
     pub explain: bool,

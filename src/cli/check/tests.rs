@@ -18,7 +18,7 @@ fn directory() -> tempfile::TempDir {
 
 /// `check --config`
 fn args(config: PathBuf, explain: bool) -> CheckArgs {
-    CheckArgs { config: Some(config), onionbalance: None, explain }
+    CheckArgs { config: Some(config), onionbalance: None, state_dir: None, explain }
 }
 
 /// Write `text` as a configuration and check it: code, stdout, stderr.

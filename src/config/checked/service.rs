@@ -30,6 +30,7 @@ impl Service {
             key_path: None,
             credentials_path: None,
             has_clusters_key: false,
+            is_declared_public: false,
             circuit_limits: CircuitLimits::default(),
             ports: vec![port],
         }
@@ -89,7 +90,15 @@ pub(super) fn check_service(raw: &RawService, checker: &mut Checker<'_>) -> Opti
         ..ServiceSettings::new(&name)
     };
     let ports = check_ports(raw, checker)?;
-    Some(Service { settings, key_path, credentials_path, has_clusters_key, circuit_limits, ports })
+    Some(Service {
+        settings,
+        key_path,
+        credentials_path,
+        has_clusters_key,
+        is_declared_public: raw.clients.public().value(),
+        circuit_limits,
+        ports,
+    })
 }
 
 /// The file of credentials: only in place of a key.

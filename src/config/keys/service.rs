@@ -139,11 +139,27 @@ table! {
         remote_interval_max_s: Number = number(REMOTE_INTERVAL_SECONDS_MAX_DEFAULT), Reload,
             |service| of_remotes(service, service.settings.remote_interval.max);
 
+        /// The table `[service.clients]`.
+        clients: RawClients = absent(), Reload, |_| Shown::Nothing;
+
         /// Tables `[[service.port]]`, at least one, at most 256.
         ports as "port": Vec<RawPort> = absent(), Reload, |_| Shown::Nothing;
 
         /// Tables `[[service.remote]]`, at most 64.
         remotes as "remote": Vec<RawRemote> = absent(), Reload, |_| Shown::Nothing;
+    }
+}
+
+table! {
+    /// Who may reach the service. There is no client authorization: everybody who knows the address
+    /// is served.
+    RawClients "[service.clients]", Open, of Service {
+        /// `true`: serve everybody although `authorized_clients/*.auth` lies beside the key, with
+        /// which C tor serves those clients only. `false`: such a key is refused.
+        ///
+        /// RustBalance looks beside the file of `key` or `credentials`, and beside each file that
+        /// it is a symbolic link to. A copy of the key elsewhere is not recognised.
+        public: Switch = switch(false), Reload, |service| service.is_declared_public;
     }
 }
 
