@@ -1,4 +1,8 @@
-//! The `rustbalance` binary: the allocator, and the command line.
+//! The `rustbalance` binary: the allocator, the C library's name service, and the command line.
+
+#[cfg(target_env = "gnu")]
+#[path = "main/name_service.rs"]
+mod name_service;
 
 use std::process::ExitCode;
 
@@ -22,5 +26,9 @@ extern "C" fn refuse_huge_pages() {
 }
 
 fn main() -> ExitCode {
+    #[cfg(target_env = "gnu")]
+    if cfg!(target_feature = "crt-static") {
+        name_service::use_built_in_sources();
+    }
     rustbalance::cli::main()
 }

@@ -80,6 +80,14 @@ fn the_binary_needs_nothing_of_the_system_below_it() {
     std::fs::copy(&binary, empty.join("rustbalance")).expect("there is room");
     let said = run(Command::new("chroot").arg(&empty).args(["/rustbalance", "--version"]));
     assert!(said.contains(env!("CARGO_PKG_VERSION")), "{said}");
+    // Nor does it load anything: arti looks up the group `nobody`, which /etc/group does not have.
+    let script = r#"chmod 755 . && mkdir -m 700 state && chown nobody state
+        printf 'passwd: files systemd\ngroup: files systemd\n' >nsswitch.conf
+        printf '[[service]]\n[[service.port]]\nvirtual = 80\nhello = true\n' >config.toml
+        chmod 644 nsswitch.conf config.toml && mount --bind nsswitch.conf /etc/nsswitch.conf
+        setpriv --reuid=nobody --regid=nogroup --clear-groups \
+            ./rustbalance check --config config.toml --state-dir state"#;
+    run(Command::new("unshare").current_dir(root).args(["--mount", "sh", "-ec", script]));
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! The real binary; the only relay that it knows is a closed port of loopback.
 
 mod addresses;
+mod name_service;
 mod sealed;
 
 use std::io::{Read as _, Write as _};

@@ -8,7 +8,7 @@ use crate::tree::Tree;
 const ALLOWED: &[(&str, &str)] = &[
     ("crates/core/src/runtime/ring", "the kernel borrows memory for as long as an operation runs"),
     ("src/cli/allocator", "memory of the whole process, by the calls of mimalloc"),
-    ("src/main", "a function that the linker's table has before the allocator's"),
+    ("src/main", "a function that runs before the allocator's; glibc's name service"),
     ("src/vault/memory", "pages of their own for secrets, by system calls on addresses"),
     ("src/cli/passed", "descriptors that have no owner yet, and the environment of the process"),
 ];

@@ -1,0 +1,64 @@
+//! Keeps a statically linked glibc from loading NSS modules (nsswitch.conf(5)). Such a module
+//! brings a second C library into the process, and `libnss_systemd` then crashes it. arti looks up
+//! its user's group, and backends may have names, so every start would be at risk.
+//!
+//! glibc has the sources `files` and `dns` built in from version 2.34 on, and only these are used.
+
+use std::ffi::{CStr, c_char, c_int};
+
+/// The databases of glibc besides `hosts`.
+const DATABASES: [&CStr; 13] = [
+    c"aliases",
+    c"ethers",
+    c"group",
+    c"gshadow",
+    c"initgroups",
+    c"netgroup",
+    c"networks",
+    c"passwd",
+    c"protocols",
+    c"publickey",
+    c"rpc",
+    c"services",
+    c"shadow",
+];
+
+// SAFETY: the declaration is that of glibc's <nss.h>.
+unsafe extern "C" {
+    /// Replaces the line of a database, and keeps glibc from reading nsswitch.conf again.
+    fn __nss_configure_lookup(database: *const c_char, sources: *const c_char) -> c_int;
+}
+
+/// Have every look-up use built-in sources only. Called before there is a second thread.
+pub fn use_built_in_sources() {
+    let file = std::fs::read("/etc/nsswitch.conf").unwrap_or_default();
+    let hosts = (c"hosts", sources_of_hosts(&String::from_utf8_lossy(&file)));
+    for (database, sources) in DATABASES.map(|name| (name, c"files")).into_iter().chain([hosts]) {
+        // SAFETY: both pointers are to static texts that end in NUL, and no other thread runs. The
+        // call fails only without memory, or for a database that this glibc does not have.
+        unsafe { __nss_configure_lookup(database.as_ptr(), sources.as_ptr()) };
+    }
+}
+
+/// The built-in sources that come nearest to the line `hosts` of this nsswitch.conf. A machine that
+/// keeps names away from DNS, so that they do not leak, sends none there through this process
+/// either.
+fn sources_of_hosts(nsswitch: &str) -> &'static CStr {
+    let lines = nsswitch.lines().filter_map(|line| line.split('#').next()?.split_once(':'));
+    // The last line counts; without one, glibc's default.
+    let Some((_, line)) = lines.rev().find(|(database, _)| database.trim() == "hosts") else {
+        return c"files dns";
+    };
+    let line = line.to_lowercase();
+    let words: Vec<&str> =
+        line.split([' ', '\t', '[', ']']).filter(|one| !one.is_empty()).collect();
+    // systemd-resolved reads /etc/hosts, and answers DNS at the address in /etc/resolv.conf.
+    let Some(dns) = words.iter().position(|word| ["dns", "resolve"].contains(word)) else {
+        return c"files";
+    };
+    match &words[..dns] {
+        before if before.windows(2).any(|pair| pair == ["files", "notfound=return"]) => c"files",
+        before if before.contains(&"files") || words[dns] == "resolve" => c"files dns",
+        _ => c"dns files",
+    }
+}
