@@ -120,10 +120,10 @@ fn the_package_is_installed_upgraded_removed_and_purged() {
     // It comes back with the address that it had.
     machine.does(&format!("dpkg --install {package}"));
     assert_eq!(machine.does(&format!("{AS_USER} rustbalance key show {key} | sed -n 1p")), address);
-    machine.does(
-        "dpkg --purge rustbalance && test ! -e /var/lib/rustbalance && test ! -e /etc/rustbalance",
-    );
-    assert_eq!(machine.does(files), before, "nothing is left");
+    let said = machine.does("dpkg --purge rustbalance && test ! -e /etc/rustbalance");
+    assert!(said.contains("/var/lib/rustbalance stays"), "{said}");
+    machine.does(&format!("test -s {key} && rm --recursive /var/lib/rustbalance"));
+    assert_eq!(machine.does(files), before, "nothing else is left");
 }
 
 #[test]

@@ -5,6 +5,7 @@
 
 mod addresses;
 mod name_service;
+mod packaging;
 mod sealed;
 
 use std::io::{Read as _, Write as _};

@@ -81,9 +81,11 @@ fn the_service_starts_when_told_and_only_a_purge_takes_its_key() {
     assert_eq!(code, Some(1), "{said}");
     assert!(said.contains(address.trim()) && said.contains("nothing was removed"), "{said}");
     machine.does(&format!("test -e /usr/bin/rustbalance && test -s {key}"));
+    machine.does("cp --archive /var/lib/rustbalance /var/lib/rustbalance-backup");
     let (code, said) = script(&machine, "uninstall --purge", "purge\n");
     assert_eq!(code, Some(0), "{said}");
     machine.does("test ! -e /var/lib/rustbalance && test ! -e /etc/rustbalance");
+    machine.does("test -s /var/lib/rustbalance-backup/main.key");
     let (code, said) = script(&machine, "uninstall --purge --yes", "");
     assert_eq!(code, Some(0), "nothing is left to remove: {said}");
 }
