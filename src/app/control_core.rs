@@ -136,6 +136,7 @@ impl ControlCore {
         let mut daemons = std::pin::pin!(daemons);
         let ended = tokio::select! {
             ended = publish => ended,
+            error = stack.watch_protocols() => Err(error.to_string()),
             () = watch => Ok(()),
             () = memory.watch(roster, fronts, cores, stack.queue_quota()) => Ok(()),
             () = turbo.run() => Ok(()),

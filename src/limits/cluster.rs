@@ -116,7 +116,9 @@ pub const ANNOUNCE_RETRY_MS: u64 = 200;
 pub const ANNOUNCE_REFUSED_SECONDS: u64 = 5;
 
 /// Of several nodes that have lost the others, each waits so much longer than the one before it
-/// until it asks HSDirs whether clients find a descriptor: the first one has published by then.
+/// until it asks HSDirs whether clients find a descriptor. Where the first one has not
+/// published by then, both do, and HSDirs keep one descriptor with points that are up. A longer
+/// wait would save that round, and delay a survivor by as much for each dead node before it.
 pub const ISLAND_RANK_SECONDS: u64 = 4;
 
 /// A node publishes at most so often because the points of the others are gone.

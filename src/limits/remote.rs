@@ -66,6 +66,12 @@ pub const PROBES_AT_ONCE_MAX: usize = 4;
 /// Time to ask a relay for a point, from the decision until the relay's answer.
 pub const PROBE_MS_MAX: u64 = 30_000;
 
+/// Refusals in a row after which a point is gone, where its relay may limit its rate.
+pub(crate) const PROBE_REFUSALS: u32 = 5;
+
+/// The least time between two of them: a relay fills a point's token bucket once a second.
+pub(crate) const PROBE_PAUSE_MS: u64 = 1_000;
+
 /// The body of the INTRODUCE1 that asks: a client's key, 246 bytes of payload as C tor pads them,
 /// and a MAC.
 pub const PROBE_BODY_BYTES: usize = 32 + 246 + 32;

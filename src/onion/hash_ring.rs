@@ -1,18 +1,24 @@
 //! The ring of HSDirs of one time period (rend-spec-v3, sections 2.2.1 to 2.2.3).
 //!
-//! arti gives the ring of the current period, and those of neighbouring periods for which the
-//! consensus has a shared random value. A service always publishes for one neighbour: where the
-//! authorities made no value, C tor (client and service) uses the *disaster value* instead, and so
-//! do we ([`live_rings`]). Otherwise clients that see a period begin earlier than we do would find
-//! no descriptor.
+//! arti names the current period, and neighbouring periods for which the consensus has a shared
+//! random value. A service always publishes for one neighbour: where the authorities made no value,
+//! C tor (client and service) uses the *disaster value* instead, and so do we ([`live_rings`]).
+//! Otherwise clients that see a period begin earlier than we do would find no descriptor.
+//!
+//! arti's own rings are not used: it computes them once, from the microdescriptors that are there
+//! when a consensus becomes usable, and so leaves out HSDirs that clients ask. Here a ring is
+//! computed from each state of the directory, once for all services.
 
+use std::cell::RefCell;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use digest::Digest as _;
 use tor_hscrypto::pk::HsBlindId;
 use tor_hscrypto::time::TimePeriod;
-use tor_linkspec::{HasRelayIds as _, OwnedCircTarget};
+use tor_linkspec::OwnedCircTarget;
 use tor_llcrypto::d::Sha3_256;
+use tor_llcrypto::pk::rsa::RsaIdentity;
 use tor_netdir::{HsDirParams, NetDir, Relay};
 
 /// Rounds of one run of the shared random protocol (srv-spec): a run lasts as long as a period.
@@ -21,7 +27,7 @@ const ROUNDS_PER_RUN: u32 = 24;
 /// The ring of a time period.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum HashRing {
-    /// arti's ring, from the directory.
+    /// arti has the period's parameters.
     Directory(HsDirParams),
     /// The consensus has no shared random value for this period.
     Disaster(TimePeriod),
@@ -82,30 +88,63 @@ impl HashRing {
         u32::try_from(now.duration_since(began).ok()?.as_secs()).ok()
     }
 
-    /// The HSDirs of the descriptor of `blinded`, or `None` when arti does not know the period, or
-    /// not any more.
+    /// The HSDirs that store the descriptor of `blinded`, or `None` when arti does not know the
+    /// period, or not any more.
     pub(super) fn hsdirs(
         &self,
-        netdir: &NetDir,
+        netdir: &Arc<NetDir>,
         blinded: HsBlindId,
     ) -> Option<Vec<OwnedCircTarget>> {
-        let own = |relay: &Relay<'_>| OwnedCircTarget::from_circ_target(relay);
-        match self {
-            HashRing::Directory(params) => {
-                let relays = netdir.hs_dirs_upload(blinded, params.time_period()).ok()?;
-                Some(relays.map(|relay| own(&relay)).collect())
-            }
-            HashRing::Disaster(period) => {
-                let relays = relays_by_index(netdir, *period, &disaster_value(*period));
-                let chosen = responsible(netdir, *period, &blinded, &relays);
-                Some(chosen.into_iter().map(own).collect())
-            }
-        }
+        let period = self.time_period();
+        let shared_random = match self {
+            HashRing::Directory(_) => shared_random(netdir, period)?,
+            HashRing::Disaster(_) => disaster_value(period),
+        };
+        let spread = netdir.params().hsdir_spread_store.get();
+        Some(responsible(netdir, (period, shared_random), &blinded, spread))
     }
+}
+
+/// The HSDirs that clients ask for the descriptor of `blinded` in the current period.
+pub(super) fn asked_hsdirs(
+    netdir: &Arc<NetDir>,
+    blinded: HsBlindId,
+) -> Option<Vec<OwnedCircTarget>> {
+    let (period, spread) = (netdir.hs_time_period(), netdir.params().hsdir_spread_fetch.get());
+    Some(responsible(netdir, (period, shared_random(netdir, period)?), &blinded, spread))
+}
+
+/// The shared random value that arti has chosen for a period.
+///
+/// arti 0.47 shows it only in the `Debug` text of [`HsDirParams`], and gives out neither the
+/// consensus nor its text. The version is pinned, and the tests that compare rings fail if the text
+/// changes.
+fn shared_random(netdir: &NetDir, period: TimePeriod) -> Option<[u8; 32]> {
+    let params =
+        netdir.hs_all_time_periods().into_iter().find(|one| one.time_period() == period)?;
+    let text = format!("{params:?}");
+    let (bytes, _) = text.split_once("SharedRandVal([")?.1.split_once(']')?;
+    let bytes: Option<Vec<u8>> = bytes.split(',').map(|byte| byte.trim().parse().ok()).collect();
+    bytes?.try_into().ok()
 }
 
 /// An index on the ring: `hsdir_index` or `hs_index`.
 type RingIndex = [u8; 32];
+
+/// What the places of HSDirs on a ring depend on: the period and its shared random value.
+type RingKey = (TimePeriod, [u8; 32]);
+
+/// Every HSDir with its index on a ring, in order.
+type Sorted = Arc<[(RingIndex, RsaIdentity)]>;
+
+/// A directory, and the rings that were computed from it.
+type Computed = (Weak<NetDir>, Vec<(RingKey, Sorted)>);
+
+thread_local! {
+    /// The rings of the directory that this thread was last asked about: two or three. A directory
+    /// that gets a microdescriptor is another `Arc`.
+    static COMPUTED: RefCell<Computed> = RefCell::default();
+}
 
 /// Where an HSDir stands among those that are responsible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -134,47 +173,48 @@ impl RingPosition {
     }
 }
 
-/// Every HSDir with its index on the ring, in order.
-fn relays_by_index<'dir>(
-    netdir: &'dir NetDir,
-    period: TimePeriod,
-    shared_random: &[u8; 32],
-) -> Vec<(RingIndex, Relay<'dir>)> {
-    let mut relays: Vec<(RingIndex, Relay<'dir>)> = netdir
-        .relays()
-        .filter(|relay| relay.rs().is_flagged_hsdir())
-        .filter_map(|relay| {
-            let identity = *relay.ed_identity()?;
-            Some((hsdir_index(period, identity.as_bytes(), shared_random), relay))
-        })
-        .collect();
-    relays.sort_by_key(|(index, _)| *index);
-    relays
+/// The HSDirs of a ring; computed only if this thread has not got them for this directory.
+fn relays_by_index(netdir: &Arc<NetDir>, key: RingKey) -> Sorted {
+    COMPUTED.with_borrow_mut(|(of, rings)| {
+        if of.as_ptr() != Arc::as_ptr(netdir) {
+            (*of, *rings) = (Arc::downgrade(netdir), Vec::new());
+        }
+        if let Some((_, relays)) = rings.iter().find(|(other, _)| *other == key) {
+            return Arc::clone(relays);
+        }
+        let (period, shared_random) = key;
+        let place = |relay: Relay<'_>| {
+            (hsdir_index(period, relay.id().as_bytes(), &shared_random), *relay.rsa_id())
+        };
+        let hsdirs = netdir.relays().filter(|relay| relay.rs().is_flagged_hsdir());
+        let mut relays: Vec<_> = hsdirs.map(place).collect();
+        relays.sort_unstable_by_key(|(index, _)| *index);
+        let relays = Sorted::from(relays);
+        rings.push((key, Arc::clone(&relays)));
+        relays
+    })
 }
 
-/// The first `hsdir_spread_store` HSDirs from each replica's index on, none of them twice.
-fn responsible<'ring, 'dir>(
-    netdir: &NetDir,
-    period: TimePeriod,
+/// The first `spread` HSDirs from each replica's index on, none of them twice.
+fn responsible(
+    netdir: &Arc<NetDir>,
+    key: RingKey,
     blinded: &HsBlindId,
-    relays: &'ring [(RingIndex, Relay<'dir>)],
-) -> Vec<&'ring Relay<'dir>> {
-    let params = netdir.params();
-    let replicas = u64::try_from(params.hsdir_n_replicas.get()).unwrap_or(0);
-    let spread = usize::try_from(params.hsdir_spread_store.get()).unwrap_or(0);
-    let mut taken = vec![false; relays.len()];
-    let mut chosen = Vec::new();
+    spread: i32,
+) -> Vec<OwnedCircTarget> {
+    let (relays, (period, _)) = (relays_by_index(netdir, key), key);
+    let replicas = u64::try_from(netdir.params().hsdir_n_replicas.get()).unwrap_or(0);
+    let spread = usize::try_from(spread).unwrap_or(0);
+    let mut chosen: Vec<usize> = Vec::new();
     for replica in 1..=replicas {
         let from = hs_index(period, blinded.as_ref(), replica);
         let start = relays.partition_point(|(index, _)| *index < from);
         let around = (start..relays.len()).chain(0..start);
-        let free: Vec<usize> = around.filter(|&index| !taken[index]).take(spread).collect();
-        for index in free {
-            taken[index] = true;
-            chosen.push(&relays[index].1);
-        }
+        let free: Vec<usize> = around.filter(|one| !chosen.contains(one)).take(spread).collect();
+        chosen.extend(free);
     }
-    chosen
+    let chosen = chosen.into_iter().filter_map(|one| netdir.by_id(&relays[one].1));
+    chosen.map(|relay| OwnedCircTarget::from_circ_target(&relay)).collect()
 }
 
 /// The value that replaces a shared random value that the authorities did not make.

@@ -23,6 +23,7 @@ use crate::base::counters::InstanceCounters;
 use crate::limits;
 use crate::tor::circuits::{CircuitError, PointCircuit};
 use crate::tor::stack::CircuitPool;
+use crate::tor::turns::Purpose;
 
 /// Why a point could not be established.
 #[derive(Debug, thiserror::Error)]
@@ -130,12 +131,12 @@ pub(super) struct EstablishedPoint {
     pub(super) description: IntroPointDesc,
 }
 
-/// Establish a point with `keys` at `relay`.
+/// Establish a point with `keys` at `relay`, in the turn of `purpose`.
 ///
 /// # Errors
 /// [`IntroError`]; the circuit is closed then.
 pub(super) async fn establish(
-    pool: &CircuitPool,
+    (pool, purpose): (&CircuitPool, Purpose),
     relay: &OwnedCircTarget,
     keys: &Arc<PointKeys>,
     dos: Option<IntroDos>,
@@ -156,7 +157,8 @@ pub(super) async fn establish(
         }
     };
     let dos = dos.and_then(dos_params);
-    let circuit = pool.establish_point(relay, &keys.session_id, dos, introduced).await?;
+    let circuit =
+        pool.establish_point_as(purpose, relay, &keys.session_id, dos, introduced).await?;
     Ok(EstablishedPoint { circuit, description })
 }
 

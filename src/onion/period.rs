@@ -3,6 +3,7 @@
 //! See rend-spec-v3, sections 2.2.1 (time periods) and A.2 (key blinding). Made on the control core
 //! of what the vault provides; only the subcredential goes to the data cores.
 
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use tor_checkable::timed::TimeRangeBound;
@@ -105,7 +106,7 @@ impl Period {
     }
 
     /// The responsible HSDirs of this period's descriptor, by the consensus `netdir`.
-    pub(super) fn hsdirs(&self, netdir: &NetDir) -> Result<Vec<OwnedCircTarget>, PeriodError> {
+    pub(super) fn hsdirs(&self, netdir: &Arc<NetDir>) -> Result<Vec<OwnedCircTarget>, PeriodError> {
         self.ring.hsdirs(netdir, self.blinded_id()).ok_or(PeriodError::HsDirs)
     }
 }

@@ -13,6 +13,8 @@
 //! points and closes them again and again is given up. A point's lifetime begins with the choice of
 //! its relay.
 //!
+//! A point is also replaced when its relay has left the consensus, as in C tor.
+//!
 //! Roulette may retire the points that descriptors have named: these linger for its grace only.
 //!
 //! A slot tells the service when its point comes up, and when the first attempt to bring a lost
@@ -42,6 +44,7 @@ use crate::limits;
 use crate::runtime;
 use crate::tor::circuits::PointCircuit;
 use crate::tor::stack::CircuitPool;
+use crate::tor::turns::Purpose;
 
 /// What the slots of one instance share; all on one core.
 pub(super) struct Points {
@@ -118,7 +121,7 @@ impl Points {
 
     /// One attempt at a relay, and the life of the point if it comes up.
     async fn attempt(&self, slot: usize, place: &mut RelayKeys) -> PointEvent {
-        let point = match self.establish(place).await {
+        let point = match self.establish(slot, place).await {
             Ok(point) => point,
             Err(error) => {
                 tracing::debug!(slot, "introduction point: {error}");
@@ -137,6 +140,9 @@ impl Points {
             () = place.keys.worn_out.notified() => {}
             () = runtime::sleep_until(place.ends) => {}
             end = retired(&mut place.retirements, &place.keys) => grace_ends = Some(end),
+            () = relays::unlisted(self.pool.directory().as_ref(), &place.reserved.relay) => {
+                tracing::debug!(slot, "the relay of an introduction point has left the consensus");
+            }
             () = self.gives_way(&point.description) => {
                 tracing::debug!(slot, "an instance elsewhere has a point at the same relay");
             }
@@ -201,11 +207,18 @@ impl Points {
         self.lingering.close_oldest()
     }
 
-    /// Establish a point.
-    async fn establish(&self, place: &RelayKeys) -> Result<EstablishedPoint, intro::IntroError> {
+    /// Establish a point. Where circuits are rationed, one that the service can do without waits
+    /// behind uploads and clients.
+    async fn establish(
+        &self,
+        slot: usize,
+        place: &RelayKeys,
+    ) -> Result<EstablishedPoint, intro::IntroError> {
         let dos = self.service.settings.intro_dos;
         let (relay, counters) = (&place.reserved.relay, &self.seat.counters);
-        intro::establish(&self.pool, relay, &place.keys, dos, &self.introductions, counters).await
+        let is_essential = self.service.is_essential(&self.seat, slot);
+        let turn = (&self.pool, if is_essential { Purpose::Point } else { Purpose::Look });
+        intro::establish(turn, relay, &place.keys, dos, &self.introductions, counters).await
     }
 
     /// A relay and new keys for it; `None` when no relay is left.

@@ -14,7 +14,7 @@
 //! Rounds of all periods begin when points have changed (changes are collected for a second;
 //! [`pacing`] bounds the rate, with rounds of their own for lost instances). A round of one period
 //! begins when
-//! * the period begins, or its HSDir set changes with a new consensus,
+//! * the period begins, or its HSDir set changes with the directory,
 //! * its published descriptor is one to two hours old, at a random time ([`timetable`]),
 //! * an HSDir has refused its descriptor, as HSDirs do when they hold a higher counter: the
 //!   publisher asks the HSDir what it holds and uses a higher counter in the next round. The wait
@@ -347,6 +347,13 @@ impl Publisher {
         self.obstacle = obstacle;
     }
 
+    /// Whether status tells of failed uploads. HSDirs of a service that was ready have its last
+    /// descriptors, and on the public network some upload of most rounds fails.
+    fn have_uploads_failed(&self) -> bool {
+        let has_failed = if self.was_ready { Round::has_failed } else { Round::has_failures };
+        self.periods.rounds().any(has_failed)
+    }
+
     /// Publish the status.
     fn tell(&mut self, outlook: &Outlook, now: Now) {
         let by_another = self.is_published_by_another();
@@ -373,7 +380,7 @@ impl Publisher {
             (false, None) if !self.periods.has_published() => {
                 (ServiceState::Starting, Some("about to publish".to_owned()))
             }
-            (false, None) if self.periods.rounds().any(Round::has_failures) => {
+            (false, None) if self.have_uploads_failed() => {
                 let why = Some("HSDirs did not take the descriptor yet; trying again".to_owned());
                 let state =
                     if self.was_ready { ServiceState::Degraded } else { ServiceState::Publishing };

@@ -28,6 +28,7 @@ use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
 use futures::future::join_all;
+use rand::seq::SliceRandom as _;
 use tokio::sync::Semaphore;
 use tor_linkspec::OwnedCircTarget;
 use tor_netdir::{NetDir, Timeliness};
@@ -37,6 +38,7 @@ use self::view::RemoteView;
 use super::config::RemoteConfig;
 use super::foreign::{Foreign, ForeignError, ForeignKeys};
 use super::guest::Guest;
+use super::hash_ring::asked_hsdirs;
 use super::hsdir;
 use super::service::Service;
 use super::status::{Engine, GuestState};
@@ -141,7 +143,8 @@ impl Remote {
         let answers = join_all(points.iter().map(|point| async {
             // The semaphore is never closed.
             let _slot = self.slots.acquire().await;
-            probe::probe(&self.pool, point).await
+            // Its limits are not known here. One refusal is enough for a point that was gone.
+            probe::probe(&self.pool, point, view.is_there(point)).await
         }));
         let answers = answers.await;
         let mut lost = false;
@@ -210,11 +213,10 @@ impl Remote {
 }
 
 /// The HSDirs that clients fetch from, in random order.
-fn hsdirs(netdir: &NetDir, keys: &ForeignKeys) -> Result<Vec<OwnedCircTarget>, FetchError> {
-    let hsdirs = netdir
-        .hs_dirs_download(keys.blinded, keys.period, &mut rand::rng())
-        .map_err(|_| FetchError::NoHsDirs)?;
-    Ok(hsdirs.iter().map(OwnedCircTarget::from_circ_target).collect())
+fn hsdirs(netdir: &Arc<NetDir>, keys: &ForeignKeys) -> Result<Vec<OwnedCircTarget>, FetchError> {
+    let mut hsdirs = asked_hsdirs(netdir, keys.blinded).ok_or(FetchError::NoHsDirs)?;
+    hsdirs.shuffle(&mut rand::rng());
+    Ok(hsdirs)
 }
 
 /// Of two failures the later, unless the earlier is [`FetchError::Stale`]: an HSDir with an older

@@ -15,6 +15,7 @@
 //!
 //! No lock here is held across an await, and none is taken for each byte or cell.
 
+mod essential;
 mod guests;
 mod naming;
 mod relays;
@@ -547,6 +548,11 @@ impl Service {
     /// Whether every instance has an introduction point, except those that drain and guests that
     /// have failed.
     pub fn has_points_everywhere(&self) -> bool {
+        self.has_points_at(&self.seats())
+    }
+
+    /// As [`Self::has_points_everywhere`], with only these seats.
+    fn has_points_at(&self, seats: &[Arc<Seat>]) -> bool {
         let waited_for = |guest: &Arc<Guest>| {
             let now = guest.now();
             now.points.is_empty() && now.state != GuestState::Failed
@@ -554,9 +560,7 @@ impl Service {
         let has_some = |seat: &Arc<Seat>| {
             seat.is_draining() || seat.role() == Role::Closed || !seat.points().is_empty()
         };
-        self.seats().iter().all(has_some)
-            && !self.guests().iter().any(waited_for)
-            && self.has_points()
+        seats.iter().all(has_some) && !self.guests().iter().any(waited_for) && self.has_points()
     }
 
     /// Whether there is an introduction point.

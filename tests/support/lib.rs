@@ -5,6 +5,7 @@
 
 pub mod arti_client;
 pub mod daemon;
+pub mod directory;
 pub mod disk;
 pub mod drop_in;
 pub mod far;

@@ -51,6 +51,7 @@ const FENCES: &[Fence] = &[
         inside: &[
             "crates/core/src/tor/circuits/",
             "crates/core/src/tor/load.rs",
+            "crates/core/src/tor/protocols.rs",
             "crates/core/src/tor/skew.rs",
             "crates/core/src/tor/skew/",
             "crates/core/src/tor/pool.rs",

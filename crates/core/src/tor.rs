@@ -13,6 +13,7 @@ pub mod load;
 pub mod network;
 mod partition;
 mod pool;
+mod protocols;
 mod quota;
 mod sharing;
 mod skew;

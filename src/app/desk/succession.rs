@@ -129,8 +129,8 @@ impl Desk {
         }
     }
 
-    /// Wait until every instance has an introduction point, or long enough; then have the old
-    /// process let go, and take the state directory.
+    /// Wait until every instance has an introduction point, as far as one descriptor holds them, or
+    /// long enough; then have the old process let go, and take the state directory.
     ///
     /// # Errors
     /// When the old process still holds it.
@@ -139,13 +139,13 @@ impl Desk {
         predecessor: Predecessor,
     ) -> Result<Successor, String> {
         let Parts { roster, .. } = &self.parts;
-        let everywhere = async {
-            while !roster.all().iter().all(|one| one.service.has_points_everywhere()) {
+        let enough = async {
+            while !roster.all().iter().all(|one| one.service.has_essential_points()) {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
         let longest = slowly(roster, limits::HANDOVER_POINTS_SECONDS_MAX);
-        if tokio::time::timeout(longest, everywhere).await.is_err() {
+        if tokio::time::timeout(longest, enough).await.is_err() {
             tracing::warn!(
                 "not every instance has an introduction point yet; taking over all the same"
             );

@@ -1,5 +1,8 @@
 //! The published vectors, and a comparison with arti's ring.
 
+mod real_size;
+
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use tor_hscrypto::pk::HsBlindId;
@@ -10,7 +13,6 @@ use tor_netdir::testnet::construct_netdir;
 
 use super::{
     HashRing, disaster_value, hs_index, hsdir_index, live_rings, neighbour, relays_by_index,
-    responsible,
 };
 
 /// A day, beginning at noon, as on the public network.
@@ -19,8 +21,9 @@ fn period(number: u64) -> TimePeriod {
 }
 
 /// A network of arti's for tests: 40 relays, no shared random value.
-fn network() -> NetDir {
-    construct_netdir().unwrap_if_sufficient().unwrap_or_else(|_| panic!("it has all it needs"))
+fn network() -> Arc<NetDir> {
+    let netdir = construct_netdir().unwrap_if_sufficient();
+    Arc::new(netdir.unwrap_or_else(|_| panic!("it has all it needs")))
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -56,16 +59,25 @@ fn indexes_are_those_of_c_tor() {
 fn the_hsdirs_are_those_that_arti_names() {
     let netdir = network();
     let current = netdir.hs_time_period();
-    let relays = relays_by_index(&netdir, current, &disaster_value(current));
+    let ring = HashRing::Disaster(current);
     for seed in 0..50_u8 {
         let blinded = HsBlindId::from([seed; 32]);
         let theirs = netdir.hs_dirs_upload(blinded, current).expect("it is the current period");
         let theirs: Vec<_> = theirs.map(|relay| relay.ed_identity().copied()).collect();
-        let ours = responsible(&netdir, current, &blinded, &relays);
+        let ours = ring.hsdirs(&netdir, blinded).expect("it is our own ring");
         let ours: Vec<_> = ours.into_iter().map(|relay| relay.ed_identity().copied()).collect();
         assert_eq!(ours, theirs, "seed {seed}");
         assert_eq!(ours.len(), 8);
     }
+}
+
+#[test]
+fn a_ring_is_computed_once_for_a_directory() {
+    let (netdir, key) = (network(), (period(1), [1; 32]));
+    let first = relays_by_index(&netdir, key);
+    assert_ne!(first, relays_by_index(&netdir, (period(2), [1; 32])));
+    assert!(Arc::ptr_eq(&first, &relays_by_index(&netdir, key)));
+    assert!(!Arc::ptr_eq(&first, &relays_by_index(&network(), key)));
 }
 
 #[test]

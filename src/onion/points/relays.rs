@@ -8,8 +8,9 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use futures::StreamExt as _;
 use tor_linkspec::{HasRelayIds as _, OwnedCircTarget, RelayIds};
-use tor_netdir::NetDir;
+use tor_netdir::{NetDir, NetDirProvider, Timeliness};
 use tor_relay_selection::{RelayExclusion, RelaySelector, RelayUsage};
 
 use crate::onion::Service;
@@ -77,6 +78,17 @@ impl Relays {
     }
 }
 
+/// Wait until the consensus does not list `relay`. One whose microdescriptor is missing is listed.
+pub(super) async fn unlisted(directory: &dyn NetDirProvider, relay: &OwnedCircTarget) {
+    let mut events = directory.events();
+    let listed = || directory.netdir(Timeliness::Timely).ok()?.ids_listed(relay);
+    while listed() != Some(false) {
+        if events.next().await.is_none() {
+            return std::future::pending().await;
+        }
+    }
+}
+
 /// A relay for an introduction point that is none of `taken`.
 fn select(netdir: &NetDir, taken: &[RelayIds]) -> Option<OwnedCircTarget> {
     let exclusion = RelayExclusion::exclude_identities(
@@ -92,11 +104,14 @@ mod tests {
     use std::collections::HashSet;
     use std::sync::Arc;
 
-    use tor_linkspec::RelayIds;
+    use futures::FutureExt as _;
+    use tor_linkspec::{OwnedCircTarget, RelayIds};
+    use tor_llcrypto::pk::rsa::RsaIdentity;
     use tor_netdir::NetDir;
-    use tor_netdir::testnet::construct_netdir;
+    use tor_netdir::testnet::{construct_custom_netdir, construct_netdir};
+    use tor_netdir::testprovider::TestNetDirProvider;
 
-    use super::{Relays, Reserved};
+    use super::{Relays, Reserved, unlisted};
     use crate::onion::service::tests::service;
 
     /// A directory of forty relays.
@@ -141,6 +156,25 @@ mod tests {
         drop(ones);
         assert_eq!(service.relays_in_use().len(), others.len());
         assert!(other.reserve(&netdir).is_none());
+    }
+
+    #[test]
+    fn a_relay_is_left_when_the_consensus_drops_it_and_not_for_a_missing_microdescriptor() {
+        let whole = netdir();
+        let relay = whole.by_id(&RsaIdentity::from([25; 20])).expect("it is listed");
+        let (relay, directory) =
+            (OwnedCircTarget::from_circ_target(&relay), TestNetDirProvider::new());
+        let mut left = Box::pin(unlisted(&directory, &relay));
+        assert!(left.as_mut().now_or_never().is_none(), "there is no directory");
+        for (omit_md, omit_rs) in [(false, false), (true, false), (true, true)] {
+            let next = construct_custom_netdir(|number, node, _| {
+                (node.omit_md, node.omit_rs) = (omit_md && number == 25, omit_rs && number == 25);
+            });
+            let next = next.expect("it can be built").unwrap_if_sufficient();
+            let next = next.unwrap_or_else(|_| panic!("it has all it needs"));
+            futures::executor::block_on(directory.set_netdir_and_notify(next));
+            assert_eq!(left.as_mut().now_or_never().is_some(), omit_rs);
+        }
     }
 
     #[test]

@@ -12,8 +12,10 @@ use super::verification::{HsdirAnswer, Remedy};
 
 impl Publisher {
     /// Whether HSDirs can be asked: there is a descriptor and a directory, and the right is ours.
+    /// When the ring has changed, a check waits for the round that goes to its new HSDirs.
     pub(super) fn can_verify(&self, outlook: &Outlook) -> bool {
-        self.periods.has_published() && outlook.netdir.is_some() && !self.is_elsewhere()
+        let waits = self.obstacle.is_none() && self.periods.awaits_other_hsdirs();
+        self.periods.has_published() && outlook.netdir.is_some() && !self.is_elsewhere() && !waits
     }
 
     /// The HSDirs to ask now, when a check is due or the operator wants one.

@@ -1,6 +1,7 @@
 //! The live time periods, each with its keys, HSDirs, last round and timetable; and the
 //! subcredentials of ended periods that the cores still need. The publisher owns them.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rand::CryptoRng;
@@ -27,6 +28,8 @@ pub(super) struct Live {
     times: Timetable,
     /// Why the last round could not be built, if it could not.
     failed: Option<String>,
+    /// Whether the ring has an HSDir that the last round has not.
+    has_moved: bool,
 }
 
 impl Live {
@@ -65,16 +68,16 @@ impl Periods {
     /// changed: all cores must have them before a round begins.
     pub(super) fn follow(
         &mut self,
-        netdir: &NetDir,
+        netdir: &Arc<NetDir>,
         keys: &ServiceKeys,
         now: Instant,
     ) -> Result<bool, PeriodError> {
         let changed = self.update(netdir, keys, now)?;
         // Only this period: the other's HSDirs have its descriptor.
         for live in &mut self.live {
-            let moved =
+            live.has_moved =
                 live.round.as_ref().is_some_and(|round| !round.has_hsdirs(&live.period, netdir));
-            if moved {
+            if live.has_moved {
                 live.times.want(Urgency::Turn, now);
             }
         }
@@ -84,7 +87,7 @@ impl Periods {
     /// See [`Self::follow`]: add and remove periods.
     fn update(
         &mut self,
-        netdir: &NetDir,
+        netdir: &Arc<NetDir>,
         keys: &ServiceKeys,
         now: Instant,
     ) -> Result<bool, PeriodError> {
@@ -105,7 +108,7 @@ impl Periods {
                     changed = true;
                     let period = Period::derive(keys, ring)?;
                     let times = Timetable::new(now);
-                    live.push(Live { period, round: None, times, failed: None });
+                    live.push(Live { period, round: None, times, failed: None, has_moved: false });
                 }
             }
         }
@@ -193,6 +196,11 @@ impl Periods {
         self.rounds().next().is_some()
     }
 
+    /// Whether a round for other HSDirs is about to replace one.
+    pub(super) fn awaits_other_hsdirs(&self) -> bool {
+        self.live.iter().any(|live| live.has_moved && live.can_publish() && live.failed.is_none())
+    }
+
     /// Want rounds of all periods.
     pub(super) fn want(&mut self, urgency: Urgency, now: Instant) {
         self.live.iter_mut().for_each(|live| live.times.want(urgency, now));
@@ -266,7 +274,7 @@ impl Periods {
         let live = &mut self.live[index];
         let was_refused = live.round.as_ref().is_some_and(Round::was_refused);
         live.times.note_begun(was_refused, &others, now, chance);
-        (live.round, live.failed) = (Some(round), None);
+        (live.round, live.failed, live.has_moved) = (Some(round), None, false);
     }
 
     /// The round of the period with this index could not be built.

@@ -232,9 +232,11 @@ impl Network {
                 Testimony::Hsdir { look, key: keys.blinded, held }
             }
             Inquiry::Points { look, points } => {
+                // The nodes of a cluster ask their relays for the same limit.
+                let may_limit = self.service.settings.intro_dos.is_some();
                 let asked = stream::iter(points).map(|point| {
                     let pool = self.pool.clone();
-                    async move { probe(&pool, &point).await }
+                    async move { probe(&pool, &point, may_limit).await }
                 });
                 let asked = asked.buffer_unordered(limits::ISLAND_PROBES_MAX);
                 // The first one that is there, or does not answer, ends it.

@@ -255,7 +255,7 @@ impl Round {
         spread: Spread<IntroPointDesc>,
         offer: &Offer,
         revision: u64,
-        netdir: &NetDir,
+        netdir: &Arc<NetDir>,
         now: Now,
         chance: &mut dyn CryptoRng,
     ) -> Result<Round, RoundError> {
@@ -442,7 +442,7 @@ impl Round {
     }
 
     /// Whether the HSDirs of `period`, whose round this is, are still those that it uploads to.
-    pub(super) fn has_hsdirs(&self, period: &Period, netdir: &NetDir) -> bool {
+    pub(super) fn has_hsdirs(&self, period: &Period, netdir: &Arc<NetDir>) -> bool {
         let Ok(now) = period.hsdirs(netdir) else { return true };
         let known = |hsdir: &OwnedCircTarget| {
             self.targets.iter().any(|target| hsdir.same_relay_ids(&target.ids))
@@ -531,6 +531,12 @@ impl Round {
     /// Whether some HSDir has failed to take its descriptor so far.
     pub(super) fn has_failures(&self) -> bool {
         self.targets.iter().any(|one| one.error.is_some())
+    }
+
+    /// Whether more than half of the HSDirs have failed to take it: fewer failures leave it
+    /// published once the other uploads have ended.
+    pub(super) fn has_failed(&self) -> bool {
+        self.targets.iter().filter(|one| one.error.is_some()).count() * 2 > self.targets.len()
     }
 
     /// What status shows, where the next round begins at `next`.

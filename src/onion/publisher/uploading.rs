@@ -28,7 +28,13 @@ impl Publisher {
     }
 
     /// Build the descriptor of a new round of a period.
-    fn begin_round(&mut self, index: usize, netdir: &NetDir, now: Now, chance: &mut dyn CryptoRng) {
+    fn begin_round(
+        &mut self,
+        index: usize,
+        netdir: &Arc<NetDir>,
+        now: Now,
+        chance: &mut dyn CryptoRng,
+    ) {
         match self.build_round(index, netdir, now, chance) {
             Ok(mut round) => {
                 if self.fence.is_some() {
@@ -56,7 +62,7 @@ impl Publisher {
     fn build_round(
         &mut self,
         index: usize,
-        netdir: &NetDir,
+        netdir: &Arc<NetDir>,
         now: Now,
         chance: &mut dyn CryptoRng,
     ) -> Result<Round, RoundError> {

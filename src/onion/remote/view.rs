@@ -95,6 +95,12 @@ impl RemoteView {
         (0..some).map(|step| known.points[(first + step) % count].0.clone()).collect()
     }
 
+    /// Whether a point counts as being there.
+    pub(super) fn is_there(&self, point: &IntroPointDesc) -> bool {
+        let mut points = self.known.iter().flat_map(|known| &known.points);
+        points.any(|(other, there)| *there && other.ipt_sid_key() == point.ipt_sid_key())
+    }
+
     /// A relay was asked for a point; returns whether it has lost a point that it had.
     pub(super) fn note_presence(&mut self, point: &IntroPointDesc, presence: Presence) -> bool {
         self.confirmed |= presence == Presence::There;

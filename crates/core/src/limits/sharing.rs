@@ -52,8 +52,16 @@ pub const DIRECTORY_LOOK_SECONDS: u64 = 5;
 /// Events of the directory that wait for one of those who listen: there are some in an hour.
 pub const DIRECTORY_EVENTS_MAX: usize = 16;
 
-/// Room that a disk needs for a directory: 3 MB of consensus and some 10 MB of microdescriptors.
+/// Room that a disk needs for the directory of a network of few relays.
 pub const DIRECTORY_BYTES_MAX: i64 = 32 << 20;
+
+/// Room that it needs for each relay of a larger one. arti's cache takes 5 kB for a relay of the
+/// public network; most of that is the family in its microdescriptor.
+pub(crate) const DIRECTORY_BYTES_PER_RELAY: i64 = 8 << 10;
+
+/// For so long a consensus's lists of subprotocols are obeyed: longer than arti uses the consensus.
+/// Afterwards a process may fetch another consensus, whose lists may differ.
+pub(crate) const PROTOCOLS_OBEYED_SECONDS: u64 = 4 * 24 * 3600;
 
 /// While a consensus has run out and is still of use (arti has three days), another one is asked
 /// for so often. After three times as long another of arti's managers does it, then after twice as

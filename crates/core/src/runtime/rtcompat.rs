@@ -60,6 +60,8 @@ fn spawn_kind(caller: &Location<'_>) -> Option<SpawnKind> {
 thread_local! {
     /// Whether the task that runs here builds a circuit.
     static IN_BUILD: Cell<bool> = const { Cell::new(false) };
+    /// Whether it is a background task of a guard manager.
+    static IN_GUARD_TASK: Cell<bool> = const { Cell::new(false) };
     /// The tasks that arti has spawned within [`without_spawning`].
     static HELD_BACK: RefCell<Option<Vec<FutureObj<'static, ()>>>> = const { RefCell::new(None) };
 }
@@ -69,6 +71,39 @@ pub(crate) fn without_spawning<T>(call: impl FnOnce() -> T) -> (T, Vec<FutureObj
     HELD_BACK.set(Some(Vec::new()));
     let returned = call();
     (returned, HELD_BACK.take().unwrap_or_default())
+}
+
+/// Whether a background task of a guard manager is the caller.
+pub(crate) fn is_guard_manager_task() -> bool {
+    IN_GUARD_TASK.get()
+}
+
+/// A background task of a guard manager: one that tor-guardmgr's `lib.rs` starts.
+struct GuardTask(FutureObj<'static, ()>);
+
+/// The task, as a [`GuardTask`] if it is one.
+fn mark_guard_task(task: FutureObj<'static, ()>, caller: &Location<'_>) -> FutureObj<'static, ()> {
+    match caller.file().contains("tor-guardmgr") && caller.file().ends_with("src/lib.rs") {
+        true => Box::new(GuardTask(task)).into(),
+        false => task,
+    }
+}
+
+impl Future for GuardTask {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        /// Unset when the poll ends, and when it panics.
+        struct Inside;
+        impl Drop for Inside {
+            fn drop(&mut self) {
+                IN_GUARD_TASK.set(false);
+            }
+        }
+        IN_GUARD_TASK.set(true);
+        let _inside = Inside;
+        Pin::new(&mut self.0).poll(cx)
+    }
 }
 
 /// A task that builds a circuit. Of the two that tor-circmgr's `build.rs` starts for each circuit
@@ -95,6 +130,7 @@ impl Future for Build {
 impl Spawn for CoreRuntime {
     #[track_caller]
     fn spawn_obj(&self, future: FutureObj<'static, ()>) -> Result<(), SpawnError> {
+        let future = mark_guard_task(future, Location::caller());
         if HELD_BACK.with_borrow(Option::is_some) {
             HELD_BACK.with_borrow_mut(|held| held.get_or_insert_default().push(future));
             return Ok(());

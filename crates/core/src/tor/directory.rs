@@ -6,7 +6,10 @@
 //!
 //! * a directory that is not timely is none, and is told of once it is timely;
 //! * another manager takes the place of one that has got no consensus for long, and keeps what it
-//!   fetches in memory where the disk takes nothing.
+//!   fetches in memory where the disk takes nothing;
+//! * microdescriptors that arrive late are added, and told of ([`completed`]).
+
+mod completed;
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -25,6 +28,7 @@ use tor_netdir::params::NetParameters;
 use tor_netdir::{DirEvent, NetDir, NetDirProvider, Timeliness};
 use tor_netdoc::doc::netstatus::ProtoStatuses;
 
+use self::completed::Completed;
 use super::stack::{StackError, manager};
 use crate::limits;
 use crate::runtime::{self, CoreRuntime};
@@ -39,6 +43,8 @@ const LOOK: Duration = Duration::from_secs(limits::DIRECTORY_LOOK_SECONDS);
 pub(super) struct Directory {
     /// The manager that fetches it.
     manager: RwLock<Arc<Manager>>,
+    /// Its directory with the microdescriptors that it has left out.
+    completed: Completed,
     /// For another manager.
     config: DirMgrConfig,
     /// The cache; clones share it.
@@ -70,7 +76,9 @@ impl Directory {
         let (events, _) = broadcast::channel(limits::DIRECTORY_EVENTS_MAX);
         let database = database(&config);
         let (manager, in_memory) = (RwLock::new(manager), Mutex::default());
-        let directory = Directory { manager, config, store, database, in_memory, circmgr, events };
+        let completed = Completed::default();
+        let directory =
+            Directory { manager, completed, config, store, database, in_memory, circmgr, events };
         let directory = Arc::new(directory);
         runtime::spawn(pass_on(Arc::downgrade(&directory)));
         Ok(directory)
@@ -99,9 +107,10 @@ impl Directory {
 
     /// Whether the cache has room for a directory, and is where it was.
     fn takes_writes(&self) -> bool {
-        let written = tempfile::tempfile_in(&self.config.cache_dir).and_then(|file| {
-            posix_fallocate(file, 0, limits::DIRECTORY_BYTES_MAX).map_err(io::Error::from)
-        });
+        let netdir = self.netdir(Timeliness::Unchecked);
+        let bytes = cache_bytes(netdir.map_or(0, |netdir| netdir.all_relays().count()));
+        let written = tempfile::tempfile_in(&self.config.cache_dir)
+            .and_then(|file| posix_fallocate(file, 0, bytes).map_err(io::Error::from));
         written.is_ok() && self.database == database(&self.config)
     }
 
@@ -138,6 +147,12 @@ impl Directory {
         *self.in_memory.lock().unwrap_or_else(PoisonError::into_inner) = in_memory;
         Ok(())
     }
+}
+
+/// Room that a disk needs for the directory of so many relays.
+fn cache_bytes(relays: usize) -> i64 {
+    let relays = i64::try_from(relays).unwrap_or(i64::MAX);
+    relays.saturating_mul(limits::DIRECTORY_BYTES_PER_RELAY).max(limits::DIRECTORY_BYTES_MAX)
 }
 
 /// Device and inode of the database in a cache.
@@ -182,10 +197,11 @@ fn remove_left(place: &Path) {
 impl NetDirProvider for Directory {
     fn netdir(&self, timeliness: Timeliness) -> tor_netdir::Result<Arc<NetDir>> {
         use tor_netdir::Error::{DirExpired, DirNotYetValid, NoInfo};
-        self.manager().netdir(timeliness).map_err(|error| match error {
-            DirExpired | DirNotYetValid => NoInfo,
-            error => error,
-        })
+        match self.manager().netdir(timeliness) {
+            Ok(netdir) => Ok(self.completed.or(netdir)),
+            Err(DirExpired | DirNotYetValid) => Err(NoInfo),
+            Err(error) => Err(error),
+        }
     }
 
     fn events(&self) -> BoxStream<'static, DirEvent> {
@@ -212,7 +228,8 @@ impl NetDirProvider for Directory {
 }
 
 /// Tell what the manager tells, for as long as the directory is used: of a consensus once it is
-/// timely, and again when it has become timely.
+/// timely, and again when it has become timely. Late microdescriptors send no event, so they are
+/// polled.
 async fn pass_on(directory: Weak<Directory>) {
     let mut heard: Option<(Weak<Manager>, BoxStream<'static, DirEvent>)> = None;
     let mut is_told = false;
@@ -231,6 +248,7 @@ async fn pass_on(directory: Weak<Directory>) {
             heard = Some((Arc::downgrade(&manager), manager.events()));
             is_told = false;
         }
+        let has_more = now.completed.add_cached(&manager);
         let is_timely = now.netdir(Timeliness::Timely).is_ok();
         let event = match event {
             Some(DirEvent::NewConsensus) => is_timely.then_some(DirEvent::NewConsensus),
@@ -238,9 +256,21 @@ async fn pass_on(directory: Weak<Directory>) {
             other => other,
         };
         is_told = is_timely && (is_told || matches!(event, Some(DirEvent::NewConsensus)));
-        if let Some(event) = event {
+        for event in event.into_iter().chain(has_more.then_some(DirEvent::NewDescriptors)) {
             // The event may have no receiver.
             let _ = now.events.send(event);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::cache_bytes;
+
+    #[test]
+    fn a_disk_needs_room_for_the_directory_that_the_network_has() {
+        // arti's cache of the public network's 10,261 relays takes 51 MB.
+        assert!(cache_bytes(10_261) > 51_000_000 * 3 / 2);
+        assert_eq!(cache_bytes(16), 32 << 20);
     }
 }

@@ -6,20 +6,33 @@
 //! them for one client that asks too much. The first of these stacks chooses the guards and the
 //! others follow ([`GuardPlan::leader`]).
 //!
-//! arti has no option to exclude relays as guards, but a list of reachable addresses; this list is
-//! made from every new consensus. For choosing one guard, a share of the relays is as good as all
-//! of them: an attacker cannot choose a relay's share, since its identity is hashed.
+//! arti has no option to exclude relays as guards, but a filter of reachable addresses; this filter
+//! is made from every new directory ([`patterns`]). For choosing one guard, a share of the relays
+//! is as good as all of them: an attacker cannot choose a relay's share, since its identity is
+//! hashed.
+//!
+//! A guard manager's own tasks weigh every guard of the directory against the filter once a second.
+//! With several stacks these tasks see no directory ([`GuardPlan::directory`]), and
+//! [`RelayShare::apply`] updates the manager at each change instead. So a stack at rest costs next
+//! to nothing, and a manager takes in a new directory together with the filter for it.
+
+mod patterns;
 
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use digest::Digest as _;
+use futures::stream::BoxStream;
 use tor_guardmgr::{GuardFilter, GuardMgr};
-use tor_linkspec::{HasAddrs as _, HasRelayIds as _, RelayIdType};
+use tor_linkspec::HasAddrs as _;
 use tor_llcrypto::d::Sha3_256;
-use tor_netdir::{NetDir, NetDirProvider, Timeliness};
+use tor_netdir::params::NetParameters;
+use tor_netdir::{DirEvent, NetDir, NetDirProvider, Timeliness};
+use tor_netdoc::doc::netstatus::ProtoStatuses;
 use tor_netdoc::types::policy::AddrPortPattern;
 
 use crate::runtime::CoreRuntime;
+use crate::runtime::rtcompat::is_guard_manager_task;
 
 /// How the guards are divided among the stacks of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +63,39 @@ impl GuardPlan {
     pub(super) fn share(self, stack: u16) -> RelayShare {
         RelayShare { number: stack / self.sources, of: self.stacks.div_ceil(self.sources) }
     }
+
+    /// The directory that the stacks' managers get. They hold it weakly.
+    pub(super) fn directory(self, directory: Arc<dyn NetDirProvider>) -> Arc<dyn NetDirProvider> {
+        match self.stacks {
+            1 => directory,
+            _ => Arc::new(HiddenFromGuardTasks(directory)),
+        }
+    }
+}
+
+/// A directory that the background tasks of guard managers do not see. A request for a guard does,
+/// so a sample that has no usable guard left still grows.
+struct HiddenFromGuardTasks(Arc<dyn NetDirProvider>);
+
+impl NetDirProvider for HiddenFromGuardTasks {
+    fn netdir(&self, timeliness: Timeliness) -> tor_netdir::Result<Arc<NetDir>> {
+        match is_guard_manager_task() {
+            true => Err(tor_netdir::Error::NoInfo),
+            false => self.0.netdir(timeliness),
+        }
+    }
+
+    fn events(&self) -> BoxStream<'static, DirEvent> {
+        self.0.events()
+    }
+
+    fn params(&self) -> Arc<dyn AsRef<NetParameters>> {
+        self.0.params()
+    }
+
+    fn protocol_statuses(&self) -> Option<(SystemTime, Arc<ProtoStatuses>)> {
+        self.0.protocol_statuses()
+    }
 }
 
 /// One share of the relays among several.
@@ -74,30 +120,31 @@ impl RelayShare {
 
     /// The relays that stacks of this share may use as guards, by this consensus.
     fn filter(self, reachable: &[AddrPortPattern], netdir: &NetDir) -> GuardFilter {
-        let own = netdir.relays().filter(|relay| {
-            relay.identity(RelayIdType::Rsa).is_some_and(|identity| self.owns(identity.as_bytes()))
-        });
-        let addresses: Vec<AddrPortPattern> = own
-            .flat_map(|relay| relay.addrs().collect::<Vec<_>>())
-            .filter_map(|address| address.to_string().parse().ok())
-            .collect();
+        let (mut own, mut others) = (Vec::new(), Vec::new());
+        for relay in netdir.relays() {
+            if self.owns(relay.rsa_id().as_bytes()) {
+                own.extend(relay.addrs());
+            } else if relay.rs().is_flagged_guard() {
+                others.push(relay.addrs().collect());
+            }
+        }
         let mut filter = GuardFilter::unfiltered();
-        // A guard has to pass both lists.
+        // A guard has to pass all lists.
         filter.push_reachable_addresses(reachable.to_vec());
-        filter.push_reachable_addresses(addresses);
+        for list in patterns::lists(own, others) {
+            filter.push_reachable_addresses(list);
+        }
         filter
     }
 
-    /// Restrict the guards to this share, by the newest consensus.
+    /// Restrict the guards to this share and update the manager, by the newest directory.
     pub(super) fn apply(
         self,
         reachable: &[AddrPortPattern],
         guardmgr: &GuardMgr<CoreRuntime>,
         directory: &Arc<dyn NetDirProvider>,
     ) {
-        if self.of > 1
-            && let Ok(netdir) = directory.netdir(Timeliness::Unchecked)
-        {
+        if let Ok(netdir) = directory.netdir(Timeliness::Unchecked) {
             guardmgr.set_filter(self.filter(reachable, &netdir));
         }
     }

@@ -26,7 +26,7 @@ use tor_guardmgr::GuardMgr;
 use tor_linkspec::{HasRelayIds as _, OwnedChanTarget};
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 use tor_netdir::params::NetParameters;
-use tor_netdir::{NetDirProvider, Timeliness};
+use tor_netdir::{MdReceiver as _, NetDirProvider, Timeliness};
 use tor_netdoc::types::policy::AddrPortPattern;
 use tor_persist::{FsStateMgr, StateMgr};
 use tor_rtcompat::scheduler::TaskHandle;
@@ -38,6 +38,7 @@ use super::load::Load;
 use super::network::{self, DirectoryReport};
 use super::partition::GuardPlan;
 pub use super::pool::CircuitPool;
+use super::protocols;
 use super::quota::QueueQuota;
 use super::sharing::Unasked;
 use super::skew::{FastProof, Skews};
@@ -235,7 +236,8 @@ impl TorStack {
         let memory = QueueQuota::new(settings).map_err(manager("account for memory"))?;
         let managers = Managers::new(settings, (plan, 0), &memory)?;
         let fetched = Directory::new(directory, Arc::clone(&managers.circmgr))?;
-        let provider: Arc<dyn NetDirProvider> = Arc::clone(&fetched) as _;
+        let provider = plan.directory(Arc::clone(&fetched) as _);
+        protocols::check(provider.as_ref())?;
         let (unasked, tasks) = managers.launch(&provider, share)?;
         Ok(Arc::new(TorStack {
             managers,
@@ -269,10 +271,10 @@ impl TorStack {
         let plan = first.plan;
         let managers = Managers::new(settings, (plan, number), &memory)?;
         let directory = first.directory();
-        // Before the managers see the directory and choose guards from it.
+        let (unasked, tasks) = managers.launch(&directory, share)?;
+        // Before any task of the managers runs and asks for a guard.
         let reachable = settings.reachable().to_vec();
         plan.share(number).apply(&reachable, &managers.guards.manager, &directory);
-        let (unasked, tasks) = managers.launch(&directory, share)?;
         let (fetched, skews) = (None, Skews::default());
         Ok(Arc::new(TorStack {
             managers,
@@ -290,20 +292,37 @@ impl TorStack {
         }))
     }
 
-    /// Keep this stack's guards apart from the others', for as long as the future is polled.
+    /// Keep this stack's guards apart from the others' and up to date with the directory, for as
+    /// long as the future is polled. Each of several stacks needs it.
     pub async fn keep_guards_apart(&self) {
         let mut events = self.directory.events();
+        let state = || {
+            let netdir = self.directory.netdir(Timeliness::Timely).ok()?;
+            Some((netdir.lifetime().valid_after(), netdir.n_missing()))
+        };
+        let mut bound = state();
         self.bind_guards();
         while events.next().await.is_some() {
-            self.bind_guards();
+            // arti also sends an event for each attempt to fetch a microdescriptor that fails.
+            if std::mem::replace(&mut bound, state()) != bound {
+                self.bind_guards();
+            }
         }
     }
 
     /// Restrict this stack's guards to its share of the relays, by the current directory. Call
     /// before any circuit is asked for.
     pub fn bind_guards(&self) {
-        let share = self.plan.share(self.number);
-        share.apply(&self.reachable, &self.managers.guards.manager, &self.directory);
+        if self.plan.stacks() > 1 {
+            let share = self.plan.share(self.number);
+            share.apply(&self.reachable, &self.managers.guards.manager, &self.directory);
+        }
+    }
+
+    /// Ends when a consensus requires a subprotocol that this program lacks: the process has to end
+    /// then. Warns of recommended ones.
+    pub async fn watch_protocols(&self) -> StackError {
+        protocols::watch(self.directory.as_ref()).await
     }
 
     /// Fetch a directory that circuits can be built with, however long it takes. Cancel by

@@ -29,7 +29,8 @@ pub enum Purpose {
     Upload,
     /// A client's rendezvous.
     Rendezvous,
-    /// To see what an HSDir holds, or whether another instance's point is there.
+    /// To see what an HSDir holds, or whether another instance's point is there; or an introduction
+    /// point that the service can do without.
     Look,
 }
 

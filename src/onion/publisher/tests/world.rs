@@ -35,6 +35,7 @@ use crate::onion::period::Period;
 use crate::onion::published::Digest;
 use crate::onion::revision::Revisions;
 use crate::onion::right::Reason;
+use crate::onion::status::ServiceState;
 use crate::onion::{Service, ServiceSettings};
 use crate::vault::{Credentials, MasterKey, ServiceKeys, Window};
 
@@ -106,7 +107,7 @@ struct Kept {
 /// The service and its surroundings.
 pub(super) struct World {
     /// What happens.
-    weather: Weather,
+    pub(super) weather: Weather,
     /// Decides what happens, and is the publisher's chance as well.
     chance: StdRng,
     /// The time at the start.
@@ -331,6 +332,9 @@ impl World {
             }
         }
         assert!(begun.is_empty() || self.outlook.netdir.is_some(), "there is no directory");
+        if process.publisher.status.borrow().state == ServiceState::Degraded {
+            self.count("degraded");
+        }
         self.begun.extend(begun);
         for deed in deeds {
             self.begin(number, deed);

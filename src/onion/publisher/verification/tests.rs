@@ -28,13 +28,13 @@ fn at(instant: Instant) -> Now {
 
 /// A directory that is valid from now on, for as long as the public network's. Periods begin at
 /// other times where consensuses follow each other as slowly as in arti's own test network.
-fn netdir() -> NetDir {
+fn netdir() -> Arc<NetDir> {
     let (now, hour) = (SystemTime::now(), Duration::from_secs(3600));
     let lifetime = Lifetime::new(now, now + hour, now + hour * 3).expect("its times are in order");
     let none = std::iter::empty::<(&str, i32)>();
     let netdir = construct_custom_netdir_with_params(simple_net_func, none, Some(lifetime));
     let netdir = netdir.expect("it can be built").unwrap_if_sufficient();
-    netdir.unwrap_or_else(|_| panic!("it has all it needs"))
+    Arc::new(netdir.unwrap_or_else(|_| panic!("it has all it needs")))
 }
 
 /// A service that has published, with what the next rounds need.
@@ -42,7 +42,7 @@ struct Bench {
     /// Where files lie.
     _directory: tempfile::TempDir,
     /// The network.
-    netdir: NetDir,
+    netdir: Arc<NetDir>,
     /// Live periods.
     periods: Vec<Period>,
     /// Counters.
@@ -135,7 +135,7 @@ impl Bench {
 }
 
 /// A round of each period, with two points.
-fn build(periods: &[Period], revisions: &mut Revisions, netdir: &NetDir) -> Vec<Round> {
+fn build(periods: &[Period], revisions: &mut Revisions, netdir: &Arc<NetDir>) -> Vec<Round> {
     let hand = |instance: usize| Hand {
         instance,
         points: Arc::new(vec![point(instance as u8)]),

@@ -48,6 +48,7 @@ fn points_that_are_gone_leave_and_come_back_when_their_relay_has_them_again() {
     assert!(!view.note_presence(&points[0], Presence::Gone), "that is known");
     assert!(!view.note_presence(&points[1], Presence::Unknown));
     assert_eq!(published(&view, 0, now), 2);
+    assert!(!view.is_there(&points[0]) && view.is_there(&points[1]));
     view.note_descriptor(1, found(10, &points), now);
     assert_eq!(published(&view, 0, now), 2, "the descriptor knows no better than the relay");
     view.note_presence(&points[0], Presence::There);

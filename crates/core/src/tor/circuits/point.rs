@@ -87,8 +87,23 @@ impl CircuitPool {
         dos: Option<DosParams>,
         introduced: impl FnMut(Introduce2) + Send + 'static,
     ) -> Result<PointCircuit, CircuitError> {
+        self.establish_point_as(Purpose::Point, relay, session_id, dos, introduced).await
+    }
+
+    /// [`Self::establish_point`], in the turn of this `purpose`.
+    ///
+    /// # Errors
+    /// [`CircuitError`]; the circuit is closed then.
+    pub async fn establish_point_as(
+        &self,
+        purpose: Purpose,
+        relay: &OwnedCircTarget,
+        session_id: &ed25519::Keypair,
+        dos: Option<DosParams>,
+        introduced: impl FnMut(Introduce2) + Send + 'static,
+    ) -> Result<PointCircuit, CircuitError> {
         let netdir = self.netdir()?;
-        self.turn(Purpose::Point).await?;
+        self.turn(purpose).await?;
         let tunnel = self.circuits().get_or_launch_svc_intro(&netdir, relay.clone());
         let wait = Duration::from_millis(limits::POINT_BUILD_MS_MAX);
         let tunnel = runtime::timeout(wait, self.build(Box::pin(tunnel))).await;

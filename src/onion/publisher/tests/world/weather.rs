@@ -6,17 +6,17 @@ use std::time::Duration;
 #[derive(Clone, Copy)]
 pub(in super::super) struct Weather {
     /// Of a hundred uploads, so many do not reach their HSDir.
-    pub(super) uploads_fail: u32,
+    pub(in super::super) uploads_fail: u32,
     /// Of a hundred uploads, so many reach their HSDir, and the receipt is lost.
-    pub(super) receipts_lost: u32,
+    pub(in super::super) receipts_lost: u32,
     /// Of a thousand relays, so many are missing in an hour's directory.
-    pub(super) relays_missing: u32,
+    pub(in super::super) relays_missing: u32,
     /// The longest time between two changes of points, if there are any.
-    pub(super) points_change: Option<Duration>,
+    pub(in super::super) points_change: Option<Duration>,
     /// The longest time between two hand-overs, if there are any.
-    pub(super) hand_overs: Option<Duration>,
+    pub(in super::super) hand_overs: Option<Duration>,
     /// The longest time between two spans without a directory, if there are any.
-    pub(super) outages: Option<Duration>,
+    pub(in super::super) outages: Option<Duration>,
 }
 
 /// No events but the passing of time.

@@ -1,0 +1,71 @@
+//! The real binary on a generated directory in its cache. Every relay is a closed port of loopback.
+
+use std::cell::Cell;
+use std::time::{Duration, Instant, SystemTime};
+
+use support::directory::{Directory, PROTOCOLS};
+use support::program::Place;
+use support::running::Process;
+
+/// A place with so many stacks, and with this directory.
+fn place(directory: &Directory, stacks: u16) -> Place {
+    let place = Place::new();
+    directory.cache(&place.path("state"), &directory.microdescs, "");
+    place.configure(&format!(
+        "state_dir = \"state\"\n[[service]]\nname = \"main\"\n[[service.port]]\nvirtual = 80\n\
+         hello = true\n[turbo]\ninstances = {stacks}\nstacks = {stacks}\n{}",
+        directory.arti_tables()
+    ));
+    place
+}
+
+/// The CPU time that a process has had.
+fn cpu_time(process: &Process<'_>) -> Duration {
+    let pid = i32::try_from(process.child.id()).expect("pids are small");
+    let clock = nix::time::clock_getcpuclockid(nix::unistd::Pid::from_raw(pid));
+    clock.and_then(nix::time::ClockId::now).expect("it runs").into()
+}
+
+/// A guard manager that weighs the directory every second takes a whole core in this build, so no
+/// three seconds would be as quiet.
+#[test]
+fn several_stacks_come_to_rest_on_ten_thousand_relays() {
+    let place = place(&Directory::generate(10_000, SystemTime::now(), PROTOCOLS), 2);
+    let process =
+        Process::begin(&place, &mut place.command(&["run", "--config", "rustbalance.toml"]));
+    let since = Cell::new((Instant::now(), Duration::ZERO));
+    let rested = rustbalance_lab::wait_until("it rests", 180, || {
+        let (began, before) = since.get();
+        let has_stacks = place.path("state/arti/state-1").exists();
+        if !has_stacks || cpu_time(&process) - before > Duration::from_millis(150) {
+            since.set((Instant::now(), cpu_time(&process)));
+            return None;
+        }
+        // It answers, so it is not merely kept waiting.
+        (began.elapsed() >= Duration::from_secs(3)).then(|| process.status()).flatten()
+    });
+    assert!(rested.is_ok(), "{}", process.read("err"));
+    assert!(!process.read("err").contains("subprotocols"), "{}", process.read("err"));
+}
+
+#[test]
+fn a_required_subprotocol_that_is_missing_ends_the_process_and_its_next_start() {
+    let protocols = PROTOCOLS.replace("Link=4 ", "Link=4,60 ");
+    let place = place(&Directory::generate(100, SystemTime::now(), &protocols), 1);
+    for _ in 0..2 {
+        let answer = place.rustbalance(&["run", "--config", "rustbalance.toml"]);
+        assert_eq!(answer.code, 1, "{answer:?}");
+        assert!(answer.err.contains("requires the subprotocols Link=60"), "{answer:?}");
+    }
+}
+
+#[test]
+fn a_recommended_subprotocol_that_is_missing_is_a_warning() {
+    let protocols = PROTOCOLS.replace("Link=4-5 ", "Link=4-5,60 ");
+    let place = place(&Directory::generate(100, SystemTime::now(), &protocols), 1);
+    let mut process = Process::start(&place);
+    process.wait_for("it warns", |process| {
+        process.read("err").contains("recommends the subprotocols Link=60").then_some(())
+    });
+    process.wait_for("it goes on", |process| process.status());
+}

@@ -1,0 +1,264 @@
+//! Directories of the public network's size: a generated one, and the real one of 2019-12-15.
+//!
+//! The relays of a generated one are a closed port of loopback. The real one names real relays: it
+//! is only for code that opens no socket.
+
+use std::fmt::Write as _;
+use std::io::Write as _;
+use std::net::Ipv4Addr;
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+use digest::Digest as _;
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+use rustbalance::runtime::CoreRuntime;
+use rustbalance::tor::ArtiSettings;
+use tor_checkable::{ExternallySigned as _, Timebound as _};
+use tor_dirmgr::DirMgrStore;
+use tor_llcrypto::d::{Sha1, Sha3_256, Sha256};
+use tor_llcrypto::pk::rsa::KeyPair;
+use tor_netdir::{MdReceiver as _, PartialNetDir};
+use tor_netdoc::doc::microdesc::MicrodescAndHash;
+use tor_netdoc::doc::netstatus::MdConsensus;
+
+/// The lists of subprotocols for clients in the public network's consensus of 2026-04-18.
+pub const PROTOCOLS: &str = "\
+recommended-client-protocols Cons=2 Desc=2 DirCache=2 FlowCtrl=1-2 HSDir=2 HSIntro=4 HSRend=2 \
+Link=4-5 Microdesc=2 Relay=2-4
+required-client-protocols Cons=2 Desc=2 FlowCtrl=1 Link=4 Microdesc=2 Relay=2
+";
+
+/// A date in arti's cache that never comes.
+const NEVER: &str = "2999-01-01 00:00:00";
+
+/// The documents of a directory.
+pub struct Directory {
+    /// The consensus.
+    consensus: String,
+    /// The authorities' certificates.
+    certificates: Vec<String>,
+    /// The microdescriptors.
+    pub microdescs: Vec<String>,
+}
+
+/// The folder that `RUSTBALANCE_TEST_DIRECTORY` names: C tor's `cached-*` files of 2019-12-15, and
+/// `expected-hsdirs.json`. Without it the calling test is skipped.
+pub fn folder_of_2019() -> Option<PathBuf> {
+    let folder = std::env::var_os("RUSTBALANCE_TEST_DIRECTORY").map(PathBuf::from);
+    if folder.is_none() {
+        rustbalance_lab::skipped("RUSTBALANCE_TEST_DIRECTORY names no directory of 2019-12-15");
+    }
+    folder
+}
+
+impl Directory {
+    /// What C tor has cached in `folder`.
+    pub fn read(folder: &Path) -> Directory {
+        let read = |name| std::fs::read_to_string(folder.join(name)).expect("C tor caches it");
+        let microdescs = read("cached-microdescs") + &read("cached-microdescs.new");
+        let mut microdescs = documents(&microdescs, "onion-key");
+        // arti takes none without an Ed25519 identity.
+        microdescs.retain(|text| text.contains("id ed25519 "));
+        Directory {
+            consensus: read("cached-microdesc-consensus"),
+            certificates: documents(&read("cached-certs"), "dir-key-certificate-version"),
+            microdescs,
+        }
+    }
+
+    /// So many relays, with the public network's parts of guards, HSDirs and IPv6 addresses. The
+    /// consensus is that of the hour of `now`, and has these lines of `protocols`.
+    pub fn generate(relays: usize, now: SystemTime, protocols: &str) -> Directory {
+        let mut rng = StdRng::seed_from_u64(1);
+        let mut key = || KeyPair::generate(&mut rng).expect("a key can be made");
+        let (identity, signing) = (key(), key());
+        let (authority, signer) = (fingerprint(&identity), fingerprint(&signing));
+        let hours =
+            now.duration_since(SystemTime::UNIX_EPOCH).expect("it is later").as_secs() / 3600;
+        let [after, fresh, until] = [0, 1, 3].map(|more| date(hours + more));
+        let [previous, current] = [1, 2].map(|byte| STANDARD.encode([byte; 32]));
+        let mut consensus = format!(
+            "network-status-version 3 microdesc\nvote-status consensus\nconsensus-method 35\n\
+             valid-after {after}\nfresh-until {fresh}\nvalid-until {until}\nvoting-delay 300 300\n\
+             known-flags Exit Fast Guard HSDir Running Stable V2Dir Valid\n{protocols}\
+             params guard-n-primary-guards-to-use=2 hsdir_spread_store=4\n\
+             shared-rand-previous-value 1 {previous}\nshared-rand-current-value 1 {current}\n\
+             dir-source test {authority} 127.0.0.1 127.0.0.1 1 1\ncontact none\n\
+             vote-digest {authority}\n"
+        );
+        let mut identities: Vec<[u8; 20]> = (0..relays).map(|_| rng.random()).collect();
+        identities.sort_unstable();
+        let microdescs =
+            identities.iter().map(|one| relay(one, &mut consensus, &mut rng)).collect();
+        consensus.push_str("directory-footer\ndirectory-signature ");
+        let signature = sign(&signing, "SIGNATURE", &Sha256::digest(&consensus));
+        let _ = write!(consensus, "sha256 {authority} {signer}\n{signature}");
+        let certificates = vec![certificate(&identity, &signing, hours)];
+        Directory { consensus, certificates, microdescs }
+    }
+
+    /// The `[arti]` tables of a process that trusts its authorities, and knows no other relay.
+    pub fn arti_tables(&self) -> String {
+        let sources = self.consensus.lines().filter_map(|line| line.strip_prefix("dir-source "));
+        let sources = sources.filter(|line| !line.contains("-legacy "));
+        let authorities: Vec<&str> = sources.filter_map(|line| line.split(' ').nth(1)).collect();
+        let (fallbacks, _) =
+            crate::program::NO_NETWORK.split_once("v3idents").expect("it has some");
+        format!("{fallbacks}v3idents = {authorities:?}\n")
+    }
+
+    /// Make arti's cache below `state_dir`, with the consensus and these microdescriptors; returns
+    /// the settings that read it, with `more_tables`.
+    pub fn cache(
+        &self,
+        state_dir: &Path,
+        microdescs: &[String],
+        more_tables: &str,
+    ) -> ArtiSettings {
+        let made = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(state_dir);
+        made.expect("the place is writable");
+        let tables: toml::Table = (self.arti_tables() + more_tables).parse().expect("it is TOML");
+        let tables = tables["arti"].as_table().expect("it is a table");
+        let settings = ArtiSettings::check(tables, state_dir).expect("arti takes them");
+        let config = settings.config().dir_mgr_config().expect("it is complete");
+        DirMgrStore::new(&config, CoreRuntime, false).expect("arti makes its tables");
+        let digest = hex(&Sha3_256::digest(&self.consensus));
+        let mut options = std::fs::OpenOptions::new();
+        let blob = config.cache_dir.join("dir_blobs/consensus");
+        let blob = options.write(true).create_new(true).mode(0o600).open(blob);
+        blob.and_then(|mut blob| blob.write_all(self.consensus.as_bytes()))
+            .expect("it is writable");
+        let [after, fresh, until] =
+            ["valid-after", "fresh-until", "valid-until"].map(|key| value(&self.consensus, key));
+        let database = database(state_dir);
+        let rows = format!(
+            "INSERT INTO ExtDocs VALUES
+                 ('sha3-256-{digest}', '{after}', '{NEVER}', 'con_microdesc', 'consensus');
+             INSERT INTO Consensuses VALUES ('{after}', '{fresh}', '{until}', 'microdesc', 0,
+                 '{digest}', 'sha3-256-{digest}');"
+        );
+        database.execute_batch(&rows).expect("these are arti's tables");
+        for text in &self.certificates {
+            let lines = text.lines().skip_while(|line| *line != "dir-signing-key").skip(2);
+            let key: String = lines.take_while(|line| !line.starts_with('-')).collect();
+            let key = hex(&Sha1::digest(STANDARD.decode(key).expect("it is PEM")));
+            let row = (value(text, "fingerprint").to_lowercase(), key, after, NEVER, text);
+            let done = database.execute("INSERT OR IGNORE INTO Authcerts VALUES (?,?,?,?,?)", row);
+            done.expect("this is arti's table");
+        }
+        add_to_cache(state_dir, microdescs);
+        settings
+    }
+
+    /// The consensus with these microdescriptors, as arti has it before it computes its rings.
+    pub fn partial(&self, microdescs: &[String]) -> PartialNetDir {
+        let (_, _, consensus) = MdConsensus::parse(&self.consensus).expect("it is a consensus");
+        let consensus = consensus.dangerously_assume_timely().dangerously_assume_wellsigned();
+        let mut partial = PartialNetDir::new(consensus, None);
+        for text in microdescs {
+            partial.add_microdesc(MicrodescAndHash::parse(text).expect("it is a microdescriptor"));
+        }
+        partial
+    }
+}
+
+/// Write microdescriptors to arti's cache, as arti does when it has fetched them.
+pub fn add_to_cache(state_dir: &Path, microdescs: &[String]) {
+    let mut database = database(state_dir);
+    let all = database.transaction().expect("the database is free");
+    for text in microdescs {
+        let row = (hex(&Sha256::digest(text)), NEVER, text);
+        let done = all.execute("INSERT OR IGNORE INTO Microdescs VALUES (?,?,?)", row);
+        done.expect("this is arti's table");
+    }
+    all.commit().expect("the disk has room");
+}
+
+/// The database of arti's cache.
+fn database(state_dir: &Path) -> rusqlite::Connection {
+    rusqlite::Connection::open(state_dir.join("arti/cache/dir.sqlite3")).expect("arti has made it")
+}
+
+/// Add a relay to a consensus; returns its microdescriptor.
+fn relay(identity: &[u8; 20], consensus: &mut String, rng: &mut StdRng) -> String {
+    let [ntor, ed25519] = [(); 2].map(|()| STANDARD_NO_PAD.encode(rng.random::<[u8; 32]>()));
+    let mut flag = |name, part| if rng.random_bool(part) { name } else { "" };
+    let (exit, guard, hsdir) = (flag("Exit ", 0.3), flag("Guard ", 0.63), flag("HSDir ", 0.6));
+    let policy = if exit.is_empty() { "" } else { "p accept 80,443\n" };
+    let microdesc = format!("onion-key\nntor-onion-key {ntor}\n{policy}id ed25519 {ed25519}\n");
+    let mut loopback = || Ipv4Addr::from_bits(127 << 24 | rng.random_range(2..0xff_ffff));
+    let (v4, v6) = (loopback(), loopback().to_ipv6_mapped());
+    let v6 = if rng.random_bool(0.6) { format!("a [{v6}]:1\n") } else { String::new() };
+    let _ = write!(
+        consensus,
+        "r relay {} 2038-01-01 00:00:00 {v4} 1 0\n{v6}m {}\n\
+         s {exit}Fast {guard}{hsdir}Running Stable V2Dir Valid\n\
+         pr Cons=1-2 Desc=1-4 DirCache=2 FlowCtrl=1-2 HSDir=2 HSIntro=4-5 HSRend=1-2 Link=3-5 \
+         Microdesc=1-3 Relay=2-6\nw Bandwidth={}\n",
+        STANDARD_NO_PAD.encode(identity),
+        STANDARD_NO_PAD.encode(Sha256::digest(&microdesc)),
+        rng.random_range(1_000..50_000),
+    );
+    microdesc
+}
+
+/// An authority's certificate that holds for a month around an hour.
+fn certificate(identity: &KeyPair, signing: &KeyPair, hours: u64) -> String {
+    let public = |key: &KeyPair| pem("RSA PUBLIC KEY", &key.to_public_key().to_der());
+    let text = format!(
+        "dir-key-certificate-version 3\nfingerprint {}\ndir-key-published {}\ndir-key-expires {}\n\
+         dir-identity-key\n{}dir-signing-key\n{}dir-key-crosscert\n{}dir-key-certification\n",
+        fingerprint(identity),
+        date(hours - 360),
+        date(hours + 360),
+        public(identity),
+        public(signing),
+        sign(signing, "ID SIGNATURE", identity.to_public_key().to_rsa_identity().as_bytes()),
+    );
+    let signature = sign(identity, "SIGNATURE", &Sha1::digest(&text));
+    text + &signature
+}
+
+/// The documents in a file of C tor's, each beginning with `keyword`, without annotations.
+fn documents(file: &str, keyword: &str) -> Vec<String> {
+    let mut documents: Vec<String> = Vec::new();
+    for line in file.split_inclusive('\n').filter(|line| !line.starts_with('@')) {
+        match documents.last_mut().filter(|_| !line.starts_with(keyword)) {
+            Some(document) => document.push_str(line),
+            None => documents.push(line.to_owned()),
+        }
+    }
+    documents
+}
+
+/// What follows a keyword in a document.
+fn value<'a>(document: &'a str, keyword: &str) -> &'a str {
+    document.lines().find_map(|line| line.strip_prefix(keyword)).expect("it has the line").trim()
+}
+
+/// So many hours after the epoch, as documents write it.
+fn date(hours: u64) -> String {
+    let time = SystemTime::UNIX_EPOCH + Duration::from_secs(hours * 3600);
+    humantime::format_rfc3339_seconds(time).to_string().replace('T', " ").replace('Z', "")
+}
+
+fn fingerprint(key: &KeyPair) -> String {
+    key.to_public_key().to_rsa_identity().as_hex_upper()
+}
+
+fn sign(key: &KeyPair, label: &str, digest: &[u8]) -> String {
+    pem(label, &key.sign(digest).expect("a digest is short enough"))
+}
+
+fn pem(label: &str, bytes: &[u8]) -> String {
+    let lines: Vec<String> = bytes.chunks(48).map(|line| STANDARD.encode(line)).collect();
+    format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", lines.join("\n"))
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
