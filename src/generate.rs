@@ -137,6 +137,7 @@ pub fn generate(
     let stack = Stack { layout, services: &config.services, cpus, extra: &request.extra };
     stack.check_sockets()?;
     let mut warnings = warnings(request, stack.cpus.len());
+    warnings.extend(config.proxy_problem(&request.extra));
     let haproxy = haproxy::text(&stack, &mut warnings).map_err(GenerateError::Config)?;
     let mut pending = vec![Pending { path: stack.layout.haproxy(), text: haproxy }];
     for number in 1..=stack.cpus.len() {

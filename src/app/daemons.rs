@@ -92,25 +92,10 @@ fn files(config: &Config) -> Result<(PathBuf, String), Vec<String>> {
             String::new()
         }),
     };
-    if errors.is_empty() && bypasses_proxy(&config.arti, &extra) {
-        errors.push(
-            "ctor.instances: C tor does not read [arti.channel] outbound_proxy, and would dial its \
-             guards directly; write Socks5Proxy, Socks4Proxy or HTTPSProxy into ctor.extra_torrc"
-                .to_owned(),
-        );
+    if let (true, Some(problem)) = (errors.is_empty(), config.proxy_problem(&extra)) {
+        errors.push(format!("ctor.extra_torrc: {problem}"));
     }
     found.filter(|_| errors.is_empty()).map(|found| (found, extra)).ok_or(errors)
-}
-
-/// Whether arti's links go through a proxy, and those of a daemon with these lines would not.
-fn bypasses_proxy(arti: &toml::Table, torrc: &str) -> bool {
-    let proxy = arti.get("channel").and_then(|channel| channel.get("outbound_proxy")?.as_str());
-    let is_proxy = |option: &str| {
-        let known = ["Socks4Proxy", "Socks5Proxy", "HTTPSProxy", "TCPProxy"];
-        known.iter().any(|known| known.eq_ignore_ascii_case(option))
-    };
-    let mut options = torrc.lines().filter_map(|line| line.split_whitespace().next());
-    proxy.is_some_and(|url| !url.trim().is_empty()) && !options.any(is_proxy)
 }
 
 /// Make the daemons' directories, in which listeners are.

@@ -45,6 +45,9 @@ fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<Str
             .map_err(|error| failed(format!("cannot read {}: {error}", file.display())))?,
         None => String::new(),
     };
+    if let Some(problem) = config.proxy_problem(&extra) {
+        return Err(wrong(vec![format!("--torrc-extra: {problem}")]));
+    }
     let cpus = match &config.turbo.cores {
         Some(cores) => cores.clone(),
         None => pinning::available_cores(),

@@ -14,6 +14,7 @@ use crate::plane::config::{BackendAddress, CircuitLimits, ListenConfig, PortConf
 use crate::vault::config::Unlock;
 
 mod admin;
+mod arti;
 mod check;
 mod cluster;
 mod ctor;

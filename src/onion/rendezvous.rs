@@ -21,7 +21,7 @@ use super::service::{Seat, Service};
 use super::session::{ClientHandshake, RendezvousCircuit, ServeStream, Session};
 use super::slots::{Slot, Slots};
 use crate::limits;
-use crate::runtime;
+use crate::runtime::{self, Mailbox};
 use crate::tor::circuits::CircuitError;
 use crate::tor::stack::CircuitPool;
 
@@ -81,14 +81,10 @@ pub(super) async fn run(
         let (open, young) = (seat.counters.open_rendezvous(), seat.counters.young_rendezvous());
         let is_rationed = slots.are_all_taken();
         let slot = slots.take().await;
-        // In the order of arrival each slot would go to a client that has left.
-        let in_order = Duration::from_millis(limits::INTRODUCTIONS_IN_ORDER_MS);
-        while is_rationed
-            && request.received.elapsed() > in_order
-            && let Some(newer) = seat.rendezvous.try_recv()
-        {
-            let dropped = std::mem::replace(&mut request, newer);
-            note_failed(service, seat, dropped.cookie, &RendezvousError::GivenUp);
+        if is_rationed {
+            request = skip_late(request, &seat.rendezvous, |late| {
+                note_failed(service, seat, late.cookie, &RendezvousError::GivenUp);
+            });
         }
         let times = Arc::clone(&times);
         let (service, seat, pool, serve) =
@@ -110,6 +106,26 @@ pub(super) async fn run(
             drop(open);
         });
     }
+}
+
+/// The first of `request` and of those in the `queue` whose client still waits, or else the newest;
+/// the others before it are `skipped`. In the queue's order each slot would go to a client that has
+/// left.
+fn skip_late(
+    mut request: RendezvousRequest,
+    queue: &Mailbox<RendezvousRequest>,
+    mut skipped: impl FnMut(RendezvousRequest),
+) -> RendezvousRequest {
+    while request.received.elapsed() > Duration::from_millis(limits::INTRODUCTIONS_IN_ORDER_MS)
+        && let Some(mut other) = queue.try_recv()
+    {
+        // A core that is behind decrypts the newest introduction first.
+        if other.received > request.received {
+            std::mem::swap(&mut request, &mut other);
+        }
+        skipped(other);
+    }
+    request
 }
 
 /// Count a rendezvous that has failed. Its client may come again with the same cookie.
@@ -186,5 +202,32 @@ impl Seat {
     /// Requests that wait for this core.
     pub fn rendezvous_waiting(&self) -> usize {
         self.rendezvous.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use super::{Mailbox, RendezvousRequest, skip_late};
+    use crate::onion::service::tests::Clients;
+
+    #[test]
+    fn a_slot_that_was_waited_for_goes_to_a_client_that_still_waits_or_to_the_newest() {
+        let mut clients = Clients::new();
+        // In the future, so that the ages hold however slowly this test runs.
+        let (now, fresh) = (Instant::now(), Instant::now() + Duration::from_secs(3600));
+        let ago = |seconds| now.checked_sub(Duration::from_secs(seconds)).expect("it has booted");
+        let mut choose = |arrivals: &[Instant]| {
+            let (queue, mut skipped) = (Mailbox::new(8), 0);
+            for &received in arrivals {
+                queue.push(RendezvousRequest { received, ..clients.next() }).expect("it has room");
+            }
+            let first = queue.try_recv().expect("there is one");
+            (skip_late(first, &queue, |_| skipped += 1).received, skipped, queue.len())
+        };
+        assert_eq!(choose(&[fresh, ago(5)]), (fresh, 0, 1));
+        assert_eq!(choose(&[ago(9), ago(5), fresh, fresh]), (fresh, 2, 1));
+        assert_eq!(choose(&[ago(3), ago(10), ago(5)]), (ago(3), 2, 0));
     }
 }

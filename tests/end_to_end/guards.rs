@@ -142,7 +142,8 @@ fn rendezvous_are_built_over_links_of_varying_delay() {
 }
 
 /// Proves that a guard which answers CREATE with DESTROY is kept; that clients go over the other
-/// guard at full speed meanwhile; and that circuits are rationed once both refuse.
+/// guard at full speed meanwhile; that circuits are rationed once both refuse; and that one which
+/// is gone is replaced although the other goes on refusing.
 #[test]
 fn guards_that_refuse_circuits_are_kept() {
     let lab = Lab::start(LabOptions { quiet: true, ..LabOptions::default() }).expect("it starts");
@@ -187,6 +188,14 @@ fn guards_that_refuse_circuits_are_kept() {
     .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
     assert!(linked().is_subset(&before), "{:?} after {before:?}", linked());
     assert_eq!(guards(&service), 2);
+
+    let guard = used.iter().find(|relay| relay.circuits_refused().is_ok_and(|count| count > 3));
+    lab.stop_relay(guard.expect("a guard has refused circuits")).expect("the relay runs");
+    wait_until("the guard that is gone is replaced", 120, || {
+        with_clients(&client, &service, 1);
+        (guards(&service) > 2).then_some(())
+    })
+    .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
 }
 
 /// Answer an HTTP CONNECT, and carry the bytes.

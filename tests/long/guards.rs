@@ -90,14 +90,15 @@ fn a_second_link_to_the_same_guard_is_refused_circuits() {
     };
     let shared: Vec<_> = guards(&first).intersection(&guards(&second)).cloned().collect();
     assert!(!shared.is_empty(), "{:?} {:?}", guards(&first), guards(&second));
+    // The guards are kept, so most clients fail once both refuse, as with C tor.
+    let hasty = |client: Client| client.with_timeout(Duration::from_millis(1500));
+    let clients: Vec<Client> = clients.into_iter().map(hasty).collect();
     let (count, failed) = load(&clients, &[&first.onion, &second.onion], 8, 90);
-    // Clients may be served all the same: arti turns to another guard when one refuses.
     let refused = circuits_refused(&lab);
     assert!(refused > 0, "no CREATE was refused; {} of {count} clients failed", failed.len());
     // The services know it as well: the refused CREATEs are counted, by link.
     let known = creates_refused(&first) + creates_refused(&second);
-    // A process also slows down when three that were needed are refused within ten seconds. arti
-    // leaves the guard after some three, so here it is by chance: `tor::turns` has tests of it.
+    // A process slows down once both of its guards refuse: tests/end_to_end/guards.rs shows that.
     let slow = "a guard refuses circuits";
     let slowed = [&first, &second].map(|one| one.log().contains(slow));
     println!(

@@ -455,6 +455,15 @@ fn daemons_that_would_bypass_the_outbound_proxy_are_refused() {
     };
     let refused = check("# Socks5Proxy 127.0.0.1:9\n");
     assert!(refused.code == 78 && refused.err.contains("outbound_proxy"), "{}", refused.err);
+    let generated = place.rustbalance(&["ctor", "generate", "--config", "rustbalance.toml", "out"]);
+    assert!(generated.code == 78 && generated.err.contains("outbound_proxy"), "{}", generated.err);
     let accepted = check("socks5proxy 127.0.0.1:9\n");
     assert_eq!(accepted.code, 0, "{}", accepted.err);
+}
+
+#[test]
+fn a_circuit_timeout_of_the_operators_is_warned_of() {
+    let place = place("hello = true", "[arti.override_net_params]\ncbtinitialtimeout = 2000\n");
+    let checked = place.rustbalance(&["check", "--config", "rustbalance.toml"]);
+    assert!(checked.code == 0 && checked.err.contains("give up guards"), "{}", checked.err);
 }

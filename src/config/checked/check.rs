@@ -153,6 +153,7 @@ pub(super) fn check(
         false => refuse_clusters_keys(&raw, &mut checker),
     }
     let log = check_log(&raw.log, &mut checker);
+    checker.warnings.extend(super::arti::warnings(&raw.arti));
     let warnings = std::mem::take(&mut checker.warnings);
     Some(Config {
         file: Some(file.to_owned()),

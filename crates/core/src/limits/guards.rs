@@ -4,13 +4,18 @@
 /// up that has not answered by then; C tor waits for a first hop for 60 s at least.
 pub(crate) const GUARD_ANSWER_MS_MAX: u64 = 60_000;
 
-/// For this long after a guard has refused a circuit, arti's verdicts on guards are undone. The
-/// verdict takes [`super::DESTROY_HELD_MS`] and four tasks, which may run on a full core.
+/// For this long after a guard has refused a circuit or lost its link, arti's verdicts on guards are
+/// undone. A verdict takes [`super::DESTROY_HELD_MS`] and four tasks, which may run on a full core.
 pub(crate) const GUARD_VERDICT_MS_MAX: u64 = 5_000;
 
-/// CREATEs without an answer on the links of one stack; with more, no rendezvous asks for a
-/// circuit. arti keeps 42 kB for each until the answer comes, also when the client has left.
-pub(crate) const CREATES_UNANSWERED_MAX: usize = 4096;
+/// For this long after a link could not be opened no verdict is undone: arti's first wait for a
+/// primary guard that is down.
+pub(crate) const GUARD_DOWN_MS: u64 = 30_000;
+
+/// Circuits that arti builds at a time in one process; with more, no rendezvous asks for one. arti
+/// goes on with each for up to [`GUARD_ANSWER_MS_MAX`] after its client has left, in 42 kB. At 100
+/// kB/s a link sends all their CREATEs in a third of that time.
+pub(crate) const CIRCUIT_BUILDS_MAX: usize = 4096;
 
 /// How long a relay is counted after its last link has closed.
 pub(crate) const GUARD_COUNTED_SECONDS: u64 = 24 * 3600;

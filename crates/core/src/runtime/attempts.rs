@@ -96,7 +96,7 @@ pub(super) struct Record(Mutex<Attempts>);
 
 impl Record {
     /// One has ended.
-    fn note(&self, outcome: ConnectOutcome) {
+    pub(super) fn note(&self, outcome: ConnectOutcome) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).note(outcome);
     }
 
@@ -118,7 +118,7 @@ impl Attempt {
     /// It has ended.
     pub(super) fn end<T>(mut self, result: &io::Result<T>) {
         if let Some(group) = self.0.take() {
-            group.attempts_record().note(match result {
+            group.note_attempt(match result {
                 Ok(_) => ConnectOutcome::Connected,
                 Err(error) => outcome(error),
             });
@@ -131,7 +131,7 @@ impl Drop for Attempt {
         if let Some(group) = self.0.take() {
             // A relay has several addresses: it may have answered at another one. The next
             // connection that is established clears the count.
-            group.attempts_record().note(ConnectOutcome::Silent);
+            group.note_attempt(ConnectOutcome::Silent);
         }
     }
 }

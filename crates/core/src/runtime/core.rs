@@ -13,9 +13,9 @@ use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
-use super::attempts::{Attempts, Record};
+use super::attempts::{Attempts, ConnectOutcome, Record};
 use super::executor::{self, RunQueue};
-use super::first_hop::{FirstHop, GuardHistory};
+use super::first_hop::{FirstHop, GuardHistory, LinkEnds};
 use super::lag::Lag;
 use super::{ring, time};
 
@@ -113,8 +113,13 @@ impl Drop for LinkRecord {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         self.closed.received.fetch_add(read(&self.bytes_in), Ordering::Relaxed);
         self.closed.sent.fetch_add(read(&self.bytes_out), Ordering::Relaxed);
-        if let Some(guard) = self.first_hop().guard() {
-            self.guards.note_closed(guard, time::now());
+        let (first_hop, now) = (self.first_hop(), time::now());
+        if let Some(guard) = first_hop.guard() {
+            self.guards.note_closed(guard, now);
+            self.guards.ends(self.stack, |ends| ends.closed_at = Some(now));
+        } else if first_hop.relay.is_none() {
+            // Its handshake has failed: a link that opens gets a circuit at once.
+            self.guards.ends(self.stack, |ends| ends.failed_at = Some(now));
         }
     }
 }
@@ -172,7 +177,7 @@ pub struct CoreGroup {
     links: RwLock<Vec<std::sync::Weak<LinkRecord>>>,
     /// Bytes of links that have closed.
     links_closed: Arc<LinkBytes>,
-    /// Guards of links that have closed.
+    /// What is left of links that have ended.
     guards: Arc<GuardHistory>,
     /// The most that [`CoreGroup::link_bytes`] has returned.
     links_told: LinkBytes,
@@ -346,9 +351,13 @@ impl CoreGroup {
         self.attempts.now()
     }
 
-    /// The record in which connections to relays note their results.
-    pub(super) fn attempts_record(&self) -> &Record {
-        &self.attempts
+    /// A connection of the calling core to a relay has this result.
+    pub(super) fn note_attempt(&self, outcome: ConnectOutcome) {
+        self.attempts.note(outcome);
+        if outcome != ConnectOutcome::Connected {
+            let stack = self.stack_of(current_core());
+            self.guards.ends(stack, |ends| ends.failed_at = Some(time::now()));
+        }
     }
 
     /// Links that are open now, oldest first.
@@ -413,6 +422,11 @@ fn trim_each(mut cores: Vec<CoreHandle>, trim: impl Fn() + Clone + Send + 'stati
 /// Links of the calling core's process that are open now; none on a thread that is no core.
 pub fn open_links() -> Vec<Arc<LinkRecord>> {
     current_group().map(|group| group.links()).unwrap_or_default()
+}
+
+/// How the last links of this stack, in the calling core's process, have ended.
+pub(crate) fn link_ends(stack: u16) -> LinkEnds {
+    current_group().map(|group| group.guards.ends(stack, |ends| *ends)).unwrap_or_default()
 }
 
 /// The results of connections to relays of the calling core's process.

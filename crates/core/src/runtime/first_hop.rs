@@ -19,8 +19,6 @@ pub(crate) struct FirstHop {
     pub(crate) relay: Option<RelayIdentity>,
     /// Whether it was asked for a circuit that leads further: a directory request is none.
     pub(crate) is_guard: bool,
-    /// CREATEs that it has not answered yet.
-    pub(crate) unanswered: usize,
     /// When it last made a circuit that leads further.
     pub(crate) created_at: Option<Instant>,
     /// When it last answered a CREATE with DESTROY.
@@ -33,15 +31,34 @@ impl FirstHop {
         self.relay.filter(|_| self.is_guard)
     }
 
-    /// Whether the relay has refused a circuit in the last so many milliseconds.
-    pub(crate) fn has_refused(&self, ms: u64, now: Instant) -> bool {
-        is_within(self.refused_at, Duration::from_millis(ms), now)
-    }
-
     /// Whether the relay is in use as a guard, and makes the circuits that it is asked for.
     pub(crate) fn makes_circuits(&self, now: Instant) -> bool {
         is_within(self.created_at, Duration::from_secs(limits::REFUSED_SLOW_SECONDS), now)
-            && !self.has_refused(limits::REFUSED_WINDOW_MS, now)
+            && !is_within(self.refused_at, Duration::from_millis(limits::REFUSED_WINDOW_MS), now)
+    }
+}
+
+/// How the last links of a stack have ended.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct LinkEnds {
+    /// When a link to a guard last closed.
+    pub(super) closed_at: Option<Instant>,
+    /// When a link last could not be opened.
+    pub(super) failed_at: Option<Instant>,
+}
+
+impl LinkEnds {
+    /// Whether arti's verdicts on guards are wrong now: a guard has just refused a circuit on one
+    /// of the `open` links, or lost its link, and no guard was found to be down.
+    pub(crate) fn excuse_guards(
+        self,
+        mut open: impl Iterator<Item = FirstHop>,
+        now: Instant,
+    ) -> bool {
+        let is_recent = |at, ms| is_within(at, Duration::from_millis(ms), now);
+        !is_recent(self.failed_at, limits::GUARD_DOWN_MS)
+            && (is_recent(self.closed_at, limits::GUARD_VERDICT_MS_MAX)
+                || open.any(|hop| is_recent(hop.refused_at, limits::GUARD_VERDICT_MS_MAX)))
     }
 }
 
@@ -50,14 +67,24 @@ fn is_within(at: Option<Instant>, span: Duration, now: Instant) -> bool {
     at.is_some_and(|at| now.saturating_duration_since(at) < span)
 }
 
-/// The guards of the last day, each with the last time at which it had a link.
+/// What is left of the links that have ended.
 #[derive(Debug, Default)]
-pub(super) struct GuardHistory(Mutex<BTreeMap<RelayIdentity, Instant>>);
+pub(super) struct GuardHistory {
+    /// The guards of the last day, each with the last time at which it had a link.
+    guards: Mutex<BTreeMap<RelayIdentity, Instant>>,
+    /// By stack.
+    ends: Mutex<BTreeMap<u16, LinkEnds>>,
+}
 
 impl GuardHistory {
+    /// Read or change how the last links of a stack have ended.
+    pub(super) fn ends<T>(&self, stack: u16, with: impl FnOnce(&mut LinkEnds) -> T) -> T {
+        with(self.ends.lock().unwrap_or_else(PoisonError::into_inner).entry(stack).or_default())
+    }
+
     /// The guards that still count at `now`.
     fn counted(&self, now: Instant) -> MutexGuard<'_, BTreeMap<RelayIdentity, Instant>> {
-        let mut guards = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut guards = self.guards.lock().unwrap_or_else(PoisonError::into_inner);
         let day = Duration::from_secs(limits::GUARD_COUNTED_SECONDS);
         guards.retain(|_, at| is_within(Some(*at), day, now));
         guards
@@ -84,8 +111,11 @@ impl GuardHistory {
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::{FirstHop, GuardHistory};
-    use crate::limits::{GUARD_COUNTED_SECONDS, REFUSED_SLOW_SECONDS, REFUSED_WINDOW_MS};
+    use super::{FirstHop, GuardHistory, LinkEnds};
+    use crate::limits::{
+        GUARD_COUNTED_SECONDS, GUARD_DOWN_MS, GUARD_VERDICT_MS_MAX, REFUSED_SLOW_SECONDS,
+        REFUSED_WINDOW_MS,
+    };
 
     #[test]
     fn a_guard_counts_once_and_for_a_day_after_its_last_link() {
@@ -97,6 +127,22 @@ mod tests {
         assert_eq!(history.count(vec![[2; 32], [3; 32], [3; 32]], at(10)), 3);
         assert_eq!(history.count(Vec::new(), at(GUARD_COUNTED_SECONDS)), 1);
         assert_eq!(history.count(vec![[3; 32]], at(GUARD_COUNTED_SECONDS + 10)), 1);
+    }
+
+    #[test]
+    fn a_refusal_and_a_closed_link_excuse_guards_unless_one_is_down() {
+        let start = Instant::now();
+        let at = |ms| start + Duration::from_millis(ms);
+        let excused = |closed: Option<u64>, failed: Option<u64>, refused: Option<u64>, now| {
+            let open = [FirstHop { refused_at: refused.map(at), ..FirstHop::default() }];
+            let ends = LinkEnds { closed_at: closed.map(at), failed_at: failed.map(at) };
+            ends.excuse_guards(open.into_iter(), at(now))
+        };
+        assert!(!excused(None, None, None, 0));
+        assert!(excused(Some(0), None, None, 100) && excused(None, None, Some(0), 100));
+        assert!(!excused(Some(0), None, Some(0), GUARD_VERDICT_MS_MAX));
+        assert!(!excused(Some(0), Some(50), Some(100), 100), "the guard is really gone");
+        assert!(excused(None, Some(0), Some(GUARD_DOWN_MS), GUARD_DOWN_MS));
     }
 
     #[test]

@@ -17,6 +17,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::panic::Location;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
@@ -110,6 +111,28 @@ impl Future for GuardTask {
 /// this is the first; the circuit's reactor is started from inside of it.
 struct Build(FutureObj<'static, ()>);
 
+/// How many [`Build`] tasks there are.
+static BUILDS: AtomicUsize = AtomicUsize::new(0);
+
+/// Circuits that arti builds now in this process, also for callers that have given up.
+pub(crate) fn circuit_builds() -> usize {
+    BUILDS.load(Ordering::Relaxed)
+}
+
+impl Build {
+    /// Count the task until it is dropped.
+    fn new(task: FutureObj<'static, ()>) -> Build {
+        BUILDS.fetch_add(1, Ordering::Relaxed);
+        Build(task)
+    }
+}
+
+impl Drop for Build {
+    fn drop(&mut self) {
+        BUILDS.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
 impl Future for Build {
     type Output = ();
 
@@ -137,7 +160,7 @@ impl Spawn for CoreRuntime {
         }
         let kind = spawn_kind(Location::caller());
         if kind == Some(SpawnKind::Circuit) && !IN_BUILD.get() {
-            return spawned(Build(future));
+            return spawned(Build::new(future));
         }
         let group = kind.and_then(|_| current_group());
         if let (Some(kind), Some(group)) = (kind, group) {

@@ -6,12 +6,14 @@
 //! | the CREATE | arti | here |
 //! |---|---|---|
 //! | is answered late | after a learned time, about 1 s | after 60 s ([`super::config`]) |
-//! | is answered with DESTROY | at once | never: the verdict is undone |
+//! | is answered with DESTROY | at once | not: the verdict is undone |
+//! | is lost with its link | at once | not: the verdict is undone |
 //! | cannot be sent: no link opens | at once | at once |
 //!
-//! arti passes its verdicts in one task. After a refusal each poll of that task is followed by
-//! `mark_all_guards_retriable`, and no task that chooses guards runs between the two. The call has
-//! a price: a guard that is really gone is dialled once more.
+//! arti passes its verdicts in one task. While they are wrong, each poll of that task is followed by
+//! `mark_all_guards_retriable`, and no task that chooses guards runs between the two. The call
+//! cannot tell guards apart: one that is really gone is dialled again, and once that has failed,
+//! verdicts stand for [`crate::limits::GUARD_DOWN_MS`], so that another guard takes its place.
 
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
@@ -20,7 +22,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use futures::task::FutureObj;
 use tor_guardmgr::GuardMgr;
 
-use crate::limits;
+use crate::runtime::core::link_ends;
 use crate::runtime::first_hop::FirstHop;
 use crate::runtime::{self, CoreRuntime, open_links};
 
@@ -68,16 +70,14 @@ impl GuardKeeper {
         .await
     }
 
-    /// Let arti pass its verdicts, and undo them if a guard has just refused a circuit.
+    /// Let arti pass its verdicts, and undo them if they are wrong.
     fn undoing_verdicts<T>(&self, pass: impl FnOnce() -> T) -> T {
-        let was_refused = || {
-            let now = runtime::time::now();
-            first_hops(self.stack).any(|hop| hop.has_refused(limits::GUARD_VERDICT_MS_MAX, now))
-        };
+        let are_wrong =
+            || link_ends(self.stack).excuse_guards(first_hops(self.stack), runtime::time::now());
         let lock = || self.choice.write().unwrap_or_else(PoisonError::into_inner);
-        let choice = was_refused().then(lock);
+        let _choice = are_wrong().then(lock);
         let passed = pass();
-        if choice.is_some() || was_refused() {
+        if are_wrong() {
             self.manager.mark_all_guards_retriable();
         }
         passed

@@ -201,8 +201,7 @@ impl Load {
 
     /// Wait for the turn of a client whose introduction has `arrived`.
     pub(super) async fn client_turn(&self, arrived: Instant) -> Result<(), CircuitLaunchError> {
-        let unanswered: usize = first_hops(self.stack).map(|hop| hop.unanswered).sum();
-        if unanswered >= limits::CREATES_UNANSWERED_MAX {
+        if runtime::rtcompat::circuit_builds() >= limits::CIRCUIT_BUILDS_MAX {
             return Err(CircuitLaunchError::Braked);
         }
         self.queue(Purpose::Rendezvous, arrived).await

@@ -140,8 +140,7 @@ impl Creates {
     }
 
     /// Let others read what is known.
-    fn record(&mut self) {
-        self.first_hop.unanswered = self.unanswered.len();
+    fn record(&self) {
         if let Some(record) = &self.record {
             record.set_first_hop(self.first_hop);
         }
@@ -206,13 +205,13 @@ mod tests {
             let cache = exchange(&[cell(1, CREATE_FAST)], &[cell(1, CREATED_FAST)]);
             assert_eq!((cache.relay, cache.guard()), (Some(IDENTITY), None), "{piece}");
             let asked = exchange(&[2, 3, 4].map(|id| cell(id, CREATE2)), &[]);
-            assert_eq!((asked.guard(), asked.unanswered), (Some(IDENTITY), 3), "{piece}");
+            assert_eq!(asked.guard(), Some(IDENTITY), "{piece}");
             // The end of a circuit that was made, and of one that we gave up, are no refusals.
             let ends = [cell(2, CREATED2), cell(2, DESTROY), cell(3, DESTROY)];
             let ended = exchange(&[cell(3, DESTROY)], &ends);
             assert!(ended.created_at.is_some() && ended.refused_at.is_none(), "{piece}");
             let refused = exchange(&[], &[cell(4, DESTROY)]);
-            assert!(refused.refused_at.is_some() && refused.unanswered == 0, "{piece}");
+            assert!(refused.refused_at.is_some() && link.unanswered.is_empty(), "{piece}");
         }
     }
 }
