@@ -55,6 +55,18 @@ fn close_a_circuit(client: &ArtiClient, service: &Service, (user, before): (Isol
     assert!(!worked && said.contains("there is no open circuit"), "{said}");
 }
 
+/// Wait until every HSDir has descriptors without the daemon in `place`, which was killed. Its next
+/// process is kept stopped for so long: it could have points before the last upload has ended.
+fn wait_for_descriptor_without(service: &Service, place: &Path) {
+    let signal = |signal| process(place).map(|next| kill(next, signal));
+    let waited = wait_until("a descriptor without it", 60, || {
+        signal(Signal::SIGSTOP);
+        (published(service) == Some(3)).then_some(())
+    });
+    signal(Signal::SIGCONT);
+    waited.unwrap_or_else(|error| give_up(service, error));
+}
+
 #[test]
 fn daemons_and_instances_share_an_address_and_a_daemon_that_is_killed_leaves_and_comes_back() {
     let (lab, _) = crate::lab();
@@ -86,8 +98,7 @@ fn daemons_and_instances_share_an_address_and_a_daemon_that_is_killed_leaves_and
     let first = process(&place).expect("it runs");
     kill(first, Signal::SIGKILL).expect("it runs");
     let killed = Instant::now();
-    wait_until("a descriptor without it", 60, || (published(&service) == Some(3)).then_some(()))
-        .unwrap_or_else(|error| give_up(&service, error));
+    wait_for_descriptor_without(&service, &place);
     // 10 s are promised; a loaded machine may take longer, and the number is for the log.
     println!("{:?} from the kill to a descriptor without it", killed.elapsed());
     all_serve(&service, 4);
