@@ -34,6 +34,8 @@ impl Level {
     }
 }
 
+/// The end of the name of the second of two equal subjects.
+pub const AGAIN: &str = " (A/A)";
 /// The name of the first C tor.
 pub const C_TOR: &str = "C tor";
 /// The name of the second, which shows the noise.
@@ -137,7 +139,7 @@ impl Bench {
         // The second of two equal subjects is the control.
         for at in 1..subjects.len() {
             if subjects[..at].iter().any(|earlier| earlier.name == subjects[at].name) {
-                subjects[at].name.push_str(" (A/A)");
+                subjects[at].name.push_str(AGAIN);
             }
         }
         Ok(subjects)

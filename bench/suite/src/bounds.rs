@@ -3,11 +3,12 @@
 
 mod file;
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
 
-use crate::bench::{C_TOR, C_TORS};
+use crate::bench::{AGAIN, C_TOR, C_TORS};
 use crate::sample::{Sample, Summary, summary};
 use crate::subject::Kind;
 use crate::suites::{
@@ -36,13 +37,15 @@ pub struct Verdict {
     pub at_most: f64,
     /// What was measured; no number when every round was void.
     pub measured: f64,
+    /// By how much that differs between the two equal peers of the run; 0 where it has no peer.
+    pub noise: f64,
 }
 
 impl Verdict {
-    /// Whether the bound holds.
+    /// Whether the bound holds, or is missed by no more than the run's noise.
     pub fn holds(&self) -> bool {
         // A value that is no number holds no bound.
-        self.measured <= self.at_most
+        self.measured <= self.at_most + self.noise
     }
 }
 
@@ -210,6 +213,21 @@ fn measured(samples: &[Sample]) -> Vec<(&'static str, &'static str, Option<f64>)
     rules.chain(beside).collect()
 }
 
+/// The A/A difference of each figure of [`measured`]: the figure with only the first of two equal
+/// peers, less that with only the second.
+fn noise(samples: &[Sample]) -> Vec<f64> {
+    let second = |one: &Sample| one.subject.strip_suffix(AGAIN).map(str::to_owned);
+    let doubled: BTreeSet<_> =
+        samples.iter().filter_map(|one| Some((one.suite, second(one)?))).collect();
+    let is_first = |one: &Sample| doubled.contains(&(one.suite, one.subject.clone()));
+    let without = |left_out: &dyn Fn(&Sample) -> bool| {
+        measured(&samples.iter().filter(|one| !left_out(one)).cloned().collect::<Vec<_>>())
+    };
+    let both = without(&|one| second(one).is_some()).into_iter().zip(without(&is_first));
+    both.map(|((.., one), (.., other))| one.zip(other).map_or(0.0, |(a, b)| (a - b).abs()))
+        .collect()
+}
+
 /// Those beside C tor.
 fn rules_of_tor() -> Vec<Rule> {
     vec![
@@ -285,26 +303,49 @@ fn rules_of_tor() -> Vec<Rule> {
 pub fn check(samples: &[Sample], suites: &[&str], path: &Path) -> Result<Vec<Verdict>> {
     let bounds = file::read(path)?;
     let mut verdicts = Vec::new();
-    for (name, _, measured) in
-        measured(samples).into_iter().filter(|(_, suite, _)| suites.contains(suite))
-    {
+    let all = measured(samples).into_iter().zip(noise(samples));
+    for ((name, _, measured), noise) in all.filter(|((_, suite, _), _)| suites.contains(suite)) {
         let at_most = *bounds
             .get(name)
             .with_context(|| format!("{} has no bound `{name}`", path.display()))?;
         // What could not be measured, since every round was void, does not hold.
         let measured = measured.unwrap_or(f64::NAN);
-        verdicts.push(Verdict { name: name.to_owned(), at_most, measured });
+        verdicts.push(Verdict { name: name.to_owned(), at_most, measured, noise });
     }
     Ok(verdicts)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Verdict;
+    use std::path::Path;
+
+    use super::{C_TORS, FILE, Kind, Sample, Verdict, check, far};
+
+    #[test]
+    fn a_bound_is_missed_only_by_more_than_the_difference_of_equal_peers() {
+        let holds = |ours: f64, peers: [f64; 2]| {
+            let sample = |(subject, ms): (&str, f64)| Sample {
+                suite: far::NAME,
+                case: far::ALONE.to_owned(),
+                subject: subject.to_owned(),
+                round: 0,
+                values: [(far::FIRST_BYTE, ms)].into(),
+                void: None,
+            };
+            let name = Kind::rustbalance(2).name();
+            let samples =
+                [(&*name, ours), (C_TORS[0], peers[0]), (C_TORS[1], peers[1])].map(sample);
+            let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(FILE);
+            check(&samples, &[far::NAME], &file).expect("the file is right")[0].holds()
+        };
+        assert!(holds(100.0, [100.0, 100.0]) && !holds(105.0, [100.0, 100.0]));
+        assert!(holds(105.0, [95.0, 105.0]) && !holds(115.0, [95.0, 105.0]));
+    }
 
     #[test]
     fn no_number_holds_no_bound() {
-        let verdict = |measured| Verdict { name: String::new(), at_most: 1.0, measured };
+        let verdict =
+            |measured| Verdict { name: String::new(), at_most: 1.0, measured, noise: 0.0 };
         assert!(verdict(1.0).holds());
         assert!(!verdict(1.01).holds());
         assert!(!verdict(f64::NAN).holds());

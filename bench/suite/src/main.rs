@@ -58,6 +58,9 @@ struct Arguments {
     /// The rustbalance binary, built with `cargo build --release`
     #[arg(long, default_value = "target/release/rustbalance")]
     rustbalance: PathBuf,
+    /// Another rustbalance binary, as a further subject of `bytes`, `rendezvous` and `far`
+    #[arg(long, value_name = "FILE")]
+    other: Option<PathBuf>,
     /// Compare the epoll driver as well
     #[arg(long)]
     epoll: bool,
@@ -212,6 +215,10 @@ fn run(arguments: &Arguments) -> Result<bool> {
         true => all.to_vec(),
         false => all.iter().copied().filter(|suite| arguments.suites.contains(suite)).collect(),
     };
+    let absolute = |file: &PathBuf| {
+        std::fs::canonicalize(file).with_context(|| format!("there is no {}", file.display()))
+    };
+    let other = arguments.other.as_ref().map(absolute).transpose()?.map(Kind::OtherBinary);
     std::fs::create_dir(out).with_context(|| format!("cannot make {}", out.display()))?;
     // Vanguards full need more relays than the small lab has.
     let size = level.pick(Size::Small, Size::Full, Size::Full);
@@ -220,7 +227,7 @@ fn run(arguments: &Arguments) -> Result<bool> {
     let steps = suites.iter().map(|suite| suite.steps(level, rounds)).sum();
     let mut bench = Bench::new(site, level, &out.join("raw.jsonl"), steps)?;
     bench.measure_idle()?;
-    run_suites(&mut bench, &suites, rounds, arguments.epoll)?;
+    run_suites(&mut bench, &suites, rounds, arguments.epoll, other)?;
     // A smoke run shows that everything works: there a void round is a failure.
     let failed = level == Level::Smoke && bench.samples.iter().any(|one| one.void.is_some());
     let holds = report(out, report::Run { samples: &bench.samples, level })?;
@@ -246,13 +253,19 @@ fn report(dir: &Path, run: report::Run<'_>) -> Result<bool> {
 }
 
 /// Run the suites: first those that start their own subjects, which then run alone.
-fn run_suites(bench: &mut Bench, suites: &[Suite], rounds: usize, epoll: bool) -> Result<()> {
+fn run_suites(
+    bench: &mut Bench,
+    suites: &[Suite],
+    rounds: usize,
+    epoll: bool,
+    other: Option<Kind>,
+) -> Result<()> {
     for suite in suites {
         match suite {
             Suite::Start => start::run(bench)?,
             Suite::Memory => memory::run(bench)?,
             Suite::Clients => clients::run(bench)?,
-            Suite::Far => far::run(bench, rounds)?,
+            Suite::Far => far::run(bench, rounds, other.as_ref())?,
             Suite::Plane => suite::plane::run(bench)?,
             Suite::Dashboards => dashboards::run(bench, rounds)?,
             Suite::Nodes => nodes::run(bench, rounds)?,
@@ -266,7 +279,8 @@ fn run_suites(bench: &mut Bench, suites: &[Suite], rounds: usize, epoll: bool) -
     if !suites.iter().any(|suite| shared.contains(suite)) {
         return Ok(());
     }
-    let mut subjects: Vec<Subject> = bench.start(&kinds(bench.level, epoll))?;
+    let kinds: Vec<Kind> = kinds(bench.level, epoll).into_iter().chain(other).collect();
+    let mut subjects: Vec<Subject> = bench.start(&kinds)?;
     bench.measure_idle()?;
     for suite in shared.into_iter().filter(|suite| suites.contains(suite)) {
         if matches!(suite, Suite::Scale | Suite::Flood) {

@@ -224,11 +224,17 @@ fn cheaper(of: Option<Summary>, to: Option<Summary>) -> String {
 
 /// The bounds.
 fn bounds(verdicts: &[Verdict]) -> String {
-    let mut text = "| bound | measured | at most | holds |\n|---|---|---|---|\n".to_owned();
+    let mut text =
+        "| bound | measured | at most | holds | A/A |\n|---|---|---|---|---|\n".to_owned();
     for verdict in verdicts {
-        let holds = if verdict.holds() { "yes" } else { "**NO**" };
-        let Verdict { name, measured, at_most } = verdict;
-        let _ = writeln!(text, "| `{name}` | {measured:.2} | {at_most:.2} | {holds} |");
+        let Verdict { name, measured, at_most, noise } = verdict;
+        let holds = match verdict.holds() {
+            true if measured <= at_most => "yes",
+            true => "within the noise",
+            false => "**NO**",
+        };
+        let _ =
+            writeln!(text, "| `{name}` | {measured:.2} | {at_most:.2} | {holds} | {noise:.2} |");
     }
     text
 }

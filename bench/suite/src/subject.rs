@@ -27,6 +27,8 @@ pub enum Kind {
         /// What drives the sockets: `auto`, which is io_uring where it is to be had, or `epoll`.
         io: &'static str,
     },
+    /// Another build of RustBalance, with two instances.
+    OtherBinary(PathBuf),
     /// RustBalance with one instance and a dashboard.
     Dashboard,
     /// RustBalance with two instances, of which none stands by, and this mode of Hydra.
@@ -76,6 +78,7 @@ impl Kind {
                 };
                 format!("RustBalance, {instances}{stacks}{vanguards}{io}")
             }
+            Kind::OtherBinary(_) => "RustBalance, 2 instances, other binary".to_owned(),
             Kind::Dashboard => "RustBalance with a dashboard".to_owned(),
             Kind::Hydra { mode } => format!("RustBalance, Hydra {mode}"),
             Kind::Standby => "RustBalance with a standby".to_owned(),
@@ -93,6 +96,10 @@ impl Kind {
         match self {
             Kind::RustBalance { instances, stacks, vanguards, io } => {
                 start_rustbalance(self.name(), site, (*instances, *stacks), vanguards, (io, ""))
+            }
+            Kind::OtherBinary(program) => {
+                let config = configure(site, (2, 1), "lite", "")?;
+                run_rustbalance(self.name(), site, program, &config, "auto")
             }
             Kind::Dashboard => {
                 let lines = format!("[admin]\nlisten = \"127.0.0.1:{}\"\n", free_port()?);
@@ -152,7 +159,7 @@ impl Subject {
         match self.again.clone() {
             Again::RustBalance(config, io) => {
                 self.stop();
-                *self = run_rustbalance(self.name.clone(), site, &config, io)?;
+                *self = run_rustbalance(self.name.clone(), site, &site.rustbalance, &config, io)?;
             }
             Again::CTor(service) => {
                 let service = site.lab.restart_onion_service(&service)?;
@@ -238,10 +245,20 @@ impl Drop for Subject {
 fn start_rustbalance(
     name: String,
     site: &Site,
-    (instances, stacks): (usize, usize),
+    size: (usize, usize),
     vanguards: &str,
     (io, lines): (&'static str, &str),
 ) -> Result<Subject> {
+    run_rustbalance(name, site, &site.rustbalance, &configure(site, size, vanguards, lines)?, io)
+}
+
+/// Write the configuration of one process into a new directory.
+fn configure(
+    site: &Site,
+    (instances, stacks): (usize, usize),
+    vanguards: &str,
+    lines: &str,
+) -> Result<PathBuf> {
     let dir = new_directory(site, "rustbalance")?;
     let config = dir.join("rustbalance.toml");
     let text = format!(
@@ -252,7 +269,7 @@ fn start_rustbalance(
         site.lab.arti_toml()
     );
     std::fs::write(&config, text)?;
-    run_rustbalance(name, site, &config, io)
+    Ok(config)
 }
 
 /// Start so many nodes with one key, and have them found a cluster.
@@ -284,7 +301,7 @@ fn start_nodes(name: String, site: &Site, count: usize) -> Result<Subject> {
         Ok(config)
     };
     let configs = (1..=count).map(config).collect::<Result<Vec<_>>>()?;
-    let start = |config: &PathBuf| Starting::new(site, config, "auto");
+    let start = |config: &PathBuf| Starting::new(site, &site.rustbalance, config, "auto");
     let starting = configs.iter().map(start).collect::<Result<Vec<_>>>()?;
     // The processes have just begun.
     let init = || ask(&["cluster", "init", "--config"], &configs[0]).ok();
@@ -314,9 +331,9 @@ struct Starting {
 
 impl Starting {
     /// Start it.
-    fn new(site: &Site, config: &Path, io: &str) -> Result<Starting> {
+    fn new(site: &Site, program: &Path, config: &Path, io: &str) -> Result<Starting> {
         let log = config.with_extension("log");
-        let program = site.rustbalance.to_str().context("the path is not UTF-8")?;
+        let program = program.to_str().context("the path is not UTF-8")?;
         let child = site
             .lab
             .command(program)
@@ -355,9 +372,15 @@ impl Starting {
 ///
 /// # Errors
 /// When it ends before it is ready; with its log.
-fn run_rustbalance(name: String, site: &Site, config: &Path, io: &'static str) -> Result<Subject> {
+fn run_rustbalance(
+    name: String,
+    site: &Site,
+    program: &Path,
+    config: &Path,
+    io: &'static str,
+) -> Result<Subject> {
     let started = Instant::now();
-    let (child, onion) = Starting::new(site, config, io)?.ready()?;
+    let (child, onion) = Starting::new(site, program, config, io)?.ready()?;
     let ready = Some(started.elapsed());
     let tree = Tree { roots: vec![child.id()] };
     let again = Again::RustBalance(config.to_owned(), io);

@@ -112,8 +112,9 @@ mod tests {
             let link = run[0].split_once("](../").expect("the suite links to its report").1;
             let report = text(link.trim_end_matches(')'));
             let at_most: f64 = at_most.parse().expect("a bound is a number");
-            let (figure, holds) = match figure.strip_suffix(", **missed**") {
-                Some(figure) => (figure, "**NO**"),
+            let (figure, holds) = match figure.split_once(", ") {
+                Some((figure, "**missed**")) => (figure, "**NO**"),
+                Some(marked) => marked,
                 None => (figure, "yes"),
             };
             let reported = format!("| {name} | {figure} | {at_most:.2} | {holds} |");

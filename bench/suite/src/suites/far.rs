@@ -34,11 +34,11 @@ pub fn steps(rounds: usize) -> usize {
     3 * rounds
 }
 
-/// Measure.
+/// Measure, with an `other` subject besides the usual ones.
 ///
 /// # Errors
 /// When a subject does not start, or results cannot be written.
-pub fn run(bench: &mut Bench, rounds: usize) -> Result<()> {
+pub fn run(bench: &mut Bench, rounds: usize, other: Option<&Kind>) -> Result<()> {
     if !nix::unistd::geteuid().is_root() {
         bench.say("far is left out: a network namespace needs root");
         return Ok(());
@@ -49,15 +49,19 @@ pub fn run(bench: &mut Bench, rounds: usize) -> Result<()> {
     }
     // Subjects start where the site's lab runs its commands.
     let near = std::mem::replace(&mut bench.site.lab, lab);
-    let measured = measure(bench, rounds);
+    let measured = measure(bench, rounds, other);
     bench.site.lab = near;
     measured
 }
 
 /// Start the subjects, and measure them in turns.
-fn measure(bench: &mut Bench, rounds: usize) -> Result<()> {
-    let kinds = [Kind::rustbalance(2), Kind::CTor, Kind::CTor];
-    let subjects = bench.start(if bench.level == Level::Smoke { &kinds[..1] } else { &kinds })?;
+fn measure(bench: &mut Bench, rounds: usize, other: Option<&Kind>) -> Result<()> {
+    let mut kinds = vec![Kind::rustbalance(2)];
+    kinds.extend(other.cloned());
+    if bench.level != Level::Smoke {
+        kinds.extend([Kind::CTor, Kind::CTor]);
+    }
+    let subjects = bench.start(&kinds)?;
     let (alone, together) = bench.level.pick((1, 2), (5, 24), (10, 24));
     for (case, clients, at_once) in [(ALONE, alone, 1), (TOGETHER, together, together)] {
         bench.interleave(NAME, case, rounds, &subjects, |site, subject| {

@@ -81,7 +81,7 @@ pub fn run(bench: &mut Bench) -> Result<()> {
     let mut subjects = kinds(bench.level).into_iter().map(start).collect::<Result<Vec<_>>>()?;
     for at in 1..subjects.len() {
         if subjects[..at].iter().any(|earlier| earlier.name == subjects[at].name) {
-            subjects[at].name.push_str(" (A/A)");
+            subjects[at].name.push_str(crate::bench::AGAIN);
         }
     }
     // The cost of a start is not measured.
