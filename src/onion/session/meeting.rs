@@ -23,10 +23,12 @@ use tor_hscrypto::{RendCookie, Subcredential};
 use tor_linkspec::OwnedCircTarget;
 use tor_linkspec::verbatim::VerbatimLinkSpecCircTarget;
 use tor_netdir::NetDir;
+use tor_netdir::params::NetParameters;
 use tor_proto::client::circuit::CircParameters;
 use tor_proto::client::circuit::handshake::hs_ntor::{self, HsNtorHkdfKeyGenerator};
 use tor_proto::client::circuit::handshake::{HandshakeRole, KeyGenerator, RelayProtocol};
 use tor_protover::Protocols;
+use tor_units::{BoundedInt32, Percentage};
 
 use super::{Session, StreamLimit};
 use crate::onion::intro::PointKeys;
@@ -111,6 +113,19 @@ fn capabilities(congestion_control: bool) -> Protocols {
     }
 }
 
+/// The consensus's parameters, with C tor's default where the public network sets none and arti's
+/// differs: in slow start C tor doubles its window in a round trip, and arti adds half.
+fn as_c_tor(params: &NetParameters) -> NetParameters {
+    /// `cc_cwnd_inc_pct_ss` by default in arti, and in C tor (`CWND_INC_PCT_SS_DFLT`).
+    const SLOW_START_PERCENT: (i32, i32) = (50, 100);
+    let mut params = params.clone();
+    if params.cc_cwnd_inc_pct_ss.as_percent().get() == SLOW_START_PERCENT.0 {
+        let percent = BoundedInt32::saturating_new(SLOW_START_PERCENT.1);
+        params.cc_cwnd_inc_pct_ss = Percentage::new(percent);
+    }
+    params
+}
+
 /// A circuit to a rendezvous point. Dropping it closes it.
 pub(in crate::onion) struct RendezvousCircuit {
     /// The circuit.
@@ -131,7 +146,7 @@ impl RendezvousCircuit {
         netdir: &Arc<NetDir>,
         target: &VerbatimLinkSpecCircTarget<OwnedCircTarget>,
     ) -> Result<RendezvousCircuit, CircuitError> {
-        let params = onion_circparams_from_netparams(netdir.params())
+        let params = onion_circparams_from_netparams(&as_c_tor(netdir.params()))
             .map_err(|_| CircuitError::Parameters)?;
         let tunnel = pool.circuits().get_or_launch_svc_rend(netdir, target.clone());
         let tunnel = pool.build(Box::pin(tunnel)).await?;

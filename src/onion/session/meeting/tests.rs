@@ -88,3 +88,12 @@ fn another_period_another_point_and_another_message_do_not_decrypt() {
     let message = parsed(&body).expect("it is well-formed");
     assert!(ClientHandshake::receive(&point, &[], &message).is_none());
 }
+
+#[test]
+fn slow_start_is_that_of_c_tor_unless_the_consensus_has_another() {
+    let percent = |line: &str| {
+        let params = super::NetParameters::from_map(&line.parse().expect("they are parameters"));
+        super::as_c_tor(&params).cc_cwnd_inc_pct_ss.as_percent().get()
+    };
+    assert_eq!((percent("cc_alg=2"), percent("cc_cwnd_inc_pct_ss=75")), (100, 75));
+}
