@@ -13,7 +13,7 @@ use rustbalance_lab::measure::connections_to_relays;
 use rustbalance_lab::{
     Client, Far, Lab, LabOptions, Latency, NetworkPath, Relay, backend, skipped, wait_until,
 };
-use support::service::{Service, Spec, sum_of_instances};
+use support::service::{Service, Spec, state_dir, sum_of_instances};
 
 /// A service's usual way to its guards.
 const USUAL: Latency = Latency::ms(75, 0);
@@ -196,6 +196,17 @@ fn guards_that_refuse_circuits_are_kept() {
         (guards(&service) > 2).then_some(())
     })
     .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+}
+
+#[test]
+fn a_service_has_both_layers_of_vanguards_by_default() {
+    let service = Service::start(&crate::lab().0, &Spec { vanguards: None, ..Spec::default() });
+    let stored = std::fs::read(state_dir(&service).join("arti/state/state/vanguards.json"));
+    let stored: serde_json::Value =
+        serde_json::from_slice(&stored.expect("arti has stored them")).expect("it is JSON");
+    for layer in ["l2_vanguards", "l3_vanguards"] {
+        assert!(stored[layer].as_array().is_some_and(|set| set.len() >= 4), "{stored:#}");
+    }
 }
 
 /// Answer an HTTP CONNECT, and carry the bytes.
