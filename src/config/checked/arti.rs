@@ -24,7 +24,7 @@ impl Config {
             known.iter().any(|known| known.eq_ignore_ascii_case(option))
         };
         let mut options = torrc.lines().filter_map(|line| line.split_whitespace().next());
-        let problem = "C tor does not read [arti.channel] outbound_proxy, and would dial its guards \
+        let problem = "C tor does not read [arti.channel] outbound_proxy, and would dial guards \
                        directly; write Socks5Proxy, Socks4Proxy or HTTPSProxy into this file";
         (!proxy.trim().is_empty() && !options.any(is_proxy)).then(|| problem.to_owned())
     }

@@ -4,7 +4,7 @@
 /// up that has not answered by then; C tor waits for a first hop for 60 s at least.
 pub(crate) const GUARD_ANSWER_MS_MAX: u64 = 60_000;
 
-/// For this long after a guard has refused a circuit or lost its link, arti's verdicts on guards are
+/// For so long after a guard has refused a circuit or lost its link, arti's verdicts on guards are
 /// undone. A verdict takes [`super::DESTROY_HELD_MS`] and four tasks, which may run on a full core.
 pub(crate) const GUARD_VERDICT_MS_MAX: u64 = 5_000;
 

@@ -10,7 +10,7 @@
 //! | is lost with its link | at once | not: the verdict is undone |
 //! | cannot be sent: no link opens | at once | at once |
 //!
-//! arti passes its verdicts in one task. While they are wrong, each poll of that task is followed by
+//! arti passes its verdicts in one task. While they are wrong, each of its polls is followed by
 //! `mark_all_guards_retriable`, and no task that chooses guards runs between the two. The call
 //! cannot tell guards apart: one that is really gone is dialled again, and once that has failed,
 //! verdicts stand for [`crate::limits::GUARD_DOWN_MS`], so that another guard takes its place.
