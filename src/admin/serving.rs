@@ -9,6 +9,7 @@
 //! [`StatusSource`] and knows no other area.
 
 pub mod client;
+mod deprecated_lines;
 pub mod http;
 pub mod metrics;
 pub mod onionbalance;

@@ -12,7 +12,7 @@ use tokio::sync::{Semaphore, watch};
 use zeroize::Zeroizing;
 
 use super::http::local;
-use super::{SecretText, StatusSource, VaultOrder, succession};
+use super::{SecretText, StatusSource, VaultOrder, deprecated_lines, succession};
 use crate::base::repeats::Repeats;
 use crate::base::socket_file::{self, SocketFile};
 use crate::limits;
@@ -265,7 +265,11 @@ fn make_room(path: &Path, place: PathState) -> Result<(), AdminError> {
 /// Answer what begins with a line, or hand over to a new process.
 async fn talk(stream: UnixStream, source: &dyn StatusSource) -> io::Result<()> {
     let (mut read, write) = stream.into_split();
-    let text = match in_time(line(&mut read)).await? {
+    let line = in_time(line(&mut read)).await?;
+    if let Some(forwarded) = deprecated_lines::answer(&line, source).await {
+        return in_time(answer(write, serde_json::to_vec(&forwarded)?)).await;
+    }
+    let text = match serde_json::from_slice(&line) {
         Ok(RequestLine::Status) => serde_json::to_vec(&source.status())?,
         Ok(RequestLine::Unlock { bytes }) if bytes > limits::ADMIN_REQUEST_BYTES_MAX => {
             error_text("no passphrase is so long")?
@@ -285,7 +289,7 @@ async fn talk(stream: UnixStream, source: &dyn StatusSource) -> io::Result<()> {
 }
 
 /// The first line. It is read byte by byte: what follows may be secret, and belongs in no buffer.
-async fn line(read: &mut OwnedReadHalf) -> io::Result<serde_json::Result<RequestLine>> {
+async fn line(read: &mut OwnedReadHalf) -> io::Result<Vec<u8>> {
     let mut line = Vec::new();
     while line.len() < limits::ADMIN_REQUEST_BYTES_MAX {
         match read.read_u8().await {
@@ -296,7 +300,7 @@ async fn line(read: &mut OwnedReadHalf) -> io::Result<serde_json::Result<Request
             Err(error) => return Err(error),
         }
     }
-    Ok(serde_json::from_slice(&line))
+    Ok(line)
 }
 
 /// Open sealed keys with this passphrase.
