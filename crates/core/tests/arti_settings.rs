@@ -6,6 +6,7 @@
 use std::path::Path;
 
 use rustbalance_core::tor::ArtiSettings;
+use rustbalance_core::tor::config::without_effect;
 
 fn check(text: &str) -> Result<ArtiSettings, Vec<String>> {
     let table: toml::Table = text.parse().expect("the test's TOML is well-formed");
@@ -74,20 +75,30 @@ fn a_wrong_value_is_refused_in_artis_words() {
 }
 
 #[test]
-fn a_key_that_would_have_no_effect_is_refused() {
+fn a_key_without_effect_is_taken_and_named() {
     for (text, named) in [
         ("[stream_timeouts]\nconnect_timeout = \"5 s\"", "stream_timeouts"),
         ("[address_filter]\nallow_resolving_local_addrs = true", "allow_resolving_local_addrs"),
         ("[address_filter]\nallow_onion_addrs = false", "allow_onion_addrs"),
         ("[path_rules]\nlong_lived_ports = [22]", "long_lived_ports"),
+        ("[override_net_params]\ncbtmintimeuot = 5", "cbtmintimeuot"),
+        ("[override_net_params]\ncbtmintimeout = 5\nDoSConnectionEnabled = 1", "DoSConnection"),
+    ] {
+        check(text).expect(text);
+        let found: Vec<_> = without_effect(&text.parse().expect("it is TOML")).collect();
+        assert!(matches!(&found[..], [one] if one.contains(named)), "{text}: {found:?}");
+    }
+}
+
+#[test]
+fn bridges_are_refused() {
+    for (text, named) in [
         ("[bridges]\nenabled = true", "bridge"),
         (
             "[bridges]\nbridges = [\"192.0.2.1:443 0123456789ABCDEF0123456789ABCDEF01234567\"]",
             "bridge",
         ),
         ("[[bridges.transports]]\nprotocols = [\"obfs4\"]", "transports"),
-        ("[override_net_params]\ncbtmintimeuot = 5", "cbtmintimeuot"),
-        ("[override_net_params]\ncbtmintimeout = 5\nDoSConnectionEnabled = 1", "DoSConnection"),
     ] {
         let errors = check(text).expect_err(text);
         assert!(errors[0].contains(named), "{text}: {errors:?}");

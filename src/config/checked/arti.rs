@@ -1,16 +1,32 @@
 //! What `[arti]` means beside the other tables. `tor::ArtiSettings` checks its keys.
 
-use super::Config;
+use super::{Config, Service};
+use crate::config::problem::Problem;
+use crate::tor::config::without_effect;
 
-/// A warning for each parameter of the circuit timeout that `[arti]` sets.
+/// A warning for each key of `[arti]` without effect, and each parameter of the circuit timeout.
 pub(super) fn warnings(arti: &toml::Table) -> impl Iterator<Item = String> {
     let params = arti.get("override_net_params").and_then(toml::Value::as_table);
     let names = params.into_iter().flat_map(toml::Table::keys);
-    names.filter(|name| name.starts_with("cbt")).map(|name| {
+    let timeouts = names.filter(|name| name.starts_with("cbt")).map(|name| {
         format!(
             "[arti.override_net_params] {name:?}: remove the key; RustBalance switches arti's \
              circuit timeout off, because with a short one load makes arti give up guards"
         )
+    });
+    timeouts.chain(without_effect(arti).map(|why| format!("[arti] {why}; remove the key")))
+}
+
+/// The problem of a backend that is an onion service where `[arti]` forbids onion addresses: the
+/// key would not keep streams from it.
+pub(super) fn onion_backend_problem(arti: &toml::Table, services: &[Service]) -> Option<Problem> {
+    let is_allowed = arti.get("address_filter")?.get("allow_onion_addrs")?.as_bool()?;
+    let mut ports = services.iter().flat_map(|service| &service.ports);
+    (!is_allowed && ports.any(|port| port.target.is_far())).then(|| Problem {
+        line: None,
+        key: "arti.address_filter.allow_onion_addrs".to_owned(),
+        reason: "it is false, and a backend is an onion service".to_owned(),
+        fix: "remove the key, or that backend".to_owned(),
     })
 }
 

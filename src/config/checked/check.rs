@@ -153,6 +153,7 @@ pub(super) fn check(
         false => refuse_clusters_keys(&raw, &mut checker),
     }
     let log = check_log(&raw.log, &mut checker);
+    checker.problems.extend(super::arti::onion_backend_problem(&raw.arti, served));
     checker.warnings.extend(super::arti::warnings(&raw.arti));
     let warnings = std::mem::take(&mut checker.warnings);
     Some(Config {

@@ -5,7 +5,7 @@
 //! services); no preemptive circuits, since there is no local client; no limit to the attempts to
 //! get a directory; and no learned circuit timeout, by which arti would give up guards under load.
 //!
-//! Keys that only arti's SOCKS client reads are refused: each key that is accepted has its effect.
+//! Keys that only arti's SOCKS client reads are accepted, and named by `without_effect`.
 
 use std::path::{Path, PathBuf};
 
@@ -106,7 +106,6 @@ impl ArtiSettings {
                 errors.push(ArtiSettingsError::Ours { key: key.to_owned() });
             }
         }
-        errors.extend(without_effect(tables).map(|problem| ArtiSettingsError::Refused { problem }));
         // arti would repeat the value in its error, with the password.
         let proxy = written(tables, "channel.outbound_proxy").and_then(toml::Value::as_str);
         if proxy.is_some_and(|url| !url.trim().is_empty() && url.parse::<ProxyProtocol>().is_err())
@@ -205,8 +204,9 @@ impl ArtiSettings {
     }
 }
 
-/// What is wrong with each key that arti accepts and that would change nothing.
-fn without_effect(table: &toml::Table) -> impl Iterator<Item = String> {
+/// A sentence for each key that arti accepts and that changes nothing.
+#[doc(hidden)]
+pub fn without_effect(table: &toml::Table) -> impl Iterator<Item = String> {
     let for_streams = WITHOUT_EFFECT.into_iter().filter(|key| written(table, key).is_some());
     // arti ignores a parameter that it does not know, and has no list of those that it knows.
     let with = |name: &str, value: i32| {
