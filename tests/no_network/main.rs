@@ -4,5 +4,6 @@ mod bad_input;
 mod commands;
 mod directory;
 mod process;
+mod released;
 mod starting;
 mod tuning;

@@ -1,0 +1,3 @@
+//! What was released keeps working.
+
+mod surface;

@@ -1,0 +1,291 @@
+//! The commands, configuration keys, status fields, metrics, routes and admin socket of each
+//! release keep working.
+//!
+//! `surface/COMMIT.txt` is what `surface/record.py` has taken from a release's binary and source.
+//! A line is never removed from such a list. Its first word says what has to hold:
+//!
+//! | line | what holds |
+//! |---|---|
+//! | `command ARGUMENTS` | the command line is taken |
+//! | `variable NAME` | the program's source names this environment variable |
+//! | `example CONFIG` | `check` takes the configuration |
+//! | `setting KEY VALUE` | `check` takes the configuration of the line `base` with this value |
+//! | `field PATH VALUE` | the documents' types read this value there, and write it again |
+//! | `metric NAME TYPE LABELS` | a status with all those fields gives this metric |
+//!
+//! [`process`] has the lines that need a running process.
+
+mod process;
+
+use std::path::Path;
+
+use rustbalance::admin::status::{EventStatus, ProcessStatus, PublishedStatus, VerifiedStatus};
+use rustbalance::admin::{StatusSource, metrics};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use support::program::{Answer, NO_NETWORK, Place};
+
+/// The list of one release.
+struct Release {
+    /// The name of its file.
+    name: String,
+    /// Its lines.
+    text: String,
+}
+
+impl Release {
+    /// Every list.
+    fn all() -> Vec<Release> {
+        let folder = repository().join("tests/no_network/released/surface");
+        let files = std::fs::read_dir(folder).expect("the lists are there");
+        let paths = files.map(|file| file.expect("it can be read").path());
+        let lists = paths.filter(|path| path.extension().is_some_and(|ending| ending == "txt"));
+        let read = |path: std::path::PathBuf| Release {
+            name: path.file_name().expect("it is a file").display().to_string(),
+            text: std::fs::read_to_string(&path).expect("it is a text"),
+        };
+        lists.map(read).collect()
+    }
+
+    /// The rest of each line that begins with the word `kind`.
+    fn lines(&self, kind: &str) -> Vec<&str> {
+        self.text.lines().filter_map(|line| line.strip_prefix(kind)?.strip_prefix(' ')).collect()
+    }
+
+    /// What is wrong with each line of this kind, as `problem` says it.
+    fn broken(&self, kind: &str, problem: impl Fn(&str) -> Option<String>) -> Vec<String> {
+        let with_line = |line| Some(format!("{}: {kind} {line}: {}", self.name, problem(line)?));
+        self.lines(kind).into_iter().filter_map(with_line).collect()
+    }
+}
+
+/// The root of the repository.
+fn repository() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+}
+
+/// Fail with all that `check` finds broken in any release, and if no list has a line of this kind.
+fn holds(kind: &str, check: impl Fn(&Release) -> Vec<String>) {
+    let mut releases = Release::all();
+    releases.retain(|release| !release.lines(kind).is_empty());
+    assert!(!releases.is_empty(), "no list has a line `{kind}`");
+    let broken: Vec<String> = releases.iter().flat_map(check).collect();
+    assert!(broken.is_empty(), "restore what was released:\n{}", broken.join("\n"));
+}
+
+/// JSON of a list.
+fn parsed(text: &str) -> Value {
+    serde_json::from_str(text).unwrap_or_else(|error| panic!("{text}: {error}"))
+}
+
+/// The first word of a line, and the rest.
+fn first_word(line: &str) -> (&str, &str) {
+    line.split_once(' ').unwrap_or((line, ""))
+}
+
+/// Run the binary with the words of a line.
+fn run(place: &Place, arguments: &str) -> Answer {
+    place.rustbalance(&arguments.split_whitespace().collect::<Vec<_>>())
+}
+
+/// A place with the files that the lists name.
+fn place() -> Place {
+    let place = Place::new();
+    for command in ["key new main.key", "key derive main.key main.periods --periods 3"] {
+        let made = run(&place, command);
+        assert_eq!(made.code, 0, "{}", made.err);
+    }
+    let mode = std::os::unix::fs::PermissionsExt::from_mode(0o600);
+    let torrc = std::fs::File::create(place.path("torrc"));
+    torrc.and_then(|file| file.set_permissions(mode)).expect("the directory is writable");
+    place
+}
+
+/// Write a configuration of a list, for a machine without a network.
+fn configure(place: &Place, mut config: Value) {
+    let no_network: Value = toml::from_str(NO_NETWORK).expect("it is TOML");
+    config["arti"]["tor_network"] = no_network["arti"]["tor_network"].clone();
+    let table: toml::Table = serde_json::from_value(config).expect("it has no null");
+    place.configure(&table.to_string());
+}
+
+/// Why `check` refuses a configuration, if it does.
+fn refusal(place: &Place, config: Value) -> Option<String> {
+    configure(place, config);
+    let checked = place.command(&["check", "--config", "rustbalance.toml"]).output();
+    let checked = checked.expect("the binary was built");
+    (!checked.status.success()).then(|| String::from_utf8_lossy(&checked.stderr).into_owned())
+}
+
+/// The value at a path with dots, which is made where it is missing. `name[]` is the first element
+/// of a list, and a path that goes on below a list means its first element as well.
+fn at<'value>(mut value: &'value mut Value, path: &str) -> &'value mut Value {
+    for step in path.split('.') {
+        if value.is_array() {
+            value = &mut value[0];
+        }
+        value = &mut value[step.trim_end_matches("[]")];
+        if step.ends_with("[]") {
+            if value.get(0).is_none() {
+                *value = json!([null]);
+            }
+            value = &mut value[0];
+        }
+    }
+    value
+}
+
+/// The release's documents with every field, each with the first of its values.
+fn documents(release: &Release) -> Value {
+    let mut documents = Value::Null;
+    for (path, value) in release.lines("field").into_iter().rev().map(first_word) {
+        *at(&mut documents, path) = parsed(value);
+    }
+    documents
+}
+
+/// A document as today's type reads and writes it.
+fn rewritten<T: DeserializeOwned + Serialize>(document: &Value) -> serde_json::Result<Value> {
+    serde_json::to_value(T::deserialize(document)?)
+}
+
+/// All Rust below a folder, without the files of tests.
+fn source(folder: &Path) -> String {
+    let text = |path: std::path::PathBuf| match path.file_stem() {
+        Some(name) if name == "tests" => String::new(),
+        _ if path.is_dir() => source(&path),
+        _ if path.extension().is_none_or(|ending| ending != "rs") => String::new(),
+        _ => std::fs::read_to_string(&path).expect("it is a text"),
+    };
+    let files = std::fs::read_dir(folder).expect("it is a folder");
+    files.map(|file| text(file.expect("it can be read").path())).collect()
+}
+
+#[test]
+fn commands_and_flags_are_taken() {
+    let place = Place::new();
+    let problem = |line: &str| {
+        // Nothing is carried out. The binary reads up to `--help`; its parser reads to the end.
+        let words: Vec<&str> = line.split(' ').collect();
+        let helped = place.command(&words).arg("--help").output().expect("the binary was built");
+        if !helped.status.success() {
+            return Some(String::from_utf8_lossy(&helped.stderr).into_owned());
+        }
+        let is_help = words.iter().any(|word| ["-h", "--help", "-V", "--version"].contains(word));
+        let parse = || rustbalance::cli::args::parse(["rustbalance"].iter().chain(&words));
+        (!is_help && parse().is_err()).then(|| "it is not complete".to_owned())
+    };
+    holds("command", |release| release.broken("command", problem));
+}
+
+#[test]
+fn environment_variables_are_named() {
+    let source = ["src", "crates/core/src"].map(|folder| source(&repository().join(folder)));
+    let problem = |name: &str| {
+        let is_named = source.iter().any(|text| text.contains(&format!("\"{name}\"")));
+        (!is_named).then(|| "no code names it".to_owned())
+    };
+    holds("variable", |release| release.broken("variable", problem));
+}
+
+#[test]
+fn example_configurations_are_taken() {
+    let place = place();
+    holds("example", |release| release.broken("example", |line| refusal(&place, parsed(line))));
+}
+
+#[test]
+fn configuration_keys_take_their_values() {
+    let place = place();
+    holds("setting", |release| {
+        release.broken("setting", |line| {
+            let (key, value) = first_word(line);
+            let mut config = parsed(release.lines("base")[0]);
+            *at(&mut config, key) = parsed(value);
+            refusal(&place, config)
+        })
+    });
+}
+
+#[test]
+fn a_key_of_arti_without_effect_gets_a_warning() {
+    let place = Place::new();
+    let arti = json!({ "path_rules": { "long_lived_ports": [22] },
+        "override_net_params": { "circwindow": 500, "unknown_to_arti": 1 } });
+    let service = json!({ "port": [{ "virtual": 80, "hello": true }] });
+    configure(&place, json!({ "state_dir": "state", "service": [service], "arti": arti }));
+    let checked = run(&place, "check --config rustbalance.toml");
+    assert_eq!(checked.code, 0, "{}", checked.err);
+    let is_warned =
+        |key| checked.err.lines().any(|line| line.contains(key) && line.contains("warning"));
+    let warned = ["long_lived_ports", "unknown_to_arti", "circwindow"].map(is_warned);
+    assert_eq!(warned, [true, true, false], "{}", checked.err);
+}
+
+#[test]
+fn an_onion_backend_is_refused_where_arti_forbids_onion_addresses() {
+    let place = Place::new();
+    let with = |backend: &str| {
+        let service = json!({ "port": [{ "virtual": 80, "backends": [backend] }] });
+        let arti = json!({ "address_filter": { "allow_onion_addrs": false } });
+        refusal(&place, json!({ "state_dir": "state", "service": [service], "arti": arti }))
+    };
+    assert_eq!(with("127.0.0.1:2"), None);
+    let refused = with("pg6mmjiyjmcrsslvykfwnntlaru7p5svn6y2ymmju6nubxndf4pscryd.onion:80");
+    assert!(refused.expect("it is refused").contains("allow_onion_addrs: it is false"));
+}
+
+#[test]
+fn documents_keep_their_fields_and_words() {
+    holds("field", |release| {
+        let documents = documents(release);
+        release.broken("field", |line| {
+            let (path, value) = first_word(line);
+            let (root, below) = path.split_once('.').expect("a document, and a field of it");
+            let mut document = documents[root].clone();
+            *at(&mut document, below) = parsed(value);
+            let again = match root {
+                "status" => rewritten::<ProcessStatus>(&document),
+                "descriptor" => rewritten::<PublishedStatus>(&document),
+                "verify" => rewritten::<VerifiedStatus>(&document),
+                "event" => rewritten::<EventStatus>(&document),
+                other => panic!("what is {other}?"),
+            };
+            match again.map(|mut again| at(&mut again, below).take()) {
+                Ok(found) => (found != parsed(value)).then(|| format!("it becomes {found}")),
+                Err(error) => Some(error.to_string()),
+            }
+        })
+    });
+}
+
+/// Has always the same status.
+struct Fixed(ProcessStatus);
+
+impl StatusSource for Fixed {
+    fn status(&self) -> ProcessStatus {
+        self.0.clone()
+    }
+}
+
+#[test]
+fn metrics_keep_their_types_and_labels() {
+    holds("metric", |release| {
+        let status = serde_json::from_value(documents(release)["status"].take());
+        let (_, scrape) = metrics::render(&Fixed(status.expect("a status")), true);
+        release.broken("metric", |line| {
+            let (name, rest) = first_word(line);
+            let (kind, labels) = first_word(rest);
+            let family = name.trim_end_matches("_total").trim_end_matches("_info");
+            let is_series = |series: &str| {
+                let has =
+                    |label| ["{", ","].iter().any(|by| series.contains(&format!("{by}{label}=")));
+                let found = series.split(['{', ' ']).next().unwrap_or_default();
+                found.trim_end_matches("_bucket") == name && labels.split_whitespace().all(has)
+            };
+            let is_declared = scrape.contains(&format!("# TYPE {family} {kind}\n"));
+            (!is_declared || !scrape.lines().any(is_series)).then(|| "it is missing".to_owned())
+        })
+    });
+}
