@@ -70,3 +70,5 @@ pub use self::running::{Progress, Running, UnknownService};
 pub use self::start::{StartError, start};
 pub use self::vault::VaultError;
 pub use crate::plane::passed::{PassedSocket, PassedSockets};
+
+pub use crate::compat::app::modules::*;

@@ -50,8 +50,8 @@ pub use crate::runtime::memory::refuse_huge_pages;
 /// Read the command line and do what it says.
 pub fn main() -> ExitCode {
     let held = signals::hold();
-    let cli = match args::parse(std::env::args_os()) {
-        Ok(cli) => cli,
+    let (cli, state_dir) = match args::parse_with_state_dir(std::env::args_os()) {
+        Ok(parsed) => parsed,
         Err(code) => return ExitCode::from(code),
     };
     if let Err(error) = process::no_core_dumps() {
@@ -69,7 +69,7 @@ pub fn main() -> ExitCode {
     };
     match cli.command {
         CliCommand::Run(args) => run::run(&args, held),
-        CliCommand::Check(args) => check::run(&args),
+        CliCommand::Check(args) => check::run_in(&args, state_dir),
         CliCommand::Doctor(args) => doctor::run(&args),
         CliCommand::Key(args) => key::run(&args),
         CliCommand::Import(args) => import::run(&args),

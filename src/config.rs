@@ -39,3 +39,5 @@ pub use self::checked::{
     StackCount, Turbo,
 };
 pub use self::problem::{ConfigError, Problem};
+
+pub use crate::compat::config::checked::*;

@@ -18,3 +18,5 @@ pub mod torrc;
 pub use self::daemon::{Carried, Close, DaemonReport, DaemonSettings};
 pub use self::process::find_program;
 pub use self::torrc::{HiddenPort, HiddenService, Torrc, TorrcError};
+
+pub use crate::compat::ctor::*;

@@ -32,6 +32,7 @@ pub mod app;
 pub mod cli;
 #[cfg(feature = "cluster")]
 pub mod cluster;
+mod compat;
 pub mod config;
 pub mod ctor;
 pub mod generate;

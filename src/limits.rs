@@ -43,3 +43,5 @@ pub use self::tuning::*;
 pub use self::turbo::*;
 pub use self::vault::*;
 pub use self::verification::*;
+
+pub use crate::compat::limits::*;

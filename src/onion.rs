@@ -63,3 +63,5 @@ pub use self::right::PublishRight;
 pub use self::role::Role;
 pub use self::service::{OwnPoints, Service};
 pub use self::session::{ServeStream, SessionStream};
+
+pub use crate::compat::onion::*;

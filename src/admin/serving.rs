@@ -28,6 +28,8 @@ use super::{
     SwapAnswer, SwapRefused, SwapRequest, TurboOrder, TurboRefused, Verdict, status,
 };
 
+pub use crate::compat::admin::serving::*;
+
 /// An order to backends, and which backends it is for.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, utoipa::ToSchema)]
 pub struct BackendRequest {

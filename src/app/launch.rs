@@ -32,6 +32,8 @@ use crate::tor::ArtiSettings;
 use crate::vault::unlock::{Found, Unlocker};
 use crate::vault::{Guard, MasterKey};
 
+pub use crate::compat::app::launch::*;
+
 /// Why nothing was started.
 #[derive(Debug, thiserror::Error)]
 pub enum LaunchError {

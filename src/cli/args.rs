@@ -58,6 +58,8 @@ pub use self::tune::{TuneArgs, TuneCommand};
 pub use self::turbo::{TurboArgs, TurboChange, TurboCommand};
 pub use self::vault::{VaultArgs, VaultCommand};
 
+pub use crate::compat::args::*;
+
 /// Exit code: it failed.
 pub const EXIT_FAILED: u8 = 1;
 
@@ -157,7 +159,19 @@ where
     I: IntoIterator<Item = T>,
     T: Into<OsString> + Clone,
 {
-    Cli::try_parse_from(arguments).map_err(|error| {
+    parse_with_state_dir(arguments).map(|(cli, _)| cli)
+}
+
+/// [`parse`], and the value of `check --state-dir`.
+pub(super) fn parse_with_state_dir(
+    arguments: impl IntoIterator<Item = impl Into<OsString> + Clone>,
+) -> Result<(Cli, Option<std::path::PathBuf>), u8> {
+    let matches = <Cli as clap::CommandFactory>::command().try_get_matches_from(arguments);
+    let parsed = matches.and_then(|matches| {
+        let cli = <Cli as clap::FromArgMatches>::from_arg_matches(&matches)?;
+        Ok((cli, check::state_dir(&matches)))
+    });
+    parsed.map_err(|error| {
         // Nothing can be done where even the mistake cannot be printed.
         let _ = error.print();
         exit_code(&error)

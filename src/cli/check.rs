@@ -2,6 +2,7 @@
 //! that `run` makes before it starts ([`crate::app::preflight`]); writes and starts nothing.
 
 use std::io::Write;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use super::args::{CheckArgs, EXIT_CONFIG, EXIT_FAILED, configuration};
@@ -17,18 +18,28 @@ use crate::vault::unlock::Unlocker;
 /// address that is in use, is a warning: the service itself may have it, or systemd may have bound
 /// the address for it.
 pub fn run(args: &CheckArgs) -> ExitCode {
+    run_in(args, None)
+}
+
+/// [`run`], with the value of `--state-dir`.
+pub(super) fn run_in(args: &CheckArgs, state_dir: Option<PathBuf>) -> ExitCode {
     let (mut out, mut err) = (std::io::stdout().lock(), std::io::stderr().lock());
     // Where the output cannot be written, no report of that is possible either.
-    let code = check(args, &mut out, &mut err).unwrap_or(EXIT_FAILED);
+    let code = check(args, state_dir, &mut out, &mut err).unwrap_or(EXIT_FAILED);
     ExitCode::from(code)
 }
 
 /// [`run`], with its output as arguments.
-fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::io::Result<u8> {
+fn check(
+    args: &CheckArgs,
+    state_dir: Option<PathBuf>,
+    out: &mut impl Write,
+    err: &mut impl Write,
+) -> std::io::Result<u8> {
     // clap asks for one of them.
     let config = configuration(args.config.as_deref(), args.onionbalance.as_deref());
     let Some(config) = config else { return Ok(EXIT_CONFIG) };
-    let overrides = Overrides { state_dir: args.state_dir.clone(), instances: None };
+    let overrides = Overrides { state_dir, instances: None };
     let config = match config.and_then(|config| config.with_overrides(&overrides)) {
         Ok(config) => config,
         Err(error) => {

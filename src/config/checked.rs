@@ -30,6 +30,8 @@ pub use self::hydra::{Hydra, HydraMode};
 pub(super) use self::port::{LANES, PROXY_PROTOCOLS};
 pub(super) use self::service::{CLUSTERS_KEY, OVER_LIMIT};
 
+pub use crate::compat::config::checked::*;
+
 /// The name of a service that has none.
 pub const SERVICE_NAME_DEFAULT: &str = "main";
 

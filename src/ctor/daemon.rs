@@ -26,6 +26,8 @@ use super::torrc::{HiddenService, Torrc, TorrcError, ob_config};
 use crate::base::no_follow;
 use crate::limits;
 
+pub use crate::compat::ctor::*;
+
 /// What a daemon is started with.
 #[derive(Clone, Debug)]
 pub struct DaemonSettings {

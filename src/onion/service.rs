@@ -273,15 +273,16 @@ impl Service {
         })
     }
 
-    /// A service of its own, with so many instances.
-    #[cfg(test)]
+    /// A service of its own, with so many instances. Tests call it, and programs of the release
+    /// that had no [`super::Instances::seat`].
+    #[doc(hidden)]
     pub fn new(
         settings: ServiceSettings,
         instances: usize,
         guests: Vec<GuestConfig>,
         overload: Arc<Overload>,
     ) -> Arc<Service> {
-        let count = u16::try_from(instances).expect("a test has few");
+        let count = u16::try_from(instances).expect("an instance's number has 16 bits");
         super::Instances::new(count, count).seat(settings, guests, overload)
     }
 
@@ -360,7 +361,7 @@ impl Service {
     /// Replace the points of one seat and tell the control core, unless there were none and are
     /// none, or clients find no point of it. An instance that leaves has none that could be
     /// published.
-    pub(super) fn set_points(&self, seat: &Seat, mut points: Vec<IntroPointDesc>) {
+    pub(crate) fn set_points(&self, seat: &Seat, mut points: Vec<IntroPointDesc>) {
         // Locked first: the control core sets the role, and then forgets the points.
         let mut now = seat.points.lock().unwrap_or_else(PoisonError::into_inner);
         if seat.entry.stage() >= Stage::Leaves || seat.role() == Role::Closed {

@@ -15,6 +15,8 @@ use super::front::Front;
 use crate::limits;
 use crate::runtime::{self, Full, Mailbox};
 
+pub use crate::compat::handoff::*;
+
 /// With up to this many cores all are compared.
 const LOOK_AT_ALL: usize = 8;
 /// A core gets a stream if it has fewer than the accepting core, by more than one in this many.

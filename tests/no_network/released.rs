@@ -1,3 +1,6 @@
 //! What was released keeps working.
 
+mod examples;
+mod forwards;
+mod items;
 mod surface;

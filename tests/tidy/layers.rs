@@ -5,11 +5,19 @@ use crate::paths;
 use crate::tree::Tree;
 
 /// An area and what it may import. Besides this, `config`, `cli` and `generate` may import every
-/// `<area>::config`, and `admin` every `<area>::status`: plain values that the area owns.
+/// `<area>::config`, and `admin` every `<area>::status`: plain values that the area owns. Each
+/// area may export its forwards from `compat`, and imports nothing else from there.
 ///
 /// The table of `docs/architecture.md` says the same; change both.
 const TABLE: &[(&str, &[&str])] = &[
     ("main", &["cli"]),
+    (
+        "compat",
+        &[
+            "cli", "app", "generate", "admin", "config", "onion", "plane", "ctor", "vault", "base",
+            "limits",
+        ],
+    ),
     ("cli", &["app", "generate", "admin", "config", "runtime", "vault", "base", "limits"]),
     (
         "app",
@@ -54,6 +62,10 @@ pub fn check(tree: &Tree) -> Findings {
         for named in paths::named(file, &["rustbalance"]) {
             let target = named.path.first().filter(|target| is_area(target));
             let Some(target) = target else { continue };
+            let line = file.text.lines().nth(file.line_of(named.at) - 1).unwrap_or_default();
+            if line.starts_with("pub use crate::compat::") && line.ends_with("::*;") {
+                continue;
+            }
             let shared = SHARED_MODULES.iter().any(|(who, what)| {
                 *who == area && named.path.get(1).is_some_and(|module| module == what)
             });
@@ -108,6 +120,12 @@ mod tests {
         assert_eq!(findings("src/admin.rs", "use crate::onion::service::Service;"), 1);
         assert_eq!(findings("src/main.rs", "fn main() { rustbalance::app::start() }"), 1);
         assert_eq!(findings("src/new_area.rs", ""), 1);
+    }
+
+    #[test]
+    fn forwards_are_exported_and_never_called() {
+        assert_eq!(findings("src/ctor.rs", "pub use crate::compat::ctor::*;"), 0);
+        assert_eq!(findings("src/ctor.rs", "use crate::compat::ctor::Heard;"), 1);
     }
 
     #[test]

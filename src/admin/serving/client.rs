@@ -18,6 +18,8 @@ use super::{
 };
 use crate::limits;
 
+pub use crate::compat::admin::client::*;
+
 /// More lines than an answer's head has.
 const HEADERS_MAX: usize = 32;
 
@@ -311,7 +313,7 @@ fn exchange(path: &Path, request: [&[u8]; 2], seconds: u64) -> Result<Vec<u8>, A
 }
 
 /// What an error of the system means here.
-pub(super) fn explain(path: &Path, timeout: Duration, source: io::Error) -> AskError {
+pub(crate) fn explain(path: &Path, timeout: Duration, source: io::Error) -> AskError {
     let path = path.to_owned();
     match source.kind() {
         io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {

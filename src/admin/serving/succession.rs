@@ -33,6 +33,8 @@ use super::client::AskError;
 use crate::base::state_dir::StateDirError;
 use crate::limits;
 
+pub use crate::compat::admin::succession::*;
+
 /// Why a process refuses what its successor asks; the successor is told.
 #[derive(Debug, thiserror::Error)]
 pub enum SuccessionError {

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{ArgGroup, Args};
+use clap::{Arg, ArgGroup, ArgMatches, Args, value_parser};
 
 /// `check --help` begins with this.
 pub(super) const LONG: &str = "Check a configuration and the keys it names; start and write \
@@ -16,7 +16,8 @@ pub(super) const LONG: &str = "Check a configuration and the keys it names; star
         rustbalance check --config rustbalance.toml\n  \
         rustbalance check --config rustbalance.toml --explain > effective.toml\n  \
         rustbalance check --onionbalance config.yaml",
-    group(ArgGroup::new("what").args(["config", "onionbalance"]).required(true).multiple(true))
+    group(ArgGroup::new("what").args(["config", "onionbalance"]).required(true).multiple(true)),
+    arg(state_dir_flag())
 )]
 pub struct CheckArgs {
     /// The configuration file
@@ -27,11 +28,19 @@ pub struct CheckArgs {
     #[arg(long, value_name = "CONFIG.yaml")]
     pub onionbalance: Option<PathBuf>,
 
-    /// Where keys, sockets and Tor's state lie, as `run --state-dir` takes it
-    #[arg(long, value_name = "DIR")]
-    pub state_dir: Option<PathBuf>,
-
     /// Print the effective configuration, defaults filled in, as TOML
     #[arg(long)]
     pub explain: bool,
+}
+
+/// `--state-dir`. It is no field of [`CheckArgs`], which programs make with a struct literal.
+fn state_dir_flag() -> Arg {
+    let flag = Arg::new("state_dir").long("state-dir").value_name("DIR");
+    flag.value_parser(value_parser!(PathBuf))
+        .help("Where keys, sockets and Tor's state lie, as `run --state-dir` takes it")
+}
+
+/// The value of `check --state-dir` in a whole command line.
+pub(super) fn state_dir(matches: &ArgMatches) -> Option<PathBuf> {
+    matches.subcommand_matches("check")?.get_one("state_dir").cloned()
 }

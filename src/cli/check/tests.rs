@@ -18,7 +18,7 @@ fn directory() -> tempfile::TempDir {
 
 /// `check --config`
 fn args(config: PathBuf, explain: bool) -> CheckArgs {
-    CheckArgs { config: Some(config), onionbalance: None, state_dir: None, explain }
+    CheckArgs { config: Some(config), onionbalance: None, explain }
 }
 
 /// Write `text` as a configuration and check it: code, stdout, stderr.
@@ -26,7 +26,7 @@ fn checked(directory: &Path, text: &str, explain: bool) -> (u8, String, String) 
     let config = directory.join("rustbalance.toml");
     std::fs::write(&config, text).expect("the configuration is written");
     let (mut out, mut err) = (Vec::new(), Vec::new());
-    let code = check(&args(config, explain), &mut out, &mut err).expect("a Vec takes all");
+    let code = check(&args(config, explain), None, &mut out, &mut err).expect("a Vec takes all");
     let text = |bytes| String::from_utf8(bytes).expect("UTF-8");
     (code, text(out), text(err))
 }
@@ -114,7 +114,7 @@ fn mistakes_and_an_absent_file_are_78_with_the_place() {
 
     let args = args(directory.path().join("absent.toml"), false);
     let (mut out, mut err) = (Vec::new(), Vec::new());
-    let code = check(&args, &mut out, &mut err).expect("a Vec takes all");
+    let code = check(&args, None, &mut out, &mut err).expect("a Vec takes all");
     assert_eq!(code, 78);
     assert!(String::from_utf8_lossy(&err).contains("absent.toml: cannot read"));
 }

@@ -26,6 +26,8 @@ use crate::limits::{REMOTES_MAX, SERVICE_NAME_CHARS_MAX, SERVICES_MAX};
 use crate::onion::config::RemoteConfig;
 use crate::plane::config::BackendAddress;
 
+pub use crate::compat::config::onionbalance::*;
+
 #[cfg(test)]
 mod tests;
 mod text;

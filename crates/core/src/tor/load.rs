@@ -27,6 +27,10 @@ use super::guards::first_hops;
 use super::turns::{GuardAllowance, GuardShare, Purpose, Turn, Turns};
 use crate::{limits, runtime};
 
+#[doc(hidden)]
+#[deprecated = "use `CircuitLaunchError` and `CountedCircuit`"]
+pub use self::{CircuitLaunchError as LaunchError, CountedCircuit as OpenCircuit};
+
 /// Why there is no circuit.
 #[derive(Debug, thiserror::Error)]
 pub enum CircuitLaunchError {

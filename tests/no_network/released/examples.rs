@@ -1,0 +1,12 @@
+//! The examples of each release compile as they were. `scripts/list-items` copies them and adds
+//! their lines here. A copy lacks only the line `#[global_allocator]`, of which a program can have
+//! one. The copies are never edited, and nothing calls them.
+
+#![allow(warnings, reason = "the copies are not called, and later lints do not apply to them")]
+
+#[path = "examples/17311ff/embed_axum.rs"]
+mod embed_axum_17311ff;
+#[path = "examples/23b8155/embed_axum.rs"]
+mod embed_axum_23b8155;
+#[path = "examples/17311ff/embed_hello.rs"]
+mod embed_hello_17311ff;
