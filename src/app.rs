@@ -54,6 +54,7 @@ mod running;
 pub mod sizing;
 mod stacks;
 mod start;
+pub(crate) mod state_files;
 mod status;
 mod stored;
 mod turbo;

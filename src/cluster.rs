@@ -38,6 +38,8 @@ pub mod node;
 pub mod pace;
 pub mod protocol;
 pub mod raft;
+#[cfg(test)]
+mod released;
 pub mod rotation;
 pub mod services;
 pub mod state;

@@ -35,6 +35,7 @@ pub mod cluster;
 mod compat;
 pub mod config;
 pub mod ctor;
+mod file_version;
 pub mod generate;
 pub mod limits;
 pub mod onion;

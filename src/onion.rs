@@ -40,6 +40,8 @@ pub mod points;
 mod published;
 pub mod publisher;
 pub mod referral;
+#[cfg(test)]
+mod released;
 pub mod remote;
 pub mod rendezvous;
 pub mod replay;

@@ -5,8 +5,8 @@
 //! In stages; each relies on those before it:
 //!
 //! ```text
-//!   arti's tables, handlers -> state directory -> keys, who can change it -> daemons' files
-//!     -> who runs already? -> addresses: of links, of listeners
+//!   arti's tables, handlers -> state directory, its files -> keys, who can change it
+//!     -> daemons' files -> who runs already? -> addresses: of links, of listeners
 //! ```
 
 use std::collections::HashMap;
@@ -15,6 +15,7 @@ use std::path::Path;
 use super::desk;
 use super::roster::revisions_file;
 use super::sizing::turbo_options;
+use super::state_files::FileProblems;
 use super::vault::{address_file, source};
 use crate::base::state_dir::{StateDir, StateDirError};
 use crate::config::{Config, Service};
@@ -113,6 +114,7 @@ pub(super) fn look(
                 let changed = arti.check_state_dir(&config.state_dir);
                 found.all("state_dir", changed.map_err(|error| vec![error.to_string()]));
             }
+            found.all::<()>("state_dir", Err(FileProblems::find(config).refusals));
             existing_keys(config, unlocker).map_err(|errors| found.0.extend(errors)).ok()
         }
         Err(error) => {

@@ -6,11 +6,14 @@
 //!   sealed keys --locked, or a start that cannot open them <--' (nothing, after `lock --all`)
 //! ```
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::base::whole_file;
+use crate::file_version;
 use crate::limits::CREDENTIALS_FILE_BYTES_MAX;
-use crate::vault::{Credentials, KeyError, OnionAddress, file};
+use crate::vault::{Credentials, CredentialsError, KeyError, OnionAddress, file};
 
 /// What a file of them begins with; the service's name follows.
 const PREFIX: &str = "credentials-";
@@ -26,9 +29,7 @@ pub(super) fn load(
     service: &str,
     address: OnionAddress,
 ) -> Option<Arc<Credentials>> {
-    let path = path(state_dir, service);
-    let read = file::read(&path, CREDENTIALS_FILE_BYTES_MAX);
-    match read.and_then(|(bytes, guard)| Credentials::parse(&path, bytes, guard)) {
+    match read(&path(state_dir, service)) {
         Ok(stored) if stored.onion_address() == address => Some(Arc::new(stored)),
         Ok(_) | Err(KeyError::Missing { .. }) => None,
         Err(error) => {
@@ -36,6 +37,31 @@ pub(super) fn load(
             None
         }
     }
+}
+
+/// Whether the file can be read, if there is one.
+pub(super) fn check(path: &Path) -> io::Result<()> {
+    match read(path) {
+        Ok(_) | Err(KeyError::Missing { .. }) => Ok(()),
+        Err(KeyError::Credentials { source: CredentialsError::Later(version), .. }) => {
+            file_version::check(version.into())
+        }
+        Err(error) => Err(io::Error::other(error)),
+    }
+}
+
+/// Keep these credentials in place of others, unless those have a later version.
+pub(super) fn replace(path: &Path, credentials: &Credentials) -> io::Result<()> {
+    match check(path) {
+        Err(error) if file_version::is_later(&error) => Err(error),
+        _ => whole_file::replace(path, credentials.as_bytes()),
+    }
+}
+
+/// The credentials in a file.
+fn read(path: &Path) -> Result<Credentials, KeyError> {
+    let (bytes, guard) = file::read(path, CREDENTIALS_FILE_BYTES_MAX)?;
+    Credentials::parse(path, bytes, guard)
 }
 
 /// Remove the credentials that are kept, but for those of the services that `kept` knows; also

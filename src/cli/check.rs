@@ -9,6 +9,7 @@ use super::args::{CheckArgs, EXIT_CONFIG, EXIT_FAILED, configuration};
 use crate::app::launch::existing_keys;
 use crate::app::preflight::{self, Lasts, StartProblem};
 use crate::app::sizing::chosen_instances;
+use crate::app::state_files::FileProblems;
 use crate::config::{Overrides, explain};
 use crate::vault::unlock::Unlocker;
 
@@ -52,6 +53,9 @@ fn check(
     let found = preflight::problems(&config);
     let mut problems: Vec<String> = super::logging::check(&config.log).err().into_iter().collect();
     let mut warnings = config.warnings.clone();
+    if found.iter().all(|one| one.what != "state_dir") {
+        warnings.extend(FileProblems::find(&config).warnings);
+    }
     for StartProblem { text, lasts, .. } in found {
         match lasts {
             Lasts::Always => problems.push(text),

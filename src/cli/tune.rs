@@ -94,7 +94,7 @@ fn lines(
     match command {
         TuneCommand::Plan | TuneCommand::Verify => {
             let mut lines = plan(profile, machine, args.nic);
-            let originals = looked_at(machine, &args.root);
+            let originals = looked_at(machine, &args.root)?;
             let refused = |line: &&mut PlanLine| {
                 line.step == TuneStep::Change
                     && originals.as_ref().is_some_and(|all| all.was_refused(&line.attribute))
@@ -119,8 +119,11 @@ fn lines(
 }
 
 /// The originals, for a look; a user who may not read them sees the plan without.
-fn looked_at(machine: &Machine, root: &Path) -> Option<Originals> {
-    Originals::look(machine, root).ok()
+fn looked_at(machine: &Machine, root: &Path) -> Result<Option<Originals>, OriginalsError> {
+    match Originals::look(machine, root) {
+        Err(error @ OriginalsError::Later { .. }) => Err(error),
+        found => Ok(found.ok()),
+    }
 }
 
 /// What `apply` would change on this machine, for `doctor`: each setting once, with its values.

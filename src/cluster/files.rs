@@ -22,8 +22,11 @@ use zeroize::Zeroizing;
 use super::command::{Away, Name32};
 use super::link::{ClusterId, Identity, pkcs8};
 use super::ticket::Door;
-use crate::base::whole_file;
+use crate::file_version;
 use crate::vault::{KeyError, file};
+
+/// The machine's key, in the state directory.
+const KEY_FILE: &str = "node.key";
 
 /// An Ed25519 key in PEM has 119 bytes.
 const KEY_BYTES_MAX: usize = 1024;
@@ -63,7 +66,7 @@ impl FileError {
 /// # Errors
 /// [`FileError`].
 pub fn identity(state_dir: &Path) -> Result<Identity, FileError> {
-    let path = state_dir.join("node.key");
+    let path = state_dir.join(KEY_FILE);
     let damaged = || FileError::Damaged(path.clone());
     let text = match file::read(&path, KEY_BYTES_MAX) {
         Ok((text, _)) => text,
@@ -79,6 +82,17 @@ pub fn identity(state_dir: &Path) -> Result<Identity, FileError> {
     };
     let der = PrivatePkcs8KeyDer::from_pem_slice(&text).map_err(|_| damaged())?;
     Identity::from_pkcs8(der.secret_pkcs8_der()).map_err(|_| damaged())
+}
+
+/// Whether the machine's identity can be read, if it has one.
+///
+/// # Errors
+/// [`FileError`].
+pub(crate) fn check_identity(state_dir: &Path) -> Result<(), FileError> {
+    match state_dir.join(KEY_FILE).exists() {
+        true => identity(state_dir).map(drop),
+        false => Ok(()),
+    }
 }
 
 /// Where this machine was a member.
@@ -116,7 +130,7 @@ impl Membership {
     /// [`FileError`].
     pub fn load(state_dir: &Path) -> Result<Option<Membership>, FileError> {
         let path = path(state_dir);
-        match std::fs::read(&path) {
+        match file_version::read(&path) {
             Ok(text) => {
                 serde_json::from_slice(&text).map(Some).map_err(|_| FileError::Damaged(path))
             }
@@ -132,7 +146,7 @@ impl Membership {
     pub fn store(&self, state_dir: &Path) -> Result<(), FileError> {
         let path = path(state_dir);
         let text = serde_json::to_vec_pretty(self).map_err(io::Error::from);
-        let written = text.and_then(|text| whole_file::replace(&path, &text));
+        let written = text.and_then(|text| file_version::replace(&path, &text));
         written.map_err(FileError::io("write", &path))
     }
 
@@ -142,12 +156,7 @@ impl Membership {
     /// [`FileError`].
     pub fn forget(state_dir: &Path) -> Result<(), FileError> {
         let path = path(state_dir);
-        match std::fs::remove_file(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(FileError::io("remove", &path)(error))
-            }
-            _ => Ok(()),
-        }
+        file_version::remove(&path).map_err(FileError::io("remove", &path))
     }
 }
 

@@ -13,13 +13,13 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 
 use super::command::{Command, DocumentName, Name32, Rejection};
-use crate::base::whole_file;
+use crate::file_version;
 use crate::limits::{
     CLUSTER_DOCUMENTS_KNOWN_MAX, CLUSTER_DOCUMENTS_MAX, CLUSTER_KEYS_MAX, CLUSTER_ROUNDS_KEPT_MAX,
     DESCRIPTOR_LIFETIME_MINUTES,
@@ -150,18 +150,28 @@ pub(super) struct Rounds(VecDeque<LedgerRound>);
 /// Where they are, in the state directory.
 const FILE: &str = "published.json";
 
+/// The file of the rounds, and whether it can be read.
+pub(crate) fn check_rounds(state_dir: &Path) -> (PathBuf, io::Result<()>) {
+    let path = state_dir.join(FILE);
+    let read = read(&path).map(drop);
+    (path, read)
+}
+
+/// The rounds in a file; none where there is no file.
+fn read(path: &Path) -> io::Result<Rounds> {
+    match file_version::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Rounds::default()),
+        text => Ok(serde_json::from_slice(&text?)?),
+    }
+}
+
 impl Rounds {
     /// Those that were kept last. A damaged file is passed over: the other machines know most of
     /// what it had.
     pub(super) fn load(state_dir: &Path) -> Rounds {
         let path = state_dir.join(FILE);
-        let read = match std::fs::read(&path) {
-            Ok(text) => serde_json::from_slice(&text).map_err(io::Error::from),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Rounds::default()),
-            Err(error) => Err(error),
-        };
-        read.unwrap_or_else(|error| {
-            tracing::warn!("{} is written anew: {error}", path.display());
+        read(&path).unwrap_or_else(|error| {
+            tracing::warn!("{} is passed over: {error}", path.display());
             Rounds::default()
         })
     }
@@ -170,7 +180,7 @@ impl Rounds {
     pub(super) fn write(&self, state_dir: &Path) {
         let path = state_dir.join(FILE);
         let text = serde_json::to_vec(self).map_err(io::Error::from);
-        if let Err(error) = text.and_then(|text| whole_file::replace(&path, &text)) {
+        if let Err(error) = text.and_then(|text| file_version::replace(&path, &text)) {
             tracing::warn!(
                 "cannot write {}: after a restart, other nodes may take descriptors of this one \
                  for a thief's: {error}",

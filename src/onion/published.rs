@@ -23,7 +23,7 @@ use digest::Digest as _;
 use tor_llcrypto::d::Sha3_256;
 
 use crate::base::{no_follow, whole_file};
-use crate::limits;
+use crate::{file_version, limits};
 
 /// Why the list of what was published is incomplete; descriptors are published all the same.
 #[derive(Debug, thiserror::Error)]
@@ -99,6 +99,8 @@ pub(super) struct Published {
     unwritten: PublishTimes,
     /// Digests in the file, expired ones included.
     in_file: usize,
+    /// Whether the file had a later version when it was read last: then it is not written.
+    is_later: bool,
 }
 
 /// What a file has.
@@ -120,6 +122,7 @@ impl Published {
             known: PublishTimes::new(),
             unwritten: PublishTimes::new(),
             in_file: 0,
+            is_later: false,
         };
         published.reload();
         published
@@ -127,7 +130,9 @@ impl Published {
 
     /// Read the list again: another process may have published.
     pub(super) fn reload(&mut self) {
-        match read(&self.path) {
+        let read = read(&self.path);
+        self.is_later = read.as_ref().is_err_and(file_version::is_later);
+        match read {
             Ok(Content { known, count, torn }) => {
                 self.known.extend(known);
                 self.in_file = count;
@@ -150,6 +155,9 @@ impl Published {
         self.known.extend(&self.unwritten);
         self.forget(now_seconds);
         self.unwritten.retain(|digest, _| self.known.contains_key(digest));
+        if self.is_later {
+            return;
+        }
         let grown = self.in_file + self.unwritten.len();
         let worth = self.known.len().max(limits::PUBLISHED_REWRITTEN_MIN);
         let written = match grown > worth * limits::PUBLISHED_FILE_GROWTH {
@@ -226,9 +234,17 @@ impl Published {
     }
 }
 
+/// Whether all of the file can be read.
+pub(super) fn check(path: &Path) -> io::Result<()> {
+    match read(path)?.torn {
+        0 => Ok(()),
+        torn => Err(io::Error::other(format!("{torn} of its lines are passed over"))),
+    }
+}
+
 /// Read the file.
 fn read(path: &Path) -> io::Result<Content> {
-    let bytes = match std::fs::read(path) {
+    let bytes = match file_version::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Content::default()),
         read => read?,
     };

@@ -13,7 +13,8 @@ use std::path::{Path, PathBuf};
 
 use tor_hscrypto::pk::HsBlindId;
 
-use crate::base::whole_file;
+use super::published;
+use crate::file_version;
 
 /// Counters of this many blinded keys are kept: each live period has one, and old ones are not
 /// needed after two periods.
@@ -22,7 +23,7 @@ const KEYS_KEPT_MAX: usize = 16;
 /// Why the file of counters cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum RevisionError {
-    /// The file cannot be read.
+    /// The file cannot be read, or has a later version.
     #[error("cannot read the revision counters in {path}: {source}")]
     Read {
         /// The file.
@@ -84,7 +85,7 @@ impl Revisions {
     /// [`RevisionError::Read`], [`RevisionError::Damaged`].
     pub fn load(path: &Path) -> Result<Revisions, RevisionError> {
         let path = path.to_owned();
-        let highest = match std::fs::read(&path) {
+        let highest = match file_version::read(&path) {
             Ok(bytes) => serde_json::from_slice(&bytes)
                 .map_err(|source| RevisionError::Damaged { path: path.clone(), source })?,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => BTreeMap::new(),
@@ -106,6 +107,14 @@ impl Revisions {
             }
         }
         Ok(())
+    }
+
+    /// The file of the descriptors that were published with these counters, and whether all of it
+    /// can be read.
+    pub(crate) fn check_published(&self) -> (PathBuf, std::io::Result<()>) {
+        let path = self.beside("published");
+        let read = published::check(&path);
+        (path, read)
     }
 
     /// The path of a file that goes with this one, named `what` where this one is named
@@ -148,7 +157,7 @@ impl Revisions {
     /// [`RevisionError::Write`].
     pub(super) fn store(&self) -> Result<(), RevisionError> {
         let text = serde_json::to_vec_pretty(&self.highest).map_err(std::io::Error::from);
-        let written = text.and_then(|text| whole_file::replace(&self.path, &text));
+        let written = text.and_then(|text| file_version::replace(&self.path, &text));
         written.map_err(|source| RevisionError::Write { path: self.path.clone(), source })
     }
 }

@@ -1,5 +1,7 @@
 //! The two forms of a master key in a file: tor's own, and PKCS#8 in PEM as OnionBalance writes.
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use digest::Digest;
 use pkcs8::PrivateKeyInfo;
 use tor_llcrypto::d::Sha512;
@@ -68,10 +70,28 @@ pub(super) fn unknown(bytes: &[u8], length: usize) -> KeyFormatError {
     }
 }
 
+/// What a binary file of `age` begins with; its version follows.
+const AGE_BINARY: &[u8] = b"age-encryption.org/";
+
+/// The first line of an armored one.
+const AGE_ARMORED: &[u8] = b"-----BEGIN AGE ENCRYPTED FILE-----";
+
 /// Whether a file is encrypted by `age`, binary or armored.
 pub(super) fn is_sealed(bytes: &[u8]) -> bool {
     let begins = |with: &[u8]| bytes.trim_ascii_start().starts_with(with);
-    begins(b"age-encryption.org/") || begins(b"-----BEGIN AGE ENCRYPTED FILE-----")
+    begins(AGE_BINARY) || begins(AGE_ARMORED)
+}
+
+/// The version that the first line of a sealed file states.
+pub(super) fn sealed_version(bytes: &[u8]) -> Option<u64> {
+    let bytes = bytes.trim_ascii_start();
+    let first = match bytes.strip_prefix(AGE_ARMORED) {
+        // A line of the armor has 64 characters.
+        Some(armored) => STANDARD.decode(armored.trim_ascii_start().get(..64)?).ok()?,
+        None => bytes.to_vec(),
+    };
+    let line = first.split(|byte| *byte == b'\n').next()?;
+    std::str::from_utf8(line.strip_prefix(AGE_BINARY)?.strip_prefix(b"v")?).ok()?.parse().ok()
 }
 
 /// Read a bare seed. Only its length identifies a seed, so text and constants are refused.

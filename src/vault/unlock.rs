@@ -27,12 +27,13 @@ use zeroize::Zeroizing;
 use super::config::Unlock;
 use super::credentials::Credentials;
 use super::error::{KeyError, SealedError};
-use super::format::is_sealed;
+use super::format::{is_sealed, sealed_version};
 use super::guard::Guard;
 use super::key::MasterKey;
 use super::sealed::{Opener, Passphrase};
 use super::service::ServiceKeys;
 use super::{file, memory};
+use crate::file_version;
 use crate::limits::{CREDENTIALS_FILE_BYTES_MAX, KEY_FILE_BYTES_MAX, PASSPHRASE_TRIES_MAX};
 
 /// Asks the operator for the passphrase of this file, or says why the operator cannot be asked.
@@ -306,6 +307,9 @@ impl Unlocker {
     /// Open a sealed file; `None` where nothing is to be opened, or the operator cannot be asked.
     fn open(&self, path: &Path, sealed: &[u8]) -> Result<Option<Zeroizing<Vec<u8>>>, KeyError> {
         let failed = |source| KeyError::Sealed { path: path.to_owned(), source };
+        sealed_version(sealed).map_or(Ok(()), file_version::check).map_err(|error| {
+            KeyError::io("read", path, error, "run that RustBalance, or seal the key with this one")
+        })?;
         let Some(unlock) = lock(&self.unlock).clone() else { return Ok(None) };
         if self.is_locked.load(Ordering::Relaxed) {
             return Ok(None);

@@ -3,4 +3,5 @@
 mod examples;
 mod forwards;
 mod items;
+mod stored;
 mod surface;

@@ -37,6 +37,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("ctor", &["runtime", "base", "limits"]),
     ("vault", &["base", "limits"]),
     ("runtime", &["base", "limits"]),
+    ("file_version", &["base"]),
     ("base", &["limits"]),
     ("limits", &[]),
 ];
@@ -44,6 +45,9 @@ const TABLE: &[(&str, &[&str])] = &[
 /// An area and the module of every other area that it may import as well.
 const SHARED_MODULES: &[(&str, &str)] =
     &[("config", "config"), ("cli", "config"), ("generate", "config"), ("admin", "status")];
+
+/// Areas of one file, which every area that may import `base` may import as well.
+const BESIDE_BASE: &[&str] = &["file_version"];
 
 /// Imports that the table does not allow.
 pub fn check(tree: &Tree) -> Findings {
@@ -70,7 +74,8 @@ pub fn check(tree: &Tree) -> Findings {
                 *who == area && named.path.get(1).is_some_and(|module| module == what)
             });
             let is_shared = shared && target != "app" && target != "cli";
-            if target != area && !allowed.contains(&target.as_str()) && !is_shared {
+            let layer = if BESIDE_BASE.contains(&target.as_str()) { "base" } else { target };
+            if target != area && !allowed.contains(&layer) && !is_shared {
                 findings.push(format!(
                     "{}: `{area}` imports `{}`; it may import {}: put what both need into `base`, \
                      or join the two in `app`",

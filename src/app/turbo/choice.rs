@@ -4,9 +4,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::base::whole_file;
 use crate::config::{InstanceCount, Turbo};
-use crate::limits;
+use crate::{file_version, limits};
 
 /// How many instances shall serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -57,7 +56,7 @@ struct ChoiceFile {
 }
 
 /// The file's path.
-pub(super) fn path(state_dir: &Path) -> PathBuf {
+pub(in crate::app) fn path(state_dir: &Path) -> PathBuf {
     state_dir.join("turbo.json")
 }
 
@@ -65,23 +64,27 @@ pub(super) fn path(state_dir: &Path) -> PathBuf {
 /// reported, and none.
 pub(in crate::app) fn load(state_dir: &Path, written: ConfiguredCount) -> Option<TurboSetting> {
     let path = path(state_dir);
-    let bytes = match std::fs::read(&path) {
-        Ok(bytes) => bytes,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return None,
+    match read(&path) {
+        Ok(saved) => Some(saved.chosen).filter(|_| saved.written == written),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => {
             tracing::warn!("cannot read {}: {error}; [turbo] holds", path.display());
-            return None;
-        }
-    };
-    let in_bounds =
-        |saved: &ChoiceFile| (1..=limits::INSTANCES_MAX).contains(&saved.chosen.instances);
-    match serde_json::from_slice::<ChoiceFile>(&bytes) {
-        Ok(saved) if in_bounds(&saved) => Some(saved.chosen).filter(|_| saved.written == written),
-        _ => {
-            tracing::warn!("{} makes no sense; [turbo] holds", path.display());
             None
         }
     }
+}
+
+/// Whether the file can be read.
+pub(in crate::app) fn check(state_dir: &Path) -> io::Result<()> {
+    read(&path(state_dir)).map(drop)
+}
+
+/// What the file says.
+fn read(path: &Path) -> io::Result<ChoiceFile> {
+    let in_bounds =
+        |saved: &ChoiceFile| (1..=limits::INSTANCES_MAX).contains(&saved.chosen.instances);
+    let saved = serde_json::from_slice(&file_version::read(path)?).ok().filter(in_bounds);
+    saved.ok_or_else(|| io::Error::other("it makes no sense"))
 }
 
 /// Keep the choice, or have none.
@@ -91,18 +94,11 @@ pub(super) fn save(
     written: ConfiguredCount,
 ) -> io::Result<()> {
     match chosen {
-        Some(chosen) => {
-            whole_file::replace(path, &serde_json::to_vec_pretty(&ChoiceFile { chosen, written })?)
-        }
-        None => remove(path),
-    }
-}
-
-/// Remove the file, if there is one.
-fn remove(path: &Path) -> io::Result<()> {
-    match std::fs::remove_file(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
+        Some(chosen) => file_version::replace(
+            path,
+            &serde_json::to_vec_pretty(&ChoiceFile { chosen, written })?,
+        ),
+        None => file_version::remove(path),
     }
 }
 
@@ -121,7 +117,7 @@ pub(in crate::app) fn settle(state_dir: &Path, chosen: Option<TurboSetting>) {
 /// Have none. One that cannot be removed holds only beside what `[turbo]` said before.
 pub(in crate::app) fn forget(state_dir: &Path) {
     let path = path(state_dir);
-    if let Err(error) = remove(&path) {
+    if let Err(error) = file_version::remove(&path) {
         tracing::warn!("cannot remove {}: {error}", path.display());
     }
 }

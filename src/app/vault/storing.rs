@@ -5,7 +5,6 @@ use std::sync::Arc;
 use super::super::roster::ServiceShared;
 use super::super::stored;
 use super::{Vault, apart};
-use crate::base::whole_file;
 use crate::vault::{ServiceKeys, Window, file};
 
 /// Keep the credentials of a service as the configuration says, until it ends: written when its
@@ -72,7 +71,7 @@ impl Vault {
             return;
         };
         let written = match keys.excerpt(window) {
-            Ok(Some(excerpt)) => whole_file::replace(&path, excerpt.as_bytes()),
+            Ok(Some(excerpt)) => stored::replace(&path, &excerpt),
             // They end, or begin, too soon.
             Ok(None) => return,
             Err(error) => Err(std::io::Error::other(error)),

@@ -18,8 +18,8 @@ use serde::{Deserialize, Serialize};
 use super::machine::Machine;
 use crate::base::{no_follow, whole_file};
 use crate::config::place::SYSTEM_STATE_DIR;
-use crate::limits;
 use crate::vault::file::is_protected;
+use crate::{file_version, limits};
 
 /// The directory, below the root. No instance of `rustbalance@.service` has a name like it.
 const DIRECTORY: &str = "var/lib/rustbalance.tune";
@@ -56,6 +56,15 @@ pub(super) enum OriginalsError {
     InUse {
         /// The directory.
         path: PathBuf,
+    },
+    /// A later RustBalance has written the file.
+    #[error("cannot read {path}: {source}; run `tune` of that RustBalance", path = .path.display())]
+    Later {
+        /// The file.
+        path: PathBuf,
+        /// Its version.
+        #[source]
+        source: io::Error,
     },
     /// The file makes no sense.
     #[error(
@@ -111,8 +120,8 @@ impl Originals {
     /// Read them, to look only.
     ///
     /// # Errors
-    /// [`OriginalsError::Broken`], and [`OriginalsError::Io`] where they are there and cannot be
-    /// read.
+    /// [`OriginalsError::Later`], [`OriginalsError::Broken`], and [`OriginalsError::Io`] where they
+    /// are there and cannot be read.
     pub(super) fn look(machine: &Machine, root: &Path) -> Result<Originals, OriginalsError> {
         let directories = Directories::find(root, named_directory());
         Ok(Originals::open(machine, &directories, None)?.0)
@@ -292,9 +301,12 @@ fn read(path: &Path) -> Result<Option<OriginalsFile>, OriginalsError> {
     let (path, mut text) = (path.to_owned(), Vec::new());
     let file = no_follow::options().read(true).open(&path);
     match file.and_then(|file| file.take(limits::ORIGINALS_BYTES_MAX).read_to_end(&mut text)) {
-        Ok(_) => serde_json::from_slice(&text)
-            .map(Some)
-            .map_err(|source| OriginalsError::Broken { path, source }),
+        Ok(_) => match file_version::check_json(&text) {
+            Ok(()) => serde_json::from_slice(&text)
+                .map(Some)
+                .map_err(|source| OriginalsError::Broken { path, source }),
+            Err(source) => Err(OriginalsError::Later { path, source }),
+        },
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(source) => Err(OriginalsError::Io { action: "read", path, source }),
     }
