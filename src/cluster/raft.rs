@@ -79,4 +79,6 @@ impl<C> RaftTypes for C where
 }
 
 #[cfg(test)]
+mod released;
+#[cfg(test)]
 mod simulation;
