@@ -10,7 +10,7 @@ use crate::app::launch::existing_keys;
 use crate::app::preflight::{self, Lasts, StartProblem};
 use crate::app::sizing::chosen_instances;
 use crate::app::state_files::FileProblems;
-use crate::config::{Overrides, explain};
+use crate::config::{Config, Overrides, explain};
 use crate::vault::unlock::Unlocker;
 
 /// Run the command.
@@ -53,9 +53,7 @@ fn check(
     let found = preflight::problems(&config);
     let mut problems: Vec<String> = super::logging::check(&config.log).err().into_iter().collect();
     let mut warnings = config.warnings.clone();
-    if found.iter().all(|one| one.what != "state_dir") {
-        warnings.extend(FileProblems::find(&config).warnings);
-    }
+    warnings.extend(file_warnings(&config, &found));
     for StartProblem { text, lasts, .. } in found {
         match lasts {
             Lasts::Always => problems.push(text),
@@ -102,6 +100,14 @@ fn check(
         )?;
     }
     Ok(0)
+}
+
+/// The files that `run` would start without, unless the state directory has a problem already.
+fn file_warnings(config: &Config, found: &[StartProblem]) -> Vec<String> {
+    match found.iter().any(|one| one.what == "state_dir") {
+        true => Vec::new(),
+        false => FileProblems::find(config).warnings,
+    }
 }
 
 #[cfg(test)]
