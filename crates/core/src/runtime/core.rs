@@ -354,10 +354,12 @@ impl CoreGroup {
     /// A connection of the calling core to a relay has this result.
     pub(super) fn note_attempt(&self, outcome: ConnectOutcome) {
         self.attempts.note(outcome);
-        if outcome != ConnectOutcome::Connected {
-            let stack = self.stack_of(current_core());
-            self.guards.ends(stack, |ends| ends.failed_at = Some(time::now()));
-        }
+    }
+
+    /// The calling core has reached a relay at none of its addresses.
+    pub(super) fn note_link_failed(&self) {
+        let stack = self.stack_of(current_core());
+        self.guards.ends(stack, |ends| ends.failed_at = Some(time::now()));
     }
 
     /// Links that are open now, oldest first.

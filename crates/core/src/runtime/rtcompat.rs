@@ -19,6 +19,7 @@ use std::panic::Location;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
+use std::thread::LocalKey;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -33,6 +34,7 @@ use tor_rtcompat::{
 };
 
 use self::late_destroy::Connector;
+use super::attempts::opening_link;
 use super::blocking;
 use super::core::{SpawnKind, current_core, current_group, tls};
 use super::executor;
@@ -69,9 +71,35 @@ thread_local! {
 
 /// Call arti, and return the tasks that it spawns meanwhile, for the caller to spawn.
 pub(crate) fn without_spawning<T>(call: impl FnOnce() -> T) -> (T, Vec<FutureObj<'static, ()>>) {
+    /// Tasks are spawned again after a panic too.
+    struct Holding;
+    impl Drop for Holding {
+        fn drop(&mut self) {
+            HELD_BACK.set(None);
+        }
+    }
     HELD_BACK.set(Some(Vec::new()));
+    let _holding = Holding;
     let returned = call();
     (returned, HELD_BACK.take().unwrap_or_default())
+}
+
+/// Poll a task, with `flag` set meanwhile.
+fn poll_flagged(
+    flag: &'static LocalKey<Cell<bool>>,
+    task: &mut FutureObj<'static, ()>,
+    cx: &mut Context<'_>,
+) -> Poll<()> {
+    /// Unsets the flag when the poll ends, and when it panics.
+    struct Inside(&'static LocalKey<Cell<bool>>);
+    impl Drop for Inside {
+        fn drop(&mut self) {
+            self.0.set(false);
+        }
+    }
+    flag.set(true);
+    let _inside = Inside(flag);
+    Pin::new(task).poll(cx)
 }
 
 /// Whether a background task of a guard manager is the caller.
@@ -94,16 +122,7 @@ impl Future for GuardTask {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        /// Unset when the poll ends, and when it panics.
-        struct Inside;
-        impl Drop for Inside {
-            fn drop(&mut self) {
-                IN_GUARD_TASK.set(false);
-            }
-        }
-        IN_GUARD_TASK.set(true);
-        let _inside = Inside;
-        Pin::new(&mut self.0).poll(cx)
+        poll_flagged(&IN_GUARD_TASK, &mut self.0, cx)
     }
 }
 
@@ -137,16 +156,7 @@ impl Future for Build {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        /// Unset when the poll ends, and when it panics.
-        struct Inside;
-        impl Drop for Inside {
-            fn drop(&mut self) {
-                IN_BUILD.set(false);
-            }
-        }
-        IN_BUILD.set(true);
-        let _inside = Inside;
-        Pin::new(&mut self.0).poll(cx)
+        poll_flagged(&IN_BUILD, &mut self.0, cx)
     }
 }
 
@@ -160,7 +170,7 @@ impl Spawn for CoreRuntime {
         }
         let kind = spawn_kind(Location::caller());
         if kind == Some(SpawnKind::Circuit) && !IN_BUILD.get() {
-            return spawned(Build::new(future));
+            return spawned(opening_link(Build::new(future)));
         }
         let group = kind.and_then(|_| current_group());
         if let (Some(kind), Some(group)) = (kind, group) {

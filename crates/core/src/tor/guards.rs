@@ -77,6 +77,7 @@ impl GuardKeeper {
         let lock = || self.choice.write().unwrap_or_else(PoisonError::into_inner);
         let _choice = are_wrong().then(lock);
         let passed = pass();
+        // A link may have closed during the poll: its verdict is undone too, without the lock.
         if are_wrong() {
             self.manager.mark_all_guards_retriable();
         }
