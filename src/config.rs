@@ -34,9 +34,9 @@ mod value;
 mod tests;
 
 pub use self::checked::{
-    Admin, Cluster, ClusterHydra, ClusterPace, Config, Ctor, DASHBOARD_SERVICE, DASHBOARD_SOCKET,
-    Hydra, HydraMode, InstanceCount, Log, LogFormat, Overrides, Roulette, RouletteLevel, Service,
-    StackCount, Turbo,
+    Admin, CircuitEngine, Cluster, ClusterHydra, ClusterPace, Config, Ctor, DASHBOARD_SERVICE,
+    DASHBOARD_SOCKET, Hydra, HydraMode, InstanceCount, Log, LogFormat, Overrides, Roulette,
+    RouletteLevel, Service, StackCount, Turbo,
 };
 pub use self::problem::{ConfigError, Problem};
 

@@ -22,6 +22,8 @@ mod dashboard;
 mod descriptor;
 #[path = "end_to_end/embed.rs"]
 mod embed;
+#[path = "end_to_end/engines.rs"]
+mod engines;
 #[path = "end_to_end/exhaustion.rs"]
 mod exhaustion;
 #[path = "end_to_end/faults.rs"]

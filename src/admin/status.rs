@@ -40,6 +40,9 @@ pub struct ProcessStatus {
     pub turbo_status: TurboStatus,
     /// What the data cores wait on: `uring`, `epoll`, or `mixed`.
     pub io: String,
+    /// What carries clients' circuits: `native` or `arti`.
+    #[serde(default)]
+    pub circuits: String,
     /// How far our clock is off in milliseconds, positive when it is behind.
     pub clock_skew_ms: Option<i64>,
     /// The way into the Tor network.

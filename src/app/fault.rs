@@ -4,6 +4,7 @@
 //! `RUSTBALANCE_FAULT=core-died:NUMBER:SECONDS` has a data core panic, once, so long after it began
 //! to serve; with `core-dying` eight times in all; with `core-hung` it does nothing any more.
 //! `RUSTBALANCE_FAULT=slots:NUMBER` has each core build no more rendezvous at a time.
+//! `memory:BYTES` has the first data core hold so much more memory.
 //! `leak:FILE` writes the points of instances that stand by to a file.
 //! `epoch:SECONDS` is how long Roulette names the same nodes, at the level `calm`.
 //! `no-ring:THREAD` is `runtime::driver`'s: there is no memory for the ring of this thread.
@@ -33,7 +34,13 @@ pub(super) async fn due(core: u16) {
             },
         }
     }
+    let _held = std::hint::black_box(vec![1_u8; memory().filter(|_| core == 0).unwrap_or(0)]);
     std::future::pending().await
+}
+
+/// Bytes that a test has asked the process to hold.
+fn memory() -> Option<usize> {
+    std::env::var("RUSTBALANCE_FAULT").ok()?.strip_prefix("memory:")?.parse().ok()
 }
 
 /// Rendezvous that a core may build at a time, where a test has said so.

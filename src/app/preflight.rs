@@ -18,7 +18,7 @@ use super::sizing::turbo_options;
 use super::state_files::FileProblems;
 use super::vault::{address_file, source};
 use crate::base::state_dir::{StateDir, StateDirError};
-use crate::config::{Config, Service};
+use crate::config::{CircuitEngine, Config, Service};
 use crate::plane::config::{BackendAddress, PortConfig, PortTarget};
 use crate::plane::front::Front;
 use crate::plane::handler::Handlers;
@@ -173,7 +173,9 @@ impl Problems {
 
 /// The `[arti]` table; everything that is wrong with it, with its file.
 fn check_arti(config: &Config) -> Result<ArtiSettings, Vec<String>> {
-    ArtiSettings::check(&config.arti, &config.state_dir).map_err(|errors| {
+    let is_native = config.turbo.circuits == CircuitEngine::Native;
+    let settings = ArtiSettings::check(&config.arti, &config.state_dir);
+    settings.map(|settings| settings.with_native_circuits(is_native)).map_err(|errors| {
         let file: String = config.file.iter().map(|file| format!("{}: ", file.display())).collect();
         errors.iter().map(|error| format!("{file}{error}")).collect()
     })

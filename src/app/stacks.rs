@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::watch;
 
-use crate::tor::{GuardPlan, GuardShare, TorStack};
+use crate::config::CircuitEngine;
+use crate::tor::{ArtiSettings, GuardPlan, GuardShare, TorStack};
 
 /// See the module.
 pub(super) struct Stacks {
@@ -17,13 +18,17 @@ pub(super) struct Stacks {
     slots: Vec<watch::Sender<Option<Arc<TorStack>>>>,
     /// What this process may take of what guards allow, while another has links to them.
     share: Mutex<Option<GuardShare>>,
+    /// What carries clients' circuits on them.
+    pub(super) circuits: CircuitEngine,
 }
 
 impl Stacks {
     /// None is up yet.
-    pub(super) fn new(plan: GuardPlan) -> Stacks {
+    pub(super) fn new(plan: GuardPlan, arti: &ArtiSettings) -> Stacks {
+        let is_native = arti.has_native_circuits();
+        let circuits = if is_native { CircuitEngine::Native } else { CircuitEngine::Arti };
         let slots = (0..plan.stacks()).map(|_| watch::channel(None).0).collect();
-        Stacks { plan, slots, share: Mutex::default() }
+        Stacks { plan, slots, share: Mutex::default(), circuits }
     }
 
     /// Which of them have which relays as guards.

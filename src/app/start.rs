@@ -96,7 +96,7 @@ fn parts(
     let daemons = Arc::new(daemons);
     let fronts = Fronts::new(cores_max, options.sockets.clone(), &roster, &daemons, &overload);
     let fronts = Arc::new(fronts);
-    let stacks = Arc::new(Stacks::new(GuardPlan::new(stacks, sources)));
+    let stacks = Arc::new(Stacks::new(GuardPlan::new(stacks, sources), &options.arti));
     let model = DataCore {
         number: 0,
         cpu: 0,

@@ -26,6 +26,7 @@ use crate::onion::{Guest, Role, Service, Stage};
 use crate::plane::status::ListenStatus;
 use crate::runtime::core::{LinkRecord, SpawnKind};
 use crate::runtime::{CoreHandle, CoreId, LookUpCounts, net};
+use crate::tor::engine;
 use crate::tor::network::unreachable;
 use crate::tor::status::{LinkStatus, NetworkStatus};
 use crate::vault::ServiceKeys;
@@ -44,6 +45,7 @@ pub(super) fn status(parts: &Parts) -> ProcessStatus {
         turbo: turbo_status.enabled && !parts.instances.all().is_empty(),
         turbo_status,
         io: parts.cores.io_summary(),
+        circuits: parts.stacks.circuits.to_string(),
         clock_skew_ms: skew,
         network: network(&parts.cores, &parts.bootstrap, &parts.stacks),
         tasks: parts.cores.group.cores().iter().map(|core| core.tasks() as u64).sum(),
@@ -68,7 +70,13 @@ fn network(cores: &Cores, bootstrap: &Bootstrap, stacks: &Stacks) -> NetworkStat
         None if cores.group.links().is_empty() => (unreachable(attempts.failures), None),
         None => (None, None),
     };
+    let (mut circuits_closed_total, mut begins_refused_total) = Default::default();
+    for stack in up.clone() {
+        engine::add_counts(&stack, &mut circuits_closed_total, &mut begins_refused_total);
+    }
     NetworkStatus {
+        circuits_closed_total,
+        begins_refused_total,
         trouble,
         next_try_at: next_try.map(rfc3339),
         connected_total: attempts.connected_total,

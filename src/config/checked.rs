@@ -132,6 +132,28 @@ pub struct Turbo {
     pub cores: Option<Vec<usize>>,
     /// How long a data core that has nothing to do looks around before it sleeps.
     pub spin: Duration,
+    /// What carries clients' circuits.
+    pub circuits: CircuitEngine,
+}
+
+/// What builds clients' circuits, and carries their cells.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CircuitEngine {
+    /// RustBalance's own engine.
+    #[default]
+    Native,
+    /// arti's, which takes more CPU for a byte.
+    Arti,
+}
+
+impl std::fmt::Display for CircuitEngine {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            CircuitEngine::Native => "native",
+            CircuitEngine::Arti => "arti",
+        })
+    }
 }
 
 impl Turbo {

@@ -18,7 +18,7 @@ use tor_netdir::{NetDir, Timeliness};
 use self::attempts::{BuildTimes, CircuitAttempts};
 pub(super) use self::point::RendezvousPoint;
 use super::service::{Seat, Service};
-use super::session::{ClientHandshake, RendezvousCircuit, ServeStream, Session};
+use super::session::{ClientHandshake, MeetingError, RendezvousCircuit, ServeStream, Session};
 use super::slots::{Slot, Slots};
 use crate::limits;
 use crate::runtime::{self, Mailbox};
@@ -57,7 +57,7 @@ enum RendezvousError {
     TooLate,
     /// The circuit could not be built or used.
     #[error(transparent)]
-    Circuit(#[from] CircuitError),
+    Circuit(#[from] MeetingError),
     /// Newer requests waited, and its place was given up for them.
     #[error("given up for a newer one")]
     GivenUp,
@@ -92,7 +92,8 @@ pub(super) async fn run(
         runtime::spawn(async move {
             let (cookie, received) = (request.cookie, request.received);
             let deadline = Duration::from_millis(limits::RENDEZVOUS_BUILD_MS_MAX);
-            let met = meet(&service, &pool, request, &slot, &times);
+            // In a box: the task lives on with the session.
+            let met = Box::pin(meet(&service, &pool, request, &slot, &times));
             let built = runtime::timeout(deadline, met).await;
             drop(slot);
             match built.unwrap_or(Err(RendezvousError::Timeout)) {
@@ -153,7 +154,7 @@ async fn meet(
     if request.received.elapsed() > Duration::from_millis(limits::RENDEZVOUS_WAIT_MS_MAX) {
         return Err(RendezvousError::TooLate);
     }
-    let netdir = pool.directory().netdir(Timeliness::Timely).map_err(CircuitError::from)?;
+    let netdir = pool.directory().netdir(Timeliness::Timely).map_err(before_engine)?;
     let target = request.point.target(&netdir).ok_or(RendezvousError::BadPoint)?;
     let circuit = tokio::select! {
         circuit = build(pool, &netdir, &target, request.received, slot, times) => circuit?,
@@ -165,6 +166,11 @@ async fn meet(
     Ok(circuit.meet(client, congestion_control, cookie, streams_max).await?)
 }
 
+/// An error before either engine was asked.
+fn before_engine(error: impl Into<CircuitError>) -> MeetingError {
+    MeetingError::Circuit(error.into())
+}
+
 /// A circuit to the rendezvous point of a client whose introduction has `arrived`.
 async fn build(
     pool: &CircuitPool,
@@ -174,7 +180,7 @@ async fn build(
     slot: &Slot,
     times: &BuildTimes,
 ) -> Result<RendezvousCircuit, RendezvousError> {
-    let turn = || async move { Ok(pool.client_turn(arrived).await.map_err(CircuitError::from)?) };
+    let turn = || async move { Ok(pool.client_turn(arrived).await.map_err(before_engine)?) };
     let build = |number: u32| async move {
         if number > 0 {
             tracing::debug!(number, "another attempt at a rendezvous circuit");
@@ -189,13 +195,11 @@ async fn build(
     };
     let retries = netdir.params().hs_service_rendezvous_failures_max.into();
     let is_refusal = |error: &RendezvousError| match error {
-        RendezvousError::Circuit(error) => error.is_refused(),
+        RendezvousError::Circuit(error) => error.is_before_point(),
         _ => false,
     };
-    // In a box: the task lives on with the session.
-    let attempts =
-        CircuitAttempts { retries, late_after: times.late_after(), turn, build, is_refusal };
-    Box::pin(attempts.first_built()).await
+    let late_after = times.late_after();
+    CircuitAttempts { retries, late_after, turn, build, is_refusal }.first_built().await
 }
 
 impl Seat {

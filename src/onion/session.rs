@@ -1,10 +1,10 @@
 //! A client's rendezvous circuit for the rest of the program: it opens, yields streams, and closes.
 //!
-//! In `onion`, only this file and [`meeting`], which builds the circuit, may name tor-proto, and
-//! none of their items shows a type of it: a circuit engine of our own would replace them and the
-//! files of `tor` that name it (`tests/tidy/fences.rs` lists all). Circuits of introduction points
-//! and to HSDirs are in `tor::circuits`, circuits to other onion services in `tor::visit`.
+//! In `onion`, only this module knows which engine carries the circuit: [`meeting`] builds it, and
+//! [`carrier`] makes both engines look alike. Circuits of introduction points and to HSDirs are in
+//! `tor::circuits`, circuits to other onion services in `tor::visit`.
 
+mod carrier;
 mod meeting;
 
 use std::future::Future;
@@ -15,29 +15,21 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures::StreamExt as _;
 use futures::io::{AsyncRead, AsyncWrite};
-use futures::stream::BoxStream;
 use tokio::sync::Semaphore;
-use tor_cell::relaycell::msg::{Connected, End, EndReason as WireReason};
-use tor_circmgr::ServiceOnionServiceDataTunnel;
-use tor_proto::circuit::CircHopSyncView;
-use tor_proto::client::stream::DataStream;
-use tor_proto::stream::{
-    IncomingStream as WireStream, IncomingStreamRequest, IncomingStreamRequestContext,
-    IncomingStreamRequestDisposition, IncomingStreamRequestFilter,
-};
 
+use self::carrier::{AcceptedStream, BegunStream, BegunStreams, ClientCircuit};
 #[cfg(test)]
 pub(super) use self::meeting::tests::{handshake, introduce2, parsed};
-pub(super) use self::meeting::{ANSWER_BYTES, ClientHandshake, HOP_KEY_BYTES, RendezvousCircuit};
+pub(super) use self::meeting::{
+    ANSWER_BYTES, ClientHandshake, HOP_KEY_BYTES, MeetingError, RendezvousCircuit,
+};
 use super::open::{Flow, OpenCircuit as Circuit, now_ms};
 use super::service::Seat;
 use crate::base::counters::OpenGuard;
 use crate::base::stream::{CircuitId, ClientStream, EndReason, IncomingStream};
 use crate::limits;
 use crate::runtime;
-use crate::tor::load::CountedCircuit;
 
 /// Serves the streams of clients; `app` wires it to the plane.
 pub trait ServeStream: Clone + Send + Sync + 'static {
@@ -64,36 +56,14 @@ impl<S: ServeStream> Drop for Closing<'_, S> {
 /// A client's circuit.
 pub(super) struct Session {
     /// The circuit; open streams hold it as well.
-    tunnel: Arc<ServiceOnionServiceDataTunnel>,
+    tunnel: ClientCircuit,
     /// Streams that the client begins.
-    begun: BoxStream<'static, WireStream>,
+    begun: BegunStreams,
     /// Streams that may still be served. The circuit's own count goes down when a client ends a
     /// stream, possibly long before the backend's part has ended.
     served: Arc<Semaphore>,
     /// Streams that may be served in all.
     streams_max: usize,
-    /// Counts the circuit as open on its link.
-    _open: CountedCircuit,
-}
-
-/// Refuses streams over the limit, inside the circuit's reactor.
-struct StreamLimit {
-    /// Streams that may be open.
-    streams_max: u32,
-}
-
-impl IncomingStreamRequestFilter for StreamLimit {
-    fn disposition(
-        &mut self,
-        _request: &IncomingStreamRequestContext<'_>,
-        circuit: &CircHopSyncView<'_>,
-    ) -> tor_proto::Result<IncomingStreamRequestDisposition> {
-        if circuit.n_open_streams() >= self.streams_max as usize {
-            let end = End::new_with_reason(WireReason::RESOURCELIMIT);
-            return Ok(IncomingStreamRequestDisposition::RejectRequest(end));
-        }
-        Ok(IncomingStreamRequestDisposition::Accept)
-    }
 }
 
 /// Serial numbers of circuits, which tell nothing about the client.
@@ -120,18 +90,18 @@ impl Session {
         let streams = (Arc::clone(&self.served), self.streams_max);
         let place = seat.circuits.enter(serial, streams, now_ms());
         let mut young = Some(young);
-        let mut closed = std::pin::pin!(self.tunnel.wait_for_close());
+        let mut closed = std::pin::pin!(self.tunnel.closed());
         loop {
             let patience = if young.is_some() { first } else { idle };
             let next = tokio::select! {
                 () = &mut closed => return,
                 // Told to close (memory is short, or on request): its streams end with it.
-                () = place.circuit.close_wanted() => return self.tunnel.terminate(),
+                () = place.circuit.close_wanted() => return self.tunnel.close(),
                 next = runtime::timeout(patience, self.begun.next()) => next,
             };
             match next {
                 Ok(Some(wire)) => {
-                    let (tunnel, open) = (Arc::clone(&self.tunnel), Arc::clone(&place.circuit));
+                    let (tunnel, open) = (self.tunnel.clone(), Arc::clone(&place.circuit));
                     open.note_used(now_ms());
                     let stream = SessionStream { wire, tunnel, circuit, open };
                     match Arc::clone(&self.served).try_acquire_owned() {
@@ -139,7 +109,7 @@ impl Session {
                             // In a box, for the task would have room for it twice: as what it
                             // captures and as what it selects from.
                             let served = Box::pin(serve.serve(instance, stream));
-                            let tunnel = Arc::clone(&self.tunnel);
+                            let tunnel = self.tunnel.clone();
                             let (young, open) = (young.take(), Arc::clone(&place.circuit));
                             let counted = seat.circuits.count_stream();
                             runtime::spawn(async move {
@@ -159,8 +129,7 @@ impl Session {
                 }
                 Ok(None) => return,
                 Err(_) if young.take().is_some() => {}
-                // Each open stream holds the circuit: a count of one means that no stream is open.
-                Err(_) if Arc::strong_count(&self.tunnel) == 1 => {
+                Err(_) if self.served.available_permits() == self.streams_max => {
                     seat.counters.note_rendezvous_idle_closed();
                     return;
                 }
@@ -171,36 +140,21 @@ impl Session {
 }
 
 /// Wait until a circuit has been closed for a while.
-async fn linger(tunnel: &ServiceOnionServiceDataTunnel) {
-    tunnel.wait_for_close().await;
+async fn linger(tunnel: &ClientCircuit) {
+    tunnel.closed().await;
     runtime::sleep(Duration::from_secs(limits::RENDEZVOUS_LINGER_SECONDS)).await;
 }
 
 /// A stream that a client has begun and that is not accepted yet.
 pub struct SessionStream {
-    /// tor-proto's end of the stream.
-    wire: WireStream,
+    /// The engine's end of the stream.
+    wire: BegunStream,
     /// Keeps the circuit open.
-    tunnel: Arc<ServiceOnionServiceDataTunnel>,
+    tunnel: ClientCircuit,
     /// The circuit's id.
     circuit: CircuitId,
     /// The circuit's entry in the list of open circuits.
     open: Arc<Circuit>,
-}
-
-/// The reason of an END, as it goes over the wire (tor-spec, section 6.3).
-fn wire_reason(reason: EndReason) -> WireReason {
-    match reason {
-        EndReason::Done => WireReason::DONE,
-        EndReason::ConnectRefused => WireReason::CONNECTREFUSED,
-        EndReason::ExitPolicy => WireReason::EXITPOLICY,
-        EndReason::Timeout => WireReason::TIMEOUT,
-        EndReason::Internal => WireReason::INTERNAL,
-        EndReason::ResourceLimit => WireReason::RESOURCELIMIT,
-        EndReason::Destroy => WireReason::DESTROY,
-        EndReason::ConnReset => WireReason::CONNRESET,
-        _ => WireReason::MISC,
-    }
 }
 
 #[async_trait::async_trait]
@@ -208,11 +162,7 @@ impl IncomingStream for SessionStream {
     type Stream = OpenStream;
 
     fn virtual_port(&self) -> u16 {
-        match self.wire.request() {
-            IncomingStreamRequest::Begin(begin) => begin.port(),
-            // Only BEGIN was allowed; 0 is no port, so such a stream is refused.
-            _ => 0,
-        }
+        self.wire.port()
     }
 
     fn circuit_id(&self) -> CircuitId {
@@ -220,27 +170,25 @@ impl IncomingStream for SessionStream {
     }
 
     async fn accept(self) -> io::Result<OpenStream> {
-        let data = self.wire.accept_data(Connected::new_empty()).await;
-        let data = data.map_err(io::Error::other)?;
+        let data = self.wire.accept().await?;
         Ok(OpenStream { data, tunnel: self.tunnel, flow: self.open.open_flow() })
     }
 
     async fn reject(self, reason: EndReason) -> io::Result<()> {
-        let end = End::new_with_reason(wire_reason(reason));
-        self.wire.reject(end).await.map_err(io::Error::other)
+        self.wire.reject(reason).await
     }
 
     fn close_circuit(self) {
-        self.tunnel.terminate();
+        self.tunnel.close();
     }
 }
 
 /// An open stream to a client.
 pub struct OpenStream {
-    /// tor-proto's end of the stream.
-    data: DataStream,
+    /// The engine's end of the stream.
+    data: AcceptedStream,
     /// Keeps the circuit open.
-    tunnel: Arc<ServiceOnionServiceDataTunnel>,
+    tunnel: ClientCircuit,
     /// Records the stream's bytes for `open`.
     flow: Arc<Flow>,
 }
@@ -256,8 +204,12 @@ fn moved(result: &Poll<io::Result<usize>>) -> Option<usize> {
 }
 
 impl ClientStream for OpenStream {
+    fn abort(self, reason: EndReason) {
+        self.data.abort(reason);
+    }
+
     fn close_circuit(self) {
-        self.tunnel.terminate();
+        self.tunnel.close();
     }
 }
 
@@ -268,7 +220,7 @@ impl AsyncRead for OpenStream {
         buffer: &mut [u8],
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        let read = AsyncRead::poll_read(Pin::new(&mut this.data), cx, buffer);
+        let read = this.data.bytes().poll_read(cx, buffer);
         this.flow.note_inward(moved(&read));
         read
     }
@@ -281,19 +233,19 @@ impl AsyncWrite for OpenStream {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        let written = AsyncWrite::poll_write(Pin::new(&mut this.data), cx, bytes);
+        let written = this.data.bytes().poll_write(cx, bytes);
         this.flow.note_outward(moved(&written));
         written
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        let flushed = AsyncWrite::poll_flush(Pin::new(&mut this.data), cx);
+        let flushed = this.data.bytes().poll_flush(cx);
         this.flow.note_outward(flushed.is_ready().then_some(0));
         flushed
     }
 
     fn poll_close(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        AsyncWrite::poll_close(Pin::new(&mut self.get_mut().data), cx)
+        self.get_mut().data.bytes().poll_close(cx)
     }
 }

@@ -28,7 +28,7 @@
 //!
 //! **A stream that is idle for too long**, or goes over a limit, is aborted, and its backend gets a
 //! reset: half an answer, or half an upload, shall not look like a whole one to a reader that reads
-//! until the connection ends. (tor-proto 0.47 writes the same END for all endings, so today a
+//! until the connection ends. (On arti's circuits every ending has the same END, so there a
 //! client tells half a download from a whole one only by its length.)
 
 use std::io;

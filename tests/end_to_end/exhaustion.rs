@@ -71,17 +71,21 @@ fn silent_circuits_neither_shut_the_door_nor_touch_a_download() {
     let (over, written) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
     let download = numbers(&over, &written);
     let service_lines = format!("[[service.port]]\nvirtual = 9\nbackends = [\"{download}\"]");
-    let spec = Spec { backends: vec![echo()], service_lines, instances: 1, ..Spec::default() };
+    // So that the budget is above the least one, whatever a circuit costs.
+    let fault = Some("memory:40000000".to_owned());
+    let spec =
+        Spec { backends: vec![echo()], service_lines, instances: 1, fault, ..Spec::default() };
     let memory = |service: &Service| service.status()["memory"].clone();
     let count = |memory: &Value, name: &str| memory[name].as_u64().expect("it is counted");
-    let held = {
+    let (held, circuit_bytes) = {
         let service = Service::start(lab, &spec);
         reached(client, &service.onion).expect("it serves");
-        count(&memory(&service), "held_bytes")
+        let is_native = service.status()["circuits"] == "native";
+        (count(&memory(&service), "held_bytes"), if is_native { 4_000 } else { 100_000 })
     };
-    // Room for 60 silent circuits until memory is short, or for as many as the smallest budget has;
-    // and for some dozens more until the service would refuse new clients.
-    let max = ((held + 6_000_000) / 75 * 100).max(rustbalance::limits::MEMORY_BYTES_MIN);
+    // Room for 60 silent circuits until memory is short, and for more until the service would
+    // refuse new clients.
+    let max = (held + 60 * circuit_bytes) / 75 * 100;
     let top_lines = format!("memory_max = \"{max} B\"");
     let service = Service::start(lab, &Spec { top_lines, ..spec });
     let stream = client.stream(&service.onion, 9, &fresh_user()).expect("it serves");

@@ -24,16 +24,17 @@ fn near_the_memory_budget_new_clients_are_refused_and_the_largest_circuits_close
     let lab = Lab::shared(Size::Small).expect("a lab can be had");
     let client = &lab.client("memory").expect("a client starts");
     let service_lines = format!("[[service.port]]\nvirtual = 9\nbackends = [\"{}\"]", flood());
-    let spec = Spec { backends: vec![echo()], service_lines, ..Spec::default() };
+    // So that the budget is above the least one, whatever a circuit costs.
+    let fault = Some("memory:20000000".to_owned());
+    let spec = Spec { backends: vec![echo()], service_lines, fault, ..Spec::default() };
     let memory = |service: &Service| service.status()["memory"].clone();
     let held = {
         let service = Service::start(&lab, &spec);
         assert!(reaches(client, &service.onion), "{}", service.log());
         memory(&service)["held_bytes"].as_u64().expect("Linux tells")
     };
-    // Room for a few dozen clients, or for as many as the smallest budget has, below the 90 % at
-    // which new ones are refused.
-    let max = ((held + 6_000_000) / 9 * 10).max(rustbalance::limits::MEMORY_BYTES_MIN);
+    // Room for some clients below the 90 % at which new ones are refused.
+    let max = (held + 6_000_000) / 9 * 10;
     let service = Service::start(&lab, &Spec { top_lines: budget(max), ..spec });
     let impatient = client.clone().with_timeout(std::time::Duration::from_secs(10));
     let (mut users, mut open, mut unread) = (Vec::new(), Vec::new(), Vec::new());

@@ -3,11 +3,12 @@
 //! `find_desc_intro_point_by_legacy_id`). A lab has about as many relays as descriptors have
 //! points.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use arti_client::config::BoolOrAuto;
-use arti_client::{IsolationToken, StreamPrefs, TorClient, TorClientConfig};
+use arti_client::{DataStream, IsolationToken, StreamPrefs, TorClient, TorClientConfig};
 use rustbalance_lab::Lab;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
@@ -49,8 +50,13 @@ fn config(tables: &str, dir: &std::path::Path) -> TorClientConfig {
 impl ArtiClient {
     /// One that has a directory.
     pub fn start(lab: &Lab) -> ArtiClient {
+        ArtiClient::start_with(lab, "")
+    }
+
+    /// The same, with further tables below `[arti]`.
+    pub fn start_with(lab: &Lab, tables: &str) -> ArtiClient {
         let files = tempfile::tempdir().expect("a temporary directory can be made");
-        let config = config(&lab.arti_toml(), files.path());
+        let config = config(&format!("{}\n{tables}", lab.arti_toml()), files.path());
         // The process's TLS provider, as every program with arti in it needs one.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let driver = tokio::runtime::Runtime::new().expect("threads can be had");
@@ -60,13 +66,44 @@ impl ArtiClient {
 
     /// What a service answers to a GET, over a circuit that requests of this `user` alone share.
     pub fn fetch(&self, onion: &str, path: &str, user: IsolationToken) -> Result<Vec<u8>, String> {
+        self.visit(onion, user, async |mut stream| {
+            stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await?;
+            stream.flush().await?;
+            // tor-proto 0.47 ends every stream with MISC, and reads MISC as an error itself: the
+            // body is taken as it is, whatever the end looks like.
+            let mut answer = Vec::new();
+            let _ = stream.read_to_end(&mut answer).await;
+            let head = answer.windows(4).position(|four| four == b"\r\n\r\n");
+            head.map(|head| answer.split_off(head + 4)).ok_or_else(|| io::Error::other("no head"))
+        })
+    }
+
+    /// Send bytes over a new circuit, and read as many meanwhile.
+    pub fn echo(&self, onion: &str, bytes: &[u8]) -> Result<Vec<u8>, String> {
+        self.visit(onion, new_user(), async |stream| {
+            let ((mut reader, mut writer), mut back) = (stream.split(), vec![0; bytes.len()]);
+            let send = async {
+                writer.write_all(bytes).await?;
+                writer.flush().await
+            };
+            tokio::try_join!(send, reader.read_exact(&mut back))?;
+            Ok(back)
+        })
+    }
+
+    /// Open a stream to port 80, and use it.
+    fn visit(
+        &self,
+        onion: &str,
+        user: IsolationToken,
+        exchange: impl AsyncFnOnce(DataStream) -> io::Result<Vec<u8>>,
+    ) -> Result<Vec<u8>, String> {
         let mut prefs = StreamPrefs::new();
         prefs.connect_to_onion_services(BoolOrAuto::Explicit(true));
         prefs.set_isolation(user);
-        let text = |error: std::io::Error| error.to_string();
         let fetched = async {
             let mut again = tokio::time::interval(Duration::from_millis(200));
-            let mut stream = loop {
+            let stream = loop {
                 again.tick().await;
                 let stream = self.client.connect_with_prefs((onion, 80), &prefs).await;
                 match stream.map_err(|error| format!("{error:?}")) {
@@ -75,15 +112,7 @@ impl ArtiClient {
                     stream => break stream?,
                 }
             };
-            let request = format!("GET {path} HTTP/1.0\r\n\r\n");
-            stream.write_all(request.as_bytes()).await.map_err(text)?;
-            stream.flush().await.map_err(text)?;
-            // tor-proto 0.47 ends every stream with MISC, and reads MISC as an error itself: the
-            // body is taken as it is, whatever the end looks like.
-            let mut answer = Vec::new();
-            let _ = stream.read_to_end(&mut answer).await;
-            let head = answer.windows(4).position(|four| four == b"\r\n\r\n");
-            head.map(|head| answer.split_off(head + 4)).ok_or_else(|| "no head".to_owned())
+            exchange(stream).await.map_err(|error| error.to_string())
         };
         let patience = Duration::from_secs(FETCH_SECONDS_MAX);
         let fetched = self.driver.block_on(async { timeout(patience, fetched).await });

@@ -256,9 +256,15 @@ fn toml(lab: &Lab, spec: &Spec, dir: &Path) -> String {
         Some(mode) => format!("[arti.vanguards]\nmode = \"{mode}\"\n"),
         None => String::new(),
     };
+    let circuits = match std::env::var("RUSTBALANCE_TEST_CIRCUITS") {
+        Ok(engine) if !spec.turbo_lines.contains("circuits =") => {
+            format!("circuits = {engine:?}\n")
+        }
+        _ => String::new(),
+    };
     format!(
         "state_dir = \"{}\"\n{}\n[[service]]\nname = \"main\"\n{}\n[[service.port]]\nvirtual = 80\n\
-         {target}\n{}\n[turbo]\ninstances = {}\n{}\n{vanguards}{}",
+         {target}\n{}\n[turbo]\ninstances = {}\n{circuits}{}\n{vanguards}{}",
         dir.join("state").display(),
         spec.top_lines,
         spec.service_lines,

@@ -16,7 +16,7 @@ const CHANGES: &[&str] = &[
     "the number of instances",
     "a metric",
     "client authorization",
-    "a circuit engine",
+    "the circuit engine",
     "another way of balancing",
     "an encrypted key",
     "the right to publish",

@@ -44,12 +44,12 @@ const FENCES: &[Fence] = &[
         inside: &["crates/core/src/base/clock.rs"],
         instead: "call `base::clock`",
     },
-    // File by file: where a circuit engine of our own takes the place of these, each of them has to
-    // be looked at.
+    // File by file: tor-proto's interface is the least stable of arti's.
     Fence {
         crates: &["tor_proto"],
         inside: &[
             "crates/core/src/tor/circuits/",
+            "crates/core/src/tor/engine/build.rs",
             "crates/core/src/tor/load.rs",
             "crates/core/src/tor/protocols.rs",
             "crates/core/src/tor/skew.rs",

@@ -7,6 +7,8 @@ use crate::tree::Tree;
 /// Beginnings of paths that may use `unsafe`, and why safe code would not do.
 const ALLOWED: &[(&str, &str)] = &[
     ("crates/core/src/runtime/ring", "the kernel borrows memory for as long as an operation runs"),
+    ("crates/circuit/src/crypto/x86", "vector instructions that are chosen at run time"),
+    ("tests/oracle/tests/engine/allocator", "a global allocator that counts, for one test program"),
     ("src/cli/allocator", "memory of the whole process, by the calls of mimalloc"),
     ("src/main", "a function that runs before the allocator's; glibc's name service"),
     ("src/vault/memory", "pages of their own for secrets, by system calls on addresses"),

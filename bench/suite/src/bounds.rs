@@ -12,7 +12,7 @@ use crate::bench::{AGAIN, C_TOR, C_TORS};
 use crate::sample::{Sample, Summary, summary};
 use crate::subject::Kind;
 use crate::suites::{
-    bytes, dashboards, far, hydra, memory, moves, nodes, plane, rendezvous, start,
+    bytes, clients, dashboards, far, hydra, memory, moves, nodes, plane, rendezvous, start,
 };
 
 /// The file of bounds, from the root of the repository.
@@ -205,7 +205,7 @@ fn rules_beside() -> [Beside; 10] {
 
 /// Each bound's name and suite, and what was measured of it, if something was.
 fn measured(samples: &[Sample]) -> Vec<(&'static str, &'static str, Option<f64>)> {
-    let rules = rules_of_tor().into_iter().chain(rules_of_far());
+    let rules = rules_of_circuits().into_iter().chain(rules_of_tor()).chain(rules_of_far());
     let rules = rules.chain(rules_of_plane()).chain(rules_of_moves());
     let rules = rules.map(|rule| (rule.name, rule.suite, (rule.measure)(samples)));
     let beside = rules_beside().into_iter();
@@ -228,17 +228,31 @@ fn noise(samples: &[Sample]) -> Vec<f64> {
         .collect()
 }
 
-/// Those beside C tor.
+/// CPU for a byte with one stack, and the memory of a client's circuit.
+fn rules_of_circuits() -> [Rule; 5] {
+    fn byte(samples: &[Sample], down: bool, streams: usize) -> Option<f64> {
+        let case = bytes::case_name(down, streams);
+        to_c_tor(samples, bytes::NAME, &case, &Kind::rustbalance(2), "cpu_ns_per_byte")
+    }
+    fn circuit(samples: &[Sample]) -> Option<f64> {
+        let (case, subject) =
+            (samples.iter().find(|one| one.suite == clients::NAME)?, Kind::rustbalance(1));
+        let figure = "memory_kb_per_circuit";
+        Some(summary(samples, clients::NAME, &case.case, &[&subject.name()], figure)?.median)
+    }
+    let suite = bytes::NAME;
+    [
+        Rule { name: "bytes.shared", suite, measure: |samples| byte(samples, true, 4) },
+        Rule { name: "bytes.many", suite, measure: |samples| byte(samples, true, 16) },
+        Rule { name: "bytes.one", suite, measure: |samples| byte(samples, true, 1) },
+        Rule { name: "bytes.up", suite, measure: |samples| byte(samples, false, 4) },
+        Rule { name: "clients.memory", suite: clients::NAME, measure: circuit },
+    ]
+}
+
+/// The others beside C tor.
 fn rules_of_tor() -> Vec<Rule> {
     vec![
-        Rule {
-            name: "bytes.shared",
-            suite: bytes::NAME,
-            measure: |samples| {
-                let case = bytes::case_name(true, 4);
-                to_c_tor(samples, bytes::NAME, &case, &Kind::rustbalance(2), "cpu_ns_per_byte")
-            },
-        },
         Rule {
             name: "bytes.per-instance",
             suite: bytes::NAME,

@@ -3,11 +3,13 @@
 //! A change here compiles the whole workspace again, so a bound that only the crate `rustbalance`
 //! uses stands in that crate's `limits`, which also exports these.
 
+mod engine;
 mod guards;
 mod io;
 mod look_ups;
 mod sharing;
 
+pub(crate) use self::engine::*;
 pub(crate) use self::guards::*;
 pub use self::io::*;
 pub use self::look_ups::*;

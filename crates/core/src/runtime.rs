@@ -23,6 +23,7 @@ pub mod executor;
 pub(crate) mod first_hop;
 pub mod kernel_socket;
 mod lag;
+mod link_owner;
 pub mod link_stream;
 mod look_up;
 pub mod mailbox;
@@ -32,6 +33,7 @@ mod park;
 pub mod pinning;
 pub mod ring;
 pub mod rtcompat;
+pub(crate) mod shared_link;
 pub mod spare;
 #[cfg(any(test, feature = "fault-injection"))]
 pub mod testing;

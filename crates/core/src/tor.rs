@@ -8,6 +8,8 @@
 pub mod circuits;
 pub mod config;
 mod directory;
+#[doc(hidden)]
+pub mod engine;
 mod guards;
 pub mod load;
 pub mod network;

@@ -250,6 +250,7 @@ pub(super) fn sample() -> ProcessStatus {
         listens: Vec::new(),
         version: "0.1.0".to_owned(),
         pid: 4711,
+        circuits: "native".to_owned(),
         started_at: None,
         log_lines_lost_total: 0,
         cores: Vec::new(),

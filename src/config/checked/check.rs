@@ -11,8 +11,8 @@ use super::cluster::check_cluster;
 use super::hydra::{check_hydra, join_thresholds};
 use super::service::{CLUSTERS_KEY, check_service};
 use super::{
-    Config, InstanceCount, LOG_LEVEL_DEFAULT, Log, LogFormat, Service, StackCount, Turbo, Vault,
-    listen,
+    CircuitEngine, Config, InstanceCount, LOG_LEVEL_DEFAULT, Log, LogFormat, Service, StackCount,
+    Turbo, Vault, listen,
 };
 use crate::config::address;
 use crate::config::keys::{RawConfig, RawLog, RawTurbo, RawVault};
@@ -331,7 +331,18 @@ pub(super) fn check_turbo(
         checker.warnings.push(warning.to_owned());
     }
     let spin = Duration::from_micros(spin_us.into());
-    Some(Turbo { enabled, instances, stacks, source_addresses, cores, spin })
+    let circuits = check_circuits(&raw.circuits().at, checker);
+    Some(Turbo { enabled, instances, stacks, source_addresses, cores, spin, circuits })
+}
+
+/// `circuits`, of `[turbo]`.
+fn check_circuits(typed: &At<String>, checker: &mut Checker<'_>) -> CircuitEngine {
+    let mut engines = [CircuitEngine::Native, CircuitEngine::Arti].into_iter();
+    engines.find(|engine| engine.to_string() == typed.value).unwrap_or_else(|| {
+        let reason = format!("there is no circuit engine \"{}\"", typed.value.escape_debug());
+        checker.problems.push(typed.problem(reason, "write \"native\" or \"arti\""));
+        CircuitEngine::default()
+    })
 }
 
 /// `turbo.instances`

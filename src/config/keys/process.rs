@@ -116,12 +116,17 @@ table! {
 
         /// Tor stacks that the instances share: a number up to that of the instances, or
         /// `"per-instance"`. One stack is one set of guards, and one connection to each of them,
-        /// which is what guards expect of one address. More stacks have disjoint guards: some 10 %
-        /// less CPU for a byte, but more relays that know the service's address.
+        /// which is what guards expect of one address. More stacks have disjoint guards: more
+        /// bandwidth, but more relays that know the service's address.
         stacks: NumberOrPerInstance = number(1), Restart, |config| match config.turbo.stacks {
             StackCount::PerInstance => Shown::from("per-instance"),
             StackCount::Number(stacks) => Shown::from(stacks),
         };
+
+        /// What carries clients' circuits: `"native"`, RustBalance's own engine, or `"arti"`, which
+        /// takes more CPU for a byte. Circuits to introduction points and HSDirs are
+        /// arti's with both.
+        circuits: Text = text("native"), Restart, |config| config.turbo.circuits.to_string();
 
         /// IPv4 addresses of this machine that links to relays go out from: stack 0 takes the
         /// first, stack 1 the second, and so on, again from the first after the last. Stacks with

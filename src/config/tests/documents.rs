@@ -106,6 +106,7 @@ fn what_holds_from_the_next_start_on_is_told_and_nothing_else() {
         "true",
         "\"wan\"",
         "\"calm\"",
+        "\"arti\"",
         "\"auto\"",
         "77",
         "777",

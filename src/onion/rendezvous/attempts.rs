@@ -22,8 +22,8 @@ use crate::runtime;
 const FIRST_ESTIMATE: Duration = Duration::from_secs(1);
 /// C tor's allowance for the hop to the rendezvous point.
 const ALLOWANCE: Duration = Duration::from_secs(1);
-/// So many attempts that a guard refuses do not count. No other relay has seen them, and the next
-/// one may go to the other guard.
+/// So many attempts that end before the rendezvous point do not count: the point has not seen
+/// them, and the next one may go to the other guard.
 const REFUSALS_FREE: u32 = 4;
 
 /// How long the circuits of one core take to build: the smoothed mean and deviation of RFC 6298.
@@ -60,7 +60,7 @@ pub(super) struct CircuitAttempts<Turn, Build, E> {
     pub(super) turn: Turn,
     /// Makes the attempt of this number, from 0.
     pub(super) build: Build,
-    /// Whether the guard has refused an attempt.
+    /// Whether an attempt has ended before the rendezvous point.
     pub(super) is_refusal: fn(&E) -> bool,
 }
 

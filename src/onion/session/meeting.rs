@@ -30,9 +30,11 @@ use tor_proto::client::circuit::handshake::{HandshakeRole, KeyGenerator, RelayPr
 use tor_protover::Protocols;
 use tor_units::{BoundedInt32, Percentage};
 
-use super::{Session, StreamLimit};
+use super::Session;
+use super::carrier::{BegunStreams, ClientCircuit, StreamLimit};
 use crate::onion::intro::PointKeys;
 use crate::tor::circuits::CircuitError;
+use crate::tor::engine::{self, NativeCircuit, NativeError};
 use crate::tor::load::CountedCircuit;
 use crate::tor::stack::CircuitPool;
 
@@ -126,8 +128,49 @@ fn as_c_tor(params: &NetParameters) -> NetParameters {
     params
 }
 
+/// Why a client's circuit could not be built or joined.
+#[derive(Debug, thiserror::Error)]
+pub(in crate::onion) enum MeetingError {
+    /// On the native engine.
+    #[error(transparent)]
+    Native(#[from] NativeError),
+    /// On arti, or before either engine was asked.
+    #[error(transparent)]
+    Circuit(#[from] CircuitError),
+    /// Another node has sent a handshake of the wrong size.
+    #[error("the handshake is not whole")]
+    Handshake,
+}
+
+impl MeetingError {
+    /// Whether no circuit was asked for, because too many wait or are being built.
+    pub(in crate::onion) fn is_braked(&self) -> bool {
+        match self {
+            MeetingError::Circuit(error) => error.is_braked(),
+            other => matches!(other, MeetingError::Native(NativeError::Braked)),
+        }
+    }
+
+    /// Whether the rendezvous point has seen nothing of the attempt.
+    pub(in crate::onion) fn is_before_point(&self) -> bool {
+        match self {
+            MeetingError::Native(error) => error.is_of_stem(),
+            MeetingError::Circuit(error) => error.is_refused(),
+            MeetingError::Handshake => false,
+        }
+    }
+}
+
 /// A circuit to a rendezvous point. Dropping it closes it.
-pub(in crate::onion) struct RendezvousCircuit {
+pub(in crate::onion) enum RendezvousCircuit {
+    /// On the native engine, with the directory that has the parameters of the virtual hop.
+    Native(NativeCircuit, Arc<NetDir>),
+    /// On arti.
+    Arti(Box<ArtiCircuit>),
+}
+
+/// A circuit of arti's to a rendezvous point.
+pub(in crate::onion) struct ArtiCircuit {
     /// The circuit.
     tunnel: ServiceOnionServiceDataTunnel,
     /// The consensus's parameters for the virtual hop.
@@ -140,32 +183,66 @@ impl RendezvousCircuit {
     /// Build a circuit to `target`, once; the caller has waited for its turn.
     ///
     /// # Errors
-    /// [`CircuitError`].
+    /// [`MeetingError`].
     pub(in crate::onion) async fn build(
         pool: &CircuitPool,
         netdir: &Arc<NetDir>,
         target: &VerbatimLinkSpecCircTarget<OwnedCircTarget>,
-    ) -> Result<RendezvousCircuit, CircuitError> {
+    ) -> Result<RendezvousCircuit, MeetingError> {
+        if let Some(engine) = engine::of_pool(pool) {
+            let circuit = engine.circuit_to(netdir, target).await?;
+            return Ok(RendezvousCircuit::Native(circuit, Arc::clone(netdir)));
+        }
         let params = onion_circparams_from_netparams(&as_c_tor(netdir.params()))
             .map_err(|_| CircuitError::Parameters)?;
         let tunnel = pool.circuits().get_or_launch_svc_rend(netdir, target.clone());
-        let tunnel = pool.build(Box::pin(tunnel)).await?;
+        let tunnel = pool.build(Box::pin(tunnel)).await.map_err(CircuitError::from)?;
         let open = pool.count_open(&tunnel.unique_id());
-        Ok(RendezvousCircuit { tunnel, params, open })
+        Ok(RendezvousCircuit::Arti(Box::new(ArtiCircuit { tunnel, params, open })))
     }
 
     /// Make the client the last hop, accept its streams, and tell the client.
     ///
     /// # Errors
-    /// [`CircuitError`]; the circuit is closed then.
+    /// [`MeetingError`]; the circuit is closed then.
     pub(in crate::onion) async fn meet(
         self,
         client: ClientHandshake,
         congestion_control: bool,
         cookie: RendCookie,
         streams_max: u32,
-    ) -> Result<Session, CircuitError> {
-        let RendezvousCircuit { tunnel, params, open } = self;
+    ) -> Result<Session, MeetingError> {
+        let (tunnel, begun) = match self {
+            RendezvousCircuit::Native(circuit, netdir) => {
+                let (keys, answer) = client.into_parts().ok_or(MeetingError::Handshake)?;
+                let (Some(keys), Some(answer)) = (keys.first_chunk(), answer.first_chunk()) else {
+                    return Err(MeetingError::Handshake);
+                };
+                let (cookie, params) = (cookie.into(), as_c_tor(netdir.params()));
+                circuit.meet((&cookie, answer, keys), &params, congestion_control, streams_max)?;
+                let circuit = Arc::new(circuit);
+                (ClientCircuit::Native(Arc::clone(&circuit)), BegunStreams::Native(circuit))
+            }
+            // In a box: the task lives on with the session.
+            RendezvousCircuit::Arti(circuit) => {
+                Box::pin(circuit.meet(client, congestion_control, cookie, streams_max)).await?
+            }
+        };
+        let streams_max = streams_max as usize;
+        Ok(Session { tunnel, begun, served: Arc::new(Semaphore::new(streams_max)), streams_max })
+    }
+}
+
+impl ArtiCircuit {
+    /// See [`RendezvousCircuit::meet`].
+    async fn meet(
+        self,
+        client: ClientHandshake,
+        congestion_control: bool,
+        cookie: RendCookie,
+        streams_max: u32,
+    ) -> Result<(ClientCircuit, BegunStreams), CircuitError> {
+        let ArtiCircuit { tunnel, params, open } = self;
         let rendezvous_point =
             tunnel.last_hop().map_err(CircuitError::after("find the last hop"))?;
         tunnel
@@ -190,9 +267,7 @@ impl RendezvousCircuit {
             .send_raw_msg(message.into(), rendezvous_point)
             .await
             .map_err(CircuitError::after("send RENDEZVOUS1"))?;
-        let streams_max = streams_max as usize;
-        let served = Arc::new(Semaphore::new(streams_max));
-        Ok(Session { tunnel: Arc::new(tunnel), begun, served, streams_max, _open: open })
+        Ok((ClientCircuit::Arti(Arc::new((tunnel, open))), BegunStreams::Arti(begun)))
     }
 }
 

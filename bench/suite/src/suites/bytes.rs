@@ -13,7 +13,7 @@ pub const NAME: &str = "bytes";
 
 /// Directions and numbers of streams.
 fn cases(level: Level) -> Vec<(bool, usize)> {
-    let streams: &[usize] = level.pick(&[2], &[4], &[1, 4, 16, 64]);
+    let streams: &[usize] = level.pick(&[2], &[1, 4, 16], &[1, 4, 16, 64]);
     let mut cases: Vec<_> = streams.iter().map(|count| (true, *count)).collect();
     let up: &[usize] = level.pick(&[2], &[4], &[1, 4, 16, 64]);
     cases.extend(up.iter().map(|count| (false, *count)));

@@ -1,17 +1,13 @@
 //! The results of connections to relays. When no connection is established, arti does not say how
 //! the network failed; this record does.
 //!
-//! Every core writes it at each connection; `tor::network` and status read it. arti tries all
-//! addresses of a relay side by side, so [`opening_link`] tells a relay that is down from an
-//! address that does not work.
+//! Every core writes it at each connection; `tor::network` and status read it.
 
-use std::cell::Cell;
-use std::future::poll_fn;
 use std::io;
-use std::pin::Pin;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use super::core::{CoreGroup, current_group};
+use super::core::CoreGroup;
 
 /// The result of one connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,71 +107,20 @@ impl Record {
     }
 }
 
-/// What the connections for one link have come to; the greater value stands.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum LinkOutcome {
-    /// No connection has ended.
-    Open,
-    /// All that have ended have failed.
-    Failed,
-    /// One address has answered.
-    Connected,
-}
-
-thread_local! {
-    /// The link of the [`opening_link`] that is polled here.
-    static LINK: Cell<Option<LinkOutcome>> = const { Cell::new(None) };
-}
-
-/// Run a future that may open a link. Its relay counts as down only if no address has answered by
-/// the future's end: an IPv6 address fails on many machines, and a slower address is dropped.
-pub(crate) async fn opening_link<F: Future + Unpin>(mut future: F) -> F::Output {
-    /// Puts back the outer value when the poll ends, and when it panics.
-    struct Outer(Option<LinkOutcome>);
-    impl Drop for Outer {
-        fn drop(&mut self) {
-            LINK.set(self.0);
-        }
-    }
-    let mut link = Some(LinkOutcome::Open);
-    let output = poll_fn(|cx| {
-        let _outer = Outer(LINK.replace(link));
-        let polled = Pin::new(&mut future).poll(cx);
-        link = LINK.get();
-        polled
-    })
-    .await;
-    if let (Some(LinkOutcome::Failed), Some(group)) = (link, current_group()) {
-        group.note_link_failed();
-    }
-    output
-}
-
-/// A connection has this result.
-fn note(group: &CoreGroup, outcome: ConnectOutcome) {
-    group.note_attempt(outcome);
-    let is_connected = outcome == ConnectOutcome::Connected;
-    match LINK.get() {
-        Some(_) if is_connected => LINK.set(Some(LinkOutcome::Connected)),
-        Some(link) => LINK.set(Some(link.max(LinkOutcome::Failed))),
-        None if is_connected => {}
-        None => group.note_link_failed(),
-    }
-}
-
 /// A connection that is being made. Dropping it before its end counts as no answer.
-pub(super) struct Attempt(Option<Arc<CoreGroup>>);
+pub(super) struct Attempt(Option<Arc<CoreGroup>>, SocketAddr);
 
 impl Attempt {
     /// It begins.
-    pub(super) fn begin(group: Option<Arc<CoreGroup>>) -> Attempt {
-        Attempt(group)
+    pub(super) fn begin(group: Option<Arc<CoreGroup>>, peer: SocketAddr) -> Attempt {
+        Attempt(group, peer)
     }
 
     /// It has ended.
     pub(super) fn end<T>(mut self, result: &io::Result<T>) {
         if let Some(group) = self.0.take() {
-            note(&group, result.as_ref().map_or_else(outcome, |_| ConnectOutcome::Connected));
+            let outcome = result.as_ref().map_or_else(outcome, |_| ConnectOutcome::Connected);
+            group.note_attempt(self.1, outcome);
         }
     }
 }
@@ -185,7 +130,7 @@ impl Drop for Attempt {
         if let Some(group) = self.0.take() {
             // A relay has several addresses: it may have answered at another one. The next
             // connection that is established clears the count.
-            note(&group, ConnectOutcome::Silent);
+            group.note_attempt(self.1, ConnectOutcome::Silent);
         }
     }
 }
@@ -194,38 +139,7 @@ impl Drop for Attempt {
 mod tests {
     use std::io;
 
-    use super::{Attempt, Attempts, ConnectOutcome, Failures, opening_link, outcome};
-    use crate::runtime::core::link_ends;
-    use crate::runtime::{CoreGroup, CoreId, Driver};
-
-    /// Whether a relay counts as down when its addresses answer so; `None` is one that is dropped.
-    fn is_down(answers: &[Option<bool>]) -> bool {
-        Driver::new().expect("a driver can be made").block_on(async {
-            let group = CoreGroup::new();
-            group.enter(CoreId::CONTROL);
-            let link = async {
-                for answer in answers {
-                    let attempt = Attempt::begin(Some(group.clone()));
-                    tokio::task::yield_now().await;
-                    match answer {
-                        Some(true) => attempt.end(&Ok(())),
-                        Some(false) => attempt.end::<()>(&Err(io::ErrorKind::TimedOut.into())),
-                        None => drop(attempt),
-                    }
-                    assert!(link_ends(0).failed_at.is_none(), "another address may answer");
-                }
-            };
-            opening_link(Box::pin(link)).await;
-            link_ends(0).failed_at.is_some()
-        })
-    }
-
-    #[test]
-    fn a_relay_is_down_only_if_none_of_its_addresses_answers() {
-        assert!(!is_down(&[]) && !is_down(&[Some(true)]));
-        assert!(!is_down(&[Some(false), Some(true)]) && !is_down(&[Some(true), None]));
-        assert!(is_down(&[Some(false)]) && is_down(&[Some(false), None]));
-    }
+    use super::{Attempts, ConnectOutcome, Failures, outcome};
 
     #[test]
     fn each_error_of_the_kernel_has_its_meaning() {

@@ -15,8 +15,9 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
 use super::attempts::{Attempts, ConnectOutcome, Record};
 use super::executor::{self, RunQueue};
-use super::first_hop::{FirstHop, GuardHistory, LinkEnds};
+use super::first_hop::{FirstHop, GuardHistory, LinkEnds, RelayIdentity};
 use super::lag::Lag;
+use super::shared_link::{SharedLink, take_flushed_owner};
 use super::{ring, time};
 
 /// Which core of a group: 0 is the control core, data core `n` is `n + 1`.
@@ -106,6 +107,8 @@ pub struct LinkRecord {
     first_hop: Mutex<FirstHop>,
     /// Where its relay is noted when it has closed.
     guards: Arc<GuardHistory>,
+    /// How circuit engines reach it.
+    shared: OnceLock<Arc<SharedLink>>,
 }
 
 impl Drop for LinkRecord {
@@ -118,8 +121,8 @@ impl Drop for LinkRecord {
             self.guards.note_closed(guard, now);
             self.guards.ends(self.stack, |ends| ends.closed_at = Some(now));
         } else if first_hop.relay.is_none() {
-            // Its handshake has failed: a link that opens gets a circuit at once.
-            self.guards.ends(self.stack, |ends| ends.failed_at = Some(now));
+            // Its handshake has failed.
+            self.guards.ends(self.stack, |ends| ends.note_failed(self.peer, now));
         }
     }
 }
@@ -140,8 +143,8 @@ impl LinkRecord {
         CoreId(index).data_index()
     }
 
-    /// Whether the other link leads to the same relay. Behind a proxy that is known only once both
-    /// have had a circuit.
+    /// Whether the other link leads to the same relay. Behind a proxy that is known only after both
+    /// handshakes.
     pub fn has_relay_of(&self, other: &LinkRecord) -> bool {
         match (self.first_hop().relay, other.first_hop().relay) {
             (Some(one), Some(other)) => one == other,
@@ -152,6 +155,11 @@ impl LinkRecord {
     /// What its relay has done as a first hop so far.
     pub(crate) fn first_hop(&self) -> FirstHop {
         *self.first_hop.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Circuit engines may use the link.
+    pub(super) fn set_shared(&self, link: Arc<SharedLink>) {
+        let _ = self.shared.set(link);
     }
 
     /// See [`Self::first_hop`]; for the link's stream.
@@ -169,6 +177,10 @@ pub struct CoreGroup {
     control: RwLock<Option<CoreHandle>>,
     /// Counts links placed so far: the next one goes to the next data core.
     links_placed: AtomicUsize,
+    /// Whether links are shared with circuit engines; set before any link opens.
+    shares_links: AtomicBool,
+    /// The core of each such link whose connection is being made.
+    pub(super) connecting: Mutex<Vec<CoreId>>,
     /// Tor stacks that the cores share: data core `n` belongs to stack `n % stacks`.
     stacks: AtomicUsize,
     /// Local addresses that links go out from: see [`CoreGroup::set_sources`].
@@ -307,11 +319,27 @@ impl CoreGroup {
         u16::try_from(index % stacks).unwrap_or(0)
     }
 
-    /// The data core that shall drive the next link. A data core that asks keeps the link; links
-    /// that the control core asks for go to the data cores of its stack in turn. `None` without
-    /// data cores.
+    /// Whether links are shared with circuit engines.
+    pub(super) fn shares_links(&self) -> bool {
+        self.shares_links.load(Ordering::Relaxed)
+    }
+
+    /// The data cores of the caller's stack that take new links, in turn.
+    pub(super) fn cores_for_links(&self) -> Vec<CoreHandle> {
+        let (stack, mut cores) = (self.stack_of(current_core()), self.data_cores());
+        cores.retain(|core| {
+            !core.resting.load(Ordering::Relaxed) && self.stack_of(Some(core.id)) == stack
+        });
+        let turn = self.links_placed.fetch_add(1, Ordering::Relaxed).checked_rem(cores.len());
+        cores.rotate_left(turn.unwrap_or(0));
+        cores
+    }
+
+    /// The data core that shall run the next link's reactor: that which owns the link, or else the
+    /// data core that asks; for the control core, the data cores of its stack in turn. `None`
+    /// without data cores.
     pub(super) fn place_link(&self) -> Option<CoreHandle> {
-        let here = current_core();
+        let here = take_flushed_owner().or_else(current_core);
         let data = self.data.read().unwrap_or_else(PoisonError::into_inner);
         let takes = |core: &&CoreHandle| !core.resting.load(Ordering::Relaxed);
         if let Some(core) = data.iter().filter(takes).find(|core| Some(core.id) == here) {
@@ -339,6 +367,7 @@ impl CoreGroup {
             closed: Arc::clone(&self.links_closed),
             first_hop: Mutex::default(),
             guards: Arc::clone(&self.guards),
+            shared: OnceLock::new(),
         });
         let mut links = self.links.write().unwrap_or_else(PoisonError::into_inner);
         links.retain(|link| link.strong_count() > 0);
@@ -352,14 +381,12 @@ impl CoreGroup {
     }
 
     /// A connection of the calling core to a relay has this result.
-    pub(super) fn note_attempt(&self, outcome: ConnectOutcome) {
+    pub(super) fn note_attempt(&self, peer: std::net::SocketAddr, outcome: ConnectOutcome) {
         self.attempts.note(outcome);
-    }
-
-    /// The calling core has reached a relay at none of its addresses.
-    pub(super) fn note_link_failed(&self) {
-        let stack = self.stack_of(current_core());
-        self.guards.ends(stack, |ends| ends.failed_at = Some(time::now()));
+        if outcome != ConnectOutcome::Connected {
+            let stack = self.stack_of(current_core());
+            self.guards.ends(stack, |ends| ends.note_failed(peer, time::now()));
+        }
     }
 
     /// Links that are open now, oldest first.
@@ -426,9 +453,35 @@ pub fn open_links() -> Vec<Arc<LinkRecord>> {
     current_group().map(|group| group.links()).unwrap_or_default()
 }
 
+/// Share the links that the calling core's process opens from now on with circuit engines.
+pub(crate) fn share_links() {
+    current_group().inspect(|group| group.shares_links.store(true, Ordering::Relaxed));
+}
+
+/// The newest open link of a stack to this relay, once its handshake is over.
+pub(crate) fn shared_link(stack: u16, relay: &RelayIdentity) -> Option<Arc<SharedLink>> {
+    let links = open_links().into_iter().rev();
+    let mut links =
+        links.filter(|link| link.stack == stack && link.first_hop().relay == Some(*relay));
+    links.find_map(|link| link.shared.get().filter(|shared| !shared.is_closed()).cloned())
+}
+
+/// The calling core's engine has begun a circuit.
+pub(crate) fn note_circuit_started() {
+    if let (Some(group), Some(core)) = (current_group(), current_core()) {
+        group.count_spawn(SpawnKind::Circuit, core);
+    }
+}
+
+/// The number of data cores in the calling core's process.
+pub(crate) fn data_core_count() -> usize {
+    current_group()
+        .map_or(0, |group| group.data.read().unwrap_or_else(PoisonError::into_inner).len())
+}
+
 /// How the last links of this stack, in the calling core's process, have ended.
 pub(crate) fn link_ends(stack: u16) -> LinkEnds {
-    current_group().map(|group| group.guards.ends(stack, |ends| *ends)).unwrap_or_default()
+    current_group().map(|group| group.guards.ends(stack, |ends| ends.clone())).unwrap_or_default()
 }
 
 /// The results of connections to relays of the calling core's process.

@@ -4,6 +4,7 @@
 //! `tor::guards`, `tor::load` and status read it.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -15,10 +16,12 @@ pub(crate) type RelayIdentity = [u8; 32];
 /// See the module.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FirstHop {
-    /// The relay, once arti has accepted its certificates and asked it for a circuit.
+    /// The relay, once arti has accepted its certificates.
     pub(crate) relay: Option<RelayIdentity>,
     /// Whether it was asked for a circuit that leads further: a directory request is none.
     pub(crate) is_guard: bool,
+    /// Whether it was asked for a circuit of one hop, which a directory request takes.
+    pub(crate) is_cache: bool,
     /// When it last made a circuit that leads further.
     pub(crate) created_at: Option<Instant>,
     /// When it last answered a CREATE with DESTROY.
@@ -39,26 +42,40 @@ impl FirstHop {
 }
 
 /// How the last links of a stack have ended.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct LinkEnds {
     /// When a link to a guard last closed.
     pub(super) closed_at: Option<Instant>,
-    /// When a link last could not be opened.
-    pub(super) failed_at: Option<Instant>,
+    /// The addresses at which no link could be opened lately, each with the last time.
+    failed: BTreeMap<SocketAddr, Instant>,
 }
 
 impl LinkEnds {
+    /// No link could be opened at this address.
+    pub(super) fn note_failed(&mut self, address: SocketAddr, now: Instant) {
+        let span = Duration::from_millis(limits::GUARD_DOWN_MS);
+        self.failed.retain(|_, at| is_within(Some(*at), span, now));
+        self.failed.insert(address, now);
+    }
+
     /// Whether arti's verdicts on guards are wrong now: a guard has just refused a circuit on one
     /// of the `open` links, or lost its link, and no guard was found to be down.
+    ///
+    /// arti tries all addresses of a relay side by side. One that has failed says nothing if the
+    /// relay of an open link `has_address`: IPv6 fails on many machines.
     pub(crate) fn excuse_guards(
-        self,
-        mut open: impl Iterator<Item = FirstHop>,
+        &self,
+        open: &[FirstHop],
+        has_address: impl Fn(&RelayIdentity, SocketAddr) -> bool,
         now: Instant,
     ) -> bool {
         let is_recent = |at, ms| is_within(at, Duration::from_millis(ms), now);
-        !is_recent(self.failed_at, limits::GUARD_DOWN_MS)
-            && (is_recent(self.closed_at, limits::GUARD_VERDICT_MS_MAX)
-                || open.any(|hop| is_recent(hop.refused_at, limits::GUARD_VERDICT_MS_MAX)))
+        let is_up =
+            |address| open.iter().flat_map(|hop| &hop.relay).any(|up| has_address(up, address));
+        let mut failed = self.failed.iter();
+        (is_recent(self.closed_at, limits::GUARD_VERDICT_MS_MAX)
+            || open.iter().any(|hop| is_recent(hop.refused_at, limits::GUARD_VERDICT_MS_MAX)))
+            && failed.all(|(peer, at)| !is_recent(Some(*at), limits::GUARD_DOWN_MS) || is_up(*peer))
     }
 }
 
@@ -135,14 +152,29 @@ mod tests {
         let at = |ms| start + Duration::from_millis(ms);
         let excused = |closed: Option<u64>, failed: Option<u64>, refused: Option<u64>, now| {
             let open = [FirstHop { refused_at: refused.map(at), ..FirstHop::default() }];
-            let ends = LinkEnds { closed_at: closed.map(at), failed_at: failed.map(at) };
-            ends.excuse_guards(open.into_iter(), at(now))
+            let mut ends = LinkEnds { closed_at: closed.map(at), ..LinkEnds::default() };
+            failed.inspect(|ms| ends.note_failed(([192, 0, 2, 1], 443).into(), at(*ms)));
+            ends.excuse_guards(&open, |_, _| false, at(now))
         };
         assert!(!excused(None, None, None, 0));
         assert!(excused(Some(0), None, None, 100) && excused(None, None, Some(0), 100));
         assert!(!excused(Some(0), None, Some(0), GUARD_VERDICT_MS_MAX));
         assert!(!excused(Some(0), Some(50), Some(100), 100), "the guard is really gone");
         assert!(excused(None, Some(0), Some(GUARD_DOWN_MS), GUARD_DOWN_MS));
+    }
+
+    #[test]
+    fn a_guard_that_is_open_at_one_address_is_not_down_for_another() {
+        let now = Instant::now();
+        let open =
+            [FirstHop { relay: Some([1; 32]), refused_at: Some(now), ..FirstHop::default() }];
+        let [own, other] = ["[2001:db8::1]:443", "[2001:db8::2]:443"].map(|text| text.parse());
+        let has_address = |relay: &[u8; 32], address| *relay == [1; 32] && Ok(address) == own;
+        let mut ends = LinkEnds::default();
+        ends.note_failed(own.clone().expect("it is an address"), now);
+        assert!(ends.excuse_guards(&open, has_address, now));
+        ends.note_failed(other.expect("it is an address"), now);
+        assert!(!ends.excuse_guards(&open, has_address, now));
     }
 
     #[test]

@@ -20,6 +20,7 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use futures::channel::oneshot;
 use futures::io::{AsyncRead, AsyncWrite};
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::IpBindAddressNoPort;
@@ -28,7 +29,8 @@ use tokio::net::{TcpSocket, TcpStream};
 use tor_rtcompat::StreamOps;
 
 use super::attempts::Attempt;
-use super::core::{CoreId, LinkRecord, current_core, current_group};
+use super::core::{CoreHandle, CoreId, LinkRecord, current_core, current_group};
+use super::link_owner::LinkOwner;
 use super::ring;
 use crate::limits;
 
@@ -78,17 +80,31 @@ fn unconnected(peer: SocketAddr, source: Option<Ipv4Addr>) -> io::Result<socket2
 }
 
 impl LinkStream {
-    /// Connect to a relay's OR port from the calling core, and from the address of its stack where
-    /// one is set.
+    /// Connect to a relay's OR port, from the address of the calling core's stack where one is set.
     ///
     /// # Errors
     /// What `bind(2)` and `connect(2)` say; `EADDRNOTAVAIL` for a relay's IPv6 address where links
     /// go out from IPv4 addresses.
     pub(super) async fn connect(peer: SocketAddr) -> io::Result<LinkStream> {
-        let attempt = Attempt::begin(current_group());
-        let link = LinkStream::open(peer).await;
+        let attempt = Attempt::begin(current_group(), peer);
+        let link = match LinkOwner::choose() {
+            Some(owner) => LinkStream::open_on(&owner.core, peer).await,
+            None => LinkStream::open(peer).await,
+        };
         attempt.end(&link);
         link
+    }
+
+    /// Connect on another core, whose ring keeps the socket.
+    async fn open_on(core: &CoreHandle, peer: SocketAddr) -> io::Result<LinkStream> {
+        let (mut answer, answered) = oneshot::channel();
+        core.spawn(async move {
+            tokio::select! {
+                link = LinkStream::open(peer) => drop(answer.send(link)),
+                () = answer.cancellation() => {}
+            }
+        });
+        answered.await.unwrap_or_else(|_| Err(io::ErrorKind::ConnectionAborted.into()))
     }
 
     /// See [`LinkStream::connect`].

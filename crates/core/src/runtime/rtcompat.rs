@@ -33,8 +33,7 @@ use tor_rtcompat::{
     UnixListenOptions,
 };
 
-use self::late_destroy::Connector;
-use super::attempts::opening_link;
+use self::link_tls::Connector;
 use super::blocking;
 use super::core::{SpawnKind, current_core, current_group, tls};
 use super::executor;
@@ -43,6 +42,7 @@ use super::time::{self, Sleep};
 
 mod creates;
 mod late_destroy;
+mod link_tls;
 
 /// The runtime of the calling core.
 #[derive(Clone, Copy, Debug, Default)]
@@ -170,7 +170,7 @@ impl Spawn for CoreRuntime {
         }
         let kind = spawn_kind(Location::caller());
         if kind == Some(SpawnKind::Circuit) && !IN_BUILD.get() {
-            return spawned(opening_link(Build::new(future)));
+            return spawned(Build::new(future));
         }
         let group = kind.and_then(|_| current_group());
         if let (Some(kind), Some(group)) = (kind, group) {

@@ -10,6 +10,7 @@
 use std::path::{Path, PathBuf};
 
 use arti_client::TorClientConfig;
+use tor_basic_utils::ByteQty;
 use tor_chanmgr::{ChannelConfig, ChannelConfigBuilder, ProxyProtocol};
 use tor_config::load::ResolutionResults;
 use tor_config::{ConfigurationSource, ConfigurationSources, sources::MustRead};
@@ -86,6 +87,12 @@ pub struct ArtiSettings {
     queued_bytes_max: Option<u64>,
     /// Whether another process may hold arti's state.
     shares_state: bool,
+    /// The number in `system.memory.max`.
+    memory_bytes_max: Option<u64>,
+    /// Whether `channel.padding` is `reduced`.
+    has_reduced_padding: bool,
+    /// Whether clients' circuits are those of `tor::engine`.
+    has_native_circuits: bool,
 }
 
 impl ArtiSettings {
@@ -173,6 +180,29 @@ impl ArtiSettings {
     /// The bytes of [`Self::bounded`], where they hold.
     pub(super) fn queued_bytes_max(&self) -> Option<u64> {
         self.queued_bytes_max
+    }
+
+    /// Bytes that the queues of circuits may hold, where the user or the memory budget sets that.
+    pub(super) fn data_bytes_max(&self) -> Option<u64> {
+        self.queued_bytes_max.or(self.memory_bytes_max)
+    }
+
+    /// Whether links have reduced padding.
+    pub(super) fn has_reduced_padding(&self) -> bool {
+        self.has_reduced_padding
+    }
+
+    /// The same, with clients' circuits on the circuit engine or on arti.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_native_circuits(self, has_native_circuits: bool) -> ArtiSettings {
+        ArtiSettings { has_native_circuits, ..self }
+    }
+
+    /// Whether clients' circuits are on the circuit engine.
+    #[doc(hidden)]
+    pub fn has_native_circuits(&self) -> bool {
+        self.has_native_circuits
     }
 
     /// The configuration in the form that arti's managers take.
@@ -296,7 +326,9 @@ fn resolve(table: &toml::Table) -> Result<ArtiSettings, Vec<ArtiSettingsError>> 
     let channel = channel.unwrap_or_default().build().map_err(|error| refused(report(&error)))?;
     let allows_local_addrs = written(table, "address_filter.allow_local_addrs");
     let allows_local_addrs = allows_local_addrs.and_then(toml::Value::as_bool).unwrap_or(false);
-    let shares_state = false;
+    let memory_max = written(table, "system.memory.max").cloned();
+    let memory_max = memory_max.and_then(|bytes| bytes.try_into::<ByteQty>().ok());
+    let padding = written(table, "channel.padding").and_then(toml::Value::as_str);
     Ok(ArtiSettings {
         config,
         override_net_params,
@@ -306,7 +338,10 @@ fn resolve(table: &toml::Table) -> Result<ArtiSettings, Vec<ArtiSettingsError>> 
         memory,
         memory_is_set,
         queued_bytes_max: None,
-        shares_state,
+        shares_state: false,
+        memory_bytes_max: memory_max.map(|bytes| bytes.as_usize() as u64),
+        has_reduced_padding: padding == Some("reduced"),
+        has_native_circuits: false,
     })
 }
 

@@ -16,14 +16,18 @@
 //! verdicts stand for [`crate::limits::GUARD_DOWN_MS`], so that another guard takes its place.
 
 use std::future::{Future, poll_fn};
+use std::net::SocketAddr;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
 
 use futures::task::FutureObj;
 use tor_guardmgr::GuardMgr;
+use tor_linkspec::HasAddrs as _;
+use tor_llcrypto::pk::ed25519::Ed25519Identity;
+use tor_netdir::{NetDirProvider, Timeliness};
 
 use crate::runtime::core::link_ends;
-use crate::runtime::first_hop::FirstHop;
+use crate::runtime::first_hop::{FirstHop, RelayIdentity};
 use crate::runtime::{self, CoreRuntime, open_links};
 
 /// The first hops of a stack's open links.
@@ -35,6 +39,8 @@ pub(super) fn first_hops(stack: u16) -> impl Iterator<Item = FirstHop> {
 pub(super) struct GuardKeeper {
     /// arti's guard manager.
     pub(super) manager: GuardMgr<CoreRuntime>,
+    /// The directory, once there is one: it has the addresses of relays.
+    pub(super) directory: OnceLock<Weak<dyn NetDirProvider>>,
     /// The stack's number.
     stack: u16,
     /// Read during each poll that may choose a guard; written while a verdict is passed and undone.
@@ -48,7 +54,8 @@ impl GuardKeeper {
         tasks: Vec<FutureObj<'static, ()>>,
         stack: u16,
     ) -> Arc<GuardKeeper> {
-        let guards = Arc::new(GuardKeeper { manager, stack, choice: RwLock::default() });
+        let (directory, choice) = Default::default();
+        let guards = Arc::new(GuardKeeper { manager, directory, stack, choice });
         for mut task in tasks {
             // The tasks end with the manager, so they must not keep it.
             let guards = Arc::downgrade(&guards);
@@ -70,10 +77,19 @@ impl GuardKeeper {
         .await
     }
 
+    /// Whether the directory lists this address for a relay.
+    fn has_address(&self, relay: &RelayIdentity, address: SocketAddr) -> Option<bool> {
+        let netdir = self.directory.get()?.upgrade()?.netdir(Timeliness::Unchecked).ok()?;
+        Some(netdir.by_id(&Ed25519Identity::new(*relay))?.addrs().any(|own| own == address))
+    }
+
     /// Let arti pass its verdicts, and undo them if they are wrong.
     fn undoing_verdicts<T>(&self, pass: impl FnOnce() -> T) -> T {
-        let are_wrong =
-            || link_ends(self.stack).excuse_guards(first_hops(self.stack), runtime::time::now());
+        let are_wrong = || {
+            let open: Vec<FirstHop> = first_hops(self.stack).collect();
+            let has_address = |relay: &_, address| self.has_address(relay, address) == Some(true);
+            link_ends(self.stack).excuse_guards(&open, has_address, runtime::time::now())
+        };
         let lock = || self.choice.write().unwrap_or_else(PoisonError::into_inner);
         let _choice = are_wrong().then(lock);
         let passed = pass();

@@ -65,6 +65,14 @@ struct Links {
 #[derive(Debug)]
 pub struct CountedCircuit(Option<Arc<LinkLoad>>);
 
+impl CountedCircuit {
+    /// One more circuit on this link.
+    fn on(link: Option<Arc<LinkLoad>>) -> CountedCircuit {
+        link.as_ref().inspect(|link| _ = link.open.fetch_add(1, Ordering::Relaxed));
+        CountedCircuit(link)
+    }
+}
+
 impl Drop for CountedCircuit {
     fn drop(&mut self) {
         if let Some(link) = &self.0 {
@@ -122,7 +130,7 @@ impl Load {
 
     /// The channel of a link is known.
     pub(super) fn name(&self, link: u64, channel: &Channel) {
-        if let Some(channel) = number_after(&channel.unique_id().to_string(), "Chan ") {
+        if let Some(channel) = channel_number(channel) {
             self.links().channels.insert(link, channel);
         }
     }
@@ -156,11 +164,27 @@ impl Load {
 
     /// Count a circuit as open until the returned value is dropped.
     pub(super) fn open(&self, circuit: &UniqId) -> CountedCircuit {
-        let link = self.link_of(circuit);
-        if let Some(link) = &link {
-            link.open.fetch_add(1, Ordering::Relaxed);
-        }
-        CountedCircuit(link)
+        CountedCircuit::on(self.link_of(circuit))
+    }
+
+    /// The same for a circuit of the engine, on this channel.
+    pub(super) fn open_on(&self, channel: &Channel) -> CountedCircuit {
+        CountedCircuit::on(self.of_channel(channel))
+    }
+
+    /// The counts of a channel.
+    fn of_channel(&self, channel: &Channel) -> Option<Arc<LinkLoad>> {
+        Some(Arc::clone(self.links().by_channel.entry(channel_number(channel)?).or_default()))
+    }
+
+    /// Whether circuits have to wait for their turn now.
+    pub(super) fn is_rationed(&self) -> bool {
+        self.turns().is_slow(Instant::now())
+    }
+
+    /// A circuit was built.
+    pub(super) fn note_built(&self) {
+        self.turns().brake.note_built(Instant::now());
     }
 
     /// Whether points or uploads wait for their turn.
@@ -175,7 +199,7 @@ impl Load {
     ) -> Result<T, CircuitLaunchError> {
         let built = circuit.await;
         match &built {
-            Ok(_) => self.turns().brake.note_built(Instant::now()),
+            Ok(_) => self.note_built(),
             Err(error) => self.note_failed(error),
         }
         Ok(built?)
@@ -258,8 +282,18 @@ impl Load {
         let (true, ArtiError::Protocol { unique_id, .. }) = (is_refusal(error), error) else {
             return;
         };
+        self.note_refused(unique_id.as_ref().and_then(|circuit| self.link_of(circuit)));
+    }
+
+    /// The relay of this channel has refused a circuit of the engine.
+    pub(super) fn note_refused_on(&self, channel: &Channel) {
+        self.note_refused(self.of_channel(channel));
+    }
+
+    /// The relay of a link has refused a circuit.
+    fn note_refused(&self, link: Option<Arc<LinkLoad>>) {
         self.refused_total.fetch_add(1, Ordering::Relaxed);
-        if let Some(link) = unique_id.as_ref().and_then(|circuit| self.link_of(circuit)) {
+        if let Some(link) = link {
             link.refused_total.fetch_add(1, Ordering::Relaxed);
         }
         let now = Instant::now();
@@ -283,6 +317,11 @@ impl Load {
 /// Whether the first relay has refused a circuit.
 pub(super) fn is_refusal(error: &ArtiError) -> bool {
     matches!(error, ArtiError::Protocol { error: ProtocolError::CircRefused(_), .. })
+}
+
+/// arti's number of a channel.
+fn channel_number(channel: &Channel) -> Option<u64> {
+    number_after(&channel.unique_id().to_string(), "Chan ")
 }
 
 /// The number that stands behind `prefix`, and nothing else.

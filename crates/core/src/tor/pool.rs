@@ -10,6 +10,7 @@ use tor_netdir::NetDirProvider;
 use tor_proto::circuit::UniqId;
 use tor_rtcompat::scheduler::TaskHandle;
 
+use super::engine::CoreEngine;
 use super::guards::GuardKeeper;
 use super::load::{CircuitLaunchError, CountedCircuit, Load};
 use super::turns::Purpose;
@@ -28,6 +29,8 @@ pub struct CircuitPool {
     pub(super) load: Arc<Load>,
     /// Whether circuits may end at private addresses.
     pub(super) allows_local_addrs: bool,
+    /// The core's circuit engine, where clients' circuits are native.
+    pub(super) engine: Option<CoreEngine>,
     /// Schedules of the pool's tasks.
     pub(super) _tasks: Arc<Vec<TaskHandle>>,
 }

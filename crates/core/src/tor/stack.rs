@@ -13,27 +13,26 @@
 //! bootstrap opens the guard's link first, and the link's reactor has to go to a data core. Manager
 //! tasks run on the core that made the stack; each pool's tasks on the core that made the pool.
 
+mod managers;
+
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use futures::StreamExt;
-use tor_chanmgr::{ChanMgr, ChanMgrConfig, ChannelUsage, Dormancy};
-use tor_circmgr::CircMgr;
+use tor_chanmgr::ChannelUsage;
 use tor_circmgr::hspool::HsCircPool;
 use tor_dirmgr::DirProvider;
-use tor_guardmgr::GuardMgr;
 use tor_linkspec::{HasRelayIds as _, OwnedChanTarget};
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
-use tor_netdir::params::NetParameters;
 use tor_netdir::{MdReceiver as _, NetDirProvider, Timeliness};
 use tor_netdoc::types::policy::AddrPortPattern;
-use tor_persist::{FsStateMgr, StateMgr};
 use tor_rtcompat::scheduler::TaskHandle;
 
+use self::managers::Managers;
 use super::config::{ArtiSettings, report};
 use super::directory::Directory;
-use super::guards::GuardKeeper;
+use super::engine::{CoreEngine, StackPaths};
 use super::load::Load;
 use super::network::{self, DirectoryReport};
 use super::partition::GuardPlan;
@@ -42,7 +41,6 @@ use super::protocols;
 use super::quota::QueueQuota;
 use super::sharing::Unasked;
 use super::skew::{FastProof, Skews};
-use super::state::StateFiles;
 use super::turns::GuardShare;
 use crate::limits;
 use crate::runtime::rtcompat::without_spawning;
@@ -86,86 +84,6 @@ pub(super) fn manager<E: std::error::Error>(action: &'static str) -> impl FnOnce
     move |error| StackError::Manager { action, problem: report(&error) }
 }
 
-/// The managers of one stack.
-struct Managers {
-    /// Guards: asked for their persistent state and for clock skew.
-    guards: Arc<GuardKeeper>,
-    /// Circuits: every pool stands on it.
-    circmgr: Arc<CircMgr<CoreRuntime>>,
-    /// Links.
-    chanmgr: Arc<ChanMgr<CoreRuntime>>,
-    /// Where guards and vanguards are kept.
-    state: StateFiles,
-}
-
-impl Managers {
-    /// Make the managers of stack `number` of the plan. Their state is beside the directory cache.
-    fn new(
-        settings: &ArtiSettings,
-        (plan, number): (GuardPlan, u16),
-        memory: &QueueQuota,
-    ) -> Result<Managers, StackError> {
-        let (runtime, config) = (CoreRuntime, settings.config());
-        let directory = config.dir_mgr_config().map_err(manager("read arti's configuration"))?;
-        let state_dir = |stack: u16| match stack {
-            0 => directory.cache_dir.with_file_name("state"),
-            _ => directory.cache_dir.with_file_name(format!("state-{stack}")),
-        };
-        let state_error = |error: tor_persist::Error| StackError::State {
-            path: state_dir(number),
-            problem: report(&error),
-        };
-        let files = |stack| {
-            let files = FsStateMgr::from_path_and_mistrust(state_dir(stack), config.fs_mistrust());
-            files.map_err(state_error)
-        };
-        let leader = Some(plan.leader(number)).filter(|leader| *leader != number);
-        let leader = leader.map(files).transpose()?;
-        let state = StateFiles::new(files(number)?, leader);
-        // arti's own task takes the lock when the other process has ended.
-        let locked = state.try_lock().map_err(state_error)?.held() || state.has_own();
-        if !locked && !settings.shares_state() {
-            return Err(StackError::Locked { path: state_dir(number) });
-        }
-        let params = NetParameters::from_map(settings.override_net_params());
-        let chanmgr = ChanMgr::new(
-            runtime,
-            ChanMgrConfig::new(settings.channel().clone()),
-            Dormancy::Active,
-            &params,
-            Arc::clone(&memory.tracker),
-        )
-        .map_err(manager("start the link manager"))?;
-        let chanmgr = Arc::new(chanmgr);
-        let (guardmgr, tasks) = without_spawning(|| {
-            GuardMgr::new(runtime, state.clone(), config)
-                .map_err(manager("start the guard manager"))
-        });
-        let guards = GuardKeeper::start(guardmgr?, tasks, number);
-        let circmgr =
-            CircMgr::new(config, state.clone(), &runtime, Arc::clone(&chanmgr), &guards.manager)
-                .map_err(manager("start the circuit manager"))?;
-        Ok(Managers { guards, circmgr: Arc::new(circmgr), chanmgr, state })
-    }
-
-    /// Start their tasks on the calling core; with this `share` of what guards allow.
-    fn launch(
-        &self,
-        directory: &Arc<dyn NetDirProvider>,
-        share: Option<GuardShare>,
-    ) -> Result<(Unasked, Vec<TaskHandle>), StackError> {
-        let circuits = self
-            .circmgr
-            .launch_background_tasks(&CoreRuntime, directory, self.state.clone())
-            .map_err(manager("start the circuit manager's tasks"))?;
-        let links = self
-            .chanmgr
-            .launch_background_tasks(&CoreRuntime, Arc::clone(directory))
-            .map_err(manager("start the link manager's tasks"))?;
-        Ok((Unasked::new(circuits, share), links))
-    }
-}
-
 /// A Tor stack: the one that all cores share, or one of several.
 pub struct TorStack {
     /// Its managers.
@@ -186,6 +104,8 @@ pub struct TorStack {
     skews: Skews,
     /// Circuits by link, and refusals.
     load: Arc<Load>,
+    /// What its circuit engines build by.
+    pub(super) paths: Option<Arc<StackPaths>>,
     /// The schedules of what arti builds in advance.
     unasked: Unasked,
     /// Bounds what circuits and streams of all stacks hold in their queues: above `[arti]
@@ -239,7 +159,9 @@ impl TorStack {
         let provider = plan.directory(Arc::clone(&fetched) as _);
         protocols::check(provider.as_ref())?;
         let (unasked, tasks) = managers.launch(&provider, share)?;
+        let load = Arc::new(Load::new(0, share));
         Ok(Arc::new(TorStack {
+            paths: managers.paths(settings, 0, &load, &provider)?,
             managers,
             fetched: Some(fetched),
             directory: provider,
@@ -248,7 +170,7 @@ impl TorStack {
             reachable: settings.reachable().to_vec(),
             allows_local_addrs: settings.allows_local_addrs(),
             skews: Skews::default(),
-            load: Arc::new(Load::new(0, share)),
+            load,
             unasked,
             memory,
             tasks,
@@ -276,7 +198,9 @@ impl TorStack {
         let reachable = settings.reachable().to_vec();
         plan.share(number).apply(&reachable, &managers.guards.manager, &directory);
         let (fetched, skews) = (None, Skews::default());
+        let load = Arc::new(Load::new(number, share));
         Ok(Arc::new(TorStack {
+            paths: managers.paths(settings, number, &load, &directory)?,
             managers,
             fetched,
             directory,
@@ -285,7 +209,7 @@ impl TorStack {
             reachable,
             allows_local_addrs: first.allows_local_addrs,
             skews,
-            load: Arc::new(Load::new(number, share)),
+            load,
             unasked,
             memory,
             tasks,
@@ -459,7 +383,9 @@ impl TorStack {
         let (load, tasks) = (Arc::clone(&self.load), Arc::new(tasks));
         self.unasked.add(&tasks);
         let allows_local_addrs = self.allows_local_addrs;
+        let is_data_core = runtime::current_core().is_some_and(|core| core.data_index().is_some());
         Ok(CircuitPool {
+            engine: self.paths.as_ref().filter(|_| is_data_core).map(CoreEngine::start),
             pool,
             directory: provider,
             guards,

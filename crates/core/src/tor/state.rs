@@ -12,6 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tor_persist::{Error, FsStateMgr, LockStatus, StateMgr};
 
+use super::engine::vanguards::StoredVanguards;
 use crate::base::repeats::Repeats;
 
 /// The key of the state that a following stack keeps for itself: arti reads vanguards only at the
@@ -31,6 +32,8 @@ pub(super) struct StateFiles {
     leader: Option<FsStateMgr>,
     /// Writes that have failed, for the log.
     unwritten: Arc<Repeats>,
+    /// The vanguards that were stored last, also where the write was skipped.
+    pub(super) vanguards: StoredVanguards,
 }
 
 impl StateFiles {
@@ -38,7 +41,7 @@ impl StateFiles {
     /// following stack never gets the lock, as far as arti sees, and so reads again every minute
     /// what its leader has written.
     pub(super) fn new(own: FsStateMgr, leader: Option<FsStateMgr>) -> StateFiles {
-        StateFiles { own, leader, unwritten: Arc::default() }
+        StateFiles { own, leader, unwritten: Arc::default(), vanguards: StoredVanguards::default() }
     }
 
     /// Whether this stack's own files are locked by us; `try_lock` tries.
@@ -57,6 +60,9 @@ impl StateMgr for StateFiles {
     }
 
     fn store<S: Serialize>(&self, key: &str, value: &S) -> Result<(), Error> {
+        if key == VANGUARDS {
+            self.vanguards.note(value);
+        }
         let is_own = self.leader.is_none() || key == VANGUARDS;
         match is_own && self.own.can_store() {
             true => match self.own.store(key, value) {

@@ -1,5 +1,7 @@
 //! What the Tor stack reports about itself: plain values, no types of arti.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 /// One link to a relay.
@@ -18,7 +20,7 @@ pub struct LinkStatus {
     pub bytes_in_total: u64,
     /// Bytes sent, TLS included.
     pub bytes_out_total: u64,
-    /// CREATEs that the relay refused, of circuits that were not built in advance; `None` as above.
+    /// CREATEs that the relay refused, but for those that arti sends ahead; `None` as above.
     pub creates_refused_total: Option<u64>,
 }
 
@@ -45,4 +47,10 @@ pub struct NetworkStatus {
     /// Different relays that were dialled as guards, with a link in the last 24 hours.
     #[serde(default)]
     pub guards_last_day: u64,
+    /// Circuits of the native engine that have closed, by cause.
+    #[serde(default)]
+    pub circuits_closed_total: BTreeMap<String, u64>,
+    /// BEGINs that the native engine has refused, since their circuit had all its streams.
+    #[serde(default)]
+    pub begins_refused_total: u64,
 }

@@ -48,7 +48,7 @@ pub(super) static FAMILIES: &[Family] = &[
         "core_circuits_started",
         Things,
         &["core"],
-        "Circuits of every kind whose reactor was started on a core.",
+        "Circuits of every kind that were begun on a core.",
         |status, out| each(status, out, |core| Some(core.circuits_started_total)),
     ),
 ];

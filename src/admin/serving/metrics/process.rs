@@ -91,6 +91,24 @@ pub(super) static FAMILIES: &[Family] = &[
         |status, out| out.add(&[], status.network.creates_refused_total),
     ),
     counter(
+        "native_circuits_closed",
+        Things,
+        &["cause"],
+        "Circuits of the native engine that have closed, by cause.",
+        |status, out| {
+            for (cause, count) in &status.network.circuits_closed_total {
+                out.add(&[cause], *count);
+            }
+        },
+    ),
+    counter(
+        "native_begins_refused",
+        Things,
+        &[],
+        "Streams that the native engine has refused, since their circuit had all that it may.",
+        |status, out| out.add(&[], status.network.begins_refused_total),
+    ),
+    counter(
         "link_received",
         Bytes,
         &[],

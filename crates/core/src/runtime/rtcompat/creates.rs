@@ -19,6 +19,8 @@ use crate::runtime::time;
 const CREATE_FAST: u8 = 5;
 /// The command CREATED_FAST.
 const CREATED_FAST: u8 = 6;
+/// The command NETINFO, which ends a link's handshake.
+const NETINFO: u8 = 8;
 /// The command CREATE2.
 const CREATE2: u8 = 10;
 /// The command CREATED2.
@@ -105,6 +107,8 @@ impl Creates {
         let Creates { inward, unanswered, first_hop, .. } = self;
         let mut has_changed = false;
         inward.read(bytes, |circuit, command| {
+            // Release builds have no trace level.
+            tracing::trace!(circuit, command, "a cell has come");
             if matches!(command, CREATED2 | CREATED_FAST | DESTROY) && unanswered.remove(&circuit) {
                 has_changed = true;
                 match command {
@@ -124,15 +128,17 @@ impl Creates {
         let Creates { outward, unanswered, first_hop, .. } = self;
         let mut has_changed = false;
         outward.read(bytes, |circuit, command| {
+            tracing::trace!(circuit, command, "a cell has left");
             first_hop.is_guard |= command == CREATE2;
+            first_hop.is_cache |= command == CREATE_FAST;
             has_changed |= match command {
                 CREATE2 | CREATE_FAST => unanswered.insert(circuit),
                 DESTROY => unanswered.remove(&circuit),
-                _ => false,
+                _ => command == NETINFO,
             };
         });
         if has_changed {
-            // arti asks for a circuit only when it has checked the certificates.
+            // arti sends NETINFO only when it has checked the certificates.
             let certs = std::mem::take(&mut self.inward.certs);
             first_hop.relay = first_hop.relay.or_else(|| identity(&certs).ok().flatten());
             self.record();

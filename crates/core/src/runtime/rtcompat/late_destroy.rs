@@ -12,24 +12,17 @@
 //! ```
 //!
 //! No cell moves: a PADDING cell, which the reactor ignores, takes the DESTROY's place. Cells are
-//! as in tor-spec, "Cell format". [`super`] puts this stream between arti and rustls;
-//! [`super::creates`] reads along.
+//! as in tor-spec, "Cell format". [`super::link_tls`] puts this stream before arti.
 
-use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
-use async_trait::async_trait;
-use futures::io::{AsyncRead, AsyncWrite};
-use tor_rtcompat::tls::{RustlsProvider, TlsConnector};
-use tor_rtcompat::{CertifiedConn, StreamOps, TlsProvider};
+use futures::io::AsyncRead;
 
-use super::creates::Creates;
 use crate::limits;
-use crate::runtime::link_stream::LinkStream;
 use crate::runtime::time::{self, Sleep};
 
 /// A cell of fixed length: circuit ID, command, 509 bytes.
@@ -133,22 +126,20 @@ impl Cells {
     }
 }
 
-/// See the module.
-pub struct LateDestroy<S> {
-    /// The TLS stream.
-    tls: S,
+/// Reads a link's stream, and holds its DESTROYs.
+pub(super) struct LateDestroy<S> {
+    /// The stream, to which arti writes directly.
+    pub(super) tls: S,
     /// What has come.
     cells: Cells,
     /// Ready when a DESTROY is due, and when that is.
     timer: Option<(Instant, Sleep)>,
-    /// Reads what passes.
-    creates: Creates,
 }
 
 impl<S> LateDestroy<S> {
     /// On a link that has only been opened.
-    fn new(tls: S, creates: Creates) -> LateDestroy<S> {
-        LateDestroy { tls, cells: Cells::new(), timer: None, creates }
+    pub(super) fn new(tls: S) -> LateDestroy<S> {
+        LateDestroy { tls, cells: Cells::new(), timer: None }
     }
 
     /// Ready when a DESTROY is due.
@@ -192,7 +183,6 @@ impl<S: AsyncRead + Unpin> AsyncRead for LateDestroy<S> {
                     if length == 0 {
                         return Poll::Ready(Ok(begun));
                     }
-                    this.creates.received(&wanted[begun..begun + length]);
                     let whole = this.cells.hold(&mut wanted[..begun + length], now);
                     if whole > 0 {
                         return Poll::Ready(Ok(whole));
@@ -203,93 +193,6 @@ impl<S: AsyncRead + Unpin> AsyncRead for LateDestroy<S> {
                 Poll::Pending => ready!(this.poll_due(cx)),
             }
         }
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for LateDestroy<S> {
-    fn poll_write(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        self.poll_write_vectored(cx, &[io::IoSlice::new(bytes)])
-    }
-
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        slices: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        let this = self.get_mut();
-        let written = ready!(Pin::new(&mut this.tls).poll_write_vectored(cx, slices))?;
-        let mut left = written;
-        for slice in slices {
-            let sent = &slice[..left.min(slice.len())];
-            this.creates.sent(sent);
-            left -= sent.len();
-        }
-        Poll::Ready(Ok(written))
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().tls).poll_flush(cx)
-    }
-
-    fn poll_close(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().tls).poll_close(cx)
-    }
-}
-
-impl<S: StreamOps> StreamOps for LateDestroy<S> {
-    fn set_tcp_notsent_lowat(&self, bytes: u32) -> io::Result<()> {
-        self.tls.set_tcp_notsent_lowat(bytes)
-    }
-
-    fn new_handle(&self) -> Box<dyn StreamOps + Send + Unpin> {
-        self.tls.new_handle()
-    }
-}
-
-impl<S: CertifiedConn> CertifiedConn for LateDestroy<S> {
-    fn export_keying_material(
-        &self,
-        length: usize,
-        label: &[u8],
-        context: Option<&[u8]>,
-    ) -> io::Result<Vec<u8>> {
-        self.tls.export_keying_material(length, label, context)
-    }
-
-    fn peer_certificate(&self) -> io::Result<Option<Cow<'_, [u8]>>> {
-        self.tls.peer_certificate()
-    }
-
-    fn own_certificate(&self) -> io::Result<Option<Cow<'_, [u8]>>> {
-        self.tls.own_certificate()
-    }
-}
-
-/// Opens such streams.
-pub struct Connector(<RustlsProvider as TlsProvider<LinkStream>>::Connector);
-
-impl Connector {
-    /// On top of rustls.
-    pub(super) fn new(provider: &RustlsProvider) -> Connector {
-        Connector(provider.tls_connector())
-    }
-}
-
-#[async_trait]
-impl TlsConnector<LinkStream> for Connector {
-    type Conn = LateDestroy<<RustlsProvider as TlsProvider<LinkStream>>::TlsStream>;
-
-    async fn negotiate_unvalidated(
-        &self,
-        stream: LinkStream,
-        sni_hostname: &str,
-    ) -> io::Result<Self::Conn> {
-        let creates = Creates::new(stream.record());
-        Ok(LateDestroy::new(self.0.negotiate_unvalidated(stream, sni_hostname).await?, creates))
     }
 }
 

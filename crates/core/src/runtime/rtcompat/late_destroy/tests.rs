@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use futures::channel::mpsc;
 use futures::{AsyncReadExt as _, TryStreamExt as _};
 
-use super::{CELL_BYTES, Creates, DESTROY, LateDestroy, PADDING, VERSIONS};
+use super::{CELL_BYTES, DESTROY, LateDestroy, PADDING, VERSIONS};
 use crate::limits;
 use crate::runtime::testing::on_ring;
 use crate::runtime::time::now;
@@ -41,7 +41,7 @@ fn only_a_destroy_is_late_however_the_bytes_come() {
     for piece in [1, 2, 5, 6, 7, 300, 513, 514, 515, 700, 8192] {
         on_ring(move || async move {
             let (mut sender, receiver) = mpsc::channel(8192);
-            let mut link = LateDestroy::new(receiver.into_async_read(), Creates::new(None));
+            let mut link = LateDestroy::new(receiver.into_async_read());
             let handshake = handshake(if piece == 1 { 0 } else { 900 });
             let destroy = cell(7, DESTROY, REASON);
             let [first, second, last] = [1, 2, 3].map(|number| cell(7 + number, RELAY, 1));
@@ -81,7 +81,7 @@ fn only_a_destroy_is_late_however_the_bytes_come() {
 fn a_destroy_comes_by_itself_and_the_oldest_early_where_there_are_too_many() {
     on_ring(|| async {
         let (mut sender, receiver) = mpsc::channel(8192);
-        let mut link = LateDestroy::new(receiver.into_async_read(), Creates::new(None));
+        let mut link = LateDestroy::new(receiver.into_async_read());
         let mut buffer = vec![0; 8192];
         sender.try_send(Ok::<_, std::io::Error>(handshake(0))).expect("it reads");
         assert_eq!(link.read(&mut buffer).await.expect("it goes on"), handshake(0).len());

@@ -1,0 +1,141 @@
+//! Queues of plaintext. A queue has memory only while it has bytes, and wipes bytes as they leave.
+
+use crate::limits;
+
+/// Bytes, first in and first out.
+#[derive(Default)]
+pub(crate) struct Buffer {
+    /// Those from `start` on wait; those before it are zero.
+    bytes: Vec<u8>,
+    /// The first byte that waits.
+    start: usize,
+}
+
+/// The memory of an engine's buffers.
+#[derive(Default)]
+pub(crate) struct Memory {
+    /// Bytes that buffers and tables of streams take.
+    pub(crate) used_bytes: usize,
+    /// Vectors that no buffer has now.
+    spare: Vec<Vec<u8>>,
+}
+
+/// Overwrite bytes that are not read again.
+pub(crate) fn wipe(bytes: &mut [u8]) {
+    bytes.fill(0);
+    std::hint::black_box(bytes);
+}
+
+impl Buffer {
+    /// The bytes that wait.
+    pub(crate) fn waiting(&self) -> &[u8] {
+        &self.bytes[self.start..]
+    }
+
+    /// The same, to change them.
+    pub(crate) fn waiting_mut(&mut self) -> &mut [u8] {
+        &mut self.bytes[self.start..]
+    }
+
+    /// The memory that the buffer takes.
+    pub(crate) fn capacity(&self) -> usize {
+        self.bytes.capacity()
+    }
+
+    /// Make room for `more` bytes, which the caller appends to the returned vector.
+    pub(crate) fn room(&mut self, more: usize, memory: &mut Memory) -> &mut Vec<u8> {
+        if self.bytes.capacity() - self.bytes.len() < more {
+            self.grow(more, memory);
+        }
+        &mut self.bytes
+    }
+
+    /// Remove the first `length` bytes.
+    pub(crate) fn consume(&mut self, length: usize, memory: &mut Memory) {
+        wipe(&mut self.bytes[self.start..self.start + length]);
+        self.start += length;
+        if self.start == self.bytes.len() {
+            self.start = 0;
+            memory.give_back(std::mem::take(&mut self.bytes));
+        }
+    }
+
+    /// Remove all bytes.
+    pub(crate) fn clear(&mut self, memory: &mut Memory) {
+        self.consume(self.waiting().len(), memory);
+    }
+
+    /// Move the waiting bytes to a vector with room for `more`. A vector never grows by itself,
+    /// which would leave a copy behind.
+    fn grow(&mut self, more: usize, memory: &mut Memory) {
+        let waiting = self.waiting().len();
+        // A small vector grows fourfold, which saves copies; a large one doubles.
+        let spare = if waiting < limits::SMALL_BUFFER_BYTES { waiting } else { waiting / 2 };
+        let mut bytes = memory.take(waiting + spare + more);
+        bytes.extend_from_slice(self.waiting());
+        self.clear(memory);
+        self.bytes = bytes;
+    }
+}
+
+impl Drop for Buffer {
+    fn drop(&mut self) {
+        wipe(self.waiting_mut());
+    }
+}
+
+impl Memory {
+    /// An empty vector for `length` bytes, and less than twice as many.
+    fn take(&mut self, length: usize) -> Vec<u8> {
+        let capacity = length.next_power_of_two();
+        let spare = self.spare.iter().rposition(|bytes| bytes.capacity() == capacity);
+        let bytes = spare.map_or_else(|| Vec::with_capacity(capacity), |at| self.spare.remove(at));
+        self.used_bytes += bytes.capacity();
+        bytes
+    }
+
+    /// Keep a wiped vector for reuse, in place of the one that is unused for longest.
+    fn give_back(&mut self, mut bytes: Vec<u8>) {
+        self.used_bytes -= bytes.capacity();
+        if (1..=limits::SPARE_BUFFER_BYTES_MAX).contains(&bytes.capacity()) {
+            if self.spare.len() == limits::SPARE_BUFFERS_MAX {
+                self.spare.remove(0);
+            }
+            bytes.clear();
+            self.spare.push(bytes);
+        }
+    }
+
+    /// Free the spare vectors.
+    pub(crate) fn trim(&mut self) {
+        self.spare = Vec::new();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::VecDeque;
+
+    use rand::rngs::StdRng;
+    use rand::{RngExt as _, SeedableRng as _};
+
+    use super::{Buffer, Memory};
+
+    #[test]
+    fn bytes_leave_in_order_wiped_and_their_memory_is_counted() {
+        let (mut buffer, mut memory) = (Buffer::default(), Memory::default());
+        let (mut model, mut rng) = (VecDeque::new(), StdRng::seed_from_u64(1));
+        for _ in 0..2000 {
+            let more: Vec<u8> = (0..rng.random_range(0..600)).map(|_| rng.random()).collect();
+            buffer.room(more.len(), &mut memory).extend_from_slice(&more);
+            model.extend(more);
+            assert_eq!(buffer.waiting(), model.make_contiguous());
+            let length = rng.random_range(0..=model.len().min(700));
+            buffer.consume(length, &mut memory);
+            model.drain(..length);
+            assert!(buffer.bytes[..buffer.start].iter().all(|byte| *byte == 0));
+            assert_eq!(memory.used_bytes, buffer.capacity());
+            assert_eq!(buffer.capacity() == 0, model.is_empty());
+        }
+    }
+}

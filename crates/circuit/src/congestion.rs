@@ -1,0 +1,118 @@
+//! The window of a circuit's virtual hop, and its SENDMEs (tor-spec, "Flow control").
+//!
+//! Only DATA counts. After each `increment` cells the receiver sends the tag of the last of them,
+//! which proves that it has read them.
+
+mod vegas;
+
+use std::collections::VecDeque;
+use std::time::Instant;
+
+use subtle::ConstantTimeEq as _;
+
+use self::vegas::{Signals, Vegas};
+use crate::crypto::Tag;
+use crate::event::CloseCause;
+use crate::parameters::{Parameters, VegasParameters};
+
+/// Cells for each SENDME without congestion control.
+const FIXED_INCREMENT: u32 = 100;
+
+/// Both directions of one circuit.
+pub(crate) struct Window {
+    /// What decides the window; `None` for a fixed one.
+    vegas: Option<Vegas>,
+    /// The fixed window.
+    fixed: u32,
+    /// Cells for each SENDME.
+    increment: u32,
+    /// Cells that wait for the link.
+    queued: u32,
+    /// Cells that were sent and are not acknowledged.
+    in_flight: u32,
+    /// The tags of the SENDMEs to come, each with the time at which its cell was sent.
+    expected: VecDeque<(Tag, Instant)>,
+    /// Cells that were received since our last SENDME.
+    received: u32,
+    /// Whether the last write has found the window too small. A batch has several SENDMEs before
+    /// the next write, and they shall not make the window look unused.
+    pub(crate) is_limiting: bool,
+}
+
+impl Window {
+    /// Before the first cell.
+    pub(crate) fn new(parameters: &Parameters) -> Window {
+        Window {
+            vegas: parameters.vegas.map(Vegas::new),
+            fixed: parameters.fixed_window,
+            increment: parameters.vegas.map_or(FIXED_INCREMENT, |vegas| vegas.sendme_inc.max(1)),
+            queued: 0,
+            in_flight: 0,
+            expected: VecDeque::new(),
+            received: 0,
+            is_limiting: false,
+        }
+    }
+
+    /// The parameters of congestion control, if the circuit has it.
+    pub(crate) fn congestion_control(&self) -> Option<&VegasParameters> {
+        self.vegas.as_ref().map(Vegas::parameters)
+    }
+
+    /// Cells that may be queued now.
+    pub(crate) fn room(&self) -> usize {
+        let window = self.vegas.as_ref().map_or(self.fixed, Vegas::window);
+        window.saturating_sub(self.in_flight + self.queued) as usize
+    }
+
+    /// A cell waits for the link.
+    pub(crate) fn note_queued(&mut self) {
+        self.queued += 1;
+    }
+
+    /// A cell with this tag has left.
+    pub(crate) fn note_sent(&mut self, tag: &Tag, now: Instant) {
+        self.queued -= 1;
+        self.in_flight += 1;
+        if self.in_flight.is_multiple_of(self.increment) {
+            self.expected.push_back((*tag, now));
+        }
+    }
+
+    /// A SENDME has come. The circuit `is_blocked` while its link takes no cells.
+    pub(crate) fn acknowledge(
+        &mut self,
+        tag: &[u8],
+        is_blocked: bool,
+        now: Instant,
+    ) -> Result<(), CloseCause> {
+        let (expected, sent_at) = self.expected.pop_front().ok_or(CloseCause::Sendme)?;
+        if !bool::from(expected[..].ct_eq(tag)) {
+            return Err(CloseCause::Sendme);
+        }
+        if let Some(vegas) = &mut self.vegas {
+            vegas.acknowledge(&Signals {
+                round_trip: now.saturating_duration_since(sent_at),
+                used: if self.is_limiting { vegas.window() } else { self.in_flight },
+                is_blocked,
+            });
+        }
+        self.in_flight -= self.increment;
+        Ok(())
+    }
+
+    /// Free the room for the tags of a window that is no longer in use.
+    pub(crate) fn trim(&mut self) {
+        self.expected.shrink_to_fit();
+    }
+
+    /// A cell has come; whether a SENDME with its tag is due.
+    pub(crate) fn note_received(&mut self) -> bool {
+        self.received += 1;
+        let is_due = self.received == self.increment;
+        if is_due {
+            self.received = 0;
+        }
+        is_due
+    }
+}

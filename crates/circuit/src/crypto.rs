@@ -1,0 +1,37 @@
+//! The cryptography of relay cells, in batches (tor-spec, "Routing relay cells"; proposal 359).
+//!
+//! A circuit has one [`RelayLayer`] for each relay and one [`VirtualHop`] for the client. Both keep
+//! keys only: round keys and powers of hash keys are computed for each batch, on the stack. Nothing
+//! here allocates, locks, or lets a branch or an address depend on a key.
+
+mod backend;
+mod cgo;
+mod keccak;
+pub(crate) mod portable;
+mod relay_layer;
+mod sponge;
+#[cfg(test)]
+mod tests;
+mod tor1;
+mod virtual_hop;
+#[cfg(target_arch = "x86_64")]
+mod x86;
+
+pub use backend::Backend;
+pub use relay_layer::RelayLayer;
+pub use virtual_hop::{Run, VirtualHop, open, seal};
+
+/// What a SENDME quotes of the cell that it acknowledges: the start of the running digest.
+pub type Tag = [u8; 20];
+
+/// A block of AES, and an element of POLYVAL's field.
+type Block = [u8; BLOCK_BYTES];
+
+/// Bytes of a [`Block`].
+const BLOCK_BYTES: usize = 16;
+
+/// The `N` bytes from `at` on.
+#[inline(always)]
+fn bytes_at<const N: usize>(bytes: &[u8], at: usize) -> &[u8; N] {
+    bytes[at..].first_chunk().expect("offsets and lengths are constants that fit")
+}

@@ -1,0 +1,88 @@
+//! The choice of instructions, made once at run time.
+
+use super::cgo::UivKeys;
+use super::keccak::{self, States, Step};
+#[cfg(target_arch = "x86_64")]
+use super::x86::Extensions;
+use super::{Block, portable};
+use crate::cell::Cell;
+
+/// A set of instructions that this processor has. All back ends give the same bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct Backend(Kind);
+
+#[derive(Clone, Copy, Debug)]
+enum Kind {
+    Portable,
+    #[cfg(target_arch = "x86_64")]
+    X86(Extensions),
+}
+
+impl Backend {
+    /// The fastest one.
+    pub fn detect() -> Self {
+        Self::all().last().unwrap_or(Self(Kind::Portable))
+    }
+
+    /// All that this processor can run, from the portable one to the fastest.
+    pub fn available() -> Vec<Self> {
+        Self::all().collect()
+    }
+
+    /// A name for status and benchmarks.
+    pub fn name(&self) -> &'static str {
+        match self.0 {
+            Kind::Portable => "portable",
+            #[cfg(target_arch = "x86_64")]
+            Kind::X86(extensions) => extensions.name(),
+        }
+    }
+
+    /// Adds AES-CTR's key stream from byte `at` on to the bodies. The key has 16 or 32 bytes.
+    pub(super) fn aes_ctr<const KEY: usize>(self, key: &[u8; KEY], at: u64, cells: &mut [Cell]) {
+        const { assert!(KEY == 16 || KEY == 32) };
+        match self.0 {
+            _ if cells.is_empty() => {}
+            Kind::Portable => portable::aes_ctr(key, at, cells),
+            #[cfg(target_arch = "x86_64")]
+            Kind::X86(extensions) => extensions.aes_ctr(key, at, cells),
+        }
+    }
+
+    /// UIV+ decryption of each cell. `tweak` is T', which each cell replaces with its left part.
+    pub(super) fn uiv_decrypt(self, keys: &UivKeys, tweak: &mut Block, cells: &mut [Cell]) {
+        match self.0 {
+            _ if cells.is_empty() => {}
+            Kind::Portable => portable::uiv_decrypt(keys, tweak, cells),
+            #[cfg(target_arch = "x86_64")]
+            Kind::X86(extensions) => extensions.uiv_decrypt(keys, tweak, cells),
+        }
+    }
+
+    /// Absorbs a block into each state that is in use. The other states become garbage.
+    #[inline(always)]
+    pub(super) fn absorb(self, states: &mut States, step: &Step<'_>) {
+        match self.0 {
+            Kind::Portable => portable::absorb(states, step),
+            #[cfg(target_arch = "x86_64")]
+            Kind::X86(extensions) => extensions.absorb(states, step),
+        }
+    }
+
+    /// From this number of states on, [`Self::absorb`] takes no longer for more, and a slot may
+    /// start from the state of another.
+    pub(super) fn parallel_states_min(self) -> usize {
+        match self.0 {
+            Kind::Portable => keccak::SLOTS,
+            #[cfg(target_arch = "x86_64")]
+            Kind::X86(extensions) => extensions.parallel_states_min(),
+        }
+    }
+
+    fn all() -> impl Iterator<Item = Self> {
+        let kinds = [Kind::Portable].into_iter();
+        #[cfg(target_arch = "x86_64")]
+        let kinds = kinds.chain(Extensions::available().map(Kind::X86));
+        kinds.map(Self)
+    }
+}

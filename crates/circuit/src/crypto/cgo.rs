@@ -1,0 +1,86 @@
+//! One direction of a client's layer of Counter Galois Onion (proposal 359), with its names.
+//!
+//! ```text
+//!   body = left: 16 | right: 493
+//! ```
+//!
+//! A client decrypts in both directions. The tweak of a cell is the left part of the cell before it
+//! as that came in, so the cells of a batch do not wait for each other.
+
+use std::slice;
+
+use subtle::ConstantTimeEq;
+use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
+
+use super::{BLOCK_BYTES, Backend, Block, bytes_at, portable};
+use crate::cell::{BODY_AT, CELL_BYTES, Cell};
+
+/// Where a cell's left part begins.
+pub(super) const LEFT_AT: usize = BODY_AT;
+/// Where its right part begins.
+pub(super) const RIGHT_AT: usize = LEFT_AT + BLOCK_BYTES;
+/// Blocks of the PRF's output that go to the right part; new keys follow them.
+pub(super) const RIGHT_BLOCKS: usize = (CELL_BYTES - RIGHT_AT).div_ceil(BLOCK_BYTES);
+/// The bits of the PRF's first counter that are zero, so that counting never carries.
+pub(super) const COUNTER_BITS: u8 = 0x3f;
+/// Bytes of the keys and the nonce of one direction.
+pub(super) const SEED_BYTES: usize = 5 * BLOCK_BYTES;
+
+/// The keys of UIV+.
+#[derive(Zeroize)]
+pub(super) struct UivKeys {
+    /// AES, for the left part.
+    pub kb: Block,
+    /// POLYVAL, for the tweak and the right part.
+    pub ku: Block,
+    /// AES, for the PRF.
+    pub k: Block,
+    /// POLYVAL, for the PRF's first counter.
+    pub b: Block,
+}
+
+/// The state of one direction.
+#[derive(ZeroizeOnDrop)]
+pub(super) struct Cgo {
+    keys: UivKeys,
+    nonce: Block,
+    /// T'.
+    tweak: Block,
+}
+
+impl Cgo {
+    pub(super) fn new(seed: &[u8; SEED_BYTES]) -> Self {
+        let block = |index| *bytes_at(seed, index * BLOCK_BYTES);
+        let keys = UivKeys { kb: block(0), ku: block(1), k: block(2), b: block(3) };
+        Self { keys, nonce: block(4), tweak: [0; BLOCK_BYTES] }
+    }
+
+    pub(super) fn originate(&mut self, backend: Backend, cell: &mut Cell) {
+        cell[LEFT_AT..RIGHT_AT].copy_from_slice(&self.nonce);
+        self.pass(backend, slice::from_mut(cell));
+        self.update();
+    }
+
+    pub(super) fn pass(&mut self, backend: Backend, cells: &mut [Cell]) {
+        backend.uiv_decrypt(&self.keys, &mut self.tweak, cells);
+    }
+
+    pub(super) fn receive(&mut self, backend: Backend, cells: &mut [Cell]) -> Option<usize> {
+        self.pass(backend, cells);
+        let nonce = u128::from_ne_bytes(self.nonce);
+        let left = |cell: &Cell| u128::from_ne_bytes(*bytes_at(cell, LEFT_AT));
+        let index = cells.iter().position(|cell| left(cell).ct_eq(&nonce).into())?;
+        self.update();
+        Some(index)
+    }
+
+    /// New keys after a cell for or from this hop. In both directions the PRF's input is that
+    /// cell's left part as it came in, which is the tweak by now.
+    fn update(&mut self) {
+        let mut seed = Zeroizing::new([0; SEED_BYTES]);
+        portable::add_prf(&self.keys, &self.tweak, RIGHT_BLOCKS as u128, &mut *seed);
+        let tweak = self.tweak;
+        *self = Self::new(&seed);
+        self.tweak = tweak;
+    }
+}

@@ -1,0 +1,194 @@
+//! Keccak-f\[1600\] (FIPS 202, section 3, with its names), on one state or on four side by side.
+//!
+//! A *lane* is one of a state's 25 words; a *slot* is the place of one state among the four.
+
+use zeroize::Zeroize;
+
+/// Lanes of a state: lane (x, y) is at `x + 5 * y`.
+pub(super) const LANES: usize = 25;
+/// States that are permuted side by side.
+pub(super) const SLOTS: usize = 4;
+/// Bytes that SHA3-256 absorbs for one permutation.
+pub(super) const RATE_BYTES: usize = 136;
+
+/// Rounds of the permutation.
+const ROUNDS: usize = 24;
+
+/// What iota adds in each round: algorithms 5 and 6.
+const ROUND_CONSTANTS: [u64; ROUNDS] = {
+    let (mut constants, mut register, mut step) = ([0; ROUNDS], 1_u8, 0);
+    while step < 7 * ROUNDS {
+        constants[step / 7] |= ((register & 1) as u64) << ((1 << (step % 7)) - 1);
+        register = (register << 1) ^ ((register >> 7) * 0x71);
+        step += 1;
+    }
+    constants
+};
+
+/// How far rho rotates each lane: algorithm 2.
+const ROTATIONS: [u32; LANES] = {
+    let (mut rotations, mut x, mut y, mut t) = ([0; LANES], 1, 0, 0);
+    while t < 24 {
+        rotations[x + 5 * y] = (t + 1) * (t + 2) / 2 % u64::BITS;
+        (x, y, t) = (y, (2 * x + 3 * y) % 5, t + 1);
+    }
+    rotations
+};
+
+/// Four states, by lane and then by slot, so that a lane of all four is one vector.
+#[derive(Default)]
+#[repr(align(32))]
+pub(super) struct States(pub [[u64; SLOTS]; LANES]);
+
+/// The input of one permutation of [`States`].
+pub(super) struct Step<'a> {
+    /// For each slot, the slot whose state it starts from. A source is its own source.
+    pub sources: [u8; SLOTS],
+    /// One bit for each slot that is in use.
+    pub used: u8,
+    /// What each of those absorbs.
+    pub blocks: [&'a [u8; RATE_BYTES]; SLOTS],
+}
+
+/// Operations on a lane of one state or of several.
+pub(super) trait Lanes: Copy {
+    type Lane: Copy;
+
+    fn splat(self, word: u64) -> Self::Lane;
+    fn xor(self, a: Self::Lane, b: Self::Lane) -> Self::Lane;
+    fn xor3(self, a: Self::Lane, b: Self::Lane, c: Self::Lane) -> Self::Lane;
+    /// `a ^ (!b & c)`.
+    fn chi(self, a: Self::Lane, b: Self::Lane, c: Self::Lane) -> Self::Lane;
+    fn rotate(self, a: Self::Lane, bits: u32) -> Self::Lane;
+}
+
+/// One state in general registers.
+#[derive(Clone, Copy)]
+struct Scalar;
+
+impl Step<'_> {
+    /// Every slot starts from its own state.
+    pub(super) const OWN_SOURCES: [u8; SLOTS] = [0, 1, 2, 3];
+}
+
+impl Drop for States {
+    fn drop(&mut self) {
+        self.0.zeroize();
+    }
+}
+
+impl Lanes for Scalar {
+    type Lane = u64;
+
+    #[inline(always)]
+    fn splat(self, word: u64) -> u64 {
+        word
+    }
+
+    #[inline(always)]
+    fn xor(self, a: u64, b: u64) -> u64 {
+        a ^ b
+    }
+
+    #[inline(always)]
+    fn xor3(self, a: u64, b: u64, c: u64) -> u64 {
+        a ^ (b ^ c)
+    }
+
+    #[inline(always)]
+    fn chi(self, a: u64, b: u64, c: u64) -> u64 {
+        a ^ (!b & c)
+    }
+
+    #[inline(always)]
+    fn rotate(self, a: u64, bits: u32) -> u64 {
+        a.rotate_left(bits)
+    }
+}
+
+/// Does a step for one slot after the other. No slot may start from the state of another.
+#[inline(always)]
+pub(super) fn absorb_each(states: &mut States, step: &Step<'_>) {
+    debug_assert_eq!(step.sources, Step::OWN_SOURCES);
+    for (slot, block) in step.blocks.iter().enumerate() {
+        if step.used & 1 << slot == 0 {
+            continue;
+        }
+        let mut state = [0; LANES];
+        for (lane, lanes) in state.iter_mut().zip(&states.0) {
+            *lane = lanes[slot];
+        }
+        add_block(&mut state, block);
+        permute(Scalar, &mut state);
+        for (lane, lanes) in state.into_iter().zip(&mut states.0) {
+            lanes[slot] = lane;
+        }
+    }
+}
+
+/// Adds a block to the first lanes of a state.
+#[inline(always)]
+pub(super) fn add_block(state: &mut [u64; LANES], block: &[u8; RATE_BYTES]) {
+    for (lane, bytes) in state.iter_mut().zip(block.as_chunks().0) {
+        *lane ^= u64::from_le_bytes(*bytes);
+    }
+}
+
+/// Keccak-f\[1600\].
+#[inline(always)]
+pub(super) fn permute<L: Lanes>(lanes: L, state: &mut [L::Lane; LANES]) {
+    for [first, second] in ROUND_CONSTANTS.as_chunks().0 {
+        let between = round(lanes, state, *first);
+        *state = round(lanes, &between, *second);
+    }
+}
+
+/// Runs the body for 0 to 4, in five copies: the compiler does not unroll such loops by itself, and
+/// lanes stay in registers only if their indices are constants.
+macro_rules! five_times {
+    ($index:ident, $body:block) => {
+        five_times!($index, $body, 0 1 2 3 4)
+    };
+    ($index:ident, $body:block, $($value:literal)+) => {
+        $({
+            let $index: usize = $value;
+            $body
+        })+
+    };
+}
+
+#[inline(always)]
+fn round<L: Lanes>(lanes: L, a: &[L::Lane; LANES], constant: u64) -> [L::Lane; LANES] {
+    let (mut c, mut d) = ([a[0]; 5], [a[0]; 5]);
+    five_times!(x, { c[x] = lanes.xor3(a[x], a[x + 5], a[x + 10]) });
+    five_times!(x, { c[x] = lanes.xor3(c[x], a[x + 15], a[x + 20]) });
+    five_times!(x, { d[x] = lanes.xor(c[(x + 4) % 5], lanes.rotate(c[(x + 1) % 5], 1)) });
+    let mut next = *a;
+    // Rotations take two cycles: those of a row begin before chi of the row before it.
+    let mut rows = [rotated_row(lanes, a, &d, 0); 5];
+    five_times!(y, {
+        if let Some(ahead) = rows.get_mut(y + 1) {
+            *ahead = rotated_row(lanes, a, &d, y + 1);
+        }
+        let row = rows[y];
+        five_times!(x, { next[x + 5 * y] = lanes.chi(row[x], row[(x + 1) % 5], row[(x + 2) % 5]) });
+    });
+    next[0] = lanes.xor(next[0], lanes.splat(constant));
+    next
+}
+
+/// Row `y` after theta, which adds `d`, rho and pi.
+#[inline(always)]
+fn rotated_row<L: Lanes>(
+    lanes: L,
+    a: &[L::Lane; LANES],
+    d: &[L::Lane; 5],
+    y: usize,
+) -> [L::Lane; 5] {
+    let mut row = *d;
+    // What comes to (x, y) was at (x + 3y, x).
+    let column = |x| (x + 3 * y) % 5;
+    five_times!(x, { row[x] = lanes.xor(a[column(x) + 5 * x], d[column(x)]) });
+    five_times!(x, { row[x] = lanes.rotate(row[x], ROTATIONS[column(x) + 5 * x]) });
+    row
+}

@@ -1,0 +1,102 @@
+//! The ciphers by the libraries `aes` and `polyval`: for every processor, and for rare operations.
+
+use aes::cipher::consts::U16;
+use aes::cipher::{Array, BlockCipherDecrypt, BlockCipherEncrypt, KeyInit};
+use aes::{Aes128Dec, Aes128Enc, Aes256Enc};
+use polyval::Polyval;
+use polyval::universal_hash::UniversalHash;
+
+use super::cgo::{COUNTER_BITS, LEFT_AT, RIGHT_AT, UivKeys};
+use super::keccak::{States, Step, absorb_each};
+use super::{BLOCK_BYTES, Block, bytes_at};
+use crate::cell::{BODY_AT, BODY_BYTES, COMMAND_AT, Cell};
+
+/// Blocks that a body can touch, if it begins anywhere in the first one.
+const BLOCKS_MAX: usize = (BODY_BYTES + BLOCK_BYTES - 1).div_ceil(BLOCK_BYTES);
+
+/// Adds AES-CTR's key stream from byte `at` on to the bodies. The key has 16 or 32 bytes.
+pub(super) fn aes_ctr<const KEY: usize>(key: &[u8; KEY], at: u64, cells: &mut [Cell]) {
+    if KEY == 16 {
+        add_to_bodies(&Aes128Enc::new(bytes_at::<16>(key, 0).into()), at, cells);
+    } else {
+        add_to_bodies(&Aes256Enc::new(bytes_at::<32>(key, 0).into()), at, cells);
+    }
+}
+
+/// AES-256-CTR from counter 0, over a message that is no longer than a body.
+pub(crate) fn aes256_ctr(key: &[u8; 32], message: &mut [u8]) {
+    add_key_stream(&Aes256Enc::new(key.into()), 0, 0, message);
+}
+
+/// UIV+ decryption of each cell. `tweak` is T', which each cell replaces with its left part.
+pub(super) fn uiv_decrypt(keys: &UivKeys, tweak: &mut Block, cells: &mut [Cell]) {
+    let (left_cipher, right_cipher) =
+        (Aes128Dec::new((&keys.kb).into()), Aes128Enc::new((&keys.k).into()));
+    let (tweak_hash, counter_hash) =
+        (Polyval::new((&keys.ku).into()), Polyval::new((&keys.b).into()));
+    for cell in cells {
+        let left: Block = *bytes_at(cell, LEFT_AT);
+        let counter = first_counter(counter_hash.clone(), &left);
+        add_key_stream(&right_cipher, counter, 0, &mut cell[RIGHT_AT..]);
+
+        // The hash takes the command directly before the right part.
+        cell[RIGHT_AT - 1] = cell[COMMAND_AT];
+        let mut hash = tweak_hash.clone();
+        hash.update(&[(*tweak).into()]);
+        hash.update_padded(&cell[RIGHT_AT - 1..]);
+        let mask = hash.finalize();
+
+        let mut block = Array::from(left);
+        add(&mut block, &mask);
+        left_cipher.decrypt_block(&mut block);
+        add(&mut block, &mask);
+        cell[LEFT_AT..RIGHT_AT].copy_from_slice(&block);
+        *tweak = left;
+    }
+}
+
+/// Adds the output of CGO's PRF for `input`, from block `skip` on, to `bytes`.
+pub(super) fn add_prf(keys: &UivKeys, input: &Block, skip: u128, bytes: &mut [u8]) {
+    let counter = first_counter(Polyval::new((&keys.b).into()), input) + skip;
+    add_key_stream(&Aes128Enc::new((&keys.k).into()), counter, 0, bytes);
+}
+
+/// A step of Keccak in general registers.
+#[inline(never)]
+pub(super) fn absorb(states: &mut States, step: &Step<'_>) {
+    absorb_each(states, step);
+}
+
+fn first_counter(mut hash: Polyval, input: &Block) -> u128 {
+    hash.update(&[(*input).into()]);
+    u128::from_be_bytes(hash.finalize().into()) & !u128::from(COUNTER_BITS)
+}
+
+fn add_to_bodies(cipher: &impl BlockCipherEncrypt<BlockSize = U16>, at: u64, cells: &mut [Cell]) {
+    for (cell, at) in cells.iter_mut().zip((at..).step_by(BODY_BYTES)) {
+        let (counter, skip) = (at / BLOCK_BYTES as u64, at as usize % BLOCK_BYTES);
+        add_key_stream(cipher, counter.into(), skip, &mut cell[BODY_AT..]);
+    }
+}
+
+/// Adds the key stream that begins `skip` bytes into the block of `counter`.
+fn add_key_stream(
+    cipher: &impl BlockCipherEncrypt<BlockSize = U16>,
+    counter: u128,
+    skip: usize,
+    bytes: &mut [u8],
+) {
+    let mut blocks = [Array::default(); BLOCKS_MAX];
+    let blocks = &mut blocks[..(skip + bytes.len()).div_ceil(BLOCK_BYTES)];
+    for (block, index) in blocks.iter_mut().zip(0..) {
+        *block = counter.wrapping_add(index).to_be_bytes().into();
+    }
+    cipher.encrypt_blocks(blocks);
+    add(bytes, &Array::slice_as_flattened(blocks)[skip..]);
+}
+
+fn add(bytes: &mut [u8], other: &[u8]) {
+    for (byte, other) in bytes.iter_mut().zip(other) {
+        *byte ^= other;
+    }
+}

@@ -1,0 +1,148 @@
+//! The back ends for x86-64: one text of each cipher, compiled for three widths of vector.
+//!
+//! [`Avx2`], [`Vaes`] and [`Avx512`] are proofs: a value exists only after the processor was asked
+//! for the instructions that the type names. The methods of these types are therefore safe, and so
+//! is all code that is written with them. That code is `#[inline(always)]` and has no closure
+//! around a vector operation, so that the compiler emits it within the functions of this file, for
+//! which the instructions are enabled.
+
+mod aes;
+mod ctr;
+mod keccak;
+mod polyval;
+mod uiv;
+mod vectors;
+
+use std::is_x86_feature_detected;
+
+use self::polyval::MESSAGE_BLOCKS;
+use self::vectors::Vectors;
+use super::Block;
+use super::cgo::UivKeys;
+use super::keccak::{States, Step, absorb_each};
+use crate::cell::Cell;
+
+/// The vector extensions that a back end uses.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Extensions {
+    Avx2(Avx2),
+    Vaes(Vaes),
+    Avx512(Avx512),
+}
+
+/// Defines the proof of some instructions, and the functions that are compiled with them.
+macro_rules! proof {
+    ($(#[$doc:meta])* $name:ident: $($feature:tt),+) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug)]
+        pub(super) struct $name(());
+
+        impl $name {
+            fn detect() -> Option<Self> {
+                ($(is_x86_feature_detected!($feature))&&+).then_some(Self(()))
+            }
+
+            fn aes_ctr<const KEY: usize>(self, key: &[u8; KEY], at: u64, cells: &mut [Cell]) {
+                $(#[target_feature(enable = $feature)])+
+                fn run<const KEY: usize>(v: $name, key: &[u8; KEY], at: u64, cells: &mut [Cell]) {
+                    ctr::apply(v, key, at, cells);
+                }
+                // SAFETY: `detect` made `self`, and it found each feature that `run` enables.
+                unsafe { run(self, key, at, cells) }
+            }
+
+            fn uiv_decrypt(self, keys: &UivKeys, tweak: &mut Block, cells: &mut [Cell]) {
+                $(#[target_feature(enable = $feature)])+
+                fn run(v: $name, keys: &UivKeys, tweak: &mut Block, cells: &mut [Cell]) {
+                    uiv::decrypt::<_, { MESSAGE_BLOCKS / $name::BLOCKS }>(v, keys, tweak, cells);
+                }
+                // SAFETY: `detect` made `self`, and it found each feature that `run` enables.
+                unsafe { run(self, keys, tweak, cells) }
+            }
+        }
+    };
+}
+
+proof! {
+    /// AES and carry-less multiplication on 128 bits: from Haswell and Zen 1 on.
+    Avx2: "avx2", "bmi1", "bmi2", "aes", "pclmulqdq"
+}
+proof! {
+    /// Both on 256 bits: from Alder Lake and Zen 3 on.
+    Vaes: "avx2", "bmi1", "bmi2", "aes", "pclmulqdq", "vaes", "vpclmulqdq"
+}
+proof! {
+    /// Both on 512 bits, with rotations and ternary logic: from Ice Lake and Zen 4 on.
+    Avx512: "avx2", "bmi1", "bmi2", "aes", "pclmulqdq", "vaes", "vpclmulqdq", "avx512f",
+        "avx512vl", "avx512bw"
+}
+
+impl Extensions {
+    /// Those that this processor has, the fastest last.
+    pub(super) fn available() -> impl Iterator<Item = Self> {
+        let avx2 = Avx2::detect().map(Self::Avx2);
+        [avx2, Vaes::detect().map(Self::Vaes), Avx512::detect().map(Self::Avx512)]
+            .into_iter()
+            .flatten()
+    }
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Avx2(_) => "avx2",
+            Self::Vaes(_) => "avx2-vaes",
+            Self::Avx512(_) => "avx512",
+        }
+    }
+
+    pub(super) fn aes_ctr<const KEY: usize>(self, key: &[u8; KEY], at: u64, cells: &mut [Cell]) {
+        match self {
+            Self::Avx2(proof) => proof.aes_ctr(key, at, cells),
+            Self::Vaes(proof) => proof.aes_ctr(key, at, cells),
+            Self::Avx512(proof) => proof.aes_ctr(key, at, cells),
+        }
+    }
+
+    pub(super) fn uiv_decrypt(self, keys: &UivKeys, tweak: &mut Block, cells: &mut [Cell]) {
+        match self {
+            Self::Avx2(proof) => proof.uiv_decrypt(keys, tweak, cells),
+            Self::Vaes(proof) => proof.uiv_decrypt(keys, tweak, cells),
+            Self::Avx512(proof) => proof.uiv_decrypt(keys, tweak, cells),
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn absorb(self, states: &mut States, step: &Step<'_>) {
+        match self {
+            Self::Avx512(proof) => {
+                // SAFETY: `proof` stands for AVX-512F and AVX-512VL.
+                unsafe { absorb_avx512(proof, states, step) }
+            }
+            _ if step.used.is_power_of_two() => {
+                // SAFETY: each variant holds a proof that stands for BMI1 and BMI2.
+                unsafe { absorb_bmi(states, step) }
+            }
+            // SAFETY: each variant holds a proof that stands for all features of `Avx2`.
+            _ => unsafe { absorb_avx2(Avx2(()), states, step) },
+        }
+    }
+
+    /// Without a rotation of vectors, general registers are faster for one state.
+    pub(super) fn parallel_states_min(self) -> usize {
+        if matches!(self, Self::Avx512(_)) { 1 } else { 2 }
+    }
+}
+
+#[target_feature(enable = "bmi1,bmi2")]
+fn absorb_bmi(states: &mut States, step: &Step<'_>) {
+    absorb_each(states, step);
+}
+
+#[target_feature(enable = "avx2")]
+fn absorb_avx2(proof: Avx2, states: &mut States, step: &Step<'_>) {
+    keccak::absorb(proof, states, step);
+}
+
+#[target_feature(enable = "avx512f,avx512vl")]
+fn absorb_avx512(proof: Avx512, states: &mut States, step: &Step<'_>) {
+    keccak::absorb(proof, states, step);
+}

@@ -1,0 +1,96 @@
+//! AES (FIPS 197) on vectors, with the same key for each block.
+
+use super::vectors::Vectors;
+use crate::crypto::{BLOCK_BYTES, Block, bytes_at};
+
+/// Vectors that are encrypted side by side: two units with a latency of four cycles.
+pub(super) const PARALLEL: usize = 8;
+
+/// Round keys of AES-256.
+const ROUND_KEYS_MAX: usize = 15;
+
+/// Shuffles that put a round key's last word into all four, with RotWord and without.
+const LAST_WORD_ROTATED: Block = [13, 14, 15, 12, 13, 14, 15, 12, 13, 14, 15, 12, 13, 14, 15, 12];
+const LAST_WORD: Block = [12, 13, 14, 15, 12, 13, 14, 15, 12, 13, 14, 15, 12, 13, 14, 15];
+/// Shuffles that move the words up by one place and by two.
+const UP_ONE_WORD: Block = [128, 128, 128, 128, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11];
+const UP_TWO_WORDS: Block = [128, 128, 128, 128, 128, 128, 128, 128, 0, 1, 2, 3, 4, 5, 6, 7];
+
+/// Rcon, in each word.
+const ROUND_CONSTANTS: [Block; 10] = {
+    let (mut constants, mut power, mut index) = ([[0; BLOCK_BYTES]; 10], 1_u8, 0);
+    while index < constants.len() {
+        constants[index] = (power as u128 * (u128::MAX / u32::MAX as u128)).to_le_bytes();
+        (power, index) = ((power << 1) ^ ((power >> 7) * 0x1b), index + 1);
+    }
+    constants
+};
+
+/// The round keys for encryption with a key of `KEY` bytes.
+pub(super) struct Encryptor<V: Vectors, const KEY: usize>([V::Vector; ROUND_KEYS_MAX]);
+
+/// The round keys of AES-128's equivalent inverse cipher.
+pub(super) struct Decryptor<V: Vectors>([V::Vector; 11]);
+
+impl<V: Vectors, const KEY: usize> Encryptor<V, KEY> {
+    const ROUNDS: usize = KEY / 4 + 6;
+
+    /// KeyExpansion, four words at a time.
+    #[inline(always)]
+    pub(super) fn new(v: V, key: &[u8; KEY]) -> Self {
+        let key_blocks = KEY / BLOCK_BYTES;
+        let mut keys = [v.splat(bytes_at(key, KEY - BLOCK_BYTES)); ROUND_KEYS_MAX];
+        keys[0] = v.splat(bytes_at(key, 0));
+        for round in key_blocks..Self::ROUNDS + 1 {
+            let (word, constant) = match round % key_blocks {
+                0 => (&LAST_WORD_ROTATED, &ROUND_CONSTANTS[round / key_blocks - 1]),
+                _ => (&LAST_WORD, &[0; BLOCK_BYTES]),
+            };
+            // With four equal columns ShiftRows does nothing, and the last round is SubWord.
+            let word = v.encrypt_last(v.shuffle(keys[round - 1], v.splat(word)), v.splat(constant));
+            let mut sums = keys[round - key_blocks];
+            sums = v.xor(sums, v.shuffle(sums, v.splat(&UP_ONE_WORD)));
+            sums = v.xor(sums, v.shuffle(sums, v.splat(&UP_TWO_WORDS)));
+            keys[round] = v.xor(sums, word);
+        }
+        Self(keys)
+    }
+
+    #[inline(always)]
+    pub(super) fn encrypt<const N: usize>(&self, v: V, vectors: &mut [V::Vector; N]) {
+        for vector in &mut *vectors {
+            *vector = v.xor(*vector, self.0[0]);
+        }
+        for key in &self.0[1..Self::ROUNDS] {
+            for vector in &mut *vectors {
+                *vector = v.encrypt_round(*vector, *key);
+            }
+        }
+        for vector in vectors {
+            *vector = v.encrypt_last(*vector, self.0[Self::ROUNDS]);
+        }
+    }
+}
+
+impl<V: Vectors> Decryptor<V> {
+    #[inline(always)]
+    pub(super) fn new(v: V, key: &Block) -> Self {
+        let zero = v.splat(&[0; BLOCK_BYTES]);
+        let mut keys = [zero; 11];
+        keys.copy_from_slice(&Encryptor::new(v, key).0[..11]);
+        for key in &mut keys[1..10] {
+            // The two rounds cancel, but for InvMixColumns.
+            *key = v.decrypt_round(v.encrypt_last(*key, zero), zero);
+        }
+        Self(keys)
+    }
+
+    #[inline(always)]
+    pub(super) fn decrypt(&self, v: V, vector: V::Vector) -> V::Vector {
+        let mut vector = v.xor(vector, self.0[10]);
+        for key in self.0[1..10].iter().rev() {
+            vector = v.decrypt_round(vector, *key);
+        }
+        v.decrypt_last(vector, self.0[0])
+    }
+}

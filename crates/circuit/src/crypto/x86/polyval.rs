@@ -1,0 +1,102 @@
+//! POLYVAL (RFC 8452, section 3) on vectors. A product here is the RFC's `dot`: `a * b * x^-128`.
+
+use super::vectors::Vectors;
+use crate::crypto::{BLOCK_BYTES, Block};
+
+/// Blocks of the message that CGO hashes for each cell.
+pub(super) const MESSAGE_BLOCKS: usize = 32;
+
+/// The terms of the field's polynomial from x^64 to x^127, in the low half.
+const POLYNOMIAL: Block = (1_u128 << 63 | 1 << 62 | 1 << 57).to_le_bytes();
+
+/// For bit 0 and bit 1: the blocks of the widest vector whose distance from its end has that bit.
+const DISTANCE_BITS: [[Block; 4]; 2] = {
+    let (set, clear) = ([0xff; BLOCK_BYTES], [0; BLOCK_BYTES]);
+    [[set, clear, set, clear], [set, set, clear, clear]]
+};
+
+/// A factor, and the sum of its halves for Karatsuba's multiplication.
+#[derive(Clone, Copy)]
+pub(super) struct Factor<V: Vectors> {
+    value: V::Vector,
+    halves: V::Vector,
+}
+
+/// A sum of products that is not reduced yet.
+pub(super) struct Products<V: Vectors> {
+    low: V::Vector,
+    middle: V::Vector,
+    high: V::Vector,
+}
+
+impl<V: Vectors> Factor<V> {
+    #[inline(always)]
+    pub(super) fn new(v: V, value: V::Vector) -> Self {
+        Self { value, halves: v.xor(value, v.swap_halves(value)) }
+    }
+
+    #[inline(always)]
+    pub(super) fn times(self, v: V, other: V::Vector) -> V::Vector {
+        Products::of(v, self, other).reduce(v)
+    }
+
+    #[inline(always)]
+    fn square(self, v: V) -> Self {
+        let low = v.multiply::<0x00>(self.value, self.value);
+        let high = v.multiply::<0x11>(self.value, self.value);
+        Self::new(v, Products::<V> { low, middle: v.xor(low, high), high }.reduce(v))
+    }
+}
+
+impl<V: Vectors> Products<V> {
+    #[inline(always)]
+    pub(super) fn of(v: V, a: Factor<V>, b: V::Vector) -> Self {
+        Self {
+            low: v.multiply::<0x00>(a.value, b),
+            middle: v.multiply::<0x00>(a.halves, Factor::new(v, b).halves),
+            high: v.multiply::<0x11>(a.value, b),
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn add(&mut self, v: V, a: Factor<V>, b: V::Vector) {
+        let other = Self::of(v, a, b);
+        self.low = v.xor(self.low, other.low);
+        self.middle = v.xor(self.middle, other.middle);
+        self.high = v.xor(self.high, other.high);
+    }
+
+    /// Montgomery's reduction: twice, a multiple of the polynomial clears the lowest 64 bits.
+    #[inline(always)]
+    pub(super) fn reduce(self, v: V) -> V::Vector {
+        let middle = v.xor(self.middle, v.xor(self.low, self.high));
+        let mut sum = self.low;
+        for next in [middle, self.high] {
+            let multiple = v.multiply::<0x00>(sum, v.splat(&POLYNOMIAL));
+            sum = v.xor(v.xor(next, v.swap_halves(sum)), multiple);
+        }
+        sum
+    }
+}
+
+/// The factors of a message's `N` vectors, from its end on: the last block has `key`, the one
+/// before it `key` squared, and so on. `N` is a power of two.
+#[inline(always)]
+pub(super) fn powers<V: Vectors, const N: usize>(v: V, key: &Block) -> [Factor<V>; N] {
+    let mut last = v.splat(key);
+    let mut step = Factor::new(v, last);
+    for mask in &DISTANCE_BITS[..V::BLOCKS.ilog2() as usize] {
+        let mask = v.load(mask[4 - V::BLOCKS..].as_flattened());
+        last = v.xor(last, v.and(mask, v.xor(last, step.times(v, last))));
+        step = step.square(v);
+    }
+    let mut powers = [Factor::new(v, last); N];
+    for doubling in 0..N.ilog2() {
+        let known = 1 << doubling;
+        for index in 0..known {
+            powers[known + index] = Factor::new(v, step.times(v, powers[index].value));
+        }
+        step = step.square(v);
+    }
+    powers
+}

@@ -1,0 +1,129 @@
+//! UIV+ decryption (proposal 359) of a batch of cells.
+//!
+//! What a cell needs one block of, its first counter and its left part, is computed for several
+//! cells in one vector. The hash of a cell runs beside the key stream of a later one: it reads at
+//! other offsets than the key stream wrote, and such a load would wait for recent stores.
+
+use super::aes::{Decryptor, Encryptor, PARALLEL};
+use super::polyval::{Factor, MESSAGE_BLOCKS, Products, powers};
+use super::vectors::Vectors;
+use crate::cell::{CELL_BYTES, COMMAND_AT, Cell};
+use crate::crypto::cgo::{COUNTER_BITS, LEFT_AT, RIGHT_AT, UivKeys};
+use crate::crypto::{BLOCK_BYTES, Block, bytes_at};
+
+/// Cells whose single blocks are computed together; a multiple of every vector's blocks.
+const GROUP_CELLS: usize = 32;
+/// How many cells the hash is behind the key stream.
+const HASH_LAG: usize = 1;
+
+/// Where the hashed message would begin in a cell: `tweak | command | right part | two zeros`.
+const MESSAGE_AT: usize = RIGHT_AT - 1 - BLOCK_BYTES;
+const _: () = assert!(MESSAGE_AT + MESSAGE_BLOCKS * BLOCK_BYTES == CELL_BYTES + 2);
+
+/// The bits of a first counter that come from the hash.
+const FIRST_COUNTER: Block = (!(COUNTER_BITS as u128)).to_be_bytes();
+
+/// What the blocks of a cell add to its first counter.
+static COUNTS: [Block; MESSAGE_BLOCKS] = {
+    let (mut counts, mut index) = ([[0; BLOCK_BYTES]; MESSAGE_BLOCKS], 0);
+    while index < MESSAGE_BLOCKS {
+        counts[index] = (index as u128).to_be_bytes();
+        index += 1;
+    }
+    counts
+};
+
+/// `VECTORS` is the number of vectors of a message.
+#[inline(always)]
+pub(super) fn decrypt<V: Vectors, const VECTORS: usize>(
+    v: V,
+    keys: &UivKeys,
+    tweak: &mut Block,
+    cells: &mut [Cell],
+) {
+    const { assert!(VECTORS * V::BLOCKS == MESSAGE_BLOCKS) };
+    let (right_cipher, left_cipher) = (Encryptor::new(v, &keys.k), Decryptor::new(v, &keys.kb));
+    let counter_key = Factor::new(v, v.splat(&keys.b));
+    let powers = powers::<V, VECTORS>(v, &keys.ku);
+
+    // A block of `blocks` is a cell's first counter, then its hash, then its new left part.
+    let (mut lefts, mut blocks) = ([[0; _]; GROUP_CELLS], [[0; _]; GROUP_CELLS]);
+    for cells in cells.chunks_mut(GROUP_CELLS) {
+        let vectors = cells.len().div_ceil(V::BLOCKS);
+        for (left, cell) in lefts.iter_mut().zip(&*cells) {
+            *left = *bytes_at(cell, LEFT_AT);
+        }
+        for at in (0..vectors).map(|index| index * V::BYTES) {
+            let hashes = counter_key.times(v, v.load(&lefts.as_flattened()[at..]));
+            v.store(&mut blocks.as_flattened_mut()[at..], v.and(hashes, v.splat(&FIRST_COUNTER)));
+        }
+        for index in 0..cells.len() + HASH_LAG {
+            if let Some(cell) = cells.get_mut(index) {
+                // The left part is saved, so the message can be made in place.
+                cell[RIGHT_AT - 1] = cell[COMMAND_AT];
+                add_key_stream(v, &right_cipher, &blocks[index], cell);
+            }
+            if let Some(index) = index.checked_sub(HASH_LAG) {
+                blocks[index] = hash(v, &powers, tweak, &cells[index]);
+                *tweak = lefts[index];
+            }
+        }
+        for at in (0..vectors).map(|index| index * V::BYTES) {
+            let bytes = &mut blocks.as_flattened_mut()[at..];
+            let (masks, lefts) = (v.load(bytes), v.load(&lefts.as_flattened()[at..]));
+            v.store(bytes, v.xor(masks, left_cipher.decrypt(v, v.xor(masks, lefts))));
+        }
+        for (cell, left) in cells.iter_mut().zip(&blocks) {
+            cell[LEFT_AT..RIGHT_AT].copy_from_slice(left);
+        }
+    }
+}
+
+#[inline(always)]
+fn add_key_stream<V: Vectors>(v: V, cipher: &Encryptor<V, 16>, counter: &Block, cell: &mut Cell) {
+    let (counter, group_bytes) = (v.splat(counter), PARALLEL * V::BYTES);
+    let last_at = MESSAGE_BLOCKS * BLOCK_BYTES - group_bytes;
+    for at in (0..last_at / group_bytes).map(|group| group * group_bytes) {
+        add_group(v, cipher, counter, at, &mut cell[RIGHT_AT + at..][..group_bytes]);
+    }
+    add_group(v, cipher, counter, last_at, &mut cell[RIGHT_AT + last_at..]);
+}
+
+/// Adds [`PARALLEL`] vectors of the key stream from its byte `at` on, as far as `bytes` reaches.
+#[inline(always)]
+fn add_group<V: Vectors>(
+    v: V,
+    cipher: &Encryptor<V, 16>,
+    counter: V::Vector,
+    at: usize,
+    bytes: &mut [u8],
+) {
+    let mut stream = [counter; PARALLEL];
+    for (index, vector) in stream.iter_mut().enumerate() {
+        *vector = v.xor(counter, v.load(&COUNTS.as_flattened()[at + index * V::BYTES..]));
+    }
+    cipher.encrypt(v, &mut stream);
+    let whole = bytes.len() / V::BYTES;
+    for (index, vector) in stream[..whole].iter().enumerate() {
+        let bytes = &mut bytes[index * V::BYTES..];
+        v.store(bytes, v.xor(v.load(bytes), *vector));
+    }
+    if let Some(vector) = stream.get(whole) {
+        v.add_to_short(&mut bytes[whole * V::BYTES..], *vector);
+    }
+}
+
+/// POLYVAL of the message, for a cell that has its command directly before its right part.
+#[inline(always)]
+fn hash<V: Vectors>(v: V, powers: &[Factor<V>], tweak: &Block, cell: &Cell) -> Block {
+    const FIRST_BLOCK: [Block; 4] = [[0xff; _], [0; _], [0; _], [0; _]];
+    let last = MESSAGE_BLOCKS / V::BLOCKS - 1;
+    let first = v.load(&cell[MESSAGE_AT..]);
+    let change = v.and(v.xor(first, v.splat(tweak)), v.load(FIRST_BLOCK.as_flattened()));
+    let mut sum = Products::of(v, powers[last], v.xor(first, change));
+    for index in 1..last {
+        sum.add(v, powers[last - index], v.load(&cell[MESSAGE_AT + index * V::BYTES..]));
+    }
+    sum.add(v, powers[0], v.load_end(cell));
+    v.sum(sum.reduce(v))
+}

@@ -1,0 +1,186 @@
+//! Building a circuit (tor-spec, "Creating circuits"), and joining it with a client's (rend-spec,
+//! "The rendezvous protocol").
+
+use std::time::Instant;
+
+use rand::RngExt as _;
+
+use super::Engine;
+use crate::cell::{self, BODY_AT, COMMAND_AT, Cell};
+use crate::circuit::{Circuit, Client};
+use crate::congestion::Window;
+use crate::crypto::VirtualHop;
+use crate::event::{CircuitKey, CloseCause, Event, LinkKey};
+use crate::handshake::{Handshake, HandshakeError, HandshakeKind, RelayKeys};
+use crate::message::{self, Message, command};
+use crate::parameters::Parameters;
+
+/// The side that has opened a link uses the IDs with the high bit.
+const IDS: std::ops::RangeInclusive<u32> = 0x8000_0000..=u32::MAX;
+
+/// A relay that a circuit shall lead through.
+#[derive(Clone)]
+pub struct Hop {
+    /// Its keys.
+    pub keys: RelayKeys,
+    /// The handshake with it.
+    pub handshake: HandshakeKind,
+    /// Its link specifiers as an EXTEND2 has them, with their number first.
+    pub link_specifiers: Vec<u8>,
+    /// The consensus's `cc_sendme_inc`.
+    pub sendme_inc: u8,
+}
+
+/// A client that waits at the last relay of a circuit.
+pub struct Rendezvous<'a> {
+    /// Its cookie.
+    pub cookie: &'a [u8; 20],
+    /// Our half of its handshake.
+    pub answer: &'a [u8; 64],
+    /// The keys of the virtual hop.
+    pub keys: &'a [u8; 128],
+    /// The hop's flow control.
+    pub parameters: Parameters,
+    /// Streams that it may have at a time.
+    pub streams_max: u32,
+}
+
+/// Why nothing was sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BuildError {
+    /// The link or the circuit has closed.
+    #[error("the link or the circuit has closed")]
+    Closed,
+    /// The circuit waits for a relay, or has a client.
+    #[error("the circuit waits for a relay, or has a client")]
+    Busy,
+    /// The link specifiers leave no room for the handshake.
+    #[error("the link specifiers do not fit into a cell")]
+    TooLong,
+    /// The relay's key is of no use.
+    #[error(transparent)]
+    Handshake(#[from] HandshakeError),
+}
+
+impl Engine {
+    /// Begin a circuit with the relay of a link. [`Event::Extended`] or [`Event::Closed`] follows.
+    ///
+    /// # Errors
+    /// [`BuildError`].
+    pub fn create(&mut self, link: LinkKey, hop: &Hop) -> Result<CircuitKey, BuildError> {
+        let state = self.links.get_mut(link.0).ok_or(BuildError::Closed)?;
+        let mut request = Vec::new();
+        let handshake = Handshake::begin(hop.handshake, &hop.keys, &mut self.rng, &mut request)?;
+        let mut id = self.rng.random_range(IDS);
+        while state.circuits.contains_key(&id) {
+            id = self.rng.random_range(IDS);
+        }
+        let mut cell = cell::empty(id, cell::command::CREATE2);
+        cell[BODY_AT..BODY_AT + request.len()].copy_from_slice(&request);
+        state.control.push_back(cell);
+        let extending = Some((Box::new(handshake), hop.sendme_inc));
+        let circuit = Circuit { link, id, layers: Vec::new(), extending, client: None };
+        let key = CircuitKey(self.circuits.insert(circuit));
+        state.circuits.insert(id, key);
+        Ok(key)
+    }
+
+    /// Add a relay. [`Event::Extended`] or [`Event::Closed`] follows.
+    ///
+    /// # Errors
+    /// [`BuildError`]; the circuit is as it was.
+    pub fn extend(&mut self, key: CircuitKey, hop: &Hop) -> Result<(), BuildError> {
+        let mut data = hop.link_specifiers.clone();
+        let handshake = Handshake::begin(hop.handshake, &hop.keys, &mut self.rng, &mut data)?;
+        let circuit = self.tell_last_relay(key, command::EXTEND2, &data)?;
+        circuit.extending = Some((Box::new(handshake), hop.sendme_inc));
+        Ok(())
+    }
+
+    /// Make a client the last hop, and tell it so through the last relay.
+    ///
+    /// # Errors
+    /// [`BuildError`]; the circuit is as it was.
+    pub fn meet(
+        &mut self,
+        key: CircuitKey,
+        client: &Rendezvous<'_>,
+        now: Instant,
+    ) -> Result<(), BuildError> {
+        let hop = VirtualHop::new(self.backend, client.keys);
+        let data = [&client.cookie[..], client.answer].concat();
+        let circuit = self.tell_last_relay(key, command::RENDEZVOUS1, &data)?;
+        let window = Window::new(&client.parameters);
+        let client = Client::new(circuit.id, hop, window, client.streams_max, now);
+        circuit.client = Some(Box::new(client));
+        Ok(())
+    }
+
+    /// Send a message to the last relay of a circuit that waits for none.
+    fn tell_last_relay(
+        &mut self,
+        key: CircuitKey,
+        command: u8,
+        data: &[u8],
+    ) -> Result<&mut Circuit, BuildError> {
+        let circuit = self.circuits.get_mut(key.0).ok_or(BuildError::Closed)?;
+        let link = self.links.get_mut(circuit.link.0).ok_or(BuildError::Closed)?;
+        if circuit.extending.is_some() || circuit.client.is_some() {
+            return Err(BuildError::Busy);
+        }
+        if data.len() > message::RELAY_DATA_BYTES_MAX {
+            return Err(BuildError::TooLong);
+        }
+        let message = Message { command, stream: 0, data };
+        link.control.extend(circuit.cell_for_last_relay(&message, &mut self.rng));
+        Ok(circuit)
+    }
+
+    /// A cell has come for a circuit without a client: the answer of the next relay, or its end.
+    pub(super) fn receive_answer(
+        &mut self,
+        key: CircuitKey,
+        cell: &mut Cell,
+    ) -> Result<(), CloseCause> {
+        let Some(circuit) = self.circuits.get_mut(key.0) else { return Ok(()) };
+        let hops = circuit.layers.len();
+        let answer = match (cell[COMMAND_AT], hops) {
+            (cell::command::CREATED2, 0) => &cell[BODY_AT..],
+            (cell::command::DESTROY, 0) => return Err(CloseCause::Refused),
+            (cell::command::DESTROY, _) => return Err(CloseCause::Destroyed),
+            (cell::command::RELAY, 1..) => {
+                let one = std::slice::from_mut(cell);
+                let from = circuit.layers.iter_mut().position(|layer| layer.decrypt(one).is_some());
+                let from = from.ok_or(CloseCause::Digest)?;
+                match relay_message(cell, circuit.layers[from].is_cgo()) {
+                    Some(Message { command: command::EXTENDED2, stream: 0, data })
+                        if from + 1 == hops =>
+                    {
+                        data
+                    }
+                    other => return Err(relay_ends_circuit(other)),
+                }
+            }
+            _ => return Err(CloseCause::Unexpected),
+        };
+        let (handshake, sendme_inc) = circuit.extending.take().ok_or(CloseCause::Unexpected)?;
+        let reply = message::with_length(answer).ok_or(CloseCause::Handshake)?;
+        let layer = handshake.finish(self.backend, reply, sendme_inc);
+        circuit.layers.push(Box::new(layer.map_err(|_| CloseCause::Handshake)?));
+        self.events.push_back(Event::Extended(key));
+        Ok(())
+    }
+}
+
+/// The message in a cell that a relay's layer has recognized.
+pub(super) fn relay_message(cell: &Cell, is_cgo: bool) -> Option<Message<'_>> {
+    if is_cgo { Message::of_cgo(cell) } else { Message::of_tor1(cell) }
+}
+
+/// Why a circuit ends whose relay has sent a message that nothing waits for.
+pub(super) fn relay_ends_circuit(message: Option<Message<'_>>) -> CloseCause {
+    match message {
+        Some(Message { command: command::TRUNCATED, .. }) => CloseCause::Truncated,
+        _ => CloseCause::Unexpected,
+    }
+}

@@ -1,0 +1,143 @@
+//! What the caller does with a stream.
+
+use std::time::{Duration, Instant};
+
+use super::{Engine, Timer, client};
+use crate::circuit::Slot;
+use crate::event::{CloseCause, StreamError, StreamKey};
+use crate::limits;
+use crate::message::{DATA_BYTES_MAX, Message, command, reason};
+use crate::stream::{Allowance, Stream};
+
+/// The error of a stream that the caller has ended.
+const ENDED_HERE: StreamError = StreamError::Closed(CloseCause::Local);
+
+impl Engine {
+    /// Tell the client that its stream is open. A stream that the client has ended meanwhile is
+    /// accepted too: its bytes can be read.
+    ///
+    /// # Errors
+    /// If the circuit has closed.
+    pub fn accept(&mut self, key: StreamKey, now: Instant) -> Result<(), StreamError> {
+        let stream = self.streams.get_mut(key.0).ok_or(ENDED_HERE)?;
+        match stream.end {
+            Some(StreamError::Ended(_)) => return Ok(()),
+            Some(end) => return Err(end),
+            None => {}
+        }
+        let circuit = stream.circuit;
+        let connected = Message { command: command::CONNECTED, stream: stream.id, data: &[] };
+        let client = client(&mut self.circuits, circuit).ok_or(ENDED_HERE)?;
+        client.queue_message(&connected, &mut self.memory);
+        stream.is_accepted = true;
+        client.queue_signals(stream, &mut self.memory);
+        self.list_for_link(circuit, now);
+        Ok(())
+    }
+
+    /// Take what the client has sent. Returns 0 after an END with the reason DONE.
+    ///
+    /// # Errors
+    /// [`StreamError`], once all bytes are read.
+    pub fn read(
+        &mut self,
+        key: StreamKey,
+        room: &mut [u8],
+        now: Instant,
+    ) -> Result<usize, StreamError> {
+        let stream = self.streams.get_mut(key.0).ok_or(ENDED_HERE)?;
+        let unread = stream.unread.waiting();
+        if unread.is_empty() {
+            stream.reader_waits = stream.end.is_none();
+            return match stream.end {
+                Some(StreamError::Ended(reason::DONE)) => Ok(0),
+                end => Err(end.unwrap_or(StreamError::Blocked)),
+            };
+        }
+        let length = room.len().min(unread.len());
+        room[..length].copy_from_slice(&unread[..length]);
+        stream.unread.consume(length, &mut self.memory);
+        let circuit = stream.circuit;
+        if let Some(client) = client(&mut self.circuits, circuit) {
+            client.queue_signals(stream, &mut self.memory);
+        }
+        self.list_for_link(circuit, now);
+        Ok(length)
+    }
+
+    /// Put bytes into cells, as many as the windows allow, and return how many. The last cell takes
+    /// further bytes until it leaves.
+    ///
+    /// # Errors
+    /// [`StreamError`].
+    pub fn write(
+        &mut self,
+        key: StreamKey,
+        bytes: &[u8],
+        now: Instant,
+    ) -> Result<usize, StreamError> {
+        let stream = self.streams.get_mut(key.0).ok_or(ENDED_HERE)?;
+        stream.end.map_or(Ok(()), Err)?;
+        let circuit = stream.circuit;
+        let client = client(&mut self.circuits, circuit).ok_or(ENDED_HERE)?;
+        if bytes.is_empty() {
+            return Ok(0);
+        }
+        stream.writer_waits = true;
+        let (own_cells, length) = match stream.flow.allowance(bytes.len(), now) {
+            Allowance::Now(cells, length) => (cells, length),
+            Allowance::Stopped => return Err(StreamError::Blocked),
+            Allowance::At(at) => {
+                if !std::mem::replace(&mut stream.has_timer, true) {
+                    self.timers.insert((at, Timer::Rate(key)));
+                }
+                return Err(StreamError::Blocked);
+            }
+        };
+        // A turn lasts until its cells have left, which wakes the next writers.
+        let turn = stream.turn.filter(|turn| *turn > 0 || client.queued_cells() > 0);
+        let cells_max = client.room().min(own_cells).min(turn.unwrap_or(usize::MAX));
+        client.window.is_limiting = client.window.room() * DATA_BYTES_MAX < length;
+        let (memory, rng) = (&mut self.memory, &mut self.rng);
+        let (cells, length) =
+            client.queue_data(stream.id, &bytes[..length], cells_max, memory, rng);
+        stream.flow.note_sent(cells, length);
+        stream.turn = turn.map(|turn| turn - cells);
+        if length == 0 {
+            if own_cells > 0 && !std::mem::replace(&mut stream.is_queued, true) {
+                client.writers.push_back(key);
+            }
+            return Err(StreamError::Blocked);
+        }
+        stream.writer_waits = false;
+        self.list_for_link(circuit, now);
+        self.bound_memory();
+        Ok(length)
+    }
+
+    /// End a stream, after what was written, and forget it. The client gets an END with this reason
+    /// unless it has ended the stream itself.
+    pub fn end(&mut self, key: StreamKey, reason: u8, now: Instant) {
+        let Some(mut stream) = self.streams.remove(key.0) else { return };
+        stream.unread.clear(&mut self.memory);
+        let Some(client) = client(&mut self.circuits, stream.circuit) else { return };
+        if stream.is_queued {
+            client.writers.retain(|writer| *writer != key);
+        }
+        if stream.end.is_none() {
+            client.streams -= 1;
+            self.send_end(&stream, reason, now);
+            self.list_for_link(stream.circuit, now);
+        }
+    }
+
+    /// Queue an END, and drop what the client sends on the stream until it has seen that.
+    pub(super) fn send_end(&mut self, stream: &Stream, reason: u8, now: Instant) {
+        let Some(client) = client(&mut self.circuits, stream.circuit) else { return };
+        let end = Message { command: command::END, stream: stream.id, data: &[reason] };
+        client.queue_message(&end, &mut self.memory);
+        let until = now + Duration::from_secs(limits::HALF_CLOSED_SECONDS);
+        let slot = Slot::HalfClosed { until, cells: stream.flow.in_flight_max() };
+        client.set_slot(stream.id, slot, &mut self.memory, now);
+    }
+}

@@ -1,0 +1,185 @@
+//! The client's side of the handshakes that give a circuit one more relay (tor-spec, "CREATE and
+//! CREATED cells"). It makes and reads handshake data; the cells around them are the caller's.
+
+mod ntor;
+mod ntor_v3;
+#[cfg(test)]
+mod tests;
+mod x25519;
+
+use zeroize::Zeroizing;
+
+use self::ntor::Ntor;
+use self::ntor_v3::NtorV3;
+use self::x25519::Secret;
+use crate::cell::BODY_BYTES;
+use crate::crypto::{Backend, RelayLayer};
+
+/// `htype` of ntor.
+const TYPE_NTOR: u16 = 2;
+/// `htype` of ntor-v3.
+const TYPE_NTOR_V3: u16 = 3;
+
+/// The verification string of ntor-v3 for circuits.
+const VERIFICATION: &[u8] = b"circuit extend";
+
+/// The extension that asks for congestion control.
+const CC_REQUEST: u8 = 1;
+/// The extension that grants it, with the relay's `sendme_inc`.
+const CC_RESPONSE: u8 = 2;
+/// The extension that asks for subprotocol capabilities.
+const SUBPROTOCOL_REQUEST: u8 = 3;
+/// The subprotocol `Relay`.
+const RELAY: u8 = 2;
+/// Its version that stands for CGO.
+const RELAY_CRYPT_CGO: u8 = 6;
+
+/// What a handshake must know of a relay.
+#[derive(Clone)]
+pub struct RelayKeys {
+    /// Its Ed25519 identity, for ntor-v3.
+    pub ed_identity: [u8; 32],
+    /// The digest of its RSA identity, for ntor.
+    pub rsa_identity: [u8; 20],
+    /// Its onion key.
+    pub ntor_key: [u8; 32],
+}
+
+/// A handshake, and what it asks the relay for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HandshakeKind {
+    /// ntor, which gives a layer of tor1.
+    Ntor,
+    /// ntor-v3 without extensions.
+    NtorV3,
+    /// ntor-v3 with congestion control.
+    NtorV3Congestion,
+    /// ntor-v3 with congestion control and a layer of CGO.
+    NtorV3Cgo,
+}
+
+/// Why a handshake gave no layer. Each reason ends the circuit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum HandshakeError {
+    /// The onion key or the key in the reply gives a shared secret of zero.
+    #[error("a key of the relay has small order")]
+    WeakKey,
+    /// The reply or its extensions have a wrong length.
+    #[error("the relay's reply is malformed")]
+    Malformed,
+    /// The reply was not made with the onion key for this request.
+    #[error("the relay's reply is not authentic")]
+    NotAuthentic,
+    /// The reply has an extension that was not asked for, or has one twice.
+    #[error("the relay's reply has an extension that was not requested")]
+    UnrequestedExtension,
+    /// Congestion control was asked for, and the reply does not grant it.
+    #[error("the relay did not grant congestion control")]
+    NoCongestionControl,
+    /// The relay's `sendme_inc` is zero, or differs from the consensus's by more than one.
+    #[error("the relay's sendme_inc does not fit the consensus")]
+    SendmeIncrement,
+}
+
+/// A handshake that waits for its reply. Its secrets are wiped when it is dropped.
+pub struct Handshake {
+    kind: HandshakeKind,
+    state: State,
+}
+
+enum State {
+    Ntor(Ntor),
+    NtorV3(NtorV3),
+}
+
+impl Handshake {
+    /// Appends `htype | hlen | hdata` to `request`.
+    ///
+    /// # Errors
+    /// [`HandshakeError::WeakKey`]; `request` is unchanged then.
+    pub fn begin(
+        kind: HandshakeKind,
+        relay: &RelayKeys,
+        rng: &mut impl rand::CryptoRng,
+        request: &mut Vec<u8>,
+    ) -> Result<Self, HandshakeError> {
+        let mut secret = Secret::default();
+        rng.fill_bytes(&mut *secret);
+        let exchange = x25519::Exchange::new(secret, &relay.ntor_key)?;
+
+        let htype = if kind == HandshakeKind::Ntor { TYPE_NTOR } else { TYPE_NTOR_V3 };
+        request.extend(htype.to_be_bytes());
+        request.extend([0; 2]);
+        let data_at = request.len();
+        let state = match kind.extensions() {
+            None => State::Ntor(Ntor::begin(exchange, relay, request)),
+            Some(message) => {
+                State::NtorV3(NtorV3::begin(exchange, relay, VERIFICATION, message, request))
+            }
+        };
+        let length = (request.len() - data_at) as u16;
+        request[data_at - 2..data_at].copy_from_slice(&length.to_be_bytes());
+        Ok(Self { kind, state })
+    }
+
+    /// Checks `reply`, which is `hdata`, and makes the hop's layer. `sendme_inc` is the
+    /// consensus's.
+    ///
+    /// # Errors
+    /// When the reply is not authentic, or grants something other than what was asked for.
+    pub fn finish(
+        self,
+        backend: Backend,
+        reply: &[u8],
+        sendme_inc: u8,
+    ) -> Result<RelayLayer, HandshakeError> {
+        if reply.len() > BODY_BYTES {
+            return Err(HandshakeError::Malformed);
+        }
+        let mut keys = Zeroizing::new([0; 160]);
+        let tor1_bytes = 72;
+        let is_cgo = self.kind == HandshakeKind::NtorV3Cgo;
+        let needed = if is_cgo { &mut keys[..] } else { &mut keys[..tor1_bytes] };
+        match &self.state {
+            State::Ntor(state) => state.finish(reply, needed)?,
+            State::NtorV3(state) => {
+                let extensions = state.finish(reply, needed)?;
+                self.kind.check_extensions(&extensions, sendme_inc)?;
+            }
+        }
+        Ok(if is_cgo {
+            RelayLayer::cgo(backend, &keys)
+        } else {
+            RelayLayer::tor1(backend, keys.first_chunk().expect("tor1 has fewer keys than CGO"))
+        })
+    }
+}
+
+impl HandshakeKind {
+    /// The message of ntor-v3: `n | n * (type | length | body)`, sorted by type.
+    fn extensions(self) -> Option<&'static [u8]> {
+        match self {
+            Self::Ntor => None,
+            Self::NtorV3 => Some(&[0]),
+            Self::NtorV3Congestion => Some(&[1, CC_REQUEST, 0]),
+            Self::NtorV3Cgo => {
+                Some(&[2, CC_REQUEST, 0, SUBPROTOCOL_REQUEST, 2, RELAY, RELAY_CRYPT_CGO])
+            }
+        }
+    }
+
+    /// The relay must answer a request for congestion control, and nothing else.
+    fn check_extensions(self, message: &[u8], sendme_inc: u8) -> Result<(), HandshakeError> {
+        let is_requested = matches!(self, Self::NtorV3Congestion | Self::NtorV3Cgo);
+        match (message, is_requested) {
+            ([] | [0], false) => Ok(()),
+            ([] | [0], true) => Err(HandshakeError::NoCongestionControl),
+            (&[1, CC_RESPONSE, 1, granted], true) => {
+                let fits = granted != 0 && granted.abs_diff(sendme_inc) <= 1;
+                fits.then_some(()).ok_or(HandshakeError::SendmeIncrement)
+            }
+            ([0, ..], _) | ([1, CC_RESPONSE, ..], true) => Err(HandshakeError::Malformed),
+            _ => Err(HandshakeError::UnrequestedExtension),
+        }
+    }
+}

@@ -1,0 +1,59 @@
+//! The ntor handshake (tor-spec, "The ntor handshake"), for relays without ntor-v3.
+
+use hkdf::Hkdf;
+use hmac::{Hmac, Mac};
+use sha2::Sha256;
+use subtle::ConstantTimeEq;
+use zeroize::Zeroizing;
+
+use super::x25519::{Exchange, Secret};
+use super::{HandshakeError, RelayKeys};
+
+const PROTOID: &[u8] = b"ntor-curve25519-sha256-1";
+const T_MAC: &[u8] = b"ntor-curve25519-sha256-1:mac";
+const T_KEY: &[u8] = b"ntor-curve25519-sha256-1:key_extract";
+const T_VERIFY: &[u8] = b"ntor-curve25519-sha256-1:verify";
+const M_EXPAND: &[u8] = b"ntor-curve25519-sha256-1:key_expand";
+
+/// What the client keeps until the reply.
+pub(super) struct Ntor {
+    exchange: Exchange,
+    identity: [u8; 20],
+}
+
+impl Ntor {
+    /// Appends `ID | B | X`.
+    pub(super) fn begin(exchange: Exchange, relay: &RelayKeys, request: &mut Vec<u8>) -> Self {
+        request.extend(relay.rsa_identity);
+        request.extend(exchange.onion_key);
+        request.extend(exchange.public);
+        Self { exchange, identity: relay.rsa_identity }
+    }
+
+    /// Checks `Y | AUTH`, and fills `keys`. Bytes after those are ignored, as C tor and arti do.
+    pub(super) fn finish(&self, reply: &[u8], keys: &mut [u8]) -> Result<(), HandshakeError> {
+        let ([y, auth, ..], _) = reply.as_chunks::<32>() else {
+            return Err(HandshakeError::Malformed);
+        };
+        let (id, b, x) = (&self.identity, &self.exchange.onion_key, &self.exchange.public);
+        let (xy, xb) = (self.exchange.with(y)?, &self.exchange.with_onion_key);
+        let secret_input = Zeroizing::new([&xy[..], &xb[..], id, b, x, y, PROTOID].concat());
+        let verify = hmac(T_VERIFY, &[&secret_input]);
+        let expected = hmac(T_MAC, &[&*verify, id, b, y, x, PROTOID, b"Server"]);
+        if expected.ct_ne(auth).into() {
+            return Err(HandshakeError::NotAuthentic);
+        }
+        Hkdf::<Sha256>::new(Some(T_KEY), &secret_input)
+            .expand(M_EXPAND, keys)
+            .expect("a layer's keys are shorter than 255 digests");
+        Ok(())
+    }
+}
+
+fn hmac(key: &[u8], parts: &[&[u8]]) -> Secret {
+    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
+    for part in parts {
+        mac.update(part);
+    }
+    Secret::new(mac.finalize().into_bytes().into())
+}

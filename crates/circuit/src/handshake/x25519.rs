@@ -1,0 +1,74 @@
+//! The key agreements that ntor and ntor-v3 share (RFC 7748).
+//!
+//! `graviola` computes them in half the time of `curve25519-dalek`, which serves processors that
+//! lack its instructions.
+
+use curve25519_dalek::MontgomeryPoint;
+use subtle::ConstantTimeEq;
+use zeroize::Zeroizing;
+
+use super::HandshakeError;
+
+/// A private key, a shared secret, or a key that is derived from one.
+pub(super) type Secret = Zeroizing<[u8; 32]>;
+
+/// The client's key for one handshake, and its agreement with the onion key.
+pub(super) struct Exchange {
+    /// x.
+    secret: Secret,
+    /// X.
+    pub public: [u8; 32],
+    /// B.
+    pub onion_key: [u8; 32],
+    /// EXP(B, x).
+    pub with_onion_key: Secret,
+}
+
+impl Exchange {
+    pub(super) fn new(secret: Secret, onion_key: &[u8; 32]) -> Result<Self, HandshakeError> {
+        let with_onion_key = agree(&secret, onion_key)?;
+        Ok(Self { public: public_key(&secret), secret, onion_key: *onion_key, with_onion_key })
+    }
+
+    /// EXP(Y, x).
+    pub(super) fn with(&self, reply_key: &[u8; 32]) -> Result<Secret, HandshakeError> {
+        agree(&self.secret, reply_key)
+    }
+}
+
+fn public_key(secret: &[u8; 32]) -> [u8; 32] {
+    #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
+    if let Some(key) = graviola_key(secret) {
+        return key.public_key().as_bytes();
+    }
+    MontgomeryPoint::mul_base_clamped(*secret).0
+}
+
+fn agree(secret: &[u8; 32], point: &[u8; 32]) -> Result<Secret, HandshakeError> {
+    #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
+    if let Some(key) = graviola_key(secret) {
+        let point = graviola::key_agreement::x25519::PublicKey::from_array(point);
+        let shared = key.diffie_hellman(&point).map_err(|_| HandshakeError::WeakKey)?;
+        return Ok(Secret::new(shared.0));
+    }
+    agree_portably(secret, point)
+}
+
+pub(super) fn agree_portably(
+    secret: &[u8; 32],
+    point: &[u8; 32],
+) -> Result<Secret, HandshakeError> {
+    let shared = Secret::new(MontgomeryPoint(*point).mul_clamped(*secret).0);
+    if shared.ct_eq(&[0; 32]).into() { Err(HandshakeError::WeakKey) } else { Ok(shared) }
+}
+
+/// `None` on a processor on which `graviola` would panic. It uses BMI2 and does not look for it.
+#[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
+fn graviola_key(secret: &[u8; 32]) -> Option<graviola::key_agreement::x25519::StaticPrivateKey> {
+    #[cfg(target_arch = "x86_64")]
+    if !std::is_x86_feature_detected!("bmi2") {
+        return None;
+    }
+    graviola::util::is_cpu_supported()
+        .then(|| graviola::key_agreement::x25519::StaticPrivateKey::from_array(secret))
+}

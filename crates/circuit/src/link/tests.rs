@@ -1,0 +1,271 @@
+//! The multiplexer with its framing and its padding.
+
+use std::time::{Duration, Instant};
+
+use rand::rngs::StdRng;
+use rand::{Rng as _, RngExt as _, SeedableRng as _};
+
+use super::{Multiplexer, Party};
+use crate::cell::command::{
+    CREATE_FAST, CREATE2, DESTROY, NETINFO, PADDING, RELAY, VARIABLE, VERSIONS,
+};
+use crate::cell::{BODY_AT, CELL_BYTES, Cell, empty};
+use crate::limits::ID_HELD_SECONDS;
+
+const VERSIONS_CELL: [u8; 9] = [0, 0, VERSIONS, 0, 4, 0, 4, 0, 5];
+const ONE: Party = Party::Engine(1);
+const TWO: Party = Party::Engine(2);
+/// `nf_ito_low` and `nf_ito_high`.
+const RANGE: (Duration, Duration) = (Duration::from_millis(1500), Duration::from_millis(9500));
+
+/// What became of a party's cell.
+#[derive(Debug, PartialEq)]
+enum Fate {
+    Left,
+    Dropped,
+    Refused,
+}
+
+/// A link after its handshake, with a clock.
+struct Link {
+    multiplexer: Multiplexer,
+    now: Instant,
+    rng: StdRng,
+    /// When `pad` has asked to be called again.
+    timer: Option<Instant>,
+}
+
+impl Link {
+    fn new() -> Link {
+        let (mut multiplexer, now) = (Multiplexer::default(), Instant::now());
+        multiplexer.send_for_arti(&VERSIONS_CELL, &mut Vec::new(), now, |_| ());
+        multiplexer.receive(&VERSIONS_CELL, now, |_, _| ());
+        Link { multiplexer, now, rng: StdRng::seed_from_u64(1), timer: None }
+    }
+
+    /// One whose padding arti has asked for.
+    fn padded() -> Link {
+        let mut link = Link::new();
+        link.multiplexer.take_over_padding(RANGE);
+        assert_eq!(link.send(Party::Arti, 0, PADDING), Fate::Dropped);
+        link
+    }
+
+    fn send(&mut self, party: Party, id: u32, command: u8) -> Fate {
+        let (cell, mut wire, mut refusals) = (empty(id, command), Vec::new(), Vec::new());
+        let refuse = |cell: &Cell| refusals.push(*cell);
+        match party {
+            Party::Arti => self.multiplexer.send_for_arti(&cell, &mut wire, self.now, refuse),
+            Party::Engine(engine) => {
+                let mut cells = vec![cell];
+                self.multiplexer.send_for_engine(engine, &mut cells, self.now, refuse);
+                wire = cells.concat();
+            }
+        }
+        match (&wire[..], &refusals[..]) {
+            ([], []) => Fate::Dropped,
+            ([], [refusal]) if *refusal == empty(id, DESTROY) => Fate::Refused,
+            (wire, []) if wire == cell => Fate::Left,
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// The parties that get these cells of one ID, which come at once.
+    fn receive(&mut self, id: u32, commands: &[u8]) -> Vec<Party> {
+        let bytes: Vec<u8> = commands.iter().flat_map(|command| empty(id, *command)).collect();
+        let mut parties = Vec::new();
+        self.multiplexer.receive(&bytes, self.now, |party, _| parties.push(party));
+        parties
+    }
+
+    /// Lets time pass, with a timer that is left alone while it runs; returns when PADDING left.
+    fn wait(&mut self, time: Duration) -> Vec<Duration> {
+        let (start, mut padded) = (self.now, Vec::new());
+        while self.timer.is_none_or(|at| at <= start + time) {
+            let mut wire = Vec::new();
+            self.now = self.timer.unwrap_or(self.now);
+            self.timer = self.multiplexer.pad(&mut wire, self.now, &mut self.rng);
+            assert!(wire.is_empty() || wire == empty(0, PADDING));
+            padded.extend((!wire.is_empty()).then(|| self.now - start));
+            if self.timer.is_none() {
+                break;
+            }
+        }
+        self.now = start + time;
+        padded
+    }
+
+    /// Whether and when PADDING first left, in each of 2000 silences after an engine's cell.
+    fn silences(&mut self, length: Duration) -> Vec<Option<Duration>> {
+        let mut silence = || {
+            self.send(Party::Arti, 0, PADDING);
+            self.send(ONE, 1, RELAY);
+            self.wait(length).first().copied()
+        };
+        (0..2000).map(|_| silence()).collect()
+    }
+}
+
+/// A link's bytes: VERSIONS, and random cells, each with its ID. Variable cells count as ID 0.
+fn random_cells(rng: &mut StdRng) -> Vec<(u32, Vec<u8>)> {
+    let mut cells = vec![(0, VERSIONS_CELL.to_vec())];
+    for _ in 0..40 {
+        let id = rng.random_range(0..4);
+        let command = [RELAY, RELAY, NETINFO, 127, VERSIONS, VARIABLE, 255][rng.random_range(0..7)];
+        let mut cell = empty(id, command).to_vec();
+        let is_variable = command == VERSIONS || command >= VARIABLE;
+        let length: u16 = [0, 1, 507, 509, 2000][rng.random_range(0..5)];
+        cell.resize(if is_variable { BODY_AT + 2 + usize::from(length) } else { CELL_BYTES }, 0);
+        rng.fill_bytes(&mut cell[BODY_AT..]);
+        if is_variable {
+            cell[BODY_AT..BODY_AT + 2].copy_from_slice(&length.to_be_bytes());
+        }
+        cells.push((if is_variable { 0 } else { id }, cell));
+    }
+    cells
+}
+
+#[test]
+fn each_party_gets_its_cells_however_the_bytes_are_cut() {
+    let (mut rng, now) = (StdRng::seed_from_u64(1), Instant::now());
+    for piece_bytes in (1..=530).chain([1028, 16_384, 100_000]) {
+        let (mut multiplexer, cells) = (Multiplexer::default(), random_cells(&mut rng));
+        for id in [1, 2] {
+            multiplexer.send_for_engine(id, &mut vec![empty(id, CREATE2)], now, |_| ());
+        }
+        let (mut expected, mut got) = ([const { Vec::new() }; 3], [const { Vec::new() }; 3]);
+        cells.iter().for_each(|(id, cell)| expected[*id as usize % 3].extend_from_slice(cell));
+        let bytes: Vec<u8> = cells.into_iter().flat_map(|(_, cell)| cell).collect();
+        for piece in bytes.chunks(piece_bytes) {
+            multiplexer.receive(piece, now, |party, bytes| match party {
+                Party::Arti => got[0].extend_from_slice(bytes),
+                Party::Engine(engine) => {
+                    assert!(bytes.len().is_multiple_of(CELL_BYTES));
+                    got[engine as usize].extend_from_slice(bytes);
+                }
+            });
+        }
+        assert!(got == expected, "pieces of {piece_bytes} bytes");
+    }
+}
+
+#[test]
+fn the_bytes_of_arti_leave_unchanged_and_an_engine_is_let_in_only_between_cells() {
+    let (mut rng, now) = (StdRng::seed_from_u64(2), Instant::now());
+    for piece_bytes in (1..=530).chain([1028, 16_384, 100_000]) {
+        let (mut multiplexer, mut wire) = (Multiplexer::default(), Vec::new());
+        let (mut bytes, mut ends) = (Vec::new(), vec![0]);
+        for (_, cell) in random_cells(&mut rng) {
+            bytes.extend(cell);
+            ends.push(bytes.len());
+        }
+        for piece in bytes.chunks(piece_bytes) {
+            multiplexer.send_for_arti(piece, &mut wire, now, |_| panic!("a refusal"));
+            assert_eq!(multiplexer.is_between_cells(), ends.contains(&wire.len()));
+        }
+        assert!(wire == bytes, "pieces of {piece_bytes} bytes");
+    }
+}
+
+#[test]
+fn a_create_for_an_id_in_use_is_refused_and_the_owner_keeps_the_id() {
+    for (owner, other) in [(Party::Arti, ONE), (ONE, Party::Arti), (ONE, TWO)] {
+        for create in [CREATE2, CREATE_FAST] {
+            let mut link = Link::new();
+            assert_eq!(link.send(owner, 7, create), Fate::Left);
+            assert_eq!(link.send(other, 7, create), Fate::Refused);
+            assert_eq!(link.send(other, 7, DESTROY), Fate::Dropped);
+            assert_eq!(link.receive(7, &[RELAY]), [owner]);
+            assert_eq!(link.send(owner, 7, DESTROY), Fate::Left);
+        }
+    }
+}
+
+#[test]
+fn an_id_is_held_after_a_destroy_either_way_and_its_cells_are_dropped() {
+    for (owner, is_remote) in [(ONE, true), (ONE, false), (Party::Arti, true), (Party::Arti, false)]
+    {
+        let mut link = Link::new();
+        link.send(owner, 7, CREATE2);
+        match is_remote {
+            true => assert_eq!(link.receive(7, &[RELAY, DESTROY, RELAY, DESTROY]), [owner; 2]),
+            false => assert_eq!(link.send(owner, 7, DESTROY), Fate::Left),
+        }
+        link.now += Duration::from_secs(ID_HELD_SECONDS - 1);
+        assert_eq!(link.send(owner, 7, DESTROY), Fate::Dropped);
+        assert_eq!(link.send(TWO, 7, CREATE2), Fate::Refused);
+        assert_eq!(link.receive(7, &[RELAY, DESTROY]), []);
+        link.now += Duration::from_secs(1);
+        assert_eq!(link.send(TWO, 7, CREATE2), Fate::Left);
+        assert_eq!(link.receive(7, &[RELAY]), [TWO]);
+        assert_eq!((link.multiplexer.ids.owners.len(), link.multiplexer.ids.held.len()), (1, 0));
+    }
+}
+
+#[test]
+fn a_destroy_for_an_id_that_was_never_created_does_not_leave_and_holds_nothing() {
+    let mut link = Link::new();
+    assert_eq!(link.send(Party::Arti, 7, DESTROY), Fate::Dropped);
+    assert_eq!(link.receive(7, &[DESTROY, RELAY]), [Party::Arti; 2]);
+    assert_eq!(link.send(ONE, 7, CREATE2), Fate::Left);
+}
+
+#[test]
+fn an_engine_that_goes_has_its_open_circuits_destroyed_and_no_others() {
+    let (mut link, mut wire) = (Link::new(), Vec::new());
+    for (party, id) in [(ONE, 1), (ONE, 2), (ONE, 3), (TWO, 4), (Party::Arti, 5)] {
+        link.send(party, id, CREATE2);
+    }
+    link.receive(2, &[DESTROY]);
+    link.multiplexer.remove_engine(1, &mut wire, link.now);
+    let (cells, _) = wire.as_chunks_mut::<CELL_BYTES>();
+    cells.sort_unstable();
+    assert_eq!(cells, [empty(1, DESTROY), empty(3, DESTROY)]);
+    let parties: Vec<Party> = (1..=5).flat_map(|id| link.receive(id, &[RELAY])).collect();
+    assert_eq!(parties, [TWO, Party::Arti]);
+}
+
+#[test]
+fn a_busy_link_has_no_padding() {
+    let silences = Link::padded().silences(Duration::from_millis(1499));
+    assert!(silences.iter().all(Option::is_none));
+}
+
+#[test]
+fn padding_follows_the_greater_of_two_uniform_times_of_silence() {
+    let silences = Link::padded().silences(RANGE.1);
+    let times: Vec<Duration> = silences.into_iter().flatten().collect();
+    assert!(times.len() == 2000 && times.iter().all(|time| *time >= RANGE.0));
+    // Two thirds of the range; the deviation of this mean is 42 ms.
+    let mean = times.iter().sum::<Duration>() / 2000;
+    assert!((6700..6970).contains(&mean.as_millis()), "{mean:?}");
+}
+
+#[test]
+fn each_silence_has_a_timeout_of_its_own() {
+    // A quarter of the timeouts lie in the first half of the range; the deviation is 19.
+    let padded = Link::padded().silences((RANGE.0 + RANGE.1) / 2).into_iter().flatten().count();
+    assert!((440..560).contains(&padded), "{padded}");
+}
+
+#[test]
+fn a_link_is_padded_only_while_arti_would_pad_it() {
+    let (mut link, minute) = (Link::new(), Duration::from_secs(60));
+    assert_eq!(link.send(Party::Arti, 0, PADDING), Fate::Left, "before the timer is taken over");
+    let mut link = Link::new();
+    link.multiplexer.take_over_padding(RANGE);
+    link.send(Party::Arti, 1, CREATE2);
+    assert_eq!(link.wait(minute), []);
+    link.send(Party::Arti, 0, PADDING);
+    let padded = link.wait(minute);
+    assert!(padded.len() >= 2 && padded.iter().all(|at| *at <= 2 * RANGE.1), "{padded:?}");
+}
+
+#[test]
+fn padding_does_not_cut_into_a_variable_cell() {
+    let (mut link, mut wire) = (Link::padded(), Vec::new());
+    link.multiplexer.send_for_arti(&[0, 0, 0, 0, VARIABLE, 0, 2, 1], &mut wire, link.now, |_| ());
+    assert_eq!(link.wait(RANGE.1), []);
+    link.multiplexer.send_for_arti(&[2], &mut wire, link.now, |_| ());
+    assert_ne!(link.wait(RANGE.1), []);
+}

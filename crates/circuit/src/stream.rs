@@ -1,0 +1,282 @@
+//! One stream: what the client has sent on it, and its own flow control, which is XON and XOFF on
+//! a circuit with congestion control (proposal 324, section 4) and a window of SENDMEs without.
+
+use std::time::{Duration, Instant};
+
+use crate::buffer::Buffer;
+use crate::event::{CircuitKey, CloseCause, StreamError};
+use crate::limits;
+use crate::message::{DATA_BYTES_MAX, command};
+use crate::parameters::VegasParameters;
+
+/// The window of a stream without congestion control.
+const WINDOW_CELLS: u16 = 500;
+/// Cells for each of its SENDMEs.
+const INCREMENT_CELLS: u16 = 50;
+/// Its SENDMEs wait while so many bytes are unread.
+const UNREAD_BYTES_MAX: usize = 10 * DATA_BYTES_MAX;
+/// Bytes of data that a cell of any format holds: the unit of `cc_xoff_*`.
+const XOFF_UNIT_BYTES: u64 = 488;
+/// A stream that is slowed by an XON sends so many bytes at a time, if its rate has them.
+const RATE_STEP_BYTES: u64 = 16 * DATA_BYTES_MAX as u64;
+
+/// A stream that the caller has not ended.
+pub(crate) struct Stream {
+    /// Its circuit.
+    pub(crate) circuit: CircuitKey,
+    /// Its ID in relay messages.
+    pub(crate) id: u16,
+    /// What the caller has not read yet.
+    pub(crate) unread: Buffer,
+    /// Its flow control.
+    pub(crate) flow: Flow,
+    /// Why nothing more comes, and nothing can be sent.
+    pub(crate) end: Option<StreamError>,
+    /// Whether our CONNECTED is queued. C tor drops a SENDME or XOFF that comes before it.
+    pub(crate) is_accepted: bool,
+    /// Whether a read has had to wait.
+    pub(crate) reader_waits: bool,
+    /// Whether a write has had to wait.
+    pub(crate) writer_waits: bool,
+    /// Whether it is in its circuit's queue of writers.
+    pub(crate) is_queued: bool,
+    /// Whether the engine has a timer for its rate.
+    pub(crate) has_timer: bool,
+    /// Cells that it may still write before the other streams of its circuit; `None` if alone.
+    pub(crate) turn: Option<usize>,
+}
+
+/// The flow control of a stream.
+pub(crate) enum Flow {
+    /// Without congestion control.
+    Windows {
+        /// Cells that we may send.
+        package: u16,
+        /// Cells that the client may send.
+        deliver: u16,
+    },
+    /// With it.
+    XonXoff(XonXoff),
+}
+
+/// The state of XON and XOFF, both ways.
+#[derive(Default)]
+pub(crate) struct XonXoff {
+    /// We send XOFF above so many unread bytes.
+    unread_bytes_max: usize,
+    /// Cells that have come since our XOFF was due; `None` while the client may send.
+    since_xoff: Option<u16>,
+    /// Whether we have sent XOFF last.
+    has_sent_xoff: bool,
+    /// Whether the client has sent XOFF last.
+    is_stopped: bool,
+    /// The rate of its last XON.
+    rate: Option<Rate>,
+    /// Bytes that we have sent.
+    sent_bytes: u64,
+    /// XOFFs that have come.
+    xoffs: u64,
+    /// XONs that have come without an XOFF before them.
+    advisory_xons: u64,
+}
+
+/// A token bucket that holds a second of its rate.
+struct Rate {
+    /// What is added in a second.
+    bytes_per_second: u64,
+    /// When the bucket was empty, or will be.
+    empty_at: Instant,
+}
+
+/// How much a stream may send.
+pub(crate) enum Allowance {
+    /// So many cells, and so many bytes.
+    Now(usize, usize),
+    /// Nothing until the client says so.
+    Stopped,
+    /// Nothing until this time.
+    At(Instant),
+}
+
+impl Stream {
+    /// A stream that the client has just begun.
+    pub(crate) fn new(circuit: CircuitKey, id: u16, vegas: Option<&VegasParameters>) -> Stream {
+        let flow = match vegas {
+            None => Flow::Windows { package: WINDOW_CELLS, deliver: WINDOW_CELLS },
+            Some(vegas) => {
+                let cells = vegas.xoff_client.max(vegas.xoff_exit) as usize;
+                let unread_bytes_max = cells * XOFF_UNIT_BYTES as usize;
+                Flow::XonXoff(XonXoff { unread_bytes_max, ..XonXoff::default() })
+            }
+        };
+        Stream {
+            circuit,
+            id,
+            unread: Buffer::default(),
+            flow,
+            end: None,
+            is_accepted: false,
+            reader_waits: false,
+            writer_waits: false,
+            is_queued: false,
+            has_timer: false,
+            turn: None,
+        }
+    }
+
+    /// The message that we owe the client for what is unread now: command and data.
+    pub(crate) fn next_signal(&mut self) -> Option<(u8, &'static [u8])> {
+        let unread = self.unread.waiting().len();
+        if let Flow::XonXoff(flow) = &mut self.flow {
+            let reached = (unread > flow.unread_bytes_max).then_some(0);
+            flow.since_xoff = flow.since_xoff.or(reached).filter(|_| unread > 0);
+        }
+        match &mut self.flow {
+            _ if self.end.is_some() || !self.is_accepted => None,
+            Flow::Windows { deliver, .. } => {
+                let is_due =
+                    *deliver <= WINDOW_CELLS - INCREMENT_CELLS && unread < UNREAD_BYTES_MAX;
+                *deliver += if is_due { INCREMENT_CELLS } else { 0 };
+                is_due.then_some((command::SENDME, &[]))
+            }
+            Flow::XonXoff(flow) if flow.has_sent_xoff == flow.since_xoff.is_some() => None,
+            Flow::XonXoff(flow) => {
+                flow.has_sent_xoff = !flow.has_sent_xoff;
+                // Version 0, and no limit on the rate.
+                let xon = (command::XON, &[0; 5][..]);
+                Some(if flow.has_sent_xoff { (command::XOFF, &[0]) } else { xon })
+            }
+        }
+    }
+}
+
+impl Flow {
+    /// A DATA cell has come.
+    pub(crate) fn note_received(&mut self) -> Result<(), CloseCause> {
+        match self {
+            Flow::Windows { deliver: 0, .. }
+            | Flow::XonXoff(XonXoff { since_xoff: Some(limits::IN_FLIGHT_CELLS_MAX), .. }) => {
+                return Err(CloseCause::Window);
+            }
+            Flow::Windows { deliver, .. } => *deliver -= 1,
+            Flow::XonXoff(flow) => flow.since_xoff = flow.since_xoff.map(|cells| cells + 1),
+        }
+        Ok(())
+    }
+
+    /// Cells that may still come after our END, with SENDMEs and an END.
+    pub(crate) fn in_flight_max(&self) -> u16 {
+        match self {
+            Flow::Windows { deliver, .. } => deliver + WINDOW_CELLS / INCREMENT_CELLS + 1,
+            Flow::XonXoff(_) => limits::IN_FLIGHT_CELLS_MAX,
+        }
+    }
+
+    /// A SENDME, XON or XOFF has come for this stream.
+    pub(crate) fn signal(
+        &mut self,
+        (command, data): (u8, &[u8]),
+        vegas: Option<&VegasParameters>,
+        now: Instant,
+    ) -> Result<(), CloseCause> {
+        match (self, vegas, command, data) {
+            (Flow::Windows { package, .. }, _, command::SENDME, _)
+                if *package + INCREMENT_CELLS <= WINDOW_CELLS =>
+            {
+                *package += INCREMENT_CELLS;
+                Ok(())
+            }
+            (_, _, command::SENDME, _) => Err(CloseCause::Sendme),
+            (Flow::XonXoff(flow), Some(vegas), command::XOFF, [0, ..]) => flow.stop(vegas),
+            (Flow::XonXoff(flow), Some(vegas), command::XON, &[0, a, b, c, d, ..]) => {
+                flow.go_on(u32::from_be_bytes([a, b, c, d]), vegas, now)
+            }
+            _ => Err(CloseCause::XonXoff),
+        }
+    }
+
+    /// How much of `wanted` bytes may be sent now.
+    pub(crate) fn allowance(&mut self, wanted: usize, now: Instant) -> Allowance {
+        match self {
+            Flow::Windows { package, .. } => Allowance::Now(usize::from(*package), wanted),
+            Flow::XonXoff(flow) if flow.is_stopped => Allowance::Stopped,
+            Flow::XonXoff(XonXoff { rate: Some(rate), .. }) => rate.allowance(wanted, now),
+            Flow::XonXoff(_) => Allowance::Now(usize::MAX, wanted),
+        }
+    }
+
+    /// So many cells were begun, and so many bytes queued.
+    pub(crate) fn note_sent(&mut self, cells: usize, bytes: usize) {
+        match self {
+            Flow::Windows { package, .. } => *package -= cells as u16,
+            Flow::XonXoff(flow) => {
+                flow.sent_bytes += bytes as u64;
+                if let Some(rate) = &mut flow.rate {
+                    rate.empty_at += rate.time_for(bytes as u64);
+                }
+            }
+        }
+    }
+}
+
+impl XonXoff {
+    /// An XOFF. One that our bytes cannot have caused would be a free signal along the circuit.
+    fn stop(&mut self, vegas: &VegasParameters) -> Result<(), CloseCause> {
+        self.xoffs += 1;
+        if self.is_stopped || self.sent_bytes < self.xoffs * xoff_after_bytes(vegas) {
+            return Err(CloseCause::XonXoff);
+        }
+        self.is_stopped = true;
+        Ok(())
+    }
+
+    /// An XON, with a rate in kB/s or 0 for none.
+    fn go_on(
+        &mut self,
+        kilobytes: u32,
+        vegas: &VegasParameters,
+        now: Instant,
+    ) -> Result<(), CloseCause> {
+        if !std::mem::take(&mut self.is_stopped) {
+            self.advisory_xons += 1;
+            let after_bytes = u64::from(vegas.xon_rate) * DATA_BYTES_MAX as u64 / 2;
+            if self.sent_bytes < self.advisory_xons * after_bytes.max(1) {
+                return Err(CloseCause::XonXoff);
+            }
+        }
+        let empty_at = self.rate.as_ref().map_or(a_second_before(now), |rate| rate.empty_at);
+        let bytes_per_second = u64::from(kilobytes) * 1000;
+        self.rate = (kilobytes > 0).then_some(Rate { bytes_per_second, empty_at });
+        Ok(())
+    }
+}
+
+/// Half of the least number of bytes for which a client sends an XOFF.
+fn xoff_after_bytes(vegas: &VegasParameters) -> u64 {
+    (u64::from(vegas.xoff_client.min(vegas.xoff_exit)) * XOFF_UNIT_BYTES / 2).max(1)
+}
+
+/// When a bucket was empty that is full `now`.
+fn a_second_before(now: Instant) -> Instant {
+    now.checked_sub(Duration::from_secs(1)).unwrap_or(now)
+}
+
+impl Rate {
+    /// The time in which the bucket gains so many bytes, rounded up.
+    fn time_for(&self, bytes: u64) -> Duration {
+        Duration::from_nanos((bytes * 1_000_000_000).div_ceil(self.bytes_per_second))
+    }
+
+    /// All of `wanted`, or whole cells of it.
+    fn allowance(&mut self, wanted: usize, now: Instant) -> Allowance {
+        self.empty_at = self.empty_at.max(a_second_before(now));
+        let filled = now.saturating_duration_since(self.empty_at).as_nanos();
+        let tokens = (filled * u128::from(self.bytes_per_second) / 1_000_000_000) as u64;
+        let step = RATE_STEP_BYTES.min(self.bytes_per_second / 2).min(wanted as u64);
+        match usize::try_from(tokens).unwrap_or(usize::MAX) {
+            _ if tokens < step => Allowance::At(self.empty_at + self.time_for(step)),
+            tokens if tokens >= wanted => Allowance::Now(usize::MAX, wanted),
+            tokens => Allowance::Now(usize::MAX, tokens - tokens % DATA_BYTES_MAX),
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! Chooses the core that owns a link which is shared with circuit engines. A link costs its core a
+//! part of every byte, so the links to guards lie on different cores.
+
+use std::sync::{Arc, PoisonError};
+
+use super::core::{CoreGroup, CoreHandle, current_group};
+
+/// The core of a link whose connection is being made. Until it is dropped, it counts as a link of
+/// that core: the links to both guards often open at the same moment.
+pub(super) struct LinkOwner {
+    /// The core.
+    pub(super) core: CoreHandle,
+    /// Where it is counted.
+    group: Arc<CoreGroup>,
+}
+
+impl LinkOwner {
+    /// The data core of the caller's stack with the fewest links that lead to guards or may do so,
+    /// and then with the fewest links. `None` where links are not shared.
+    pub(super) fn choose() -> Option<LinkOwner> {
+        let group = current_group().filter(|group| group.shares_links())?;
+        let mut connecting = group.connecting.lock().unwrap_or_else(PoisonError::into_inner);
+        let links = group.links();
+        let core = group.cores_for_links().into_iter().min_by_key(|core| {
+            let own = links.iter().filter(|link| link.data_core() == core.id().data_index());
+            let hops = own.clone().map(|link| link.first_hop());
+            let guards = hops.filter(|hop| hop.is_guard || !hop.is_cache).count();
+            (guards + connecting.iter().filter(|id| **id == core.id()).count(), own.count())
+        })?;
+        connecting.push(core.id());
+        drop(connecting);
+        Some(LinkOwner { core, group })
+    }
+}
+
+impl Drop for LinkOwner {
+    fn drop(&mut self) {
+        let mut connecting = self.group.connecting.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(at) = connecting.iter().position(|id| *id == self.core.id()) {
+            connecting.swap_remove(at);
+        }
+    }
+}

@@ -1,0 +1,228 @@
+//! Builds one stem: a guard, its link, and hop after hop.
+//!
+//! As in C tor, a guard has failed only if no link to it opens, or if it leaves a CREATE2 without
+//! any answer for [`limits::GUARD_ANSWER_MS_MAX`]. What clients can cause is not held against it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::{Duration, Instant};
+
+use rustbalance_circuit::{CloseCause, Hop, LinkKey};
+use tor_chanmgr::{ChanProvenance, ChannelUsage};
+use tor_guardmgr::{
+    GuardMonitor, GuardRestriction, GuardStatus, GuardUsable, GuardUsageBuilder, GuardUsageKind,
+    VanguardMode,
+};
+use tor_linkspec::{HasRelayIds as _, OwnedChanTarget, RelayIdSet, RelayIds};
+use tor_llcrypto::pk::ed25519::Ed25519Identity;
+use tor_netdir::{NetDir, Timeliness};
+use tor_proto::channel::Channel;
+use tor_proto::client::circuit::TimeoutEstimator;
+
+use super::driver::EngineDriver;
+use super::{NativeCircuit, NativeError, StackPaths, relays};
+use crate::limits;
+use crate::runtime::core::{note_circuit_started, shared_link};
+use crate::runtime::{self, time};
+
+/// How often a link is looked for whose task has not sent arti's NETINFO yet.
+const LINK_POLL: Duration = Duration::from_millis(2);
+/// How long a relay may take to answer.
+const ANSWER_TIME: Duration = Duration::from_millis(limits::GUARD_ANSWER_MS_MAX);
+
+/// A link that arti keeps open while a core has circuits on it.
+pub(super) struct HeldLink {
+    /// Its name in the core's engine.
+    pub(super) key: LinkKey,
+    /// arti's end.
+    pub(super) channel: Arc<Channel>,
+    /// A circuit of arti's that is never created: arti closes a link without any after minutes.
+    _reserved: Mutex<Box<dyn Send>>,
+}
+
+/// For the circuit that is never created.
+struct NoTimeouts;
+
+impl TimeoutEstimator for NoTimeouts {
+    fn circuit_build_timeout(&self, _: usize) -> Duration {
+        ANSWER_TIME
+    }
+}
+
+/// A circuit up to the hop before a rendezvous point.
+pub(super) struct Stem {
+    /// The circuit.
+    pub(super) circuit: NativeCircuit,
+    /// Its relays.
+    pub(super) relays: Vec<Ed25519Identity>,
+}
+
+/// A stem that is not begun.
+struct StemPlan {
+    /// Its guard.
+    guard: OwnedChanTarget,
+    /// Takes the verdict on the guard.
+    monitor: GuardMonitor,
+    /// Tells, after a success, whether no better guard is back.
+    usable: GuardUsable,
+    /// Its relays.
+    hops: Vec<(Ed25519Identity, Hop)>,
+    /// The range of the padding timer on its link.
+    padding: (Duration, Duration),
+}
+
+/// Builds the stems of one core.
+pub(super) struct StemBuilder {
+    /// What the stack's engines share.
+    pub(super) paths: Arc<StackPaths>,
+    /// The core's engine.
+    pub(super) driver: Arc<EngineDriver>,
+    /// The links that its circuits hold.
+    links: Mutex<Vec<Weak<HeldLink>>>,
+    /// Relays to which the last extensions have failed: how many, and when the last.
+    failures: Mutex<BTreeMap<Ed25519Identity, (u32, Instant)>>,
+}
+
+/// Lock what only this core uses.
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl StemBuilder {
+    /// For this engine.
+    pub(super) fn new(paths: Arc<StackPaths>, driver: Arc<EngineDriver>) -> StemBuilder {
+        StemBuilder { paths, driver, links: Mutex::default(), failures: Mutex::default() }
+    }
+
+    /// Build a stem; one that may lead to `point`, if a client waits for it.
+    pub(super) async fn build(&self, point: Option<&RelayIds>) -> Result<Stem, NativeError> {
+        let plan = self.paths.guards.choosing(async { self.plan(point) }).await?;
+        let StemPlan { guard, mut monitor, usable, hops, padding } = plan;
+        let link = Box::pin(self.link(&guard, &mut monitor, padding)).await?;
+        let circuit = NativeCircuit::create(&self.driver, link, &hops[0].1)?;
+        note_circuit_started();
+        match runtime::timeout(ANSWER_TIME, circuit.extended()).await {
+            Ok(Ok(())) => {}
+            Ok(Err(cause)) => {
+                if cause == CloseCause::Refused {
+                    self.paths.load.note_refused_on(&circuit.link.channel);
+                }
+                return Err(NativeError::Stem(cause));
+            }
+            Err(_) => {
+                monitor.failed();
+                return Err(NativeError::Timeout);
+            }
+        }
+        for (relay, hop) in &hops[1..] {
+            circuit.extend(hop)?;
+            let answer = runtime::timeout(ANSWER_TIME, circuit.extended()).await;
+            if answer != Ok(Err(CloseCause::LinkLost)) {
+                self.note_extension(*relay, answer == Ok(Ok(())));
+            }
+            answer.map_err(|_| NativeError::Timeout)?.map_err(NativeError::Stem)?;
+        }
+        monitor.succeeded();
+        self.paths.load.note_built();
+        match usable.await {
+            Ok(true) => {
+                Ok(Stem { circuit, relays: hops.iter().map(|(relay, _)| *relay).collect() })
+            }
+            _ => Err(NativeError::Guard),
+        }
+    }
+
+    /// Choose the relays of a stem.
+    fn plan(&self, point: Option<&RelayIds>) -> Result<StemPlan, NativeError> {
+        const NO_GUARD: NativeError = NativeError::NoRelay("guard");
+        let StackPaths { directory, guards, chooser, .. } = &*self.paths;
+        let netdir = directory.netdir(Timeliness::Timely).map_err(|_| NO_GUARD)?;
+        let mut usage = GuardUsageBuilder::default();
+        usage.kind(GuardUsageKind::Data);
+        // With vanguards a client could otherwise find the guard by naming it as its point.
+        if let Some(point) = point.filter(|_| chooser.mode == VanguardMode::Disabled) {
+            usage.restrictions().push(GuardRestriction::AvoidAllIds(family(&netdir, point)));
+        }
+        let usage = usage.build().map_err(|_| NO_GUARD)?;
+        let (guard, monitor, usable) = guards.manager.select_guard(usage).map_err(|_| NO_GUARD)?;
+        let relay = guard.get_relay(&netdir).ok_or(NO_GUARD)?;
+        let guard = OwnedChanTarget::from_chan_target(&relay);
+        let stem = chooser.stem(&netdir, relay, point, |relay| self.is_failing(relay))?;
+        let hops = stem.iter().map(|one| Some((*one.id(), relays::hop(one, netdir.params())?)));
+        let hops = hops.collect::<Option<_>>().ok_or(NativeError::NoRelay("next hop"))?;
+        Ok(StemPlan { guard, monitor, usable, hops, padding: self.paths.padding(netdir.params()) })
+    }
+
+    /// The link to a guard, which arti opens and verifies.
+    async fn link(
+        &self,
+        guard: &OwnedChanTarget,
+        monitor: &mut GuardMonitor,
+        padding: (Duration, Duration),
+    ) -> Result<Arc<HeldLink>, NativeError> {
+        let open = self.paths.links.get_or_launch(guard, ChannelUsage::UserTraffic);
+        let (channel, provenance) = open.await.map_err(|error| {
+            error.clock_skew().into_iter().for_each(|skew| monitor.skew(skew));
+            monitor.pending_status(GuardStatus::Failure);
+            NativeError::Guard
+        })?;
+        if provenance == ChanProvenance::NewlyCreated {
+            monitor.skew(channel.clock_skew());
+        }
+        let is_same = |link: &Arc<HeldLink>| Arc::ptr_eq(&link.channel, &channel);
+        if let Some(link) = lock(&self.links).iter().filter_map(Weak::upgrade).find(is_same) {
+            return Ok(link);
+        }
+        let reserved = channel.new_tunnel(Arc::new(NoTimeouts)).await;
+        let reserved = reserved.map_err(|_| NativeError::Guard)?;
+        let identity = (*guard.ed_identity().ok_or(NativeError::Guard)?).into();
+        let until = time::now() + ANSWER_TIME;
+        let shared = loop {
+            match shared_link(self.paths.stack, &identity) {
+                Some(shared) => break shared,
+                None if channel.is_closing() || time::now() > until => {
+                    return Err(NativeError::Guard);
+                }
+                None => runtime::sleep(LINK_POLL).await,
+            }
+        };
+        let key = self.driver.attach(&shared, padding).ok_or(NativeError::Guard)?;
+        let link = Arc::new(HeldLink { key, channel, _reserved: Mutex::new(Box::new(reserved)) });
+        let mut links = lock(&self.links);
+        links.retain(|link| link.strong_count() > 0);
+        links.push(Arc::downgrade(&link));
+        Ok(link)
+    }
+
+    /// A circuit was extended to a relay, or could not be.
+    fn note_extension(&self, relay: Ed25519Identity, is_extended: bool) {
+        let (mut failures, now) = (lock(&self.failures), time::now());
+        if is_extended {
+            failures.remove(&relay);
+            return;
+        }
+        failures.retain(|_, (_, at)| is_recent(*at));
+        let (count, at) = failures.entry(relay).or_insert((0, now));
+        (*count, *at) = (*count + 1, now);
+    }
+
+    /// Whether a vanguard is passed over now.
+    fn is_failing(&self, relay: &Ed25519Identity) -> bool {
+        let failures = lock(&self.failures).get(relay).copied();
+        failures.is_some_and(|(count, at)| count >= limits::VANGUARD_FAILURES_MAX && is_recent(at))
+    }
+}
+
+/// Whether a failure still counts.
+fn is_recent(at: Instant) -> bool {
+    time::now() < at + Duration::from_secs(limits::VANGUARD_PASSED_OVER_SECONDS)
+}
+
+/// The identities of a relay and of its family.
+fn family(netdir: &NetDir, relay: &RelayIds) -> RelayIdSet {
+    let mut family: RelayIdSet = relay.identities().map(|identity| identity.to_owned()).collect();
+    if let Some(listed) = netdir.by_ids(relay) {
+        family.extend(netdir.known_family_members(&listed).map(|member| *member.id()));
+    }
+    family
+}

@@ -1,0 +1,72 @@
+//! Relays and parameters of the directory, in the engine's terms. The choices are arti's, so that a
+//! relay cannot tell the engine's circuits from those beside them.
+
+use rustbalance_circuit::handshake::{HandshakeKind, RelayKeys};
+use rustbalance_circuit::{Hop, Parameters, VegasParameters};
+use tor_bytes::Writer as _;
+use tor_linkspec::{CircTarget, LinkSpecType};
+use tor_netdir::params::NetParameters;
+use tor_protover::named;
+
+/// The value of `cc_alg` for Vegas.
+const VEGAS: i32 = 2;
+
+/// A relay as a hop; `None` if no circuit can lead to it.
+pub(super) fn hop(relay: &impl CircTarget, params: &NetParameters) -> Option<Hop> {
+    let has = |protocol| relay.protovers().supports_named_subver(protocol);
+    let handshake = if !has(named::RELAY_NTORV3) || relay.ed_identity().is_none() {
+        HandshakeKind::Ntor
+    } else if params.cc_alg.get() != VEGAS || !has(named::FLOWCTRL_CC) {
+        HandshakeKind::NtorV3
+    } else if has(named::RELAY_NEGOTIATE_SUBPROTO) && has(named::RELAY_CRYPT_CGO) {
+        HandshakeKind::NtorV3Cgo
+    } else {
+        HandshakeKind::NtorV3Congestion
+    };
+    let mut specifiers = relay.linkspecs().ok()?;
+    if !bool::from(params.extend_by_ed25519_id) {
+        specifiers.retain(|specifier| specifier.lstype() != LinkSpecType::ED25519ID);
+    }
+    let mut link_specifiers = vec![u8::try_from(specifiers.len()).ok()?];
+    specifiers.iter().try_for_each(|specifier| link_specifiers.write(specifier)).ok()?;
+    let keys = RelayKeys {
+        ed_identity: relay.ed_identity().map_or([0; 32], |identity| (*identity).into()),
+        rsa_identity: relay.rsa_identity()?.as_bytes().try_into().ok()?,
+        ntor_key: *relay.ntor_onion_key().as_bytes(),
+    };
+    let sendme_inc = u8::try_from(params.cc_sendme_inc.get()).ok()?;
+    Some(Hop { keys, handshake, link_specifiers, sendme_inc })
+}
+
+/// The flow control of a virtual hop, whose client has asked for congestion control or not.
+pub(super) fn parameters(params: &NetParameters, congestion_control: bool) -> Parameters {
+    let vegas = VegasParameters {
+        sendme_inc: params.cc_sendme_inc.get_u32(),
+        cwnd_init: params.cc_cwnd_init.get_u32(),
+        cwnd_min: params.cc_cwnd_min.get_u32(),
+        cwnd_max: params.cc_cwnd_max.get_u32(),
+        cwnd_inc: params.cc_cwnd_inc.get_u32(),
+        cwnd_inc_rate: params.cc_cwnd_inc_rate.get_u32(),
+        cwnd_inc_pct_ss: params.cc_cwnd_inc_pct_ss.as_percent().get_u32(),
+        cwnd_full_gap: params.cc_cwnd_full_gap.get_u32(),
+        cwnd_full_minpct: params.cc_cwnd_full_minpct.as_percent().get_u32(),
+        cwnd_full_per_cwnd: params.cc_cwnd_full_per_cwnd.get() != 0,
+        ss_max: params.cc_ss_max.get_u32(),
+        sscap: params.cc_vegas_sscap_onion.get_u32(),
+        alpha: params.cc_vegas_alpha_onion.get_u32(),
+        beta: params.cc_vegas_beta_onion.get_u32(),
+        gamma: params.cc_vegas_gamma_onion.get_u32(),
+        delta: params.cc_vegas_delta_onion.get_u32(),
+        ewma_cwnd_pct: params.cc_ewma_cwnd_pct.as_percent().get_u32(),
+        ewma_max: params.cc_ewma_max.get_u32(),
+        ewma_ss: params.cc_ewma_ss.get_u32(),
+        rtt_reset_pct: params.cc_rtt_reset_pct.as_percent().get_u32(),
+        xoff_client: params.cc_xoff_client.get_u32(),
+        xoff_exit: params.cc_xoff_exit.get_u32(),
+        xon_rate: params.cc_xon_rate.get_u32(),
+    };
+    Parameters {
+        fixed_window: params.circuit_window.get_u32(),
+        vegas: (congestion_control && params.cc_alg.get() == VEGAS).then_some(vegas),
+    }
+}

@@ -1,0 +1,173 @@
+//! Flow control with honest clients: who waits, for how long, and who is woken.
+
+use std::time::Duration;
+
+use rustbalance_circuit::message::command::XON;
+use rustbalance_circuit::{Event, StreamError, StreamKey, limits};
+
+use crate::client::{FULL, xon};
+use crate::network::{FLOWS, VEGAS};
+use crate::visit::{FIRST, SECOND, USUAL_BYTES, Visit, assert_carries};
+
+#[test]
+fn a_client_that_does_not_read_stops_its_stream_alone_until_it_reads() {
+    for vegas in FLOWS {
+        let mut visit = Visit::new(vegas);
+        let page = visit.network.random_bytes(800_000);
+        visit.client().stream(1).is_slow = true;
+        let written = visit.network.write(visit.stream, &page);
+        assert!((244_000..600_000).contains(&written), "{written}");
+        let beside = visit.network.open(FIRST, 2);
+        assert_carries(&mut visit.network, (FIRST, 2), beside, 16_000);
+        visit.client().stream(1).is_slow = false;
+        visit.client().read(1, usize::MAX);
+        assert!(visit.network.wait_for(Event::Writable(visit.stream)));
+        visit.network.write(visit.stream, &page[written..]);
+        assert!(visit.client().stream(1).received == page);
+        visit.finish(USUAL_BYTES);
+    }
+}
+
+#[test]
+fn a_service_that_does_not_read_stops_the_client_until_it_reads() {
+    for vegas in FLOWS {
+        let mut visit = Visit::new(vegas);
+        let upload = visit.network.random_bytes(600_000);
+        visit.client().stream(1).upload.clone_from(&upload);
+        visit.assert_open();
+        let sent = visit.client().stream(1).sent_bytes;
+        assert!((244_000..400_000).contains(&sent), "{sent}");
+        assert!(visit.network.read(visit.stream) == (upload, Err(StreamError::Blocked)));
+        visit.finish(600_000);
+    }
+}
+
+/// C tor drops a SENDME or XOFF that comes before CONNECTED, and the test's client panics.
+#[test]
+fn the_signals_for_optimistic_data_follow_the_connected() {
+    for (vegas, cell_bytes, length) in [(None, 1, 1200), (VEGAS, FULL, 260_000)] {
+        let mut visit = Visit::new(vegas);
+        let upload = visit.network.random_bytes(length);
+        visit.client().begin(2);
+        visit.client().stream(2).upload.clone_from(&upload);
+        visit.client().stream(2).cell_bytes = cell_bytes;
+        visit.assert_open();
+        let stream = visit.network.take_begin();
+        assert_eq!(visit.network.engine.accept(stream, visit.network.now), Ok(()));
+        visit.assert_open();
+        let far = visit.client().stream(2);
+        assert_eq!((far.sent_bytes, far.is_stopped), (length, vegas.is_some()));
+        assert!(visit.network.read(stream).0 == upload);
+        assert!(!visit.client().stream(2).is_stopped);
+        visit.finish(600_000);
+    }
+}
+
+#[test]
+fn the_rate_of_an_xon_holds_until_the_next() {
+    let mut visit = Visit::new(VEGAS);
+    visit.download(125_000);
+    // The bucket begins with the bytes of one second.
+    for (rate, length, seconds) in [(50, 250_000, 4), (1, 3000, 3), (0, 100_000, 0)] {
+        visit.client().say(XON, 1, &xon(rate));
+        visit.assert_open();
+        let start = visit.network.now;
+        assert_eq!(visit.download(length), length);
+        let error = (visit.network.now - start).abs_diff(Duration::from_secs(seconds));
+        assert!(error < Duration::from_millis(200), "{error:?} at {rate} kB/s");
+    }
+    visit.finish(USUAL_BYTES);
+}
+
+/// A window that grew unused would flood the path as soon as the rate is lifted.
+#[test]
+fn a_stream_that_its_rate_holds_back_does_not_grow_the_window() {
+    let window_after = |slow_bytes: usize| {
+        let (mut visit, bytes) = (Visit::new(VEGAS), vec![7; 1_000_000]);
+        visit.download(250_000);
+        visit.client().say(XON, 1, &xon(10));
+        visit.assert_open();
+        let mut written = 0;
+        while written < slow_bytes {
+            written += visit.network.fill(visit.stream, &bytes);
+            assert!(visit.network.wait_for(Event::Writable(visit.stream)));
+        }
+        visit.client().say(XON, 1, &xon(0));
+        visit.assert_open();
+        visit.client().acknowledges = false;
+        visit.download(1_000_000) / FULL
+    };
+    let (before, after) = (window_after(0), window_after(300_000));
+    assert!(after <= before + 31, "from {before} to {after} cells");
+}
+
+/// tor-spec, "Flow control": without random bytes a client can compute the tags of a known file.
+#[test]
+fn among_any_100_data_cells_one_has_room_for_16_random_bytes() {
+    let mut visit = Visit::new(None);
+    visit.download(400_000);
+    for cells in visit.client().data_cells.windows(100) {
+        assert!(cells.iter().any(|(_, length)| *length <= FULL - 4 - 16));
+    }
+    visit.finish(USUAL_BYTES);
+}
+
+#[test]
+fn small_writes_share_a_cell_until_it_leaves() {
+    let mut visit = Visit::new(VEGAS);
+    let page = visit.network.random_bytes(1000);
+    page.chunks(10).for_each(|part| assert_eq!(visit.network.fill(visit.stream, part), 10));
+    visit.assert_open();
+    assert_eq!(visit.client().data_cells.len(), 3);
+    assert_eq!(visit.client().stream(1).received, page);
+    visit.finish(USUAL_BYTES);
+}
+
+#[test]
+fn a_bulk_circuit_delays_a_small_page_by_less_than_a_batch() {
+    let mut visit = Visit::new(None);
+    visit.network.links[0].delay = Duration::ZERO;
+    visit.network.batch_cells = 32;
+    for _ in 0..5 {
+        assert!(visit.network.fill(visit.stream, &[1; 100_000]) < 100_000);
+        let (bulk, page) = (visit.client().data_cells.len(), visit.network.random_bytes(4000));
+        visit.network.fill(visit.other, &page);
+        visit.network.step();
+        assert_eq!(std::mem::take(&mut visit.network.client(SECOND).stream(1).received), page);
+        assert!((1..32).contains(&(visit.client().data_cells.len() - bulk)));
+    }
+    visit.finish(USUAL_BYTES);
+}
+
+#[test]
+fn the_streams_of_a_circuit_share_its_window() {
+    for vegas in FLOWS {
+        let (mut visit, bytes) = (Visit::new(vegas), vec![1; 200_000]);
+        let streams: Vec<StreamKey> = (2..6).map(|id| visit.network.open(FIRST, id)).collect();
+        visit.network.events.extend(streams.iter().map(|stream| Event::Writable(*stream)));
+        while visit.client().data_cells.len() < 2400 {
+            for event in std::mem::take(&mut visit.network.events) {
+                let Event::Writable(stream) = event else { panic!("{event:?}") };
+                assert!(visit.network.fill(stream, &bytes) < bytes.len());
+            }
+            assert!(visit.network.advance(), "the writers wait for ever");
+        }
+        let cells = [2, 3, 4, 5].map(|id| visit.client().stream(id).received.len() / FULL);
+        // The first writer has had one queue to itself.
+        let is_fair = |one: &usize| one.abs_diff(cells[1]) <= limits::QUANTUM_CELLS_MIN;
+        let first = cells[0].saturating_sub(limits::QUEUED_DATA_CELLS_MAX);
+        assert!([first, cells[2], cells[3]].iter().all(is_fair), "{cells:?}");
+        visit.finish(USUAL_BYTES);
+    }
+}
+
+#[test]
+fn writers_that_do_not_use_their_turn_do_not_hold_up_those_after_them() {
+    let mut visit = Visit::new(VEGAS);
+    let streams: Vec<StreamKey> = (2..400).map(|id| visit.network.open(FIRST, id)).collect();
+    visit.network.fill(visit.stream, &[1; 100_000]);
+    streams.iter().for_each(|stream| assert_eq!(visit.network.fill(*stream, b"page"), 0));
+    visit.assert_open();
+    assert!(streams.iter().all(|stream| visit.network.take(Event::Writable(*stream))));
+    visit.finish(USUAL_BYTES);
+}
