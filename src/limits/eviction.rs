@@ -10,9 +10,12 @@ use super::{
 /// Circuits without a stream are closed until this part is held.
 pub const SHORT_GOAL_PERCENT: u64 = 72;
 
-/// What a rendezvous circuit without a stream costs: 100 of them were measured at 107 kB each, with
-/// full vanguards.
+/// What a rendezvous circuit of arti's without a stream costs: 100 of them were measured at 107 kB
+/// each, with full vanguards.
 pub const CIRCUIT_BYTES: u64 = 107_000;
+
+/// The same for a circuit of the native engine: the bound of `clients.memory`.
+pub(crate) const NATIVE_CIRCUIT_BYTES: u64 = 4_000;
 
 /// From this part of the memory budget on, closing circuits by our estimates has not been enough,
 /// and arti's quota is as tight as it can be: to lose a link costs less than to be killed.

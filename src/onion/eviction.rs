@@ -71,7 +71,7 @@ fn make_room_at(services: &[Arc<Service>], now_ms: u64) -> u64 {
         // Times 10,000, so that a percent is a whole number.
         let Some(shortage) = Shortage::of(open * 10_000, most * 10_000, scarce) else { continue };
         let goal = most * limits::SHORT_GOAL_PERCENT / 100;
-        let bytes = open.saturating_sub(goal) * limits::CIRCUIT_BYTES;
+        let bytes = open.saturating_sub(goal) * seat.circuits.circuit_bytes();
         // A core can be full of circuits before memory is: those that move nothing close as well.
         let last =
             if shortage >= Shortage::Scarce { EvictionRank::Quiet } else { EvictionRank::Young };

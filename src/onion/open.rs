@@ -196,7 +196,8 @@ impl OpenCircuit {
         all
     }
 
-    /// Its turn, if it may close now; its place within that turn; and the bytes that it gives back.
+    /// Its turn, if it may close now; its place within that turn; and the bytes that its streams
+    /// give back.
     fn turn(&self, now_ms: u64, shortage: Shortage) -> Option<(EvictionRank, u64, u64)> {
         let scarce = shortage >= Shortage::Scarce;
         let used_ms = self.used_ms.load(Ordering::Relaxed);
@@ -204,21 +205,20 @@ impl OpenCircuit {
             let StreamActivity { held, stuck, quiet_ms } = self.look(now_ms);
             // Streams that are not accepted yet have waited for a backend since the last one began.
             let quiet_ms = quiet_ms.min(self.idle_ms(now_ms));
-            let bytes = limits::CIRCUIT_BYTES + held;
             return match () {
-                () if scarce && stuck > 0 => Some((EvictionRank::Stuck, stuck, bytes)),
+                () if scarce && stuck > 0 => Some((EvictionRank::Stuck, stuck, held)),
                 // A stream that moves nothing must not keep a circuit open for ever.
                 () if scarce && quiet_ms >= self.idle_ms_max => {
-                    Some((EvictionRank::Quiet, quiet_ms, bytes))
+                    Some((EvictionRank::Quiet, quiet_ms, held))
                 }
                 () if shortage < Shortage::Full => None,
                 () if quiet_ms >= limits::STREAM_STUCK_MS => {
-                    Some((EvictionRank::Quiet, quiet_ms, bytes))
+                    Some((EvictionRank::Quiet, quiet_ms, held))
                 }
-                () => Some((EvictionRank::Moving, held, bytes)),
+                () => Some((EvictionRank::Moving, held, held)),
             };
         }
-        let (idle_ms, bytes) = (self.idle_ms(now_ms), limits::CIRCUIT_BYTES);
+        let (idle_ms, bytes) = (self.idle_ms(now_ms), 0);
         let idle_ms_max = match shortage {
             Shortage::Short => self.idle_ms_max,
             Shortage::Scarce => limits::CIRCUIT_ENDED_MS,
@@ -261,6 +261,8 @@ pub(super) struct OpenCircuits {
     by_serial: Mutex<BTreeMap<u32, Arc<OpenCircuit>>>,
     /// Whether circuits that open from now on close at once.
     ended: AtomicBool,
+    /// Whether they are the native engine's.
+    are_native: AtomicBool,
     /// Each of their streams holds a clone.
     streams: StreamCount,
 }
@@ -289,6 +291,19 @@ impl OpenCircuits {
     /// The list.
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u32, Arc<OpenCircuit>>> {
         self.by_serial.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The circuits of this core are the native engine's.
+    pub(super) fn set_native(&self) {
+        self.are_native.store(true, Ordering::Relaxed);
+    }
+
+    /// What one of them costs without a stream.
+    pub(super) fn circuit_bytes(&self) -> u64 {
+        match self.are_native.load(Ordering::Relaxed) {
+            true => limits::NATIVE_CIRCUIT_BYTES,
+            false => limits::CIRCUIT_BYTES,
+        }
     }
 
     /// A circuit has opened at this time; `free` of its `streams_max` streams may still be served.
@@ -364,6 +379,7 @@ impl OpenCircuits {
                 return None;
             }
             let (turn, order, bytes) = circuit.turn(now_ms, shortage)?;
+            let bytes = self.circuit_bytes() + bytes;
             let has_no_stream = turn <= EvictionRank::Young;
             let overdue = has_no_stream && circuit.idle_ms(now_ms) >= circuit.idle_ms_max;
             Some(Candidate { turn, order: Reverse(order), overdue, bytes, circuit })

@@ -76,6 +76,9 @@ pub(super) async fn run(
     let instance = seat.number();
     let slots = Slots::new(service.settings.rendezvous_building_max, &seat.counters);
     let times = Arc::new(BuildTimes::new());
+    if crate::tor::engine::of_pool(pool).is_some() {
+        seat.circuits.set_native();
+    }
     loop {
         let mut request = seat.rendezvous.recv().await;
         let (open, young) = (seat.counters.open_rendezvous(), seat.counters.young_rendezvous());

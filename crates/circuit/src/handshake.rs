@@ -1,6 +1,8 @@
 //! The client's side of the handshakes that give a circuit one more relay (tor-spec, "CREATE and
 //! CREATED cells"). It makes and reads handshake data; the cells around them are the caller's.
+//! [`Introduced`] is the service's side of the handshake with a client.
 
+mod hs_ntor;
 mod ntor;
 mod ntor_v3;
 #[cfg(test)]
@@ -9,6 +11,7 @@ mod x25519;
 
 use zeroize::Zeroizing;
 
+pub use self::hs_ntor::{Introduced, IntroductionKeys};
 use self::ntor::Ntor;
 use self::ntor_v3::NtorV3;
 use self::x25519::Secret;

@@ -25,16 +25,16 @@ use tor_linkspec::verbatim::VerbatimLinkSpecCircTarget;
 use tor_netdir::NetDir;
 use tor_netdir::params::NetParameters;
 use tor_proto::client::circuit::CircParameters;
-use tor_proto::client::circuit::handshake::hs_ntor::{self, HsNtorHkdfKeyGenerator};
 use tor_proto::client::circuit::handshake::{HandshakeRole, KeyGenerator, RelayProtocol};
 use tor_protover::Protocols;
 use tor_units::{BoundedInt32, Percentage};
+use zeroize::Zeroizing;
 
 use super::Session;
 use super::carrier::{BegunStreams, ClientCircuit, StreamLimit};
 use crate::onion::intro::PointKeys;
 use crate::tor::circuits::CircuitError;
-use crate::tor::engine::{self, NativeCircuit, NativeError};
+use crate::tor::engine::{self, Introduced, IntroductionKeys, NativeCircuit, NativeError};
 use crate::tor::load::CountedCircuit;
 use crate::tor::stack::CircuitPool;
 
@@ -46,28 +46,19 @@ pub(in crate::onion) const HOP_KEY_BYTES: usize = 4 * 32 + 20;
 pub(in crate::onion) const ANSWER_BYTES: usize = 2 * 32;
 
 /// Our half of a client's handshake (hs-ntor).
-pub(in crate::onion) struct ClientHandshake {
-    /// The keys of the virtual hop.
-    keys: HopKeys,
-    /// What RENDEZVOUS1 carries to the client.
-    answer: Vec<u8>,
+pub(in crate::onion) enum ClientHandshake {
+    /// Answered when the client's circuit is built: under a flood most are not.
+    Introduced(Box<Introduced>),
+    /// Answered by another node.
+    Answered(HopKeys, Vec<u8>),
 }
 
 /// The keys of a virtual hop.
-enum HopKeys {
-    /// Derived when they are needed.
-    Seed(HsNtorHkdfKeyGenerator),
-    /// Derived by another node.
-    Derived(SecretBuf),
-}
+pub(in crate::onion) struct HopKeys(SecretBuf);
 
 impl KeyGenerator for HopKeys {
     fn expand(self, length: usize) -> tor_proto::Result<SecretBuf> {
-        match self {
-            HopKeys::Seed(seed) => seed.expand(length),
-            HopKeys::Derived(keys) if keys.len() == length => Ok(keys),
-            HopKeys::Derived(_) => Err(tor_proto::Error::InvalidKDFOutputLength),
-        }
+        (self.0.len() == length).then_some(self.0).ok_or(tor_proto::Error::InvalidKDFOutputLength)
     }
 }
 
@@ -79,29 +70,34 @@ impl ClientHandshake {
         subcredentials: &[Subcredential],
         message: &Introduce2,
     ) -> Option<(ClientHandshake, Vec<u8>)> {
-        let (keys, answer, plaintext) = hs_ntor::server_receive_intro(
-            &mut rand::rng(),
-            &point.ntor,
-            &point.session_id(),
-            subcredentials,
-            message.encoded_header(),
-            message.encrypted_body(),
-        )
-        .ok()?;
-        Some((ClientHandshake { keys: HopKeys::Seed(keys), answer }, plaintext))
+        let (session_id, secret) = (point.session_id(), point.ntor.secret().as_ref());
+        let keys = IntroductionKeys {
+            auth_key: session_id.as_bytes(),
+            secret: &Zeroizing::new(secret.to_bytes()),
+            public: point.ntor.public().as_bytes(),
+        };
+        let (header, encrypted) = (message.encoded_header(), message.encrypted_body());
+        let (client, plaintext) =
+            Introduced::decrypt(keys, subcredentials.iter().map(AsRef::as_ref), header, encrypted)?;
+        Some((ClientHandshake::Introduced(Box::new(client)), plaintext))
     }
 
-    /// What another node needs in place of this one: [`HOP_KEY_BYTES`] and [`ANSWER_BYTES`].
+    /// The keys of the virtual hop, and what RENDEZVOUS1 carries to the client: [`HOP_KEY_BYTES`]
+    /// and [`ANSWER_BYTES`].
     pub(in crate::onion) fn into_parts(self) -> Option<(SecretBuf, Vec<u8>)> {
-        let keys = self.keys.expand(HOP_KEY_BYTES).ok()?;
-        (self.answer.len() == ANSWER_BYTES).then_some((keys, self.answer))
+        match self {
+            ClientHandshake::Answered(keys, answer) => Some((keys.0, answer)),
+            ClientHandshake::Introduced(client) => {
+                let mut keys = SecretBuf::from(vec![0; HOP_KEY_BYTES]);
+                let answer = client.answer(&mut rand::rng(), keys.as_mut())?;
+                Some((keys, answer.to_vec()))
+            }
+        }
     }
 
     /// The handshake of which another node has sent the parts.
     pub(in crate::onion) fn from_parts(keys: &[u8], answer: &[u8]) -> ClientHandshake {
-        let mut derived = SecretBuf::with_capacity(keys.len());
-        derived.extend_from_slice(keys);
-        ClientHandshake { keys: HopKeys::Derived(derived), answer: answer.to_vec() }
+        ClientHandshake::Answered(HopKeys(keys.to_vec().into()), answer.to_vec())
     }
 }
 
@@ -212,9 +208,9 @@ impl RendezvousCircuit {
         cookie: RendCookie,
         streams_max: u32,
     ) -> Result<Session, MeetingError> {
+        let (keys, answer) = client.into_parts().ok_or(MeetingError::Handshake)?;
         let (tunnel, begun) = match self {
             RendezvousCircuit::Native(circuit, netdir) => {
-                let (keys, answer) = client.into_parts().ok_or(MeetingError::Handshake)?;
                 let (Some(keys), Some(answer)) = (keys.first_chunk(), answer.first_chunk()) else {
                     return Err(MeetingError::Handshake);
                 };
@@ -225,6 +221,7 @@ impl RendezvousCircuit {
             }
             // In a box: the task lives on with the session.
             RendezvousCircuit::Arti(circuit) => {
+                let client = (HopKeys(keys), answer);
                 Box::pin(circuit.meet(client, congestion_control, cookie, streams_max)).await?
             }
         };
@@ -237,7 +234,7 @@ impl ArtiCircuit {
     /// See [`RendezvousCircuit::meet`].
     async fn meet(
         self,
-        client: ClientHandshake,
+        (keys, answer): (HopKeys, Vec<u8>),
         congestion_control: bool,
         cookie: RendCookie,
         streams_max: u32,
@@ -249,7 +246,7 @@ impl ArtiCircuit {
             .extend_virtual(
                 RelayProtocol::HsV3,
                 HandshakeRole::Responder,
-                client.keys,
+                keys,
                 params,
                 &capabilities(congestion_control),
             )
@@ -262,7 +259,7 @@ impl ArtiCircuit {
             .await
             .map_err(CircuitError::after("accept streams"))?
             .boxed();
-        let message = Rendezvous1::new(cookie, client.answer);
+        let message = Rendezvous1::new(cookie, answer);
         tunnel
             .send_raw_msg(message.into(), rendezvous_point)
             .await

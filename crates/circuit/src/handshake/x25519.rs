@@ -1,4 +1,4 @@
-//! The key agreements that ntor and ntor-v3 share (RFC 7748).
+//! The key agreements that all handshakes share (RFC 7748).
 //!
 //! `graviola` computes them in half the time of `curve25519-dalek`, which serves processors that
 //! lack its instructions.
@@ -44,7 +44,7 @@ fn public_key(secret: &[u8; 32]) -> [u8; 32] {
     MontgomeryPoint::mul_base_clamped(*secret).0
 }
 
-fn agree(secret: &[u8; 32], point: &[u8; 32]) -> Result<Secret, HandshakeError> {
+pub(super) fn agree(secret: &[u8; 32], point: &[u8; 32]) -> Result<Secret, HandshakeError> {
     #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
     if let Some(key) = graviola_key(secret) {
         let point = graviola::key_agreement::x25519::PublicKey::from_array(point);

@@ -39,10 +39,10 @@ pub(crate) const STEMS_MAX: usize = 128;
 /// Stems that a core builds at a time; with more, no rendezvous asks for one.
 pub(crate) const STEMS_BUILDING_MAX: usize = 2048;
 
-/// The rate of clients by which stems are built ahead is a mean over about this time.
-pub(crate) const STEM_RATE_SECONDS: f64 = 10.0;
+/// The stems that a burst of clients calls for fall by a factor of e in this time.
+pub(crate) const STEM_PEAK_SECONDS: f64 = 300.0;
 
-/// A stem that the rate does not call for closes at this age.
+/// A stem that clients do not call for closes at this age.
 pub(crate) const STEM_SPARE_SECONDS: u64 = 120;
 
 /// Any stem closes at an age between these, since its vanguards may have been replaced.

@@ -68,7 +68,7 @@ impl std::fmt::Debug for SharedLink {
 }
 
 impl SharedLink {
-    /// Share a stream on which no cell has gone yet. The caller spawns the returned task on `owner`.
+    /// Share a stream on which no cell has gone yet. The caller spawns the task on `owner`.
     pub(super) fn new<S: AsyncRead + AsyncWrite + Send + Unpin>(
         tls: S,
         owner: CoreId,

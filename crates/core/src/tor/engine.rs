@@ -23,6 +23,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustbalance_circuit::BuildError;
 pub use rustbalance_circuit::CloseCause;
+pub use rustbalance_circuit::handshake::{Introduced, IntroductionKeys};
 
 pub use self::circuit::{NativeCircuit, NativeStream};
 pub(super) use self::paths::StackPaths;

@@ -65,9 +65,9 @@ fn both_ends_have_the_same_keys_in_every_live_period() {
         let received = ClientHandshake::receive(&point, &live, &message);
         let (ours, plaintext) = received.expect("it decrypts");
         assert!(plaintext.starts_with(b"hello"));
-        let theirs = client.client_receive_rend(&ours.answer).expect("the answer is ours");
-        let theirs = theirs.expand(128).expect("there are so many");
-        let ours = ours.keys.expand(128).expect("there are so many");
+        let (ours, answer) = ours.into_parts().expect("the client's key is sound");
+        let theirs = client.client_receive_rend(&answer).expect("the answer is ours");
+        let theirs = theirs.expand(super::HOP_KEY_BYTES).expect("there are so many");
         assert_eq!(ours[..], theirs[..]);
     }
 }

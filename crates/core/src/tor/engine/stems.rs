@@ -1,8 +1,8 @@
 //! The stems of one core, built ahead so that a client waits for one hop alone.
 //!
-//! A core keeps as many as clients take in twice the time of a build. A client that finds none
-//! has one built, and takes the first that is ready; a late stem goes to the next client. Nothing
-//! is built ahead while circuits are rationed (`tor::turns`).
+//! A core keeps as many as clients have lately taken in twice the time of a build. A client that
+//! finds none has one built, and takes the first that is ready; a late stem goes to the next
+//! client. Nothing is built ahead while circuits are rationed (`tor::turns`).
 
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
@@ -65,26 +65,34 @@ struct StemRequest {
     answer: oneshot::Sender<Result<Stem, NativeError>>,
 }
 
-/// The rate of clients and the time of a build, as moving means.
+/// How many clients come while stems are built for them.
 struct StemDemand {
-    /// Clients a second, as of `at`.
-    rate: f64,
+    /// Clients in about the time of two builds, as of `at`.
+    recent: f64,
+    /// The most that `recent` has been lately, as of `at`.
+    peak: f64,
     /// When the last client came.
     at: Instant,
-    /// Seconds for a stem.
+    /// Seconds for a stem, as a moving mean.
     build_seconds: f64,
 }
 
 impl StemDemand {
-    /// Clients a second.
-    fn rate(&self, now: Instant) -> f64 {
-        let since = now.saturating_duration_since(self.at).as_secs_f64();
-        self.rate * (-since / limits::STEM_RATE_SECONDS).exp()
+    /// No client has come.
+    fn new(now: Instant) -> StemDemand {
+        StemDemand { recent: 0.0, peak: 0.0, at: now, build_seconds: 1.0 }
+    }
+
+    /// What is left `now` of a value that falls by a factor of e in so many seconds.
+    fn decayed(&self, value: f64, seconds: f64, now: Instant) -> f64 {
+        value * (-now.saturating_duration_since(self.at).as_secs_f64() / seconds).exp()
     }
 
     /// A client has come.
     fn note_client(&mut self, now: Instant) {
-        (self.rate, self.at) = (self.rate(now) + 1.0 / limits::STEM_RATE_SECONDS, now);
+        self.recent = self.decayed(self.recent, 2.0 * self.build_seconds, now) + 1.0;
+        self.peak = self.decayed(self.peak, limits::STEM_PEAK_SECONDS, now).max(self.recent);
+        self.at = now;
     }
 
     /// A stem was built in this time.
@@ -94,8 +102,8 @@ impl StemDemand {
 
     /// Stems to have ready or under way.
     fn stems(&self, now: Instant) -> usize {
-        let in_two_builds = (2.0 * self.rate(now) * self.build_seconds) as usize;
-        in_two_builds.saturating_add(limits::STEMS_MIN).min(limits::STEMS_MAX)
+        let peak = self.decayed(self.peak, limits::STEM_PEAK_SECONDS, now) as usize;
+        peak.saturating_add(limits::STEMS_MIN).min(limits::STEMS_MAX)
     }
 }
 
@@ -103,7 +111,7 @@ impl CoreEngine {
     /// Start an engine on the calling core.
     pub(in crate::tor) fn start(paths: &Arc<StackPaths>) -> CoreEngine {
         let driver = EngineDriver::start(Arc::clone(&paths.counts), memory_share(paths));
-        let demand = StemDemand { rate: 0.0, at: time::now(), build_seconds: 1.0 };
+        let demand = StemDemand::new(time::now());
         let (ready, waiting) = (Vec::new(), Vec::new());
         let state = Mutex::new(Stems { ready, waiting, building: 0, requests: 0, demand });
         let pool =
@@ -255,12 +263,22 @@ mod tests {
     fn stems_follow_the_rate_of_clients_and_the_time_of_a_build() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let mut demand = StemDemand { rate: 0.0, at: start, build_seconds: 1.0 };
+        let mut demand = StemDemand::new(start);
         assert_eq!(demand.stems(start), STEMS_MIN);
         (0..2000).for_each(|client| demand.note_client(at(50 * client)));
         assert_eq!(demand.stems(at(99_950)), STEMS_MIN + 40, "20 a second, for two builds");
         (0..100).for_each(|_| demand.note_built(Duration::from_secs(10)));
-        assert_eq!(demand.stems(at(100_000)), STEMS_MAX);
-        assert_eq!(demand.stems(at(200_000)), STEMS_MIN);
+        (2000..3000).for_each(|client| demand.note_client(at(50 * client)));
+        assert_eq!(demand.stems(at(150_000)), STEMS_MAX);
+        assert_eq!(demand.stems(at(3_600_000)), STEMS_MIN);
+    }
+
+    #[test]
+    fn stems_are_kept_for_the_next_burst_of_clients() {
+        let start = Instant::now();
+        let mut demand = StemDemand::new(start);
+        (0..24).for_each(|_| demand.note_client(start));
+        demand.note_client(start + Duration::from_secs(10));
+        assert_eq!(demand.stems(start + Duration::from_secs(30)), STEMS_MIN + 21);
     }
 }

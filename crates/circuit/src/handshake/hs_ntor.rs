@@ -1,0 +1,105 @@
+//! The service's side of the handshake with a client (rend-spec-v3, "Introduction handshake
+//! encryption requirements").
+//!
+//! It has two steps. [`Introduced::decrypt`] costs one key agreement. [`Introduced::answer`] costs
+//! another and a new key, and is left out for a client that is not served.
+
+use sha3::digest::{ExtendableOutput, FixedOutput, Update};
+use sha3::{Sha3_256, Shake256};
+use subtle::{Choice, ConditionallySelectable, ConstantTimeEq};
+use zeroize::Zeroizing;
+
+use super::x25519::{Exchange, Secret, agree};
+use crate::crypto::portable::aes256_ctr;
+
+const PROTOID: &[u8] = b"tor-hs-ntor-curve25519-sha3-256-1";
+const T_HSENC: &[u8] = b":hs_key_extract";
+const T_HSVERIFY: &[u8] = b":hs_verify";
+const T_HSMAC: &[u8] = b":hs_mac";
+const M_HSEXPAND: &[u8] = b":hs_key_expand";
+
+/// The keys of an introduction point.
+#[derive(Clone, Copy)]
+pub struct IntroductionKeys<'a> {
+    /// `AUTH_KEY`, which names the point.
+    pub auth_key: &'a [u8; 32],
+    /// b.
+    pub secret: &'a [u8; 32],
+    /// B.
+    pub public: &'a [u8; 32],
+}
+
+/// A client whose INTRODUCE2 has decrypted. Its secret is wiped when it is dropped.
+pub struct Introduced {
+    auth_key: [u8; 32],
+    /// B.
+    point_key: [u8; 32],
+    /// X.
+    client_key: [u8; 32],
+    /// EXP(X, b).
+    with_point_key: Secret,
+}
+
+impl Introduced {
+    /// Decrypts `X | ENCRYPTED_DATA | MAC`, which has followed `header`, and returns the plaintext.
+    /// `None` if it is authentic under none of the subcredentials. The time that this takes does
+    /// not tell under which.
+    pub fn decrypt<'a>(
+        point: IntroductionKeys<'_>,
+        subcredentials: impl IntoIterator<Item = &'a [u8; 32]>,
+        header: &[u8],
+        encrypted: &[u8],
+    ) -> Option<(Introduced, Vec<u8>)> {
+        let (x, rest) = encrypted.split_first_chunk::<32>()?;
+        let (ciphertext, claimed) = rest.split_last_chunk::<32>()?;
+        let xb = agree(point.secret, x).ok()?;
+        let (mut key, mut is_authentic) = (Secret::default(), Choice::from(0));
+        for subcredential in subcredentials {
+            let mut keys = Zeroizing::new([0; 64]);
+            let secret_input = [&xb[..], point.auth_key, x, point.public, PROTOID];
+            let info = [PROTOID, T_HSENC, PROTOID, M_HSEXPAND, subcredential];
+            kdf(secret_input.into_iter().chain(info), &mut *keys);
+            let (encryption_key, mac_key) = keys.split_at(32);
+            let fits = mac(&[mac_key], &[header, x, ciphertext]).ct_eq(claimed);
+            key.iter_mut().zip(encryption_key).for_each(|(a, b)| a.conditional_assign(b, fits));
+            is_authentic |= fits;
+        }
+        bool::from(is_authentic).then(|| {
+            let mut plaintext = ciphertext.to_vec();
+            aes256_ctr(&key, &mut plaintext);
+            let (auth_key, point_key) = (*point.auth_key, *point.public);
+            (Introduced { auth_key, point_key, client_key: *x, with_point_key: xb }, plaintext)
+        })
+    }
+
+    /// Fills `keys` for the virtual hop, and returns `Y | AUTH_INPUT_MAC` for RENDEZVOUS1. `None`
+    /// if the key agreement gives zero.
+    pub fn answer(self, rng: &mut impl rand::CryptoRng, keys: &mut [u8]) -> Option<[u8; 64]> {
+        let mut secret = Secret::default();
+        rng.fill_bytes(&mut *secret);
+        let (auth_key, b, x) = (&self.auth_key, &self.point_key, &self.client_key);
+        let exchange = Exchange::new(secret, x).ok()?;
+        let (xy, y) = (&exchange.with_onion_key[..], &exchange.public);
+        let secret_input = [xy, &self.with_point_key[..], auth_key, b, x, y, PROTOID];
+        let seed = mac(&secret_input, &[PROTOID, T_HSENC]);
+        kdf([&seed[..], PROTOID, M_HSEXPAND], keys);
+        let verify = mac(&secret_input, &[PROTOID, T_HSVERIFY]);
+        let auth_input = [&verify[..], auth_key, b, y, x, PROTOID, b"Server"];
+        let mut answer = [0; 64];
+        answer[..32].copy_from_slice(y);
+        answer[32..].copy_from_slice(&*mac(&auth_input, &[PROTOID, T_HSMAC]));
+        Some(answer)
+    }
+}
+
+/// `MAC(key, message)`, each in parts.
+fn mac(key: &[&[u8]], message: &[&[u8]]) -> Secret {
+    let key_bytes = key.iter().map(|part| part.len() as u64).sum::<u64>();
+    let hash = Sha3_256::default().chain(key_bytes.to_be_bytes());
+    Secret::new(key.iter().chain(message).fold(hash, Sha3_256::chain).finalize_fixed().into())
+}
+
+/// `KDF(input, keys.len())`.
+fn kdf<'a>(input: impl IntoIterator<Item = &'a [u8]>, keys: &mut [u8]) {
+    input.into_iter().fold(Shake256::default(), Shake256::chain).finalize_xof_into(keys);
+}
