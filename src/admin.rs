@@ -163,6 +163,42 @@ pub struct ClusterAnswer {
     pub text: Option<String>,
 }
 
+/// An order about the keys of all nodes.
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+#[cfg_attr(feature = "admin", derive(utoipa::ToSchema))]
+#[serde(tag = "order", rename_all = "lowercase", deny_unknown_fields)]
+#[non_exhaustive]
+pub enum ClusterVaultOrder {
+    /// Wipe sealed keys from the memory of all nodes.
+    Lock {
+        /// Also what is left of them for time periods that are published now.
+        #[serde(default)]
+        all: bool,
+    },
+    /// Lock them, and remove their files.
+    Wipe,
+    /// Hand the keys to the node that asks with a code.
+    Approve {
+        /// The code, as that node prints it.
+        code: String,
+    },
+}
+
+/// What came of such an order, by the names of nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[cfg_attr(feature = "admin", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct ClusterVaultAnswer {
+    /// These have obeyed, or have got the keys.
+    pub nodes: Vec<String>,
+    /// These were not reached, and obey when they hear of it.
+    pub unreached: Vec<String>,
+    /// These have keys that are not sealed, which stay as they are.
+    pub unsealed: Vec<String>,
+    /// These are locked, and could not remove a file.
+    pub files_left: Vec<String>,
+}
+
 /// Why the cluster is as it was.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]

@@ -50,8 +50,8 @@ pub use crate::runtime::memory::refuse_huge_pages;
 /// Read the command line and do what it says.
 pub fn main() -> ExitCode {
     let held = signals::hold();
-    let (cli, state_dir) = match args::parse_with_state_dir(std::env::args_os()) {
-        Ok(parsed) => parsed,
+    let matches = match args::matches(std::env::args_os()) {
+        Ok(matches) => matches,
         Err(code) => return ExitCode::from(code),
     };
     if let Err(error) = process::no_core_dumps() {
@@ -59,17 +59,18 @@ pub fn main() -> ExitCode {
         let _ = writeln!(std::io::stderr(), "rustbalance: cannot switch core dumps off: {error}");
         return ExitCode::FAILURE;
     }
-    let held = match cli.command {
-        CliCommand::Run(_) => Some(held),
-        // The others end as any command does.
-        _ => {
-            drop(held);
-            None
-        }
+    // The others end as any command does.
+    let held = (matches.subcommand_name() == Some("run")).then_some(held);
+    if let Some((order, target)) = args::cluster_vault_order(&matches) {
+        return vault::run_for_cluster(&order, &target);
+    }
+    let cli = match args::command(&matches) {
+        Ok(cli) => cli,
+        Err(code) => return ExitCode::from(code),
     };
     match cli.command {
         CliCommand::Run(args) => run::run(&args, held),
-        CliCommand::Check(args) => check::run_in(&args, state_dir),
+        CliCommand::Check(args) => check::run_in(&args, args::state_dir(&matches)),
         CliCommand::Doctor(args) => doctor::run(&args),
         CliCommand::Key(args) => key::run(&args),
         CliCommand::Import(args) => import::run(&args),

@@ -18,7 +18,7 @@
 //! A process that ends, and one that loses sight of more than half of the others, is a new member
 //! when it comes back: [`gathering`] finds the others, and [`life`] has a machine's members one
 //! after another. [`keys`] brings the keys of services to a machine whose ticket grants them, and
-//! [`services`] tells whether it has the same ones.
+//! [`services`] tells whether it has the same ones. `vault` brings them again after a restart.
 //! `app::cluster` joins all this to publishers and services.
 
 pub mod clock;
@@ -44,5 +44,6 @@ pub mod rotation;
 pub mod services;
 pub mod state;
 pub mod ticket;
+pub(crate) mod vault;
 #[cfg(test)]
 mod worlds;

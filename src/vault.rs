@@ -22,6 +22,8 @@ pub mod credentials;
 pub mod error;
 pub mod file;
 mod format;
+#[cfg(feature = "cluster")]
+pub(crate) mod grant;
 pub mod guard;
 pub mod key;
 pub mod memory;
@@ -33,6 +35,7 @@ pub mod sealed;
 #[path = "vault/no_sealed.rs"]
 pub mod sealed;
 pub mod service;
+mod shield;
 mod stack;
 #[cfg(feature = "cluster")]
 pub mod transfer;

@@ -58,6 +58,8 @@ mod systemd;
 mod turbo;
 #[path = "end_to_end/upgrade.rs"]
 mod upgrade;
+#[path = "end_to_end/vaults.rs"]
+mod vaults;
 
 use std::path::PathBuf;
 use std::sync::OnceLock;

@@ -344,3 +344,45 @@ tests:
             exp_annotations:
               summary: The log of a has lost lines
               runbook: docs/monitoring.md#rustbalanceloglineslost
+
+  - name: a node that loses the others, locked keys, and credentials that end
+    interval: 1m
+    input_series:
+      - {series: 'rustbalance_cluster_quorum{instance="a"}', values: '1x3 0x20'}
+      - {series: 'rustbalance_cluster_nodes_missing{instance="a"}', values: '0x3 2x20'}
+      - {series: 'rustbalance_keys_locked{instance="a",service="main"}', values: '0x3 1x40'}
+      - {series: 'rustbalance_credentials_end_timestamp_seconds{instance="a",service="main"}', values: '259200x40'}
+      - {series: 'rustbalance_credentials_end_timestamp_seconds{instance="b",service="main"}', values: '605400x40'}
+    alert_rule_test:
+      - {alertname: RustBalanceQuorumLost, eval_time: 5m}
+      - alertname: RustBalanceQuorumLost
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a}
+            exp_annotations:
+              summary: a reaches no majority of its cluster
+              runbook: docs/monitoring.md#rustbalancequorumlost
+      - {alertname: RustBalanceNodeMissing, eval_time: 7m}
+      - alertname: RustBalanceNodeMissing
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: 2 of the nodes do not answer a
+              runbook: docs/monitoring.md#rustbalancenodemissing
+      - {alertname: RustBalanceKeysLocked, eval_time: 7m}
+      - alertname: RustBalanceKeysLocked
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: a, service: main}
+            exp_annotations:
+              summary: Keys are locked or missing on a
+              runbook: docs/monitoring.md#rustbalancekeyslocked
+      - {alertname: RustBalanceCredentialsEnd, eval_time: 20m}
+      - alertname: RustBalanceCredentialsEnd
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: critical, instance: b, service: main}
+            exp_annotations:
+              summary: The credentials of main end within a week
+              runbook: docs/monitoring.md#rustbalancecredentialsend

@@ -57,6 +57,43 @@ groups:
           summary: "Another process publishes descriptors with the key of {{ $labels.service }}"
           runbook: docs/monitoring.md#rustbalancekeyalarm
 
+      - alert: RustBalanceKeysLocked
+        expr: |
+          rustbalance_keys_locked == 1 or rustbalance_cluster_services_without_keys > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "Keys are locked or missing on {{ $labels.instance }}"
+          runbook: docs/monitoring.md#rustbalancekeyslocked
+
+      - alert: RustBalanceCredentialsEnd
+        expr: |
+          rustbalance_credentials_end_timestamp_seconds - time() < 7 * 86400
+            unless rustbalance_keys_locked == 1
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "The credentials of {{ $labels.service }} end within a week"
+          runbook: docs/monitoring.md#rustbalancecredentialsend
+
+      - alert: RustBalanceQuorumLost
+        expr: |
+          rustbalance_cluster_quorum == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} reaches no majority of its cluster"
+          runbook: docs/monitoring.md#rustbalancequorumlost
+
+      - alert: RustBalanceNodeMissing
+        expr: |
+          rustbalance_cluster_nodes_missing > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} of the nodes do not answer {{ $labels.instance }}"
+          runbook: docs/monitoring.md#rustbalancenodemissing
+
       - alert: RustBalanceNetworkTrouble
         expr: rustbalance_network_trouble == 1
         for: 2m

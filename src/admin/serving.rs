@@ -146,6 +146,15 @@ pub trait StatusSource: Send + Sync + 'static {
         futures::future::ready(Err(ClusterRefused("this process is no node".to_owned()))).boxed()
     }
 
+    /// Lock or wipe the keys of all nodes, or approve a node's request. By default there are none.
+    fn order_cluster_vault(
+        &self,
+        order: super::ClusterVaultOrder,
+    ) -> BoxFuture<'static, Result<super::ClusterVaultAnswer, ClusterRefused>> {
+        let _ = order;
+        futures::future::ready(Err(ClusterRefused("this process is no node".to_owned()))).boxed()
+    }
+
     /// The newest events whose number is above `after`, the oldest first. By default none.
     fn events(&self, after: u64) -> Vec<status::EventStatus> {
         let _ = after;

@@ -1,12 +1,14 @@
 //! The status document (`rustbalance status --json`), field by field; `docs/reference/status.md`
 //! explains them. Fields are added, never renamed. What is not known is `null`.
 
+mod cluster;
 mod hydra;
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::cluster::{ClusterDescriptor, ClusterStatus, NodeRole, NodeState, NodeStatus};
 pub use self::hydra::{
     HydraMode, HydraState, HydraStatus, InstanceRole, NodesHydraStatus, RouletteLevel,
     RouletteState, RouletteStatus,
@@ -73,102 +75,6 @@ pub struct ProcessStatus {
     /// The cluster, as this node knows it; `None` where this process is no node.
     #[serde(default)]
     pub cluster: Option<ClusterStatus>,
-}
-
-/// A cluster, as one of its nodes knows it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClusterStatus {
-    /// Its name, in hexadecimal; `None` while this node is in none.
-    pub id: Option<String>,
-    /// This node's name.
-    pub node: String,
-    /// The number of this node's member: each process has another one.
-    pub member: Option<u64>,
-    /// This node's part.
-    pub role: NodeRole,
-    /// Whether more than half of the nodes that vote answer.
-    pub quorum: bool,
-    /// The node that publishes.
-    pub publisher: Option<String>,
-    /// The number of its right: a higher one ends all lower ones.
-    pub token: Option<u64>,
-    /// When another one publishes at the latest (RFC 3339, UTC).
-    pub next_draw_at: Option<String>,
-    /// The nodes.
-    pub members: Vec<NodeStatus>,
-    /// How often this node has lost more than half of the others.
-    pub islands_total: u64,
-    /// How often a node had to take over before the publisher's time was over, as this one has
-    /// seen.
-    pub takeovers_total: u64,
-    /// Frames of other machines that were no question to this node, and have ended their link.
-    #[serde(default)]
-    pub wrong_frames_total: u64,
-    /// Nodes that were lost when the cluster was founded anew, and were neither heard since nor
-    /// evicted: they may be a cluster of their own, so little is published.
-    #[serde(default)]
-    pub lost: Vec<String>,
-    /// Other nodes that are away, and come back without a ticket.
-    #[serde(default)]
-    pub away: Vec<String>,
-    /// Nodes that stand by, and what became of those that were flooded.
-    #[serde(default)]
-    pub hydra: NodesHydraStatus,
-}
-
-/// What a node is to the others.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum NodeRole {
-    /// It is in no cluster.
-    #[default]
-    Outside,
-    /// It draws the publisher.
-    Leader,
-    /// It votes for a leader.
-    Voter,
-    /// It votes as soon as there is a place.
-    Learner,
-    /// It has lost more than half of the others.
-    Island,
-}
-
-/// A node of the cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeStatus {
-    /// Its name.
-    pub node: String,
-    /// Its member's number.
-    pub member: u64,
-    /// Its state.
-    pub state: NodeState,
-    /// Introduction points of all its services.
-    pub points: u64,
-    /// How far its clock is ahead of this node's; `None` for this node.
-    pub skew_ms: Option<i64>,
-    /// How long ago it was heard; `None` for this node.
-    pub heard_ms: Option<u64>,
-    /// Whether the descriptors name its introduction points; if not, it stands by.
-    #[serde(default)]
-    pub named: bool,
-    /// Whether its introduction points are flooded, and none of its own instances could take their
-    /// place.
-    #[serde(default)]
-    pub flooded: bool,
-}
-
-/// The state of a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum NodeState {
-    /// It has no introduction point yet.
-    Joining,
-    /// It has introduction points.
-    Serving,
-    /// It is not heard.
-    Suspect,
-    /// It takes no new client, and is about to go.
-    Leaving,
 }
 
 /// The in-process instances that are wanted, and how far they are: what `rustbalance turbo` shows.
@@ -346,7 +252,7 @@ pub struct VaultStatus {
     pub kind: KeysKind,
     /// Whether descriptors can be signed.
     pub state: KeysState,
-    /// What keeps others from the master key in memory.
+    /// What keeps others from the keys in memory.
     #[serde(default)]
     pub memory: Protection,
     /// When credentials end (RFC 3339, UTC).
@@ -436,7 +342,8 @@ pub struct VerifiedStatus {
 impl ProcessStatus {
     /// Whether clients can come: every service has a descriptor on its HSDirs.
     pub fn is_ready(&self) -> bool {
-        !self.services.is_empty() && self.services.iter().all(ServiceStatus::is_ready)
+        let has_keys = self.cluster.iter().all(|one| one.services_without_keys.is_empty());
+        has_keys && !self.services.is_empty() && self.services.iter().all(ServiceStatus::is_ready)
     }
 }
 

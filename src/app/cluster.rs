@@ -17,35 +17,29 @@
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-use futures::FutureExt as _;
-use futures::future::BoxFuture;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::watch;
 
 use self::fence::NodeFence;
 use self::grace::Grace;
-use self::keys::Keys;
+use self::keys::{KeyParts, Keys};
 use self::sisters::Sisters;
-use super::changing::Changing;
-use super::fronts::Fronts;
 use super::hydra::Hydra;
 use super::options::FromCluster;
 use super::roster::{Roster, ServiceShared};
-use crate::admin::status::{ClusterStatus, NodeRole, NodeState, NodeStatus, RouletteStatus};
-use crate::admin::{ClusterAnswer, ClusterOrder, ClusterRefused};
-use crate::base::clock::rfc3339;
+use crate::admin::status::{ClusterStatus, RouletteStatus};
 use crate::cluster::clock;
-use crate::cluster::command::{MemberId, Name32};
 use crate::cluster::files::identity;
-use crate::cluster::life::{Life, LifeStage, OrderError};
+use crate::cluster::life::{Life, LifeStage};
 use crate::cluster::member::Host;
 use crate::cluster::node::{Node, Waits};
 use crate::cluster::pace::Pace;
 use crate::cluster::protocol::{Arrival, Served, Unable};
+use crate::cluster::vault::{ClusterVault, VaultHost};
 use crate::config::{Cluster as Config, ClusterPace, DASHBOARD_SERVICE, HydraMode};
 use crate::limits;
 use crate::onion::fence::Fence;
@@ -57,8 +51,10 @@ mod fence;
 mod grace;
 mod keys;
 mod naming;
+mod orders;
 mod referring;
 mod sisters;
+mod status;
 
 /// How often rights and points are looked at; a right that is new is noticed at once.
 const LOOK: Duration = Duration::from_millis(limits::CLUSTER_LOOK_MS);
@@ -80,6 +76,12 @@ struct LocalNode {
     thread: OnceLock<Handle>,
     /// The services' keys.
     keys: Arc<Keys>,
+    /// The vaults of all nodes.
+    vault: Arc<ClusterVault>,
+    /// Whether another process of this machine, or this one, was the node until a moment ago.
+    takes_over: AtomicBool,
+    /// Why nothing listens at its address, once that has lasted.
+    trouble: watch::Sender<Option<String>>,
     /// Whether the operator was told of a node with other services.
     warned: AtomicBool,
     /// Whether swaps are off, manual or automatic.
@@ -130,7 +132,7 @@ impl Cluster {
     pub(super) fn new(
         (config, from_cluster): &(Config, Vec<FromCluster>),
         state_dir: &Path,
-        parts: (&Arc<Roster>, &Arc<Changing>, &Arc<Fronts>),
+        parts: KeyParts<'_>,
     ) -> Result<Cluster, String> {
         let Some(listen) = config.listen.filter(|_| config.enabled) else {
             return Ok(Cluster(None));
@@ -156,6 +158,15 @@ impl Cluster {
         };
         let keys = Arc::new(Keys::new(parts, from_cluster.clone()));
         let keeper = Arc::clone(&keys);
+        let own = VaultHost {
+            identity: identity.clone(),
+            name: arrival.name.clone(),
+            address: config.advertise.unwrap_or(listen),
+            state_dir: state_dir.to_owned(),
+        };
+        let vault = ClusterVault::new(own, keeper.clone()).map_err(|error| error.to_string())?;
+        let vault = Arc::new(vault);
+        keys.share_with(&vault);
         let host = Host { identity, arrival, pace, keeper, wrong_frames: Arc::default() };
         let life = Life::new(host, waits, state_dir.to_owned());
         Ok(Cluster(Some(Arc::new(LocalNode {
@@ -165,6 +176,9 @@ impl Cluster {
             rests: watch::Sender::new(true),
             thread: OnceLock::new(),
             keys,
+            vault,
+            takes_over: AtomicBool::new(false),
+            trouble: watch::Sender::default(),
             warned: AtomicBool::new(false),
             hydra_mode: config.hydra.mode,
             grace: Grace::new(waits.naming, &config.roulette),
@@ -194,7 +208,13 @@ impl Cluster {
 
     /// Be a member from now on, as soon as that is possible.
     pub(super) fn go_on(&self) {
+        self.begin(true);
+    }
+
+    /// [`Self::go_on`] for the first time, in a process that `takes_over` from another one or not.
+    pub(super) fn begin(&self, takes_over: bool) {
         if let Some(place) = &self.0 {
+            place.takes_over.store(takes_over, Ordering::Relaxed);
             place.wanted.send_replace(true);
         }
     }
@@ -219,14 +239,25 @@ impl Cluster {
     /// Tell the other nodes what this one serves, for as long as the future is polled.
     pub(super) async fn run(&self, roster: &Roster, hydra: &Hydra) {
         let Some(place) = &self.0 else { return std::future::pending().await };
+        let mut counted = (Instant::now(), place.keys.bytes_total());
         loop {
             if let Ok(node) = place.life.node() {
+                let ms = u64::try_from(counted.0.elapsed().as_millis()).unwrap_or(u64::MAX);
+                if ms >= 1000 {
+                    let (before, now) = (counted.1, place.keys.bytes_total());
+                    let rate = |now: u64, before| now.saturating_sub(before) * 1000 / ms;
+                    node.member().note_traffic((rate(now.0, before.0), rate(now.1, before.1)));
+                    counted = (Instant::now(), now);
+                }
                 let services: Vec<_> =
                     roster.served().into_iter().filter(|one| is_shared(one)).collect();
-                node.note_serves(services.iter().map(|one| served(one, hydra)).collect());
+                let bytes_max = limits::CLUSTER_SERVES_BYTES_MAX / services.len().max(1);
+                node.note_serves(
+                    services.iter().map(|one| served(one, hydra, bytes_max)).collect(),
+                );
                 let clients = services.iter().map(|one| one.service.open_circuits() as u64);
                 node.member().note_clients(clients.sum());
-                let lacks_keys = place.keys.lacks_some(&services).then_some(Unable::NoKeys);
+                let lacks_keys = (!place.keys.missing().is_empty()).then_some(Unable::NoKeys);
                 let unable = || services.iter().find_map(|one| unable(one));
                 let is_behind = || is_behind(&node, &services).then_some(Unable::Behind);
                 node.note_unable(lacks_keys.or_else(unable).or_else(is_behind));
@@ -259,39 +290,21 @@ impl Cluster {
         }
     }
 
-    /// Carry out an order.
-    pub(super) fn order(
-        &self,
-        order: ClusterOrder,
-    ) -> BoxFuture<'static, Result<ClusterAnswer, ClusterRefused>> {
-        let none = "this process is no node: write [cluster] enabled = true, and `listen`";
-        let Some((place, thread)) = self.0.as_ref().and_then(|one| Some((one, one.thread.get()?)))
-        else {
-            return futures::future::ready(Err(ClusterRefused(none.to_owned()))).boxed();
-        };
-        let place = Arc::clone(place);
-        let longest = Duration::from_secs(limits::CLUSTER_ORDER_SECONDS_MAX - 5);
-        let done = thread.spawn(async move {
-            let done = tokio::time::timeout(longest, place.carry_out(order)).await;
-            done.unwrap_or(Err(OrderError::TooLong))
-        });
-        let refused = |error: OrderError| ClusterRefused(error.to_string());
-        async move {
-            match done.await {
-                Ok(done) => done.map_err(refused),
-                Err(_) => Err(ClusterRefused("this process is about to end".to_owned())),
-            }
-        }
-        .boxed()
-    }
-
     /// The name of the node that publishes, if one does.
     pub(super) fn publisher(&self) -> Option<String> {
         let node = self.0.as_ref()?.life.node().ok()?;
-        let state = node.member().state();
-        let state = state.borrow();
-        let holder = state.publisher()?.holder;
-        state.members().get(&holder).map(|member| member.name.clone())
+        status::publisher(&node)
+    }
+
+    /// Why this node lacks the keys that it needs of a service, and what to do, if it does.
+    pub(super) fn advice(&self, service: &ServiceShared) -> Option<String> {
+        self.0.as_ref()?.vault.advice(&service.onion)
+    }
+
+    /// How many instances of a service are on nodes that are named and do not answer.
+    pub(super) fn silent_instances(&self, service: &ServiceShared) -> usize {
+        let node = self.0.as_ref().and_then(|place| place.life.node().ok());
+        node.map_or(0, |node| status::silent_instances(&node, service))
     }
 
     /// How often other nodes are named, and which are now.
@@ -315,12 +328,20 @@ async fn keep_member(place: &std::sync::Weak<LocalNode>, mut wanted: watch::Rece
             place.life.make_room().await;
         };
         let member = async {
-            let listener = listen(place.listen).await;
-            loop {
-                if let Err(error) = Box::pin(place.life.run(&listener)).await {
-                    tracing::error!("this node is in no cluster: {error}");
+            let takes_over = place.takes_over.load(Ordering::Relaxed);
+            let listener = listen(&place, takes_over).await;
+            let life = async {
+                loop {
+                    if let Err(error) = Box::pin(place.life.run(&listener)).await {
+                        tracing::error!("this node is in no cluster: {error}");
+                    }
+                    tokio::time::sleep(Duration::from_secs(limits::SOCKET_RETRY_SECONDS)).await;
                 }
-                tokio::time::sleep(Duration::from_secs(limits::SOCKET_RETRY_SECONDS)).await;
+            };
+            tokio::select! {
+                biased;
+                () = place.vault.run(takes_over) => {}
+                () = life => {}
             }
         };
         tokio::select! {
@@ -332,20 +353,39 @@ async fn keep_member(place: &std::sync::Weak<LocalNode>, mut wanted: watch::Rece
     }
 }
 
-/// Listen for other nodes. Another process of this machine may still have the address.
-async fn listen(address: SocketAddr) -> TcpListener {
-    let mut told = false;
+/// Listen for other nodes. Where this process `takes_over`, the other one has the address at first.
+async fn listen(place: &LocalNode, takes_over: bool) -> TcpListener {
+    let grace = Duration::from_secs(u64::from(takes_over) * 4 * limits::CLUSTER_LEAVE_SECONDS_MAX);
+    let (address, begun) = (place.listen, Instant::now());
     loop {
         match TcpListener::bind(address).and_then(|one| one.set_nonblocking(true).map(|()| one)) {
-            Ok(listener) => return listener,
-            Err(error) if !told && error.kind() != std::io::ErrorKind::AddrInUse => {
-                tracing::error!("other nodes cannot reach this one at {address}: {error}");
-                told = true;
+            Ok(listener) => {
+                place.trouble.send_replace(None);
+                return listener;
+            }
+            Err(error) if begun.elapsed() >= grace && place.trouble.borrow().is_none() => {
+                let text = cannot_listen(address, &error);
+                tracing::error!("{text}");
+                place.trouble.send_replace(Some(text));
             }
             Err(_) => {}
         }
         tokio::time::sleep(LOOK / 2).await;
     }
+}
+
+/// The sentence for an address at which this node cannot listen.
+fn cannot_listen(address: SocketAddr, error: &std::io::Error) -> String {
+    format!(
+        "cannot listen for other nodes at {address}: {error}; free that address, or change \
+         `listen` in [cluster]"
+    )
+}
+
+/// Why a node could not listen now, if it could not. A start goes on, and tries again and again.
+pub(super) fn address_problem(config: &Config) -> Option<String> {
+    let address = config.listen.filter(|_| config.enabled)?;
+    TcpListener::bind(address).err().map(|error| cannot_listen(address, &error))
 }
 
 /// Whether all nodes have a service: the dashboard's has a key of its own on each.
@@ -355,7 +395,8 @@ fn is_shared(service: &ServiceShared) -> bool {
 
 /// What this node serves of a service: nothing while it has no timely directory. With one, its
 /// cores know the subcredentials of all periods that are published, hours before clients use them.
-fn served(service: &Arc<ServiceShared>, hydra: &Hydra) -> Served {
+/// The result has at most `bytes_max` bytes.
+fn served(service: &Arc<ServiceShared>, hydra: &Hydra, bytes_max: usize) -> Served {
     let own = match unable(service) {
         Some(Unable::Offline) => OwnPoints::default(),
         _ => service.service.own_points(),
@@ -369,8 +410,22 @@ fn served(service: &Arc<ServiceShared>, hydra: &Hydra) -> Served {
         usual_introductions: hydra.usual(service),
         accepted: service.elsewhere.accepted(),
         lacks_points: own.lacks_points,
-        points: own.points.iter().filter_map(point_text::write).collect(),
+        points: publishable(
+            own.points.iter().filter_map(point_text::write),
+            service.service.settings.intro_points_max,
+            bytes_max.saturating_sub(service.onion.len()),
+        ),
     }
+}
+
+/// The first of these points: as many as the descriptors of a period hold, in so many bytes.
+fn publishable(
+    points: impl Iterator<Item = String>,
+    each_max: u8,
+    mut bytes: usize,
+) -> Vec<String> {
+    let fits = |point: &String| bytes.checked_sub(point.len()).map(|left| bytes = left).is_some();
+    points.take(limits::DOCUMENTS_PER_PERIOD_MAX * usize::from(each_max)).take_while(fits).collect()
 }
 
 /// Whether this node can sign descriptors of a service, for one of the live time periods at least.
@@ -463,93 +518,17 @@ impl LocalNode {
     fn may_publish(node: &Node, service: &Service) -> bool {
         !node.has_lost_some() || service.publish_right.is_unpublished()
     }
+}
 
-    /// Carry out an order. On the cluster's thread.
-    async fn carry_out(&self, order: ClusterOrder) -> Result<ClusterAnswer, OrderError> {
-        let text = match order {
-            ClusterOrder::Init => self.life.found_cluster().await.map(|()| None)?,
-            ClusterOrder::Refound => self.life.refound_cluster().await.map(|()| None)?,
-            ClusterOrder::Identity => Some(String::from(self.life.identity())),
-            ClusterOrder::Ticket { holder, seconds, grant } => {
-                let holder = holder.map(Name32::try_from).transpose();
-                let holder = holder.map_err(OrderError::NoIdentity)?;
-                let lifetime = Duration::from_secs(seconds);
-                let grant = self.keys.grant(grant)?;
-                Some(self.life.ticket(lifetime, grant, holder)?)
-            }
-            ClusterOrder::Join { ticket } => self.join(ticket.expose()).await.map(|()| None)?,
-            ClusterOrder::Leave => self.life.leave().await.map(|()| None)?,
-            ClusterOrder::Evict { node } => self.life.evict(&node).await.map(|()| None)?,
-            ClusterOrder::Swap { node } => self.swap(&node).await.map(|()| None)?,
-            ClusterOrder::Roulette { level } => {
-                self.life.set_level(naming::ordered(level)).await.map(|()| None)?
-            }
-        };
-        Ok(ClusterAnswer { text })
-    }
+#[cfg(test)]
+mod tests {
+    use super::{limits, publishable};
 
-    /// See [`Cluster::status`].
-    fn status(&self) -> ClusterStatus {
-        let alone = ClusterStatus {
-            node: self.life.name().to_owned(),
-            islands_total: self.life.islands_total(),
-            wrong_frames_total: self.life.wrong_frames_total(),
-            ..ClusterStatus::default()
-        };
-        let node = match &*self.life.stage().borrow() {
-            LifeStage::Outside => return alone,
-            LifeStage::Gathering => return ClusterStatus { role: NodeRole::Island, ..alone },
-            LifeStage::Member(node) => Arc::clone(node),
-        };
-        let (member, id) = (node.member(), node.member().id());
-        let state = Arc::clone(&member.state().borrow());
-        let name = |id: MemberId| state.members().get(&id).map(|member| member.name.clone());
-        let (next, takeovers_total) = node.turns();
-        let (sisters, clocks) = (node.sisters(), member.clocks());
-        let points = |all: &Arc<Vec<Served>>| all.iter().map(|one| one.points.len() as u64).sum();
-        let one = |(other, member): (&MemberId, &crate::cluster::state::MemberRecord)| {
-            let served = match *other == id {
-                true => Some(node.serves()),
-                false => sisters.get(other).cloned(),
-            };
-            let points = served.as_ref().map_or(0, points);
-            let (clock, report) = (clocks.get(other), node.report(*other));
-            NodeStatus {
-                node: member.name.clone(),
-                member: *other,
-                state: match (served, points) {
-                    _ if report.cannot_publish == Some(Unable::Leaves) => NodeState::Leaving,
-                    (None, _) => NodeState::Suspect,
-                    (Some(_), 0) => NodeState::Joining,
-                    (Some(_), _) => NodeState::Serving,
-                },
-                points,
-                skew_ms: clock.map(|(_, skew_ms)| *skew_ms),
-                heard_ms: clock.and_then(|(ago, _)| u64::try_from(ago.as_millis()).ok()),
-                named: naming::is_named(&state, *other),
-                flooded: report.flooded,
-            }
-        };
-        let members: Vec<NodeStatus> = state.members().iter().map(one).collect();
-        ClusterStatus {
-            hydra: self.hydra(&node, &members),
-            id: Some(member.whose().0.iter().map(|byte| format!("{byte:02x}")).collect()),
-            member: Some(id),
-            role: match (node.leads(), node.votes()) {
-                _ if !node.has_quorum() => NodeRole::Island,
-                (true, _) => NodeRole::Leader,
-                (false, true) => NodeRole::Voter,
-                (false, false) => NodeRole::Learner,
-            },
-            quorum: node.has_quorum(),
-            publisher: state.publisher().and_then(|grant| name(grant.holder)),
-            token: state.publisher().map(|grant| grant.token),
-            next_draw_at: next.map(rfc3339),
-            members,
-            takeovers_total,
-            lost: state.lost_names(),
-            away: self.life.away(&state),
-            ..alone
-        }
+    #[test]
+    fn the_points_of_the_largest_node_fit_into_a_message() {
+        let points = || std::iter::repeat_n("x".repeat(242), 256 * 20);
+        assert_eq!(publishable(points(), 16, limits::CLUSTER_SERVES_BYTES_MAX / 12).len(), 96);
+        let share = limits::CLUSTER_SERVES_BYTES_MAX / limits::SERVICES_MAX;
+        assert_eq!(publishable(points(), 20, share).len(), share / 242);
     }
 }

@@ -125,7 +125,7 @@ impl ControlCore {
         let mut owner = self.owner.subscribe();
         let be_node = async {
             if owner.wait_for(|owner| *owner).await.is_ok() {
-                cluster.go_on();
+                cluster.begin(replace);
             }
             cluster.run(roster, hydra).await;
         };

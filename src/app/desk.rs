@@ -31,9 +31,10 @@ use crate::admin::status::{
 use crate::admin::succession::Succession;
 pub(super) use crate::admin::succession::{Predecessor, Successor};
 use crate::admin::{
-    AdminError, BackendRequest, CircuitId, ClusterAnswer, ClusterOrder, ClusterRefused, PathState,
-    StatusSource, SwapAnswer, SwapRefused, SwapRequest, TurboOrder, TurboRefused, VaultAnswer,
-    VaultOrder, VaultRefused, VerdictRequest, onionbalance,
+    AdminError, BackendRequest, CircuitId, ClusterAnswer, ClusterOrder, ClusterRefused,
+    ClusterVaultAnswer, ClusterVaultOrder, PathState, StatusSource, SwapAnswer, SwapRefused,
+    SwapRequest, TurboOrder, TurboRefused, VaultAnswer, VaultOrder, VaultRefused, VerdictRequest,
+    onionbalance,
 };
 use crate::base::clock::rfc3339;
 use crate::base::log_book::{Entry, LevelRefused, LogBook};
@@ -187,6 +188,13 @@ impl StatusSource for Desk {
         self.parts.cluster.order(order)
     }
 
+    fn order_cluster_vault(
+        &self,
+        order: ClusterVaultOrder,
+    ) -> BoxFuture<'static, Result<ClusterVaultAnswer, ClusterRefused>> {
+        self.parts.cluster.order_vault(order)
+    }
+
     fn events(&self, after: u64) -> Vec<EventStatus> {
         let entries = self.log_book.as_ref().map(|book| book.entries(after));
         entries.unwrap_or_default().iter().map(|entry| event(entry)).collect()
@@ -298,6 +306,9 @@ async fn verify(shared: &ServiceShared) -> VerifiedStatus {
     };
     let now = shared.publisher.borrow().clone();
     let reason = match (published, done) {
+        (false, _) if now.by_another => {
+            Some("another node publishes; run this command on that node".to_owned())
+        }
         (false, _) => Some("nothing is published yet".to_owned()),
         (true, false) => Some(now.reason.unwrap_or_else(|| "the HSDirs take too long".to_owned())),
         (true, true) => now.alarm.clone(),

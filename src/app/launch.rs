@@ -188,6 +188,7 @@ impl Launch {
             services,
             key_files: sources(&config),
             stored_periods: config.vault.stored_periods,
+            requires_approval: config.vault.requires_approval,
             unlocker,
             handlers,
             listens: config.listens.clone(),

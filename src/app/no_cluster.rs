@@ -11,6 +11,7 @@ use super::fronts::Fronts;
 use super::hydra::Hydra;
 use super::options::FromCluster;
 use super::roster::{Roster, ServiceShared};
+use super::vault::Vault;
 use crate::admin::status::{ClusterStatus, RouletteStatus};
 use crate::admin::{ClusterAnswer, ClusterOrder, ClusterRefused};
 use crate::config::Cluster as Config;
@@ -25,12 +26,17 @@ pub(super) fn problem(config: &Config) -> Option<String> {
     config.enabled.then(|| text.to_owned())
 }
 
+/// Nothing listens.
+pub(super) fn address_problem(_: &Config) -> Option<String> {
+    None
+}
+
 impl Cluster {
     /// It needs nothing.
     pub(super) fn new(
         _: &(Config, Vec<FromCluster>),
         _: &Path,
-        _: (&Arc<Roster>, &Arc<Changing>, &Arc<Fronts>),
+        _: (&Arc<Roster>, &Arc<Changing>, &Arc<Fronts>, &Arc<Vault>),
     ) -> Result<Cluster, String> {
         Ok(Cluster)
     }
@@ -45,6 +51,11 @@ impl Cluster {
 
     /// Nothing goes on.
     pub(super) fn go_on(&self) {}
+
+    /// Nothing begins.
+    pub(super) fn begin(&self, _: bool) {
+        self.go_on();
+    }
 
     /// There is room.
     pub(super) fn make_room(&self) {}
@@ -76,6 +87,27 @@ impl Cluster {
     ) -> BoxFuture<'static, Result<ClusterAnswer, ClusterRefused>> {
         let text = "this program was built without the feature `cluster`".to_owned();
         futures::future::ready(Err(ClusterRefused(text))).boxed()
+    }
+
+    /// So is every order about the keys of other nodes.
+    #[cfg(feature = "admin")]
+    pub(super) fn order_vault(
+        &self,
+        _: crate::admin::ClusterVaultOrder,
+    ) -> BoxFuture<'static, Result<crate::admin::ClusterVaultAnswer, ClusterRefused>> {
+        self.order(ClusterOrder::Identity)
+            .map(|refused| refused.map(|_| Default::default()))
+            .boxed()
+    }
+
+    /// No other node has keys.
+    pub(super) fn advice(&self, _: &ServiceShared) -> Option<String> {
+        None
+    }
+
+    /// No other node has instances.
+    pub(super) fn silent_instances(&self, _: &ServiceShared) -> usize {
+        0
     }
 
     /// None: there is no cluster.

@@ -47,6 +47,8 @@ pub struct Options {
     pub key_files: Vec<(String, KeySource)>,
     /// For so many time periods, credentials are kept beside keys that are sealed.
     pub stored_periods: u32,
+    /// Whether every hand-over of keys in a cluster needs an approval.
+    pub requires_approval: bool,
     /// Opens those that are sealed.
     pub unlocker: Unlocker,
     /// Backends inside this process.

@@ -26,7 +26,8 @@ use crate::plane::passed::PassedSockets;
 use crate::runtime::link_stream::check_source;
 use crate::tor::ArtiSettings;
 use crate::vault::authorized_clients::AuthorizedClients;
-use crate::vault::unlock::{Found, Unlocker};
+use crate::vault::config::Unlock;
+use crate::vault::unlock::{Found, KeySource, Unlocker, is_in_memory, opener};
 use crate::vault::{KeyError, Protection, memory};
 
 /// How long a problem lasts.
@@ -78,7 +79,28 @@ pub fn problems(config: &Config) -> Vec<StartProblem> {
         // Their addresses are most likely taken by the running service.
         problems.retain(|one| ![LISTENER, DASHBOARD].contains(&one.what));
     }
+    problems.extend(unlock_problem(config));
     problems
+}
+
+/// Why no other node could reach this one now, unless the service runs, as `found` says.
+#[cfg_attr(not(feature = "cli"), expect(dead_code, reason = "for `check` and `doctor`"))]
+pub(crate) fn cluster_warning(config: &Config, found: &[StartProblem]) -> Option<String> {
+    let runs = found.iter().any(|one| one.lasts == Lasts::Running);
+    (!runs).then(|| super::cluster::address_problem(&config.cluster)).flatten()
+}
+
+/// Why the file that `[vault] unlock` names cannot be used, where a key is sealed.
+fn unlock_problem(config: &Config) -> Option<StartProblem> {
+    let is_sealed = |source: &KeySource| {
+        matches!(Unlocker::closed().load(source), Ok(Found::Sealed(_)))
+            && !is_in_memory(source.path())
+    };
+    // A credential of systemd is there for the unit alone.
+    let unlock = Some(&config.vault.unlock).filter(|it| !matches!(it, Unlock::Credential(_)))?;
+    let sealed = config.services.iter().map(|one| source(config, one)).find(is_sealed)?;
+    let text = opener(unlock, sealed.path()).err()?.to_string();
+    Some(StartProblem { what: KEY, text, lasts: Lasts::Always })
 }
 
 /// What the problem of a key is called.

@@ -1,6 +1,7 @@
 //! The start: everything that can be refused is refused before a thread runs or a file is made.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use tokio::sync::watch;
 
@@ -121,10 +122,12 @@ fn parts(
     let unlocker = std::mem::replace(&mut options.unlocker, Unlocker::closed());
     let files = std::mem::take(&mut options.key_files);
     let vault = Vault::new(unlocker, files, options.stored_periods, &roster, &changing);
-    let services = (&roster, &changing, &fronts);
+    vault.requires_approval.store(options.requires_approval, Ordering::Relaxed);
+    let vault = Arc::new(vault);
+    let services = (&roster, &changing, &fronts, &vault);
     let cluster = Cluster::new(&options.cluster, state_dir.path(), services);
     Ok(Parts {
-        vault: Arc::new(vault),
+        vault,
         cluster: Arc::new(cluster.map_err(StartError::Cluster)?),
         cores,
         data_cores,

@@ -87,8 +87,10 @@ impl FileProblems {
     fn check_node(&mut self, state_dir: &Path) {
         use crate::cluster::files::{FileError, Membership, check_identity};
         use crate::cluster::ledger::check_rounds;
+        use crate::cluster::vault::record::VaultRecord;
 
         self.refusals.extend(check_identity(state_dir).err().map(|error| error.to_string()));
+        self.refusals.extend(VaultRecord::load(state_dir).err().map(|error| error.to_string()));
         match Membership::load(state_dir) {
             Ok(_) => {}
             Err(FileError::Io { path, source, .. }) => self.note(&path, Err(source)),

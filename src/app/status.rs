@@ -11,9 +11,10 @@ use super::order::Order;
 use super::parts::Parts;
 use super::roster::ServiceShared;
 use super::stacks::Stacks;
+use super::wellness;
 use crate::admin::status::{
-    CoreStatus, DescriptorStatus, InstanceRole, InstanceState, InstanceStatus, LookUpsStatus,
-    ProcessStatus, RouletteStatus, ServiceStatus, VaultStatus, VerificationStatus,
+    ClusterStatus, CoreStatus, DescriptorStatus, InstanceRole, InstanceState, InstanceStatus,
+    LookUpsStatus, ProcessStatus, RouletteStatus, ServiceStatus, VaultStatus, VerificationStatus,
 };
 use crate::base::clock::rfc3339;
 use crate::base::lost_lines;
@@ -36,7 +37,8 @@ use crate::vault::service::days_left;
 pub(super) fn status(parts: &Parts) -> ProcessStatus {
     let served = parts.roster.served();
     let skew = served.iter().find_map(|one| one.publisher.borrow().clock_skew_ms);
-    let turbo_status = parts.turbo.status();
+    let (turbo_status, cluster) = (parts.turbo.status(), parts.cluster.status());
+    let missing_nodes = cluster.as_ref().and_then(ClusterStatus::missing_nodes);
     ProcessStatus {
         pid: std::process::id(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -54,9 +56,9 @@ pub(super) fn status(parts: &Parts) -> ProcessStatus {
         look_ups: look_ups(),
         links: links(&parts.cores, &parts.stacks),
         daemons: parts.daemons.status(),
-        services: served.iter().map(|one| service(parts, one)).collect(),
+        services: served.iter().map(|one| service(parts, one, missing_nodes.as_ref())).collect(),
         listens: parts.fronts.all().iter().map(|front| front.status()).collect(),
-        cluster: parts.cluster.status(),
+        cluster,
     }
 }
 
@@ -140,16 +142,42 @@ fn links(cores: &Cores, stacks: &Stacks) -> Vec<LinkStatus> {
     records.iter().map(link).collect()
 }
 
+/// The state of a service and its reason: what the publisher says, unless the process, its keys,
+/// its backends or the other nodes say worse.
+fn state(
+    parts: &Parts,
+    shared: &ServiceShared,
+    missing_nodes: Option<&String>,
+) -> (ServiceState, Option<String>) {
+    if *parts.order.borrow() >= Order::Drain {
+        return (ServiceState::Draining, None);
+    }
+    if let Some(text) = parts.bootstrap.waiting_for() {
+        return (ServiceState::Starting, Some(text));
+    }
+    let PublisherStatus { state, reason, keys, .. } = shared.publisher.borrow().clone();
+    let advice =
+        parts.cluster.advice(shared).filter(|_| keys.reason.is_some() && reason == keys.reason);
+    if !matches!(state, ServiceState::Ready | ServiceState::Degraded) {
+        return (state, reason);
+    }
+    let all = [advice.or(reason), wellness::closed_ports(shared), missing_nodes.cloned()];
+    let all: Vec<String> = all.into_iter().flatten().collect();
+    match all.is_empty() {
+        true => (state, None),
+        false => (ServiceState::Degraded, Some(all.join("; "))),
+    }
+}
+
 /// One service.
-fn service(parts: &Parts, shared: &Arc<ServiceShared>) -> ServiceStatus {
+fn service(
+    parts: &Parts,
+    shared: &Arc<ServiceShared>,
+    missing_nodes: Option<&String>,
+) -> ServiceStatus {
     let publisher = shared.publisher.borrow().clone();
     let draining = *parts.order.borrow() >= Order::Drain;
-    let waiting_for = parts.bootstrap.waiting_for();
-    let (state, reason) = match (draining, waiting_for) {
-        (true, _) => (ServiceState::Draining, None),
-        (false, Some(text)) => (ServiceState::Starting, Some(text)),
-        (false, None) => (publisher.state, publisher.reason.clone()),
-    };
+    let (state, reason) = state(parts, shared, missing_nodes);
     let (seats, guests) = (shared.service.seats(), shared.service.guests());
     let found = publisher.verification.as_ref();
     let held = |state| found.map_or(0, |found| found.count(state));
@@ -168,6 +196,8 @@ fn service(parts: &Parts, shared: &Arc<ServiceShared>) -> ServiceStatus {
         looked_at: publisher.looked_at.clone(),
     };
     let (published, wanted) = aggregated(&publisher, &shared.service);
+    let wanted = wanted + parts.cluster.silent_instances(shared);
+    let keys = Arc::clone(&shared.keys.borrow());
     let here = seats.iter().map(|seat| InstanceStatus {
         baseline_per_second: parts.hydra.baseline(shared, seat),
         ..instance(&parts.cores, &shared.service, seat, draining)
@@ -194,7 +224,7 @@ fn service(parts: &Parts, shared: &Arc<ServiceShared>) -> ServiceStatus {
         verification,
         uploads: publisher.uploads,
         next_publication_at: publisher.republish_at.map(time_of_day),
-        vault: vault(&shared.keys.borrow(), &publisher.keys),
+        vault: vault(&keys, &publisher.keys, parts.cluster.advice(shared)),
         hydra: parts.hydra.status(shared),
         roulette: RouletteStatus {
             relays_today: shared.service.relays_today() as u64,
@@ -204,8 +234,8 @@ fn service(parts: &Parts, shared: &Arc<ServiceShared>) -> ServiceStatus {
     }
 }
 
-/// What there is of a service's keys, and what the publisher says of them.
-fn vault(keys: &ServiceKeys, told: &KeysStatus) -> VaultStatus {
+/// What there is of a service's keys, and what the publisher and the cluster say of them.
+fn vault(keys: &ServiceKeys, told: &KeysStatus, advice: Option<String>) -> VaultStatus {
     VaultStatus {
         kind: keys.kind(),
         // The publisher begins when there is a directory.
@@ -216,7 +246,7 @@ fn vault(keys: &ServiceKeys, told: &KeysStatus) -> VaultStatus {
         memory: keys.protection(),
         until: keys.until().map(rfc3339),
         days_left: keys.until().map(|until| days_left(until, SystemTime::now())),
-        reason: told.reason.clone(),
+        reason: advice.or_else(|| told.reason.clone()),
     }
 }
 

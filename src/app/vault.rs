@@ -10,12 +10,15 @@
 //! A service that starts locked needs its address, for introduction points and status. The address
 //! is kept in the state directory from the first time on that the keys were open.
 
+#[cfg(feature = "cluster")]
+mod handed;
 pub(super) mod storing;
 
+use std::io::ErrorKind;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use futures::channel::oneshot;
@@ -29,7 +32,7 @@ use crate::config::{Config, Service};
 use crate::limits::UNLOCK_TRIES_A_MINUTE;
 use crate::vault::file::{self, sealed_address_file};
 use crate::vault::sealed::Passphrase;
-use crate::vault::unlock::{Found, KeySource, Unlocker};
+use crate::vault::unlock::{Found, KeySource, Unlocker, is_in_memory};
 use crate::vault::{KeyError, KeysKind, Locked, OnionAddress, ServiceKeys};
 
 /// Why nothing was locked, opened or wiped.
@@ -73,8 +76,21 @@ pub enum VaultError {
     Left(#[source] KeyError),
 }
 
-/// See the module.
+/// Hears of the operator's commands, for the other nodes of a cluster.
+pub(super) trait VaultObserver: Send + Sync {
+    /// The keys are about to be locked; if it `wipes`, their files are removed too.
+    fn locked(&self, wipes: bool);
+
+    /// Keys are open after `vault unlock`; returns whether another node was locked.
+    fn unlocked(&self) -> bool;
+}
+
+/// The keys of a process.
 pub(super) struct Vault {
+    /// Hears of locks and unlocks.
+    pub(super) observer: OnceLock<Box<dyn VaultObserver>>,
+    /// Whether the configuration has `[vault] rejoin = "approve"`.
+    pub(super) requires_approval: AtomicBool,
     /// Opens sealed files.
     unlocker: Unlocker,
     /// The file of each service's keys.
@@ -232,9 +248,9 @@ impl ClosedKeys<'_> {
             0 => None,
             _ => stored::load(&config.state_dir, name, address),
         };
-        let kind = match service.credentials_path {
-            Some(_) => KeysKind::Credentials,
-            None => KeysKind::Master,
+        let kind = match source(config, service) {
+            KeySource::Credentials(..) => KeysKind::Credentials,
+            KeySource::Master(_) => KeysKind::Master,
         };
         tracing::warn!(
             service = name,
@@ -257,6 +273,8 @@ impl Vault {
     ) -> Vault {
         unlocker.forget();
         let vault = Vault {
+            observer: OnceLock::new(),
+            requires_approval: AtomicBool::new(false),
             unlocker,
             sources: Mutex::new(sources),
             tries: Mutex::default(),
@@ -309,6 +327,7 @@ impl Vault {
     pub(super) fn follow(&self, config: &Config) {
         *self.sources.lock().unwrap_or_else(PoisonError::into_inner) = sources(config);
         self.stored_periods.send_replace(config.vault.stored_periods);
+        self.requires_approval.store(config.vault.requires_approval, Ordering::Relaxed);
         self.remove_unwanted();
     }
 
@@ -318,6 +337,12 @@ impl Vault {
         sources.iter().find(|(name, _)| name == service).map(|(_, source)| source.clone())
     }
 
+    /// Whether a service's keys are from a sealed file, or locked.
+    pub(super) fn is_sealed(&self, service: &ServiceShared) -> bool {
+        let keys = Arc::clone(&service.keys.borrow());
+        matches!(*keys, ServiceKeys::Locked(_)) || self.unlocker.has_opened(&keys)
+    }
+
     /// Drop the keys that are sealed; with `all`, also the credentials of the time periods that are
     /// published now, and all that are on the disk. Returns the names of their services.
     ///
@@ -325,7 +350,12 @@ impl Vault {
     /// [`VaultError::NothingSealed`], [`VaultError::HandingOver`]; with [`VaultError::Left`]
     /// everything is locked all the same.
     pub(super) fn lock(&self, all: bool) -> Result<Vec<String>, VaultError> {
-        let locked = self.close(all)?;
+        self.lock_as(all, &|| self.observer.get().into_iter().for_each(|one| one.locked(false)))
+    }
+
+    /// [`Self::lock`]; `tell` is called before the keys are dropped.
+    fn lock_as(&self, all: bool, tell: &dyn Fn()) -> Result<Vec<String>, VaultError> {
+        let locked = self.close(all, tell)?;
         if all {
             stored::remove_but(self.state_dir(), |_| false).map_err(VaultError::Left)?;
         }
@@ -333,10 +363,13 @@ impl Vault {
     }
 
     /// See [`Self::lock`]; what is on the disk stays.
-    fn close(&self, all: bool) -> Result<Vec<String>, VaultError> {
+    fn close(&self, all: bool, tell: &dyn Fn()) -> Result<Vec<String>, VaultError> {
         let mut locks = self.locks();
         if self.changing.handing_over.load(Ordering::Relaxed) {
             return Err(VaultError::HandingOver);
+        }
+        if self.roster.all().iter().any(|service| self.is_sealed(service)) {
+            tell();
         }
         let may_use_stored = !all && *self.stored_periods.borrow() > 0;
         let mut locked = Vec::new();
@@ -380,22 +413,32 @@ impl Vault {
         &self,
         passphrase: Option<&Passphrase>,
     ) -> Result<Vec<String>, VaultError> {
+        let locks = *self.locks();
         let is_locked =
             |one: &Arc<ServiceShared>| matches!(**one.keys.borrow(), ServiceKeys::Locked(_));
         let locked: Vec<_> = self.roster.all().into_iter().filter(is_locked).collect();
+        // A lock that comes meanwhile holds.
+        let tell = || {
+            let now = self.locks();
+            *now == locks && self.observer.get().is_some_and(|observer| observer.unlocked())
+        };
         if locked.is_empty() {
-            return Err(VaultError::NothingLocked);
+            let sealed = self.roster.served().into_iter().filter(|one| self.is_sealed(one));
+            let open: Vec<String> = sealed.map(|one| one.name().to_owned()).collect();
+            return (!open.is_empty() && tell()).then_some(open).ok_or(VaultError::NothingLocked);
         }
         if passphrase.is_some() {
             self.count_try()?;
         }
-        let locks = *self.locks();
         let (mut opened, mut failed) = (Vec::new(), None);
         for service in locked {
             match self.open(&service, passphrase, locks) {
                 Ok(()) => opened.push(service.name().to_owned()),
                 Err(error) => failed = failed.or(Some(error)),
             }
+        }
+        if !opened.is_empty() {
+            tell();
         }
         match failed {
             Some(error) if opened.is_empty() => Err(error),
@@ -430,6 +473,13 @@ impl Vault {
                 Ok(())
             }
             Found::Keys(_) => Err(VaultError::OtherAddress(name())),
+            Found::Sealed(_) if is_in_memory(source.path()) => {
+                let why = "this node keeps its credentials in memory only; run `rustbalance vault \
+                           unlock` on a node that has the sealed key";
+                let (action, path) = ("open it", source.path().to_owned());
+                let source = std::io::Error::other("it holds no keys");
+                Err(failed(KeyError::Io { action, path, source, fix: why }))
+            }
             Found::Sealed(_) => Err(VaultError::WantsPassphrase(name())),
         }
     }
@@ -450,12 +500,18 @@ impl Vault {
     /// # Errors
     /// [`VaultError`]; with [`VaultError::Left`] all other files are gone.
     pub(super) fn wipe(&self) -> Result<Vec<PathBuf>, VaultError> {
-        let services = self.close(true)?;
+        self.wipe_as(&|| self.observer.get().into_iter().for_each(|one| one.locked(true)))
+    }
+
+    /// [`Self::wipe`]; `tell` is called before the keys are dropped.
+    fn wipe_as(&self, tell: &dyn Fn()) -> Result<Vec<PathBuf>, VaultError> {
+        let services = self.close(true, tell)?;
         let mut left = stored::remove_but(self.state_dir(), |_| false).err();
         let mut gone = Vec::new();
         // One that is not configured any more, and still has clients, has no file.
         for (service, source) in services.iter().filter_map(|one| Some((one, self.source(one)?))) {
             match file::wipe_sealed(source.path()) {
+                Err(KeyError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {}
                 Ok(()) => {
                     tracing::warn!(service, "the operator has removed its sealed keys");
                     gone.push(source.path().to_owned());

@@ -14,6 +14,7 @@
 //! The control core looks each second. A fault of a moment is no reason to publish: it has to last,
 //! and so has the recovery, or points would come and go with each wave of clients.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -121,12 +122,28 @@ fn has_backend(backends: &[BackendStatus]) -> bool {
     backends.is_empty() || backends.iter().any(|one| one.state == BackendState::Up)
 }
 
+/// A clause on the ports of a service that have backends, of which none is up.
+pub(super) fn closed_ports(service: &ServiceShared) -> Option<String> {
+    let mut ports = BTreeMap::<u16, bool>::new();
+    for backend in service.plane.status() {
+        *ports.entry(backend.virtual_port).or_default() |= backend.state == BackendState::Up;
+    }
+    let closed = ports.iter().filter(|(_, is_up)| !**is_up).map(|(port, _)| port.to_string());
+    let closed: Vec<String> = closed.collect();
+    (!closed.is_empty()).then(|| format!("no backend is up for port {}", closed.join(", ")))
+}
+
 /// Tell a service how well this machine can serve it, for as long as the future is polled. Where
 /// there is only one instance, that changes nothing.
 pub(super) async fn watch(service: &ServiceShared, stacks: &Stacks, overload: &Overload) {
     let mut machine = MachineHealth::new();
-    let mut watched = Vec::new();
+    let (mut watched, mut closed) = (Vec::new(), None);
     loop {
+        match (std::mem::replace(&mut closed, closed_ports(service)), &closed) {
+            (before, now) if before == *now => {}
+            (_, Some(now)) => tracing::warn!(service = service.name(), "degraded: {now}"),
+            (_, None) => tracing::info!(service = service.name(), "each port has a backend again"),
+        }
         let (seats, now) = (service.service.seats(), Instant::now());
         let guests = service.service.guests().len();
         if guests > 0 && seats.len() + guests > 1 {

@@ -58,6 +58,8 @@ pub use self::tune::{TuneArgs, TuneCommand};
 pub use self::turbo::{TurboArgs, TurboChange, TurboCommand};
 pub use self::vault::{VaultArgs, VaultCommand};
 
+pub(super) use self::check::state_dir;
+pub(super) use self::cluster::cluster_vault_order;
 pub use crate::compat::args::*;
 
 /// Exit code: it failed.
@@ -159,23 +161,27 @@ where
     I: IntoIterator<Item = T>,
     T: Into<OsString> + Clone,
 {
-    parse_with_state_dir(arguments).map(|(cli, _)| cli)
+    command(&matches(arguments)?)
 }
 
-/// [`parse`], and the value of `check --state-dir`.
-pub(super) fn parse_with_state_dir(
+/// The first half of [`parse`]. Programs make and match the types of [`Cli`] without `..`, so newer
+/// commands and flags are in the matches alone.
+pub(super) fn matches(
     arguments: impl IntoIterator<Item = impl Into<OsString> + Clone>,
-) -> Result<(Cli, Option<std::path::PathBuf>), u8> {
-    let matches = <Cli as clap::CommandFactory>::command().try_get_matches_from(arguments);
-    let parsed = matches.and_then(|matches| {
-        let cli = <Cli as clap::FromArgMatches>::from_arg_matches(&matches)?;
-        Ok((cli, check::state_dir(&matches)))
-    });
-    parsed.map_err(|error| {
-        // Nothing can be done where even the mistake cannot be printed.
-        let _ = error.print();
-        exit_code(&error)
-    })
+) -> Result<clap::ArgMatches, u8> {
+    <Cli as clap::CommandFactory>::command().try_get_matches_from(arguments).map_err(printed)
+}
+
+/// The second half of [`parse`].
+pub(super) fn command(matches: &clap::ArgMatches) -> Result<Cli, u8> {
+    <Cli as clap::FromArgMatches>::from_arg_matches(matches).map_err(printed)
+}
+
+/// Print what clap found; returns the exit code.
+fn printed(error: clap::Error) -> u8 {
+    // Nothing can be done where even the mistake cannot be printed.
+    let _ = error.print();
+    exit_code(&error)
 }
 
 /// The exit code for what clap found.

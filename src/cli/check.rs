@@ -54,6 +54,7 @@ fn check(
     let mut problems: Vec<String> = super::logging::check(&config.log).err().into_iter().collect();
     let mut warnings = config.warnings.clone();
     warnings.extend(file_warnings(&config, &found));
+    warnings.extend(preflight::cluster_warning(&config, &found));
     for StartProblem { text, lasts, .. } in found {
         match lasts {
             Lasts::Always => problems.push(text),

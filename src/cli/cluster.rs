@@ -13,7 +13,7 @@ use super::args::{
 use super::hydra::swaps;
 use super::status::{json, show, show_and_judge, socket, table};
 use crate::admin::status::{
-    ClusterStatus, HydraState, NodeRole, NodeStatus, NodesHydraStatus, RouletteLevel,
+    ClusterStatus, HydraState, KeysState, NodeRole, NodeStatus, NodesHydraStatus, RouletteLevel,
     RouletteState, RouletteStatus,
 };
 use crate::admin::{ClusterGrant, ClusterOrder, SecretText, client};
@@ -154,14 +154,28 @@ fn read(fd: RawFd) -> std::io::Result<String> {
 
 /// Show the nodes.
 fn status(target: &Target, as_json: bool) -> ExitCode {
-    let is_inside = |status: &Option<ClusterStatus>| status.as_ref().is_some_and(|one| one.quorum);
+    let is_inside = |status: &Option<ClusterStatus>| {
+        status.as_ref().is_some_and(|one| one.quorum && !lacks_keys(one))
+    };
     let ask = |socket: &Path| client::status(socket).map(|status| status.cluster);
     let render = |status: &Option<ClusterStatus>| match (as_json, status) {
         (true, status) => json(status),
-        (false, Some(status)) => Ok(human(status)),
+        (false, Some(status)) => {
+            let problems: String =
+                status.problems().iter().map(|text| format!("{text}\n")).collect();
+            Ok(problems + &human(status))
+        }
         (false, None) => Ok("this process is no node: [cluster] is not enabled\n".to_owned()),
     };
     show_and_judge(target, ask, render, is_inside)
+}
+
+/// Whether no node publishes because none that answers has open keys.
+fn lacks_keys(status: &ClusterStatus) -> bool {
+    let mut known = status.members.iter().filter_map(|one| one.keys).peekable();
+    status.publisher.is_none()
+        && known.peek().is_some()
+        && known.all(|keys| keys != KeysState::Open)
 }
 
 /// For people.
@@ -180,6 +194,9 @@ fn human(status: &ClusterStatus) -> String {
                 format!("{publisher} publishes, until {next} at the latest\n")
             }
             (Some(publisher), None) => format!("{publisher} publishes\n"),
+            (None, _) if lacks_keys(status) => "no node publishes: no node has open keys; run \
+                                               `rustbalance vault unlock` on one\n"
+                .to_owned(),
             (None, _) => "no node publishes yet\n".to_owned(),
         },
     };
@@ -201,24 +218,32 @@ fn human(status: &ClusterStatus) -> String {
     let heading = ["NODE", "MEMBER", "STATE", "POINTS", "HEARD", "CLOCK"];
     let mut rows = vec![heading.map(str::to_owned).to_vec()];
     for one in members {
-        let NodeStatus { node: name, member, state, points, skew_ms, heard_ms, .. } = one;
+        let NodeStatus { node: name, member, points, skew_ms, heard_ms, .. } = one;
         let own = Some(*member) == status.member;
         let told = |value: Option<String>| match own {
             true => "this node".to_owned(),
-            false => value.unwrap_or_else(|| "never".to_owned()),
+            false => value.unwrap_or_else(|| "not yet".to_owned()),
         };
         rows.push(vec![
             name.clone(),
             member.to_string(),
-            format!("{state:?}").to_lowercase()
+            one.word().to_owned()
                 + if one.named { "" } else { ", stands by" }
                 + if one.flooded { ", flooded" } else { "" },
             points.to_string(),
-            told(heard_ms.map(|ms| format!("{ms} ms ago"))),
+            told(heard_ms.map(ago)),
             skew_ms.map_or_else(String::new, |ms| format!("{ms:+} ms")),
         ]);
     }
-    state + &lost + &away + &table(&rows) + &flood(&status.hydra)
+    let missing = status.missing_nodes().map(|text| text + "\n").unwrap_or_default();
+    let reason = |one: &NodeStatus| Some(format!("{}: {}\n", one.node, one.reason.as_ref()?));
+    let reasons: String = members.iter().filter_map(reason).collect();
+    state + &missing + &lost + &away + &table(&rows) + &reasons + &flood(&status.hydra)
+}
+
+/// A time that has passed.
+fn ago(ms: u64) -> String {
+    if ms < 10_000 { format!("{ms} ms ago") } else { format!("{} s ago", ms / 1000) }
 }
 
 /// Whether nodes are flooded, and what became of them; nothing where all was calm all the time.
@@ -253,6 +278,10 @@ mod tests {
             heard_ms,
             named: true,
             flooded: member == 0,
+            keys: None,
+            reason: None,
+            bytes_in_per_second: None,
+            bytes_out_per_second: None,
         };
         let members = vec![
             one("a", 0, NodeState::Serving, None),
@@ -267,7 +296,10 @@ mod tests {
             ..ClusterStatus::default()
         };
         let text = human(&cluster);
-        assert!(text.starts_with("a publishes\n"), "{text}");
+        assert!(
+            text.starts_with("a publishes\n1 of 2 nodes answer; b was last heard 9 s"),
+            "{text}"
+        );
         assert!(text.contains("this node") && text.contains("9000 ms ago"), "{text}");
         assert!(text.contains("serving, flooded") && !text.contains("suspect, "), "{text}");
         assert!(!text.contains("swaps"), "{text}");

@@ -87,6 +87,8 @@ fn configured(loaded: Option<Result<Config, ConfigError>>) -> Vec<Finding> {
             finding(Grade::Ok, "listener", format!("no other process has {}", one.address))
         }));
     }
+    let cluster = preflight::cluster_warning(&config, &problems);
+    findings.extend(cluster.map(|text| finding(Grade::Fail, "cluster", text)));
     findings.extend(credentials(&config));
     let log = super::logging::check(&config.log).err();
     findings.extend(log.map(|text| finding(Grade::Fail, "log", text)));
@@ -98,13 +100,15 @@ fn configured(loaded: Option<Result<Config, ConfigError>>) -> Vec<Finding> {
     findings
 }
 
-/// How long the credentials of each service last, where it has no master key. Files that cannot be
-/// read are problems of their own.
+/// How long the credentials of each service last, and which master keys of a node are not sealed.
+/// Files that cannot be read are problems of their own.
 fn credentials(config: &Config) -> Vec<Finding> {
     let keys = preflight::existing_keys(config, &Unlocker::closed()).unwrap_or_default();
     let one = |(service, keys): (&Service, Option<Found>)| {
         let Some(Found::Keys(keys)) = keys else { return None };
-        let until = keys.until()?;
+        let Some(until) = keys.until() else {
+            return config.cluster.enabled.then(|| unsealed(config, service));
+        };
         let (grade, text) = match keys.ending(SystemTime::now()) {
             None => (Grade::Ok, format!("they last until {}", rfc3339(until))),
             Some((Ending::Over, text)) => (Grade::Fail, text),
@@ -113,6 +117,18 @@ fn credentials(config: &Config) -> Vec<Finding> {
         Some(finding(grade, "credentials", format!("service {:?}: {text}", service.settings.name)))
     };
     config.services.iter().zip(keys).filter_map(one).collect()
+}
+
+/// How to seal the master key of a node.
+fn unsealed(config: &Config, service: &Service) -> Finding {
+    let (name, file) = (&service.settings.name, config.key_file(service));
+    let text = format!(
+        "service {name:?}: the master key is on this node's disk unsealed; run `rustbalance key \
+         seal {file} {file}.sealed && shred -u {file} && mv {file}.sealed {file} && mv \
+         {file}.sealed.address {file}.address`, and restart the node",
+        file = file.display()
+    );
+    finding(Grade::Warn, "key", text)
 }
 
 /// A problem that would keep `run` from its start. A service that runs keeps another from it.

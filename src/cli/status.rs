@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 use super::args::{EXIT_CONFIG, EXIT_FAILED, StatusArgs, Target, configuration};
 use crate::admin::client::{self, AskError};
-use crate::admin::status::{ProcessStatus, ServiceStatus};
+use crate::admin::status::{ClusterStatus, ProcessStatus, ServiceStatus};
 use crate::config::Config;
 use crate::limits;
 
@@ -33,7 +33,12 @@ fn readiness(status: &ProcessStatus) -> String {
         let reason = service.reason.as_deref().unwrap_or("its descriptor is not on the HSDirs");
         format!("{}: not ready ({reason})\n", service.name)
     });
-    lines.collect()
+    cluster_problems(status) + &lines.collect::<String>()
+}
+
+/// A line for each thing that keeps this node from serving.
+fn cluster_problems(status: &ProcessStatus) -> String {
+    status.cluster.iter().flat_map(ClusterStatus::problems).map(|text| text + "\n").collect()
 }
 
 /// Ask, and print what `render` makes of the answer.
@@ -93,7 +98,7 @@ pub(super) fn json(value: &impl serde::Serialize) -> serde_json::Result<String> 
 
 /// The status for people.
 fn human(status: &ProcessStatus) -> String {
-    let mut text = String::new();
+    let mut text = cluster_problems(status);
     for service in &status.services {
         text.push_str(&service.summary);
         text.push('\n');
@@ -102,9 +107,16 @@ fn human(status: &ProcessStatus) -> String {
             Some(reason) => text.push_str(&format!("{}: {state} ({reason})\n\n", service.name)),
             None => text.push_str(&format!("{}: {state}\n\n", service.name)),
         }
+        let is_told = |text: &&String| service.reason.as_ref().is_some_and(|it| it.contains(*text));
+        if let Some(reason) = service.vault.reason.as_ref().filter(|text| !is_told(text)) {
+            text.push_str(&format!("keys: {reason}\n\n"));
+        }
         text.push_str(&table(&instances(service)));
         text.push('\n');
-        text.push_str(&descriptors(service));
+        text.push_str(&match &service.published_by {
+            Some(node) => published_by(status, service, node),
+            None => descriptors(service),
+        });
         text.push('\n');
         text.push_str(&table(&backends(service)));
         text.push('\n');
@@ -215,6 +227,16 @@ fn descriptors(service: &ServiceStatus) -> String {
             one.published_at.clone(),
         ]
     }));
+    table(&rows)
+}
+
+/// What another node has published of a service, as a table.
+fn published_by(status: &ProcessStatus, service: &ServiceStatus, node: &str) -> String {
+    let all = status.cluster.iter().flat_map(|cluster| &cluster.published);
+    let mut rows = vec![row(["period", "revision", "published by"])];
+    for one in all.filter(|one| one.service == service.name) {
+        rows.push(vec![one.period.to_string(), one.revision.to_string(), node.to_owned()]);
+    }
     table(&rows)
 }
 

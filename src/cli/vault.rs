@@ -9,7 +9,7 @@ use super::passphrase;
 use super::status::{json, show, show_and_judge, table};
 use crate::admin::client::{self, AskError};
 use crate::admin::status::{ProcessStatus, VaultStatus};
-use crate::admin::{SecretText, VaultAnswer, VaultOrder};
+use crate::admin::{ClusterVaultAnswer, ClusterVaultOrder, SecretText, VaultAnswer, VaultOrder};
 
 /// Run it.
 pub fn run(args: &VaultArgs) -> ExitCode {
@@ -25,6 +25,30 @@ pub fn run(args: &VaultArgs) -> ExitCode {
             show(target, ask, |answer| Ok(wiped(answer)))
         }
     }
+}
+
+/// Lock or wipe all nodes, or approve a node's request. Fails unless every node has obeyed.
+pub(super) fn run_for_cluster(order: &ClusterVaultOrder, target: &Target) -> ExitCode {
+    let done = match order {
+        ClusterVaultOrder::Lock { .. } => "locked",
+        ClusterVaultOrder::Wipe => "wiped",
+        ClusterVaultOrder::Approve { .. } => "has the keys",
+    };
+    let render = |answer: &ClusterVaultAnswer| {
+        let lists = [
+            (&answer.nodes, done),
+            (&answer.unsealed, "has keys that are NOT SEALED, which stay open and on its disk"),
+            (&answer.files_left, "locked, but a FILE IS LEFT; its log names the file"),
+            (&answer.unreached, "NOT REACHED; the node obeys when it hears of this"),
+        ];
+        let lines =
+            lists.map(|(nodes, text)| nodes.iter().map(move |node| format!("{node}: {text}\n")));
+        Ok(lines.into_iter().flatten().collect())
+    };
+    let is_whole = |it: &ClusterVaultAnswer| {
+        [&it.unreached, &it.unsealed, &it.files_left].iter().all(|nodes| nodes.is_empty())
+    };
+    show_and_judge(target, |socket| client::order_cluster_vault(socket, order), render, is_whole)
 }
 
 /// Open what is locked: without a passphrase if that is enough, else with one.

@@ -63,7 +63,13 @@ fn ticket() -> (String, Vec<Vec<u8>>) {
     let written = Written::new(&Command::Remove { member: 7 }).expect("it is JSON");
     let requests = [
         Request::Join(arrival),
-        Request::Report { report: Report::default(), last: 4, clock_ms: 5, clients: 6 },
+        Request::Report {
+            report: Report::default(),
+            last: 4,
+            clock_ms: 5,
+            clients: 6,
+            traffic: None,
+        },
         Request::Serves(vec![served]),
         Request::Propose(written),
         Request::Meet,
@@ -99,7 +105,10 @@ fn frames_and_tickets_that_are_changed_at_random_do_no_harm() {
         mutate(&mut text, &mut random);
         let text = String::from_utf8_lossy(&text).into_owned();
         let checked = std::panic::catch_unwind(|| {
-            assert!(text.trim() == ticket || Ticket::read(&text).is_err(), "it is not as it was");
+            assert!(
+                Ticket::unwrapped(&text) == ticket || Ticket::read(&text).is_err(),
+                "it is not as it was"
+            );
             is_frame(&bytes)
         });
         let is_good = checked.unwrap_or_else(|_| panic!("seed {seed}: {text:?} {bytes:02x?}"));

@@ -18,10 +18,10 @@
 //! it: members look for others ([`find_better`]), and those of the smaller one join the larger one.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -31,14 +31,35 @@ use super::clock;
 use super::command::{Away, Name32, Rejection};
 use super::files::Membership;
 use super::link::{ClusterId, Link, LinkError, Route};
-use super::member::answering::{LinkPlace, answer_each};
-use super::member::{Founding, Host, Member, MemberError, STRANGERS_BYTES_MAX};
+use super::member::answering::{LinkPlace, answer_each, answer_vault, frame_bytes_max};
+use super::member::{Founding, Host, Member, MemberError};
 use super::protocol::{Met, Request};
 use super::ticket::Door;
-use crate::limits::{CLUSTER_GATHER_MS, CLUSTER_OTHERS_SECONDS};
+use crate::limits::{
+    CLUSTER_ADDRESSES_MAX, CLUSTER_GATHER_MS, CLUSTER_LINK_IDLE_SECONDS_MAX, CLUSTER_OTHERS_SECONDS,
+};
 
 /// Between two looks at the others.
 const LOOK: Duration = Duration::from_millis(CLUSTER_GATHER_MS);
+
+/// The addresses that machines have told since they are in the membership.
+#[derive(Clone, Default)]
+struct Moves(Arc<Mutex<BTreeMap<Name32, Vec<String>>>>);
+
+impl Moves {
+    /// A machine has told its addresses.
+    fn note(&self, machine: Name32, mut addresses: Vec<String>) {
+        addresses.truncate(CLUSTER_ADDRESSES_MAX);
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(machine, addresses);
+    }
+
+    /// Where a machine is now.
+    fn door(&self, kept: &Door) -> Door {
+        let told = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let addresses = told.get(&kept.machine).unwrap_or(&kept.addresses).clone();
+        Door { machine: kept.machine, addresses }
+    }
+}
 
 /// What a machine that waits does next.
 enum GatherStep<'a> {
@@ -62,20 +83,19 @@ pub async fn gather(
     membership: &Membership,
     (listener, refound): (&std::net::TcpListener, Duration),
 ) -> Result<Member, MemberError> {
-    let (refound_at, mut told) = (clock::now() + refound, None);
+    let (refound_at, mut told, moves) = (clock::now() + refound, None, Moves::default());
     let me = host.identity.public();
     let others: Vec<&Door> = membership.doors.iter().filter(|door| door.machine != me).collect();
     loop {
         let shared = share(listener)?;
         // Answers no machine any more when the step is known.
         let step = tokio::select! {
-            step = look(host, membership, &others, refound_at) => step,
-            never = wait_for_others(host, membership, shared) => match never {},
+            step = look(host, membership, (&others, &moves), refound_at) => step,
+            never = wait_for_others(host, membership, &moves, shared) => match never {},
         };
         match step {
             GatherStep::Join(door) => {
-                let door = std::slice::from_ref(door);
-                match Member::join(host.clone(), door, share(listener)?).await {
+                match Member::join(host.clone(), &[moves.door(door)], share(listener)?).await {
                     Ok(member) => return Ok(member),
                     Err(error @ MemberError::Refused(Rejection::Stranger)) => return Err(error),
                     Err(MemberError::NotLetIn(why)) if told.as_ref() != Some(&why) => {
@@ -97,13 +117,21 @@ pub async fn gather(
 async fn look<'a>(
     host: &Host,
     membership: &Membership,
-    others: &[&'a Door],
+    (others, moves): (&[&'a Door], &Moves),
     refound_at: Duration,
 ) -> GatherStep<'a> {
     let me = host.identity.public();
+    let own = membership.doors.iter().find(|door| door.machine == me);
+    let has_moved = own.is_some_and(|door| door.addresses != host.arrival.addresses);
+    let meet = |door: Door| async move {
+        if has_moved {
+            host.tell_address(&door).await;
+        }
+        host.meet(&door).await
+    };
     loop {
         tokio::time::sleep(LOOK).await;
-        let met = join_all(others.iter().map(|door| host.meet(door))).await;
+        let met = join_all(others.iter().map(|door| meet(moves.door(door)))).await;
         let met: Vec<(&Door, Met)> =
             others.iter().zip(met).filter_map(|(door, met)| Some((*door, met.ok()?))).collect();
         if let Some(step) = decide(me, membership, &met, clock::now() >= refound_at) {
@@ -235,39 +263,49 @@ pub(super) fn share(listener: &std::net::TcpListener) -> Result<TcpListener, Mem
 async fn wait_for_others(
     host: &Host,
     membership: &Membership,
+    moves: &Moves,
     listener: TcpListener,
 ) -> Infallible {
     let known: BTreeSet<Name32> = membership.doors.iter().map(|door| door.machine).collect();
     let known = Arc::new(known);
     let waits = Met::Waits { cluster: membership.cluster, changed: membership.changed };
     let attend = |stream, place| {
-        let (host, known) = (host.clone(), Arc::clone(&known));
+        let (host, known, moves) = (host.clone(), Arc::clone(&known), moves.clone());
         async move {
             let _held: LinkPlace = place;
-            say_that_we_wait(stream, &host, &known, waits).await
+            say_that_we_wait(stream, &host, (&known, &moves), waits).await
         }
     };
     answer_each(listener, |_| false, attend).await
 }
 
-/// Answer one question.
+/// Answer one question, or those of a vault.
 async fn say_that_we_wait(
     stream: TcpStream,
     host: &Host,
-    known: &BTreeSet<Name32>,
+    (known, moves): (&BTreeSet<Name32>, &Moves),
     waits: Met,
 ) -> Result<(), LinkError> {
     let mut link = Link::accept(stream, &host.identity).await?;
     if !known.contains(&link.peer()) {
         return Err(LinkError::Astray);
     }
-    let read = link.read_up_to(STRANGERS_BYTES_MAX);
-    let read = tokio::time::timeout(LOOK * 4, read).await;
-    let (route, request): (Route, Request) = read.unwrap_or(Err(LinkError::Silent))?;
-    let back = Route { from: route.to, to: route.from, ..route };
-    match request {
-        Request::Meet => link.write(back, &waits).await,
-        _ => Err(LinkError::Io(io::ErrorKind::NotConnected.into())),
+    let bytes_max = frame_bytes_max(&*host.keeper, link.peer(), false);
+    let mut patience = LOOK * 4;
+    loop {
+        let read = tokio::time::timeout(patience, link.read_up_to(bytes_max)).await;
+        let (route, request): (Route, Request) = read.unwrap_or(Err(LinkError::Silent))?;
+        let back = Route { from: route.to, to: route.from, ..route };
+        match request {
+            Request::Meet => return link.write(back, &waits).await,
+            Request::Moved(addresses) => {
+                moves.note(link.peer(), addresses);
+                return link.write(back, &()).await;
+            }
+            Request::Vault(call) => answer_vault(&*host.keeper, call, &mut link, back).await?,
+            _ => return Err(LinkError::Io(io::ErrorKind::NotConnected.into())),
+        }
+        patience = Duration::from_secs(CLUSTER_LINK_IDLE_SECONDS_MAX);
     }
 }
 

@@ -11,6 +11,8 @@
 //! any member.
 
 use std::fmt;
+use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use base64::Engine as _;
@@ -23,6 +25,8 @@ use super::link::ClusterId;
 use super::services::Configured;
 use super::state::State;
 use super::ticket::{Grant, Ticket, TicketError};
+use super::vault::ClusterVault;
+use super::vault::message::GrantTerms;
 use crate::limits::SERVICES_MAX;
 use crate::vault::KeysKind;
 use crate::vault::transfer::{ReceiverKey, TransferError, TransferPurpose, seal};
@@ -59,6 +63,12 @@ pub trait Keeper: fmt::Debug + Send + Sync {
         let _ = (onion, client);
         false
     }
+
+    /// The member's part in the vaults of its cluster. By default it has none.
+    #[doc(hidden)]
+    fn vault(&self) -> Option<Arc<ClusterVault>> {
+        None
+    }
 }
 
 /// Why a machine gets no keys.
@@ -89,6 +99,9 @@ pub(super) struct KeyRequest {
     nonce: Name32,
     /// The services' names.
     services: Vec<String>,
+    /// Where the machine is reached, and whether it is strict, if it follows [`GrantTerms`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) asker: Option<(SocketAddr, bool)>,
 }
 
 /// The keys of one service, sealed to the machine that has asked.
@@ -100,6 +113,9 @@ pub(super) struct Sealed {
     kind: KeysKind,
     /// The sealed contents, in Base64.
     sealed: String,
+    /// How they are to be kept.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) terms: Option<GrantTerms>,
 }
 
 /// What the answer is for, as both sides write it.
@@ -140,7 +156,7 @@ impl PendingKeyRequest {
         let (key, nonce) = (ReceiverKey::generate(), Name32(rand::random()));
         let to = Name32(*key.public());
         let between = [ticket.signer, machine];
-        let asked = KeyRequest { ticket: text.to_owned(), to, nonce, services };
+        let asked = KeyRequest { ticket: text.to_owned(), to, nonce, services, asker: None };
         (PendingKeyRequest { cluster, between, nonce, key }, asked)
     }
 
@@ -149,7 +165,7 @@ impl PendingKeyRequest {
     /// # Errors
     /// [`TransferError::Refused`].
     pub(super) fn open(&self, answer: Sealed) -> Result<Handed, TransferError> {
-        let ([sender, receiver], Sealed { service, kind, sealed }) = (&self.between, answer);
+        let ([sender, receiver], Sealed { service, kind, sealed, .. }) = (&self.between, answer);
         let sealed = STANDARD.decode(sealed).map_err(|_| TransferError::Refused)?;
         let purpose = purpose(&self.cluster, [sender, receiver], &service, &self.nonce);
         let contents = self.key.open(&purpose, &sealed)?;
@@ -184,7 +200,8 @@ pub(super) fn hand_out(
         let purpose = purpose(&cluster, [&me, &machine], service, &asked.nonce);
         let sealed = seal(&asked.to.0, &purpose, &given.contents);
         let sealed = STANDARD.encode(sealed.map_err(|error| NotGiven(error.to_string()))?);
-        Ok(Sealed { service: service.clone(), kind: given.kind, sealed })
+        let terms = keeper.vault().map(|vault| vault.terms(&given, machine, asked.asker));
+        Ok(Sealed { service: service.clone(), kind: given.kind, sealed, terms: terms.transpose()? })
     };
     Ok(asked.services.iter().map(give).collect())
 }

@@ -7,6 +7,7 @@
 //!      '---- left, evicted ---'------------- evicted -----------'
 //! ```
 
+mod evicting;
 mod keeping;
 
 use std::path::PathBuf;
@@ -17,7 +18,7 @@ use std::time::{Duration, SystemTime};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use self::keeping::{Closed, KeptNames, keep, keep_last, keep_rounds, keep_up};
-use super::command::{Away, Command, DocumentName, MemberId, Name32, Rejection};
+use super::command::{DocumentName, Name32, Rejection};
 use super::files::{FileError, Membership};
 use super::gathering::{find_better, gather, share, without_the_others};
 use super::keys::{Handed, NotGiven};
@@ -55,7 +56,7 @@ pub enum OrderError {
     Lost,
     /// There is none.
     #[error(
-        "this node is in no cluster: `rustbalance cluster init` founds one, `cluster join` enters \\
+        "this node is in no cluster: `rustbalance cluster init` founds one, `cluster join` enters \
          one"
     )]
     Outside,
@@ -404,7 +405,7 @@ impl Life {
     /// [`OrderError`].
     pub async fn join_cluster(&self, ticket: &str) -> Result<(), OrderError> {
         Ticket::read(ticket)?;
-        self.order(LifeOrder::Join(ticket.to_owned())).await
+        self.order(LifeOrder::Join(Ticket::unwrapped(ticket))).await
     }
 
     /// Whether a ticket is good for this node, which is inside already; returns whether it has let
@@ -430,10 +431,15 @@ impl Life {
         ticket: &str,
         services: Vec<String>,
     ) -> Result<Vec<Result<Handed, NotGiven>>, OrderError> {
+        Ok(self.new_node().await?.member().ask_for_keys(ticket, services).await?)
+    }
+
+    /// [`Self::node`], for a machine that has just joined.
+    pub(crate) async fn new_node(&self) -> Result<Arc<Node>, OrderError> {
         let mut stage = self.stage.subscribe();
         let member = stage.wait_for(|stage| matches!(stage, LifeStage::Member(_)));
         drop(tokio::time::timeout(RETRY * 10, member).await);
-        Ok(self.node()?.member().ask_for_keys(ticket, services).await?)
+        self.node()
     }
 
     /// The member that this machine is now.
@@ -521,45 +527,6 @@ impl Life {
     /// [`Self::evict`] takes them.
     pub fn away(&self, state: &State) -> Vec<String> {
         self.names.away(&self.state_dir, state)
-    }
-
-    /// Take another machine out, by its name or its member's number, also one that is away now. It
-    /// does not come back without a ticket.
-    ///
-    /// # Errors
-    /// [`OrderError`].
-    pub async fn evict(&self, name: &str) -> Result<(), OrderError> {
-        let node = self.node()?;
-        let state = Arc::clone(&node.member().state().borrow());
-        let by_number = name.parse().ok().filter(|id| state.members().contains_key(id));
-        let named = state.members().iter().filter(|(_, one)| one.name == name);
-        let named: Vec<MemberId> = named.map(|(id, _)| *id).collect();
-        let is_meant = |one: &&Away| one.name == name || String::from(one.machine) == name;
-        let kept = Membership::load(&self.state_dir)?.map(|kept| kept.names).unwrap_or_default();
-        let is_away = |one: &&Away| {
-            let mut members = state.members().values();
-            state.is_known(one.machine) && members.all(|member| member.machine != one.machine)
-        };
-        let lost = state.lost().iter().filter(is_meant);
-        let mut lost: Vec<Name32> = lost.map(|one| one.machine).collect();
-        if named.is_empty() && lost.is_empty() {
-            let away = kept.iter().filter(is_away).filter(is_meant);
-            lost = away.map(|one| one.machine).collect();
-            // One that a member has let in, and that this one has never seen there.
-            let unseen = Name32::try_from(name.to_owned()).ok();
-            let is_member = |it| state.members().values().any(|one| one.machine == it);
-            let unseen = unseen.filter(|it| state.is_known(*it) && !is_member(*it));
-            lost.extend(unseen.filter(|it| !lost.contains(it)));
-        }
-        let command = match (&named[..], by_number, &lost[..]) {
-            ([one], _, []) => Command::Evict { member: *one },
-            ([], Some(one), []) => Command::Evict { member: one },
-            ([], _, [one]) => Command::GiveUp { machine: *one },
-            ([], None, []) => return Err(OrderError::NoNode(name.to_owned())),
-            _ => return Err(OrderError::SeveralNodes(name.to_owned())),
-        };
-        node.member().propose(&command).await?;
-        Ok(())
     }
 
     /// Have a machine that stands by named in this one's place, which is told by its name or its

@@ -7,11 +7,12 @@
 //! ```
 
 pub(super) mod answering;
+pub(crate) mod granted;
 mod referring;
+mod reporting;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -21,20 +22,20 @@ use tokio::task::AbortHandle;
 
 use super::clock;
 use super::command::{Away, Command, MemberId, Name32, Outcome, Rejection, Written};
-use super::keys::{Handed, Keeper, NotGiven, PendingKeyRequest, Sealed};
+use super::keys::Keeper;
 use super::link::{ClusterId, Identity, LinkError};
 use super::pace::Pace;
 use super::protocol::{
-    Answer, Arrival, Committed, MemberList, Met, Report, Request, Served, Standing, Welcome,
+    Answer, Arrival, Committed, MemberList, Met, Report, Request, Served, Welcome,
 };
 use super::raft::Peer;
 use super::raft::engine::{EngineError, RaftLog, Wrote};
 use super::raft::network::{Asker, MemberClient};
 use super::state::State;
-use super::ticket::{Door, Ticket, TicketError};
+use super::ticket::{Door, TicketError};
 use crate::limits::{
-    CLUSTER_GATHER_MS, CLUSTER_POINTS_SILENCE_MS, CLUSTER_REPORT_MS, CLUSTER_SILENCE_MS,
-    CLUSTER_SNAPSHOT_MS_MAX, CLUSTER_TICKET_BYTES_MAX,
+    CLUSTER_GATHER_MS, CLUSTER_POINTS_SILENCE_MS, CLUSTER_SILENCE_MS, CLUSTER_SNAPSHOT_MS_MAX,
+    CLUSTER_TICKET_BYTES_MAX,
 };
 
 /// How long a question between members may take.
@@ -104,6 +105,8 @@ struct Heard {
     skew_ms: i64,
     /// How many clients it serves.
     clients: u64,
+    /// Bytes a second from them and to them.
+    traffic: Option<(u64, u64)>,
 }
 
 /// What another member serves.
@@ -134,6 +137,33 @@ impl Host {
     fn line_to(&self, door: &Door) -> MemberClient {
         let asker = Asker { identity: self.identity.clone(), cluster: [0; 16], id: 0 };
         MemberClient::new(Arc::new(asker), 0, peer(door.machine, &door.addresses))
+    }
+
+    /// Tell the machine behind a door where this one is now.
+    pub(super) async fn tell_address(&self, door: &Door) {
+        let moved = Request::Moved(self.arrival.addresses.clone());
+        // It is told again.
+        let _ = self.line_to(door).ask::<()>(&moved, self.pace.ms(CLUSTER_GATHER_MS)).await;
+    }
+
+    /// Have the member removed that this machine was let in as, and could not become. Only the
+    /// leader can, so each door is asked.
+    async fn withdraw(&self, doors: &[Door], welcome: &Welcome) {
+        let (cluster, member) = (welcome.cluster, welcome.id);
+        let command = match self.arrival.ticket {
+            Some(_) => Command::Evict { member },
+            None => Command::Remove { member },
+        };
+        let Ok(request) = Written::new(&command).map(Request::Propose) else { return };
+        let asker = Arc::new(Asker { identity: self.identity.clone(), cluster, id: member });
+        for (id, machine) in welcome.told.members.iter().filter(|(id, _)| **id != member) {
+            let Some(door) = doors.iter().find(|door| door.machine == *machine) else { continue };
+            let mut line =
+                MemberClient::new(Arc::clone(&asker), *id, peer(*machine, &door.addresses));
+            if let Ok(Some(_)) = line.ask::<Option<Committed>>(&request, PATIENCE).await {
+                return;
+            }
+        }
     }
 
     /// Ask who is behind a door.
@@ -179,6 +209,8 @@ pub struct Member {
     door: Arc<Mutex<Option<AbortHandle>>>,
     /// How many clients this one serves.
     clients: Arc<AtomicU64>,
+    /// Bytes a second from them and to them.
+    traffic: Arc<Mutex<Option<(u64, u64)>>>,
     /// The way to the leader by which a command went there last.
     to_leader: Arc<Mutex<Option<(MemberId, MemberClient)>>>,
     /// The ways to members that were asked to serve clients.
@@ -210,6 +242,7 @@ impl Member {
             served,
             door,
             clients,
+            traffic: Arc::default(),
             to_leader,
             referring,
         })
@@ -271,7 +304,12 @@ impl Member {
             let request = Request::Join(host.arrival.clone());
             match host.line_to(door).ask(&request, PATIENCE * 2).await {
                 Ok(Answer::Welcome(welcome)) => {
-                    return Member::enter(host, door, welcome, listener).await;
+                    let entered =
+                        Member::enter(host.clone(), door, welcome.clone(), listener).await;
+                    if entered.is_err() {
+                        host.withdraw(doors, &welcome).await;
+                    }
+                    return entered;
                 }
                 Ok(Answer::Refused(why)) => return Err(MemberError::NotLetIn(why)),
                 Ok(Answer::Stranger) => return Err(Rejection::Stranger.into()),
@@ -396,79 +434,6 @@ impl Member {
         self.served.subscribe()
     }
 
-    /// Tell another member how this one stands and what it serves, at once and from then on each
-    /// time that something changes or some time has passed. Comes back when one of the two is no
-    /// member any more: with `true` if it is this one.
-    pub(super) async fn tell(
-        self,
-        id: MemberId,
-        mut report: watch::Receiver<Report>,
-        mut serves: watch::Receiver<Serves>,
-    ) -> bool {
-        let mut state = self.log.state().clone();
-        let there = state.borrow().members().get(&id).cloned();
-        let Some(there) = there else { return false };
-        let mut line = self.line(id, peer(there.machine, &there.addresses));
-        let each = self.pace.ms(CLUSTER_REPORT_MS);
-        let mut told: Option<Serves> = None;
-        loop {
-            let last = state.borrow().last();
-            let report_now = report.borrow_and_update().clone();
-            let clients = self.clients.load(Ordering::Relaxed);
-            let request =
-                Request::Report { report: report_now, last, clock_ms: clock::wall_ms(), clients };
-            let said = line.ask(&request, each).await;
-            self.note_gone(id, said.as_ref().err());
-            let mut pause = match said {
-                Ok(Standing::Removed) => return true,
-                Ok(Standing::Behind(told)) => {
-                    *lock(&self.told) = (told, Some(id));
-                    each
-                }
-                Ok(Standing::Member) => each,
-                Err(_) => {
-                    told = None;
-                    RETRY
-                }
-            };
-            let now = Arc::clone(&serves.borrow_and_update());
-            let is_told = told.as_ref().is_some_and(|told| Arc::ptr_eq(told, &now));
-            if pause == each && !is_told {
-                match line.ask::<()>(&Request::Serves(now.to_vec()), PATIENCE).await {
-                    Ok(()) => told = Some(now),
-                    Err(_) => pause = RETRY,
-                }
-            }
-            if pause == each {
-                pause = clock::until_next(each);
-            }
-            tokio::select! {
-                () = tokio::time::sleep(pause) => {}
-                // Their senders are there for as long as this member works.
-                _ = report.changed() => {}
-                _ = serves.changed() => {}
-                _ = state.wait_for(|now| now.has_removed(id)) => return false,
-            }
-        }
-    }
-
-    /// Note whether a process listens at a member's address. Where the kernel refuses a connection,
-    /// the process has ended.
-    fn note_gone(&self, id: MemberId, error: Option<&LinkError>) {
-        let mut gone = lock(&self.gone);
-        match error {
-            None => {
-                lock(&self.reached).insert(id, clock::now());
-                gone.remove(&id);
-            }
-            Some(LinkError::Io(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
-                gone.insert(id);
-                lock(&self.heard).remove(&id);
-            }
-            Some(_) => {}
-        }
-    }
-
     /// The way to another member.
     fn line(&self, id: MemberId, peer: Peer) -> MemberClient {
         MemberClient::new(Arc::clone(&self.asker), id, peer)
@@ -494,44 +459,6 @@ impl Member {
     /// The cluster, and this machine's key.
     pub fn whose(&self) -> (ClusterId, Name32) {
         (self.asker.cluster, self.asker.identity.public())
-    }
-
-    /// Ask the node that has made this ticket for the keys of these services. Returns those of
-    /// each, or why there are none.
-    ///
-    /// # Errors
-    /// [`MemberError::NoKeys`], [`MemberError::Link`]: none have come at all.
-    pub async fn ask_for_keys(
-        &self,
-        text: &str,
-        services: Vec<String>,
-    ) -> Result<Vec<Result<Handed, NotGiven>>, MemberError> {
-        let ticket = Ticket::read(text)?;
-        let mut state = self.state();
-        let find = |now: &State| {
-            let signer = now.members().iter().find(|(_, one)| one.machine == ticket.signer);
-            signer.map(|(id, one)| (*id, peer(one.machine, &one.addresses)))
-        };
-        // The log may be behind.
-        let found = tokio::time::timeout(PATIENCE, state.wait_for(|now| find(now).is_some())).await;
-        let found = found.ok().and_then(Result::ok).and_then(|now| find(&now));
-        let gone = "the node that has made the ticket is in the cluster no more";
-        let (id, peer) = found.ok_or_else(|| MemberError::NoKeys(gone.to_owned()))?;
-        let (question, asked) = PendingKeyRequest::new(self.whose(), (text, &ticket), services);
-        let (asked, mut line, begun) = (Request::Keys(asked), self.line(id, peer), clock::now());
-        let answer: Result<Vec<Result<Sealed, NotGiven>>, NotGiven> = loop {
-            match line.ask(&asked, PATIENCE * 6).await {
-                Ok(answer) => break answer,
-                // That node may not know yet that this one is a member.
-                Err(_) if clock::now().saturating_sub(begun) < PATIENCE => {
-                    tokio::time::sleep(RETRY).await;
-                }
-                Err(error) => return Err(error.into()),
-            }
-        };
-        let open = |one| question.open(one).map_err(|error| NotGiven(error.to_string()));
-        let keys = answer.map_err(|why| MemberError::NoKeys(why.0))?;
-        Ok(keys.into_iter().map(|one| one.and_then(open)).collect())
     }
 
     /// Have a command committed, by the leader wherever it is.

@@ -133,7 +133,7 @@ impl Naming {
 
 /// With fewer members, all are named: the death of one of two leaves no majority that could have
 /// the other one named.
-const MEMBERS_MIN: usize = 3;
+pub(super) const MEMBERS_MIN: usize = 3;
 
 /// What is configured.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

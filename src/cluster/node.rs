@@ -375,10 +375,11 @@ impl Node {
     async fn lead(&self) {
         let mut rotation = Rotation::new(self.times);
         let me = self.member.id();
-        let mut silent = BTreeMap::new();
+        let (mut silent, mut heard_before) = (BTreeMap::new(), BTreeSet::new());
         loop {
             tokio::time::sleep(clock::until_next(LOOK)).await;
             self.look_at_epoch();
+            self.member.log_silence(&mut heard_before);
             if !self.member.log().is_leader() {
                 rotation = Rotation::new(self.times);
                 silent.clear();
@@ -458,6 +459,7 @@ impl Node {
             let may_try = |id: &MemberId| {
                 use Unable::{Disk, NoCredentials, NoKeys};
                 is_told(id)
+                    && heard[id].signs > 0
                     && matches!(heard[id].cannot_publish, Some(NoCredentials | Disk | NoKeys))
             };
             let signs = |id: &MemberId| heard[id].signs;

@@ -12,6 +12,7 @@ use super::raft::Peer;
 use super::raft::network::RaftQuestion;
 use super::services::Configured;
 use super::state::State;
+use super::vault::message::VaultCall;
 
 /// How a member stands, as it says itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -110,6 +111,9 @@ pub(super) enum Request {
         /// How many clients it serves.
         #[serde(default)]
         clients: u64,
+        /// Bytes a second from them and to them.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        traffic: Option<(u64, u64)>,
     },
     /// Is there this member still? Answered with `()`.
     Lives,
@@ -139,6 +143,17 @@ pub(super) enum Request {
         /// The clients, as text that the node which serves the address can read.
         clients: Vec<String>,
     },
+    /// The machine that asks is at these addresses now; answered with `()`.
+    Moved(Vec<String>),
+    /// For the vault, from any machine of the cluster, whether or not it is a member now.
+    Vault(VaultCall),
+}
+
+impl Request {
+    /// Whether it is for one member of one cluster, and not for whatever runs on the machine.
+    pub(super) fn is_for_a_member(&self) -> bool {
+        !matches!(self, Request::Join(_) | Request::Meet | Request::Moved(_) | Request::Vault(_))
+    }
 }
 
 /// What a member hears of itself.

@@ -133,13 +133,21 @@ impl Ticket {
         Ok(format!("{PREFIX}{contents}.{signature}"))
     }
 
+    /// A ticket's text without what mail programs and terminals put into a long line: white space,
+    /// marks of quotation and of soft breaks, and characters of no width.
+    pub(crate) fn unwrapped(text: &str) -> String {
+        let is_added =
+            |one: &char| one.is_whitespace() || ">=\\\u{ad}\u{200b}\u{feff}".contains(*one);
+        text.chars().filter(|one| !is_added(one)).collect()
+    }
+
     /// Read a ticket. Whether its signer may let a machine in is for the members to say
     /// ([`Ticket::check`]).
     ///
     /// # Errors
     /// [`TicketError::NoTicket`], [`TicketError::Altered`].
     pub fn read(text: &str) -> Result<Ticket, TicketError> {
-        let text = text.trim();
+        let text = Ticket::unwrapped(text);
         let parts = text.strip_prefix(PREFIX).filter(|_| text.len() <= CLUSTER_TICKET_BYTES_MAX);
         let (contents, signature) =
             parts.and_then(|parts| parts.split_once('.')).ok_or(TicketError::NoTicket)?;
@@ -210,6 +218,10 @@ mod tests {
         let text = ticket.sign(&signer).expect("it can sign");
         let read = Ticket::read(&format!(" {text}\n")).expect("it was just made");
         assert_eq!(read, ticket);
+        let lines: Vec<_> = text.as_bytes().chunks(72).map(String::from_utf8_lossy).collect();
+        for between in ["\n", "\r\n> ", "=\r\n", " ", " \\\n", "\u{200b}"] {
+            assert_eq!(Ticket::read(&lines.join(between)).as_ref(), Ok(&ticket), "{between:?}");
+        }
 
         let mut state = State::default();
         let checked = read.check([7; 16], &state, holder, now);

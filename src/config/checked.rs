@@ -114,6 +114,8 @@ pub struct Vault {
     pub requires_memory: bool,
     /// For so many time periods, credentials are kept beside keys that are sealed.
     pub stored_periods: u32,
+    /// Whether every hand-over of keys in a cluster needs `cluster approve`.
+    pub requires_approval: bool,
 }
 
 /// In-process instances.

@@ -280,3 +280,36 @@ const _: () = assert!(CLUSTER_LEASE_MS >= 3 * CLUSTER_LOOK_MS);
 const _: () = assert!(CLUSTER_ELECTION_MS_MIN > CLUSTER_HEARTBEAT_MS);
 // A publisher may keep its right while the others choose another leader.
 const _: () = assert!(CLUSTER_LEASE_MS > 2 * CLUSTER_ELECTION_MS_MAX);
+
+/// How often a node looks at its keys, and calls the others while it waits for something.
+#[cfg(feature = "cluster")]
+pub(crate) const VAULT_LOOK_MS: u64 = 1000;
+
+/// How often the vaults of two nodes exchange reports otherwise, and how long a lock or a wipe of
+/// the cluster waits for the nodes.
+#[cfg(feature = "cluster")]
+pub(crate) const VAULT_REPORT_SECONDS: u64 = 5;
+
+/// How long a call between two vaults may take.
+#[cfg(feature = "cluster")]
+pub(crate) const VAULT_CALL_SECONDS_MAX: u64 = 10;
+
+/// A process that has stood still for longer may have missed an eviction.
+#[cfg(feature = "cluster")]
+pub(crate) const VAULT_PAUSE_SECONDS_MAX: u64 = 30;
+
+/// Evictions, locks and wipes that are dated further ahead are ignored: nothing could follow them.
+#[cfg(feature = "cluster")]
+pub(crate) const VAULT_CLOCK_AHEAD_MS_MAX: u64 = 24 * 3600 * 1000;
+
+/// Evictions that a node records. Then the oldest is forgotten, and ends all grants before it.
+#[cfg(feature = "cluster")]
+pub(crate) const VAULT_EVICTIONS_MAX: usize = 1024;
+
+/// Hand-overs that a node reports. A node that was away for more does not log the older ones.
+#[cfg(feature = "cluster")]
+pub(crate) const VAULT_HAND_OVERS_MAX: usize = CLUSTER_MEMBERS_MAX;
+
+/// A node asks for new credentials when those that it was granted last for fewer time periods.
+#[cfg(feature = "cluster")]
+pub(crate) const CLUSTER_RENEWAL_PERIODS: u32 = 20;

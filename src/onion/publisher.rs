@@ -320,8 +320,11 @@ impl Publisher {
 
     /// Why no round can begin now, in words for the operator.
     fn find_obstacle(&self, outlook: &Outlook, now: Instant) -> Option<String> {
-        let withheld = self.service.publish_right.why_no_round();
-        if withheld.is_some() {
+        let right = &self.service.publish_right;
+        let withheld = right.why_no_round();
+        // Where another node publishes, this one's own points are what it lacks.
+        if withheld.is_some() && (self.service.has_points() || !right.is_withheld(Reason::NotDrawn))
+        {
             return withheld;
         }
         if !self.service.has_points() {
@@ -370,6 +373,8 @@ impl Publisher {
         let waiting = self.obstacle.clone().or_else(|| self.periods.failed());
         let (state, reason) = match (published, waiting) {
             _ if by_another => (ServiceState::Ready, None),
+            // That node is about to announce a new time period, or its first descriptors.
+            _ if self.was_ready && self.is_not_drawn() => (ServiceState::Ready, None),
             (true, None) if outlook.is_refused_circuits => {
                 let why = "a guard refuses circuits: fewer are asked for, so clients wait longer";
                 (ServiceState::Degraded, Some(why.to_owned()))

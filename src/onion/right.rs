@@ -136,6 +136,11 @@ impl PublishRight {
         self.reasons().contains_key(&reason)
     }
 
+    /// For how many reasons it is withheld.
+    pub(super) fn withheld_count(&self) -> usize {
+        self.reasons().len()
+    }
+
     /// Whether a node that is alone has to publish.
     pub fn is_unpublished(&self) -> bool {
         self.is_unpublished.load(Ordering::Relaxed)

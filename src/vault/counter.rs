@@ -13,8 +13,8 @@ use tor_llcrypto::cipher::aes::Aes256Ctr;
 use tor_llcrypto::d::Sha3_256;
 use zeroize::Zeroizing;
 
+use super::memory::SecretMemory;
 use crate::base::redact::REDACTED;
-use crate::base::secret::SecretBytes;
 
 /// What the digest begins with. C tor's has the zero byte that ends the text.
 const PREFIX: &[u8] = b"rev-counter-generation\0";
@@ -23,12 +23,12 @@ const PREFIX: &[u8] = b"rev-counter-generation\0";
 const CHUNK_BYTES: usize = 8192;
 
 /// Gives the revision counters of one time period.
-pub(super) struct CounterKey(SecretBytes<32>);
+pub(super) struct CounterKey(SecretMemory<32>);
 
 impl CounterKey {
     /// The key that C tor derives from a blinded secret key, scalar and nonce prefix.
     pub(super) fn derive(blinded: &[u8; 64]) -> CounterKey {
-        let mut key = SecretBytes::<32>::zeroed();
+        let mut key = SecretMemory::<32>::zeroed();
         let digest = Sha3_256::new().chain_update(PREFIX).chain_update(blinded);
         digest.finalize_into(key.expose_mut().into());
         CounterKey(key)
@@ -36,7 +36,7 @@ impl CounterKey {
 
     /// A key that was derived before.
     pub(super) fn copied_from(key: &[u8; 32]) -> CounterKey {
-        CounterKey(SecretBytes::copied_from(key))
+        CounterKey(SecretMemory::copied_from(key))
     }
 
     /// The key, for the file of credentials.

@@ -33,6 +33,7 @@ use super::file;
 use super::format::CREDENTIALS_MAGIC;
 use super::guard::Guard;
 use super::key::MasterKey;
+use super::memory::{Protection, SecretSlice};
 use super::period::{PeriodCredentials, PublicPeriod, SignError, SignatureBytes, expiry_hours};
 use crate::base::clock::rfc3339;
 use crate::base::redact::REDACTED;
@@ -234,7 +235,7 @@ pub struct Credentials {
     /// For which periods.
     window: Window,
     /// The file, which was checked: it is in memory once.
-    bytes: Zeroizing<Vec<u8>>,
+    bytes: SecretSlice,
     /// What guards the file, if it was read from one.
     guard: Option<Guard>,
     /// How long before their end the operator wants to be told.
@@ -353,7 +354,13 @@ impl Credentials {
 
     /// Wrap what was checked.
     fn new(address: OnionAddress, window: Window, bytes: Zeroizing<Vec<u8>>) -> Credentials {
+        let bytes = SecretSlice::copied_from(&bytes);
         Credentials { address, window, bytes, guard: None, warn_before: WARN_BEFORE_DEFAULT }
+    }
+
+    /// What keeps others from them in memory.
+    pub(super) fn protection(&self) -> Protection {
+        self.bytes.protection()
     }
 
     /// The same, whose end the operator wants to be told of so long before.

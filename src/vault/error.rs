@@ -127,7 +127,7 @@ pub enum SealedError {
     )]
     NoTerminal,
     /// Not a public key of `age`.
-    #[error("{0:?} is no recipient; it begins with age1")]
+    #[error("a recipient is a public key that begins with age1; `age-keygen -y FILE` prints it")]
     Recipient(String),
     /// Sealing failed.
     #[error("cannot seal it: {0}")]

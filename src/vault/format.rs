@@ -76,10 +76,13 @@ const AGE_BINARY: &[u8] = b"age-encryption.org/";
 /// The first line of an armored one.
 const AGE_ARMORED: &[u8] = b"-----BEGIN AGE ENCRYPTED FILE-----";
 
-/// Whether a file is encrypted by `age`, binary or armored.
+/// What stands in a node's file of credentials that come from a sealed key; a random line follows.
+pub(super) const IN_MEMORY: &[u8] = b"rustbalance: credentials that are kept in memory only\n";
+
+/// Whether a file is encrypted by `age`, binary or armored, or stands for keys in memory.
 pub(super) fn is_sealed(bytes: &[u8]) -> bool {
     let begins = |with: &[u8]| bytes.trim_ascii_start().starts_with(with);
-    begins(AGE_BINARY) || begins(AGE_ARMORED)
+    begins(AGE_BINARY) || begins(AGE_ARMORED) || begins(IN_MEMORY)
 }
 
 /// The version that the first line of a sealed file states.

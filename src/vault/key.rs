@@ -13,6 +13,7 @@ use super::error::{KeyError, KeyFormatError};
 use super::guard::Guard;
 use super::memory::{Protection, SecretMemory};
 use super::period::{PeriodCredentials, PublicPeriod, SignError};
+use super::shield::Shielded;
 use super::{file, format, stack};
 use crate::base::redact::REDACTED;
 use crate::base::secret::SecretBytes;
@@ -25,7 +26,7 @@ use crate::limits::KEY_FILE_BYTES_MAX;
 /// other components get [`PeriodCredentials`]. `Debug` prints `[redacted]`.
 pub struct MasterKey {
     /// The secret half.
-    secret: Secret,
+    secret: Shielded<64>,
     /// The public half.
     address: OnionAddress,
     /// What guards the file that it was read from, if it was read from one.
@@ -131,7 +132,7 @@ impl MasterKey {
 
     /// The contents of tor's `hs_ed25519_secret_key` for this key, 96 bytes.
     pub fn to_tor_file_bytes(&self) -> Zeroizing<Vec<u8>> {
-        format::write_tor(&self.secret)
+        self.secret.with(format::write_tor)
     }
 
     /// The service's address.
@@ -154,19 +155,26 @@ impl MasterKey {
     /// # Errors
     /// [`SignError`], with a chance of one in 2^250.
     pub(super) fn period(&self, public: PublicPeriod) -> Result<PeriodCredentials, SignError> {
-        PeriodCredentials::derive(&self.secret, public)
+        self.secret.with(|secret| PeriodCredentials::derive(secret, public))
+    }
+
+    /// Sign a message of `vault::grant`, which begins with a label that no Tor document has.
+    #[cfg(feature = "cluster")]
+    pub(super) fn sign(&self, message: &[u8]) -> [u8; 64] {
+        let sign = |secret: &Secret| keypair(secret).as_ref().sign(message).to_bytes();
+        self.secret.with(|secret| stack::wiped(|| sign(secret)))
     }
 
     /// The key in arti's type, by value: for the vault's tests, which verify signatures.
     #[cfg(test)]
     pub(super) fn keypair(&self) -> HsIdKeypair {
-        keypair(&self.secret)
+        self.secret.with(keypair)
     }
 
     /// Wrap an expanded key that was checked.
     fn new(secret: Secret, guard: Option<Guard>) -> MasterKey {
         let public = stack::wiped(|| HsIdKey::from(&keypair(&secret)));
-        MasterKey { secret, address: public.id().into(), guard }
+        MasterKey { secret: Shielded::new(secret), address: public.id().into(), guard }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Memory for the master key: no other process, dump or swap file gets it, and what runs past its
+//! Memory for secret keys: no other process, dump or swap file gets it, and what runs past its
 //! end is stopped.
 //!
 //! ```text
@@ -11,8 +11,9 @@
 //! out of core dumps, and where that is refused as well (`RLIMIT_MEMLOCK`), only left out of core
 //! dumps. [`Protection`] says which. A child has none of the three pages.
 //!
-//! Used by `vault::key`. The crate `memsec` has guard pages as well, and locks without telling
-//! whether it could.
+//! The crate `memsec` has guard pages as well, and locks without telling whether it could.
+
+mod boxed;
 
 use std::alloc::Layout;
 use std::ffi::c_void;
@@ -34,6 +35,7 @@ use nix::unistd::{SysconfVar, ftruncate, sysconf};
 use serde::{Deserialize, Serialize};
 use zeroize::{Zeroize as _, Zeroizing};
 
+pub(super) use self::boxed::{SecretBox, SecretSlice};
 use crate::base::redact::REDACTED;
 use crate::limits::SHARED_BYTES_MAX;
 
@@ -68,9 +70,9 @@ impl<const N: usize> SecretMemory<N> {
     }
 
     /// The same, with no better protection than this.
-    fn at_most(best: Protection) -> SecretMemory<N> {
+    pub(super) fn at_most(best: Protection) -> SecretMemory<N> {
         const { assert!(N + CANARY_BYTES <= PAGE_BYTES_MIN, "it has to fit on a page") };
-        let pages = Pages::new(best);
+        let pages = Pages::new(best, PAGE_BYTES_MIN);
         let canary = pages.canary(N);
         // SAFETY: `canary` is in the page that may be written, with `CANARY_BYTES` before the
         // secret's N; no other code has a pointer to it yet.
@@ -135,13 +137,15 @@ fn expected_canary() -> &'static [u8; CANARY_BYTES] {
     CANARY.get_or_init(rand::random)
 }
 
-/// A page between two that nothing may touch.
+/// Pages between two that nothing may touch.
 struct Pages {
     /// The first guard page.
     start: NonNull<c_void>,
     /// The size of one.
     page: usize,
-    /// What keeps others from the page in the middle.
+    /// The size of those in the middle, together.
+    bytes: usize,
+    /// What keeps others from them.
     protection: Protection,
 }
 
@@ -151,50 +155,52 @@ unsafe impl Send for Pages {}
 unsafe impl Sync for Pages {}
 
 impl Pages {
-    /// New pages, all zero, with no better protection than `best`. Ends the process where there is
-    /// no memory, as `Box::new` does.
-    fn new(best: Protection) -> Pages {
+    /// New pages for so many bytes, all zero, with no better protection than `best`. Ends the
+    /// process where there is no memory, as `Box::new` does.
+    fn new(best: Protection, bytes: usize) -> Pages {
         let page = sysconf(SysconfVar::PAGE_SIZE).ok().flatten();
         let page = page.and_then(|size| usize::try_from(size).ok()).unwrap_or(PAGE_BYTES_MIN);
-        let secret = if best == Protection::Secret { map_secret(page) } else { Err(Errno::ENOSYS) };
+        let bytes = bytes.max(1).next_multiple_of(page);
+        let secret = (best == Protection::Secret).then(|| map_secret(page, bytes));
         let (start, protection) = match secret {
-            Ok(start) => (start, Protection::Secret),
-            Err(_) => {
-                let Ok(start) = map_plain(page) else {
+            Some(Ok(start)) => (start, Protection::Secret),
+            _ => {
+                let Ok(start) = map_plain(bytes + 2 * page) else {
                     std::alloc::handle_alloc_error(Layout::new::<[u8; PAGE_BYTES_MIN]>())
                 };
                 (start, Protection::Plain)
             }
         };
-        let mut pages = Pages { start, page, protection };
+        let mut pages = Pages { start, page, bytes, protection };
         let middle = pages.middle().cast::<c_void>();
-        // SAFETY: the mapping has three pages, and belongs to `pages`.
+        // SAFETY: the mapping has `bytes` between two pages, and belongs to `pages`.
         unsafe {
             if protection != Protection::Secret
                 && best != Protection::Plain
-                && mlock(middle, page).is_ok()
+                && mlock(middle, bytes).is_ok()
             {
                 pages.protection = Protection::Locked;
             }
             // A refusal of any of these leaves the secret as usable as it was.
-            let _ = madvise(start, 3 * page, MmapAdvise::MADV_DONTDUMP);
-            let _ = madvise(start, 3 * page, MmapAdvise::MADV_DONTFORK);
+            let _ = madvise(start, bytes + 2 * page, MmapAdvise::MADV_DONTDUMP);
+            let _ = madvise(start, bytes + 2 * page, MmapAdvise::MADV_DONTFORK);
             let _ = mprotect(start, page, ProtFlags::PROT_NONE);
-            let _ = mprotect(start.byte_add(2 * page), page, ProtFlags::PROT_NONE);
+            let _ = mprotect(start.byte_add(page + bytes), page, ProtFlags::PROT_NONE);
         }
         pages
     }
 
-    /// The page between the guards.
+    /// The first page between the guards.
     fn middle(&self) -> NonNull<u8> {
-        // SAFETY: the mapping has three pages.
+        // SAFETY: the mapping has three pages at least.
         unsafe { self.start.byte_add(self.page) }.cast()
     }
 
-    /// The last `count` bytes that may be touched, of a page at most.
+    /// The last `count` bytes that may be touched.
     fn end(&self, count: usize) -> NonNull<u8> {
-        // SAFETY: `count` is at most a page, so this stays inside of the page in the middle.
-        unsafe { self.middle().byte_add(self.page - count) }
+        assert!(count <= self.bytes, "the pages were made for so many bytes");
+        // SAFETY: by the assertion this stays inside of the mapping.
+        unsafe { self.middle().byte_add(self.bytes - count) }
     }
 
     /// The canary of a secret of `count` bytes.
@@ -207,7 +213,7 @@ impl Drop for Pages {
     fn drop(&mut self) {
         // SAFETY: mapped by `new` with this length, and nothing borrows from it any more. It fails
         // for a wrong argument only.
-        let _ = unsafe { munmap(self.start, 3 * self.page) };
+        let _ = unsafe { munmap(self.start, self.bytes + 2 * self.page) };
     }
 }
 
@@ -255,9 +261,9 @@ fn map_new(fd: &OwnedFd, length: usize, used: Range<usize>) -> Result<NonNull<c_
     Ok(start)
 }
 
-/// Three pages that only this process can read.
-fn map_secret(page: usize) -> Result<NonNull<c_void>, Errno> {
-    map_new(&secret_file()?, 3 * page, page..2 * page)
+/// So many bytes between two pages, which only this process can read.
+fn map_secret(page: usize, bytes: usize) -> Result<NonNull<c_void>, Errno> {
+    map_new(&secret_file()?, bytes + 2 * page, page..page + bytes)
 }
 
 /// A descriptor of a file in memory with these bytes, for a child of this process. Where the kernel
@@ -300,9 +306,9 @@ pub(super) fn shared(fd: &OwnedFd) -> io::Result<Zeroizing<Vec<u8>>> {
     Ok(bytes)
 }
 
-/// Three pages of common memory.
-fn map_plain(page: usize) -> Result<NonNull<c_void>, Errno> {
-    let length = NonZeroUsize::new(3 * page).ok_or(Errno::EINVAL)?;
+/// So many bytes of common memory.
+fn map_plain(length: usize) -> Result<NonNull<c_void>, Errno> {
+    let length = NonZeroUsize::new(length).ok_or(Errno::EINVAL)?;
     let protection = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
     // SAFETY: the kernel chooses the address, so no memory of ours is touched.
     unsafe { mmap_anonymous(None, length, protection, MapFlags::MAP_PRIVATE) }

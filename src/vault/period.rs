@@ -27,6 +27,7 @@ use zeroize::Zeroizing;
 use super::address::OnionAddress;
 use super::counter::CounterKey;
 use super::key::{Secret, keypair};
+use super::memory::SecretBox;
 use super::stack;
 use crate::base::redact::REDACTED;
 use crate::limits::DESCRIPTOR_CERT_LIFETIME_SECONDS;
@@ -78,7 +79,7 @@ pub struct PeriodCredentials {
     /// The public half.
     public: PublicPeriod,
     /// Signs descriptors (`KS_hs_desc_sign`).
-    signing: Box<ed25519::Keypair>,
+    signing: SecretBox<ed25519::Keypair>,
     /// Gives revision counters.
     counter_key: CounterKey,
     /// The signatures of the signing key's certificates, one for each of [`expiry_hours`].
@@ -95,7 +96,7 @@ impl PeriodCredentials {
         public: PublicPeriod,
     ) -> Result<PeriodCredentials, SignError> {
         stack::wiped(|| {
-            let signing = Box::new(ed25519::Keypair::generate(&mut rand::rng()));
+            let signing = SecretBox::new(ed25519::Keypair::generate(&mut rand::rng()));
             let blinded = keypair(secret).compute_blinded_key(public.time_period);
             let (_, pair, _) = blinded.map_err(|error| SignError::Blinding(error.to_string()))?;
             let expanded: &ed25519::ExpandedKeypair = pair.as_ref();
@@ -114,7 +115,7 @@ impl PeriodCredentials {
         counter_key: &[u8; 32],
         signatures: Vec<SignatureBytes>,
     ) -> PeriodCredentials {
-        let signing = stack::wiped(|| Box::new(ed25519::Keypair::from_bytes(signing)));
+        let signing = stack::wiped(|| SecretBox::new(ed25519::Keypair::from_bytes(signing)));
         let counter_key = CounterKey::copied_from(counter_key);
         PeriodCredentials { public, signing, counter_key, signatures }
     }

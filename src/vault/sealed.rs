@@ -40,7 +40,9 @@ impl SealTo {
     /// # Errors
     /// [`SealedError::Recipient`].
     pub fn recipients(keys: &[String]) -> Result<SealTo, SealedError> {
-        let parse = |key: &String| key.parse().map_err(|_| SealedError::Recipient(key.clone()));
+        // What is no recipient may be a secret key or a passphrase.
+        let wrong = |_| SealedError::Recipient(REDACTED.to_owned());
+        let parse = |key: &String| key.parse().map_err(wrong);
         Ok(SealTo::Recipients(keys.iter().map(parse).collect::<Result<_, _>>()?))
     }
 }

@@ -114,11 +114,12 @@ impl ServiceKeys {
         }
     }
 
-    /// What keeps others from the master key in memory. Credentials are in common memory.
+    /// What keeps others from the keys in memory.
     pub fn protection(&self) -> Protection {
         match self {
             ServiceKeys::Master(master) => master.protection(),
-            ServiceKeys::Credentials(_) | ServiceKeys::Locked(_) => Protection::Plain,
+            ServiceKeys::Credentials(credentials) => credentials.protection(),
+            ServiceKeys::Locked(_) => Protection::Plain,
         }
     }
 

@@ -13,6 +13,9 @@
 //! and then wiped. The process that takes over gets the contents of what is open in a descriptor
 //! ([`Unlocker::hand_over`]), so that no passphrase is asked for again.
 
+#[cfg(feature = "cluster")]
+pub(crate) mod handed;
+
 use std::fmt;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
@@ -27,7 +30,7 @@ use zeroize::Zeroizing;
 use super::config::Unlock;
 use super::credentials::Credentials;
 use super::error::{KeyError, SealedError};
-use super::format::{is_sealed, sealed_version};
+use super::format::{IN_MEMORY, is_sealed, sealed_version};
 use super::guard::Guard;
 use super::key::MasterKey;
 use super::sealed::{Opener, Passphrase};
@@ -280,10 +283,16 @@ impl Unlocker {
             },
         };
         let keys = Arc::new(source.parse(bytes, guard)?);
+        self.note_opened(digest, &keys);
+        Ok(Found::Keys(keys))
+    }
+
+    /// These are the keys of the sealed file with this digest.
+    fn note_opened(&self, digest: SealedDigest, keys: &Arc<ServiceKeys>) {
         let mut opened = lock(&self.opened);
         opened.retain(|(_, keys)| keys.strong_count() > 0);
-        opened.push((digest, Arc::downgrade(&keys)));
-        Ok(Found::Keys(keys))
+        // First: credentials in memory are renewed under the same digest.
+        opened.insert(0, (digest, Arc::downgrade(keys)));
     }
 
     /// The contents of a file, which may be sealed.
@@ -311,7 +320,7 @@ impl Unlocker {
             KeyError::io("read", path, error, "run that RustBalance, or seal the key with this one")
         })?;
         let Some(unlock) = lock(&self.unlock).clone() else { return Ok(None) };
-        if self.is_locked.load(Ordering::Relaxed) {
+        if self.is_locked.load(Ordering::Relaxed) || sealed.starts_with(IN_MEMORY) {
             return Ok(None);
         }
         let known = lock(&self.passphrase).clone();
@@ -322,30 +331,14 @@ impl Unlocker {
                 opened => return opened.map(Some).map_err(failed),
             }
         }
-        let opener = match unlock {
-            Unlock::Wait => return Ok(None),
-            Unlock::Prompt => {
-                return match self.ask(path, sealed) {
-                    Err(SealedError::NoTerminal) => Ok(None),
-                    opened => opened.map(Some).map_err(failed),
-                };
-            }
-            Unlock::File(file) => {
-                let (bytes, _) = file::read(&file, KEY_FILE_BYTES_MAX)?;
-                Passphrase::from_bytes(&bytes).map(Opener::Passphrase).map_err(failed)?
-            }
-            Unlock::Identity(file) => {
-                let (bytes, _) = file::read(&file, KEY_FILE_BYTES_MAX)?;
-                Opener::identities(&bytes).map_err(failed)?
-            }
-            Unlock::Credential(name) => {
-                let directory = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
-                let directory = directory.ok_or_else(|| failed(SealedError::NoCredential))?;
-                let (bytes, _) = file::read(&directory.join(name), KEY_FILE_BYTES_MAX)?;
-                Opener::from_bytes(&bytes).map_err(failed)?
-            }
-        };
-        opener.open(sealed).map(Some).map_err(failed)
+        match opener(&unlock, path)? {
+            Some(opener) => opener.open(sealed).map(Some).map_err(failed),
+            None if unlock == Unlock::Wait => Ok(None),
+            None => match self.ask(path, sealed) {
+                Err(SealedError::NoTerminal) => Ok(None),
+                opened => opened.map(Some).map_err(failed),
+            },
+        }
     }
 
     /// Ask the operator for the passphrase, and again while it is wrong.
@@ -364,6 +357,38 @@ impl Unlocker {
         }
         Err(last)
     }
+}
+
+/// What opens the file `sealed`, where the configuration names a file that has it.
+///
+/// # Errors
+/// [`KeyError`].
+pub(crate) fn opener(unlock: &Unlock, sealed: &Path) -> Result<Option<Opener>, KeyError> {
+    let failed = |source| KeyError::Sealed { path: sealed.to_owned(), source };
+    let read = |file: &Path| match file::read(file, KEY_FILE_BYTES_MAX) {
+        Err(KeyError::Missing { .. }) => {
+            let source = std::io::Error::other(format!("there is no file {}", file.display()));
+            let fix = "correct `unlock` in [vault], or put that file back";
+            Err(KeyError::io("open it", sealed, source, fix))
+        }
+        read => read.map(|(bytes, _)| bytes),
+    };
+    let opener = match unlock {
+        Unlock::Wait | Unlock::Prompt => return Ok(None),
+        Unlock::File(file) => Passphrase::from_bytes(&read(file)?).map(Opener::Passphrase),
+        Unlock::Identity(file) => Opener::identities(&read(file)?),
+        Unlock::Credential(name) => {
+            let directory = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
+            let directory = directory.ok_or_else(|| failed(SealedError::NoCredential))?;
+            Opener::from_bytes(&read(&directory.join(name))?)
+        }
+    };
+    opener.map(Some).map_err(failed)
+}
+
+/// Whether a file stands for credentials that a node keeps in memory only.
+pub(crate) fn is_in_memory(path: &Path) -> bool {
+    file::read(path, KEY_FILE_BYTES_MAX).is_ok_and(|(bytes, _)| bytes.starts_with(IN_MEMORY))
 }
 
 impl fmt::Debug for Unlocker {

@@ -11,7 +11,7 @@ use crate::service::{Service, Spec, state_dir};
 use crate::upgrading::{process, serving, upgrade};
 
 /// Run the program, with the passphrase in descriptor 3.
-fn with_passphrase(passphrase: &str, arguments: &[&str]) -> Output {
+pub fn with_passphrase(passphrase: &str, arguments: &[&str]) -> Output {
     let script = "passphrase=$1; shift; printf '%s\\n' \"$passphrase\" | { exec 3<&0; \"$@\"; }";
     let mut command = Command::new("sh");
     command.args(["-c", script, "sh", passphrase, env!("CARGO_BIN_EXE_rustbalance")]);
@@ -20,7 +20,7 @@ fn with_passphrase(passphrase: &str, arguments: &[&str]) -> Output {
 }
 
 /// `rustbalance vault ...`: its exit code, and what it says.
-fn vault(service: &Service, passphrase: Option<&str>, arguments: &[&str]) -> (i32, String) {
+pub fn vault(service: &Service, passphrase: Option<&str>, arguments: &[&str]) -> (i32, String) {
     let socket = state_dir(service).join("admin.sock").display().to_string();
     let all = [&["vault"], arguments, &["--socket", &socket]].concat();
     let output = match passphrase {
@@ -38,7 +38,7 @@ fn vault(service: &Service, passphrase: Option<&str>, arguments: &[&str]) -> (i3
 }
 
 /// What opens the key of these tests.
-const PASSPHRASE: &str = "correct horse battery staple";
+pub const PASSPHRASE: &str = "correct horse battery staple";
 
 /// A directory with a sealed key, and the passphrase in the file `passphrase`.
 fn place() -> tempfile::TempDir {

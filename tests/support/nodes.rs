@@ -45,7 +45,7 @@ fn run(arguments: &[&str]) -> String {
 impl Node {
     /// A node that is in no cluster yet, with this `key` and these backends. `more` has further
     /// lines after the table `[cluster]`, and a fault; it is told where the node listens.
-    fn start(lab: &Lab, number: usize, key: &str, backends: &[String], more: More<'_>) -> Node {
+    pub fn start(lab: &Lab, number: usize, key: &str, backends: &[String], more: More<'_>) -> Node {
         let name = NAMES[number];
         let port = TcpListener::bind("127.0.0.1:0").and_then(|one| one.local_addr());
         let address = port.expect("loopback has ports");

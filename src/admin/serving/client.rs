@@ -218,6 +218,15 @@ pub fn order_cluster(path: &Path, order: &ClusterOrder) -> Result<ClusterAnswer,
     call(path, "POST /api/v1/cluster/order", order, limits::CLUSTER_ORDER_SECONDS_MAX)
 }
 
+/// Lock or wipe the keys of all nodes, or approve a node's request. Waits until it is done.
+#[cfg(feature = "cli")]
+pub(crate) fn order_cluster_vault(
+    path: &Path,
+    order: &crate::admin::ClusterVaultOrder,
+) -> Result<crate::admin::ClusterVaultAnswer, AskError> {
+    call(path, "POST /api/v1/cluster/vault", order, limits::CLUSTER_ORDER_SECONDS_MAX)
+}
+
 /// Ask the API for something that is there at once.
 fn get<T: DeserializeOwned>(path: &Path, target: &str) -> Result<T, AskError> {
     ask(path, &format!("GET {target}"), "", limits::ADMIN_SECONDS_MAX)

@@ -179,12 +179,19 @@ fn node(name: &str, member: u64, state: NodeState, told: Option<(i64, u64)>) -> 
         heard_ms,
         named: true,
         flooded: false,
+        keys: None,
+        reason: None,
+        bytes_in_per_second: None,
+        bytes_out_per_second: None,
     }
 }
 
 /// A cluster of two nodes.
 fn cluster() -> ClusterStatus {
     ClusterStatus {
+        trouble: None,
+        services_without_keys: Vec::new(),
+        published: Vec::new(),
         id: Some("0123456789abcdef0123456789abcdef".to_owned()),
         node: "node-a".to_owned(),
         member: Some(0),

@@ -7,35 +7,42 @@
 //! ```
 //!
 //! Keys that have come are kept like keys that were copied by hand: a start, a reload and an
-//! upgrade read them from their files.
+//! upgrade read them from their files. A key that is sealed where it comes from stays sealed there,
+//! and credentials from such a key stay in memory.
+
+mod storing;
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::time::{Duration, Instant, SystemTime};
 
 use zeroize::Zeroizing;
 
+use self::storing::store;
 use super::super::changing::{ChangeError, Changing};
 use super::super::fronts::Fronts;
 use super::super::options::FromCluster;
 use super::super::roster::{Roster, ServiceOptions, ServiceShared};
+use super::super::vault::{Vault, VaultError, VaultObserver};
 use super::{LocalNode, is_shared, lock, referring};
 use crate::admin::ClusterGrant;
-use crate::base::whole_file;
 use crate::cluster::command::Rejection;
 use crate::cluster::keys::{Handed, Keeper, NotGiven};
 use crate::cluster::life::OrderError;
 use crate::cluster::member::MemberError;
+use crate::cluster::member::granted::Granted;
 use crate::cluster::services::Configured;
 use crate::cluster::ticket::{Grant, Ticket};
-use crate::limits::CLUSTER_CREDENTIALS_PERIODS;
+use crate::cluster::vault::message::GrantTerms;
+use crate::cluster::vault::{ClosingCommand, ClusterVault, LocalKeys, LocalService};
+use crate::limits::{CLUSTER_CREDENTIALS_PERIODS, CLUSTER_RENEWAL_PERIODS};
 use crate::onion::ServiceSettings;
 use crate::onion::revision::RevisionError;
 use crate::plane::front::FrontError;
-use crate::vault::unlock::{Found, KeySource, Unlocker};
 use crate::vault::{
     Credentials, CredentialsError, KeyError, KeyFormatError, KeysKind, MasterKey, ServiceKeys,
-    Window, file,
+    Window,
 };
 
 /// How long another node waits for keys because there is no directory here yet.
@@ -62,6 +69,9 @@ pub(super) enum NotTaken {
     /// Nothing is won.
     #[error("the credentials of the other node end no later than those that are here")]
     NotLonger,
+    /// The operator has locked this node.
+    #[error(transparent)]
+    Vault(#[from] VaultError),
     /// A file.
     #[error(transparent)]
     Key(#[from] KeyError),
@@ -89,6 +99,24 @@ pub(super) struct Keys {
     fronts: Arc<Fronts>,
     /// Those whose keys come from another node, also where they have come.
     wanted: Mutex<Vec<FromCluster>>,
+    /// The keys that are sealed.
+    vault: Arc<Vault>,
+    /// The vaults of the other nodes.
+    shared: OnceLock<Weak<ClusterVault>>,
+}
+
+/// What [`Keys`] works on.
+pub(in crate::app) type KeyParts<'a> =
+    (&'a Arc<Roster>, &'a Arc<Changing>, &'a Arc<Fronts>, &'a Arc<Vault>);
+
+impl VaultObserver for Weak<ClusterVault> {
+    fn locked(&self, wipes: bool) {
+        self.upgrade().inspect(|shared| shared.note_lock(wipes));
+    }
+
+    fn unlocked(&self) -> bool {
+        self.upgrade().is_some_and(|shared| shared.note_unlock())
+    }
 }
 
 impl std::fmt::Debug for Keys {
@@ -124,7 +152,66 @@ fn configured(settings: &ServiceSettings, onion: Option<&str>) -> Configured {
     }
 }
 
+impl LocalKeys for Keys {
+    fn local_services(&self) -> Vec<LocalService> {
+        let local = |one: &Arc<ServiceShared>| {
+            let keys = Arc::clone(&one.keys.borrow());
+            let needs_keys = match &*keys {
+                ServiceKeys::Master(_) => false,
+                ServiceKeys::Locked(locked) => {
+                    let can_store =
+                        locked.kind == KeysKind::Master || self.wanted(one.name()).is_some();
+                    can_store && self.vault.existing_source(one.name()).is_some()
+                }
+                ServiceKeys::Credentials(credentials) => {
+                    let window = credentials.window();
+                    let soon = SystemTime::now() + window.period_length() * CLUSTER_RENEWAL_PERIODS;
+                    window.until() < soon && self.wanted(one.name()).is_some()
+                }
+            };
+            let (name, onion) = (one.name().to_owned(), one.onion.clone());
+            LocalService { name, onion, keys, is_sealed: self.vault.is_sealed(one), needs_keys }
+        };
+        self.roster.served().iter().filter(|one| is_shared(one)).map(local).collect()
+    }
+
+    fn is_strict(&self) -> bool {
+        self.vault.requires_approval.load(Ordering::Relaxed)
+    }
+
+    fn keys_for(&self, service: &str, grant: Grant) -> Result<Handed, NotGiven> {
+        self.give(service, grant)
+    }
+
+    fn sealed_file(&self, service: &str) -> Result<Vec<u8>, NotGiven> {
+        let found = self.roster.served().into_iter().find(|one| one.name() == service);
+        found.and_then(|found| self.vault.sealed_file(&found)).ok_or_else(|| {
+            NotGiven(format!(
+                "the sealed file of service {service:?} has changed on the other node since it was \
+                 opened; lock and unlock that node"
+            ))
+        })
+    }
+
+    fn accept(
+        &self,
+        handed: &Handed,
+        terms: &GrantTerms,
+        is_wanted: &dyn Fn() -> bool,
+    ) -> Result<(), NotGiven> {
+        self.take(handed, terms, is_wanted).map(drop).map_err(|error| NotGiven(error.to_string()))
+    }
+
+    fn obey(&self, command: ClosingCommand) -> Result<bool, NotGiven> {
+        self.vault.obey(command).map_err(|error| NotGiven(error.to_string()))
+    }
+}
+
 impl Keeper for Keys {
+    fn vault(&self) -> Option<Arc<ClusterVault>> {
+        self.shared.get()?.upgrade()
+    }
+
     fn serve(&self, onion: &str, client: &str) -> bool {
         referring::serve((&self.roster, &self.changing), onion, client)
     }
@@ -182,16 +269,51 @@ impl Keeper for Keys {
 impl Keys {
     /// The services of `roster`, and those that are to come.
     pub(super) fn new(
-        (roster, changing, fronts): (&Arc<Roster>, &Arc<Changing>, &Arc<Fronts>),
+        (roster, changing, fronts, vault): KeyParts<'_>,
         wanted: Vec<FromCluster>,
     ) -> Keys {
-        let (roster, changing) = (Arc::clone(roster), Arc::clone(changing));
-        Keys { roster, changing, fronts: Arc::clone(fronts), wanted: Mutex::new(wanted) }
+        Keys {
+            roster: Arc::clone(roster),
+            changing: Arc::clone(changing),
+            fronts: Arc::clone(fronts),
+            wanted: Mutex::new(wanted),
+            vault: Arc::clone(vault),
+            shared: OnceLock::new(),
+        }
+    }
+
+    /// Join the vault of this process to those of the other nodes.
+    pub(super) fn share_with(&self, shared: &Arc<ClusterVault>) {
+        self.shared.get_or_init(|| Arc::downgrade(shared));
+        self.vault.observer.get_or_init(|| Box::new(Arc::downgrade(shared)));
+    }
+
+    /// The service of this name, if it has `key = "cluster"`.
+    fn wanted(&self, service: &str) -> Option<FromCluster> {
+        lock(&self.wanted).iter().find(|one| one.settings.name == service).cloned()
+    }
+
+    /// Bytes from all clients and to them so far.
+    pub(super) fn bytes_total(&self) -> (u64, u64) {
+        let mut all = Vec::new();
+        for service in self.roster.served() {
+            let seats = service.service.seats();
+            let counters = seats.iter().map(|seat| &seat.counters);
+            all.extend(counters.map(|one| (one.bytes_in_total(), one.bytes_out_total())));
+        }
+        let listens = self.fronts.all().into_iter().map(|front| front.status());
+        all.extend(listens.map(|one| (one.bytes_in_total, one.bytes_out_total)));
+        all.into_iter().fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
     }
 
     /// These are to come from now on.
     pub(super) fn follow(&self, wanted: Vec<FromCluster>) {
         *lock(&self.wanted) = wanted;
+    }
+
+    /// The services that are served.
+    pub(super) fn served(&self) -> Vec<Arc<ServiceShared>> {
+        self.roster.served()
     }
 
     /// The onion address of each service, and the blinded keys under which it is published now.
@@ -222,79 +344,92 @@ impl Keys {
         }
     }
 
-    /// Whether the keys of a service have not come yet, so that it is not `served`.
-    pub(super) fn lacks_some(&self, served: &[Arc<ServiceShared>]) -> bool {
-        let is_there = |one: &FromCluster| served.iter().any(|it| it.name() == one.settings.name);
-        !lock(&self.wanted).iter().all(is_there)
+    /// The services whose keys have not come yet, so that they are not served.
+    pub(super) fn missing(&self) -> Vec<String> {
+        let (served, wanted) = (self.roster.served(), lock(&self.wanted));
+        let names = wanted.iter().map(|one| &one.settings.name);
+        names.filter(|name| served.iter().all(|one| one.name() != *name)).cloned().collect()
     }
 
-    /// The names of the services whose keys another node can give: not of those that have their
-    /// master key.
+    /// The names of the services whose keys a ticket can bring: those with `key = "cluster"` and
+    /// without an open master key, and those whose own sealed master key is locked.
     pub(super) fn names(&self) -> Vec<String> {
-        let served = self.roster.served();
-        let has_master = |one: &&FromCluster| {
-            let there = served.iter().find(|it| it.name() == one.settings.name);
-            there.is_some_and(|there| there.keys.borrow().kind() == KeysKind::Master)
+        let lacks = |one: &LocalService| match &*one.keys {
+            ServiceKeys::Master(_) => false,
+            ServiceKeys::Locked(locked) if locked.kind == KeysKind::Master && one.needs_keys => {
+                true
+            }
+            _ => self.wanted(&one.name).is_some(),
         };
-        let wanted = lock(&self.wanted);
-        let lacking = wanted.iter().filter(|one| !has_master(one));
-        lacking.map(|one| one.settings.name.clone()).collect()
+        let served = self.local_services().into_iter().filter(lacks).map(|one| one.name);
+        served.chain(self.missing()).collect()
     }
 
-    /// Keep the keys of a service, and serve with them. Blocks.
+    /// Keep the keys of a service, and serve with them, unless they are not wanted any more.
+    /// Returns a sentence on how they are kept, if they are better than those before. Blocks.
     ///
     /// # Errors
     /// [`NotTaken`].
-    pub(super) fn take(&self, handed: &Handed) -> Result<(), NotTaken> {
+    fn take(
+        &self,
+        handed: &Handed,
+        terms: &GrantTerms,
+        is_wanted: &dyn Fn() -> bool,
+    ) -> Result<Option<String>, NotTaken> {
         // A new process that takes over has looked for files already: nothing is written then.
         let _one_at_a_time = self.changing.begin()?;
-        let is_it = |wanted: &&FromCluster| wanted.settings.name == handed.service;
-        // It may have been taken out of the configuration meanwhile.
-        let Some(wanted) = lock(&self.wanted).iter().find(is_it).cloned() else { return Ok(()) };
+        let _no_lock = self.vault.locks();
+        if !is_wanted() {
+            return Err(VaultError::LockedMeanwhile.into());
+        }
         let sent: ServiceKeys = match handed.kind {
             KeysKind::Master => MasterKey::from_tor_file_bytes(&handed.contents)?.into(),
             KeysKind::Credentials => {
                 ServiceKeys::Credentials(Credentials::from_bytes(handed.contents.clone())?)
             }
         };
-        let onion = sent.onion_address().to_string();
+        let (name, onion) = (&handed.service, sent.onion_address().to_string());
         let served = self.roster.served();
-        let there = served.iter().find(|one| one.name() == wanted.settings.name);
+        let there = served.iter().find(|one| one.name() == name);
         match served.iter().find(|one| one.onion == onion) {
-            Some(same) if same.name() != wanted.settings.name => {
+            Some(same) if same.name() != name => {
                 return Err(NotTaken::SameAddress(same.name().to_owned()));
             }
             None if there.is_some() => return Err(NotTaken::OtherAddress),
             _ => {}
         }
-        // Nothing is better than the master key, which may have come a moment ago.
-        if there.is_some_and(|there| there.keys.borrow().kind() == KeysKind::Master) {
-            return Ok(());
-        }
-        let before = there.and_then(|there| there.keys.borrow().until());
-        if before.zip(sent.until()).is_some_and(|(before, until)| until <= before) {
-            return Err(NotTaken::NotLonger);
-        }
-        let keys = keep(&wanted, handed, &sent)?;
-        match there {
-            Some(there) => there.set_keys(keys),
-            None => {
-                let FromCluster { settings, ports, circuit_limits, .. } = wanted;
-                tracing::info!(service = settings.name, "its keys have come: it is served now");
-                let options = ServiceOptions { settings, ports, circuit_limits, keys };
-                self.roster.add(vec![self.roster.make(options, Vec::new())?]);
-                self.fronts.follow_services()?;
+        match there.map(|there| Arc::clone(&there.keys.borrow())).as_deref() {
+            // Nothing is better than the master key, which may have come a moment ago.
+            Some(ServiceKeys::Master(_)) => return Ok(None),
+            Some(before @ ServiceKeys::Credentials(_))
+                if sent.until().is_some_and(|until| Some(until) <= before.until()) =>
+            {
+                return Err(NotTaken::NotLonger);
             }
+            _ => {}
         }
-        Ok(())
+        let wanted = self.wanted(name);
+        let Some((keys, how)) = store(&self.vault, wanted.as_ref(), (handed, terms), &sent)? else {
+            return Ok(None);
+        };
+        tracing::info!(service = name, "keys have come from another node: {how}");
+        // A service that changes has two forms for a while.
+        let forms = self.roster.all().into_iter().filter(|one| one.onion == onion);
+        forms.for_each(|form| form.set_keys(Arc::clone(&keys)));
+        if let (None, Some(FromCluster { settings, ports, circuit_limits, .. })) = (there, wanted) {
+            let options = ServiceOptions { settings, ports, circuit_limits, keys };
+            self.roster.add(vec![self.roster.make(options, Vec::new())?]);
+            self.fronts.follow_services()?;
+        }
+        Ok(Some(format!("service {name:?}: {how}")))
     }
 }
 
 impl LocalNode {
     /// Enter the cluster of a ticket, and get the keys that it grants. A node that is inside
-    /// already comes for the keys alone.
-    pub(super) async fn join(&self, ticket: &str) -> Result<(), OrderError> {
-        let read = Ticket::read(ticket)?;
+    /// already comes for the keys alone. Returns a line on how each service's keys are kept.
+    pub(super) async fn join(&self, ticket: &str) -> Result<Vec<String>, OrderError> {
+        let (read, ticket) = (Ticket::read(ticket)?, &Ticket::unwrapped(ticket));
         let grants = read.grant != Grant::None;
         let mut was_used = false;
         match self.life.join_cluster(ticket).await {
@@ -304,51 +439,28 @@ impl LocalNode {
         let services = self.keys.names();
         if !grants || services.is_empty() {
             let used = || OrderError::Member(Rejection::TicketUsed.into());
-            return if was_used { Err(used()) } else { Ok(()) };
+            return if was_used { Err(used()) } else { Ok(Vec::new()) };
         }
-        let handed = self.life.ask_for_keys(ticket, services).await?;
-        let keys = Arc::clone(&self.keys);
+        let locked_ms = self.vault.locked_ms();
+        let granted = self.life.new_node().await?.member().ask_for_grants(ticket, services).await?;
+        let (keys, shared) = (Arc::clone(&self.keys), Arc::clone(&self.vault));
         let taken = tokio::task::spawn_blocking(move || {
-            let take = |one: Result<Handed, NotGiven>| {
-                let one = one.map_err(|why| why.0)?;
-                let taken = keys.take(&one);
+            let take = |one: Granted| {
+                let (one, terms) = one.map_err(|why| why.0)?;
+                let taken = keys.take(&one, &terms, &|| shared.locked_ms() <= locked_ms);
+                if matches!(taken, Ok(_) | Err(NotTaken::NotLonger)) {
+                    shared.note_granted(&terms);
+                }
                 taken.map_err(|error| format!("service {:?}: {error}", one.service))
             };
-            handed.into_iter().filter_map(|one| take(one).err()).collect::<Vec<_>>()
+            granted.into_iter().map(take).collect::<Vec<_>>()
         });
-        let failed = taken.await.unwrap_or_else(|error| vec![error.to_string()]);
+        let taken = taken.await.unwrap_or_else(|error| vec![Err(error.to_string())]);
+        let failed: Vec<String> = taken.iter().filter_map(|one| one.clone().err()).collect();
         match failed.is_empty() {
-            true => Ok(()),
+            true => Ok(taken.into_iter().flatten().flatten().collect()),
             false => Err(OrderError::Member(MemberError::NoKeys(failed.join("; ")))),
         }
-    }
-}
-
-/// Write keys to their file, and read them from there as a start does. `sent` is what they are.
-fn keep(
-    wanted: &FromCluster,
-    handed: &Handed,
-    sent: &ServiceKeys,
-) -> Result<Arc<ServiceKeys>, NotTaken> {
-    let source = match handed.kind {
-        KeysKind::Master => {
-            let path = wanted.key_file.clone();
-            match file::create_new(&path, &handed.contents) {
-                // From an earlier ticket.
-                Ok(()) | Err(KeyError::Exists { .. }) => {}
-                Err(error) => return Err(error.into()),
-            }
-            KeySource::Master(path)
-        }
-        KeysKind::Credentials => {
-            let path = wanted.credentials_file.clone();
-            whole_file::replace(&path, &handed.contents)?;
-            KeySource::Credentials(path, wanted.warn_before)
-        }
-    };
-    match Unlocker::closed().load(&source)? {
-        Found::Keys(keys) if keys.onion_address() == sent.onion_address() => Ok(keys),
-        _ => Err(NotTaken::OtherKey(source.path().to_owned())),
     }
 }
 
@@ -362,7 +474,7 @@ mod tests {
     use tokio::sync::watch;
     use zeroize::Zeroizing;
 
-    use super::{FromCluster, Keys, NotTaken};
+    use super::{FromCluster, GrantTerms, Keys, NotTaken, Vault};
     use crate::app::changing::Changing;
     use crate::app::daemons::{DaemonOptions, Daemons};
     use crate::app::fronts::Fronts;
@@ -372,6 +484,7 @@ mod tests {
     use crate::onion::ServiceSettings;
     use crate::plane::config::CircuitLimits;
     use crate::plane::passed::PassedSockets;
+    use crate::vault::unlock::Unlocker;
     use crate::vault::{Credentials, KeysKind, MasterKey, Window};
 
     /// The keys of a process whose service `shop` is to come; it changes services while the sender
@@ -391,7 +504,13 @@ mod tests {
             credentials_file: directory.join("shop.periods"),
             warn_before: Duration::ZERO,
         };
-        (Keys::new((&roster, &changing, &Arc::new(fronts)), vec![shop]), order)
+        let vault = Arc::new(Vault::new(Unlocker::closed(), Vec::new(), 0, &roster, &changing));
+        (Keys::new((&roster, &changing, &Arc::new(fronts), &vault), vec![shop]), order)
+    }
+
+    /// Take keys that are not sealed at their source.
+    fn take(keys: &Keys, handed: &Handed) -> Result<Option<String>, NotTaken> {
+        keys.take(handed, &GrantTerms::default(), &|| true)
     }
 
     /// The master key, as it comes.
@@ -414,27 +533,45 @@ mod tests {
         let at = directory.path();
         let (keys, _order) = keys(at);
         let (own, other) = (MasterKey::generate(), MasterKey::generate());
-        assert!(keys.lacks_some(&keys.roster.served()));
-        keys.take(&credentials(&own, 3)).expect("they are right");
-        assert!(!keys.lacks_some(&keys.roster.served()) && keys.names() == ["shop"]);
+        assert_eq!(keys.missing(), ["shop"]);
+        take(&keys, &credentials(&own, 3)).expect("they are right");
+        assert!(!keys.missing().contains(&"shop".to_owned()) && keys.names() == ["shop"]);
         let served = || keys.roster.served();
         assert_eq!(served()[0].onion, own.onion_address().to_string());
 
         let file = at.join("shop.periods");
         let before = std::fs::read(&file).expect("it is kept");
         for wrong in [master(&other), credentials(&other, 9)] {
-            assert!(matches!(keys.take(&wrong), Err(NotTaken::OtherAddress)));
+            assert!(matches!(take(&keys, &wrong), Err(NotTaken::OtherAddress)));
         }
-        assert!(matches!(keys.take(&credentials(&own, 2)), Err(NotTaken::NotLonger)));
+        assert!(matches!(take(&keys, &credentials(&own, 2)), Err(NotTaken::NotLonger)));
         assert!(
             std::fs::read(&file).expect("it is there") == before && !at.join("shop.key").exists()
         );
-        keys.take(&credentials(&own, 5)).expect("they end later");
+        take(&keys, &credentials(&own, 5)).expect("they end later");
         assert!(std::fs::read(&file).expect("it is there") != before);
 
-        keys.take(&master(&own)).expect("it has the same address");
+        take(&keys, &master(&own)).expect("it has the same address");
         assert!(at.join("shop.key").exists() && served().len() == 1);
         assert!(keys.names().is_empty(), "nothing is better than the master key");
+    }
+
+    #[test]
+    fn credentials_from_a_sealed_key_replace_plain_ones_and_stay_in_memory() {
+        use crate::cluster::vault::LocalKeys as _;
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let ((keys, _order), own) = (keys(directory.path()), MasterKey::generate());
+        let file = || std::fs::read(directory.path().join("shop.periods")).expect("it is there");
+        take(&keys, &credentials(&own, 3)).expect("they are right");
+        assert!(Credentials::is_one(&file()) && keys.local_services()[0].needs_keys);
+        let terms = GrantTerms { is_from_sealed: true, ..GrantTerms::default() };
+        keys.take(&credentials(&own, 5), &terms, &|| true).expect("they end later");
+        take(&keys, &credentials(&own, 30)).expect("a node with a plain key renews them");
+        let renewed = keys.local_services().remove(0);
+        assert!(file().len() < 100 && renewed.is_sealed && !renewed.needs_keys);
+        assert_eq!(keys.vault.lock(true).expect("they count as sealed"), ["shop"]);
+        let late = keys.take(&credentials(&own, 30), &terms, &|| false);
+        assert!(matches!(late, Err(NotTaken::Vault(_))), "{late:?}");
     }
 
     #[test]
@@ -442,7 +579,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let (keys, _order) = keys(directory.path());
         keys.changing.handing_over.store(true, Ordering::Relaxed);
-        let taken = keys.take(&master(&MasterKey::generate()));
+        let taken = take(&keys, &master(&MasterKey::generate()));
         assert!(matches!(taken, Err(NotTaken::Change(_))), "{taken:?}");
         assert!(!directory.path().join("shop.key").exists());
     }

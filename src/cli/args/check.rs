@@ -41,6 +41,6 @@ fn state_dir_flag() -> Arg {
 }
 
 /// The value of `check --state-dir` in a whole command line.
-pub(super) fn state_dir(matches: &ArgMatches) -> Option<PathBuf> {
+pub(in crate::cli) fn state_dir(matches: &ArgMatches) -> Option<PathBuf> {
     matches.subcommand_matches("check")?.get_one("state_dir").cloned()
 }

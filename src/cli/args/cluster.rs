@@ -3,9 +3,10 @@
 use std::os::fd::RawFd;
 use std::time::Duration;
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches as _, Subcommand, ValueEnum};
 
 use super::Target;
+use crate::admin::ClusterVaultOrder;
 use crate::base::clock;
 use crate::limits::CLUSTER_TICKET_SECONDS_MAX;
 
@@ -20,9 +21,9 @@ pub const LONG: &str = "Several machines serve one onion address, and any of the
 pub enum Grant {
     /// Nothing: it has them already
     None,
-    /// Credentials for 30 time periods: it publishes, and cannot take the address along
+    /// Credentials, which renew themselves: a thief of the node can publish for 30 days at most
     Credentials,
-    /// The master key: an attacker who takes the node has the address
+    /// The master key; a sealed key stays sealed on the node's disk
     Master,
 }
 
@@ -58,9 +59,42 @@ fn identity(text: &str) -> Result<String, &'static str> {
     }
 }
 
+/// `cluster approve`.
+fn approve() -> Command {
+    let code = Arg::new("code").value_name("CODE").required(true);
+    Target::augment_args(Command::new("approve"))
+        .about("Hand the keys to the node that asks for them with this code")
+        .long_about(
+            "Hand the keys to the node that asks for them with this code\n\nRun this on a node whose \
+             master key is open. Take the code from the asking machine itself: a stolen disk can \
+             ask too.",
+        )
+        .arg(code.help("The code, as `rustbalance status` prints it on the node that asks"))
+}
+
+/// The order in a whole command line, if that is `cluster approve` or has `--cluster`.
+pub(in crate::cli) fn cluster_vault_order(
+    matches: &ArgMatches,
+) -> Option<(ClusterVaultOrder, Target)> {
+    let (first, matches) = matches.subcommand()?;
+    let (second, matches) = matches.subcommand()?;
+    let order = match (first, second) {
+        ("cluster", "approve") => {
+            ClusterVaultOrder::Approve { code: matches.get_one::<String>("code")?.clone() }
+        }
+        ("vault", "lock") if matches.get_flag("cluster") => {
+            ClusterVaultOrder::Lock { all: matches.get_flag("all") }
+        }
+        ("vault", "wipe") if matches.get_flag("cluster") => ClusterVaultOrder::Wipe,
+        _ => return None,
+    };
+    Some((order, Target::from_arg_matches(matches).ok()?))
+}
+
 /// Arguments of `cluster`.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  \
+#[command(
+    after_help = "Examples:\n  \
         rustbalance cluster init                    on the first machine\n  \
         rustbalance cluster ticket                  there, once for each further machine\n  \
         rustbalance cluster join rbt1.eyJjb...      on that machine\n  \
@@ -68,7 +102,9 @@ fn identity(text: &str) -> Result<String, &'static str> {
         To give a machine the keys as well:\n  \
         rustbalance cluster identity                on that machine\n  \
         rustbalance cluster ticket --grant credentials --for IDENTITY\n\n\
-        Each command asks the process that runs on this machine.")]
+        Each command asks the process that runs on this machine.",
+    subcommand(approve())
+)]
 pub struct ClusterArgs {
     /// What to do.
     #[command(subcommand)]

@@ -1,6 +1,6 @@
 //! `rustbalance vault`: what may be written.
 
-use clap::{Args, Subcommand};
+use clap::{Arg, ArgAction, Args, Subcommand};
 
 use super::Target;
 
@@ -20,6 +20,12 @@ pub struct VaultArgs {
     pub command: VaultCommand,
 }
 
+/// `--cluster`.
+fn cluster_flag() -> Arg {
+    let flag = Arg::new("cluster").long("cluster").action(ArgAction::SetTrue);
+    flag.help("On all nodes of the cluster; a node that is not reached obeys when it is back")
+}
+
 /// What to do.
 #[derive(Debug, Subcommand)]
 pub enum VaultCommand {
@@ -34,6 +40,7 @@ pub enum VaultCommand {
         target: Target,
     },
     /// Wipe sealed keys from memory
+    #[command(arg(cluster_flag()))]
     Lock {
         /// Also what is left of them for time periods that have begun: publish nothing any more
         #[arg(long)]
@@ -43,7 +50,7 @@ pub enum VaultCommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Open sealed keys, as [vault] unlock says or with a passphrase
+    /// Open sealed keys, as [vault] unlock says or with a passphrase; in a cluster, on all nodes
     Unlock {
         /// Read the passphrase from this descriptor, up to its end; else it is asked for
         #[arg(long, value_name = "N")]
@@ -54,6 +61,7 @@ pub enum VaultCommand {
         target: Target,
     },
     /// Lock everything, and remove the sealed files from this machine
+    #[command(arg(cluster_flag()))]
     Wipe {
         /// Yes, remove them
         #[arg(long, required = true)]

@@ -140,3 +140,36 @@ fn warnings_do_not_make_it_wrong() {
     assert_eq!(code, 0);
     assert!(err.contains("warning: turbo.instances: 200 instances on"), "{err}");
 }
+
+#[test]
+#[cfg(all(feature = "cluster", feature = "sealed"))]
+fn a_missing_unlock_file_fails_and_a_taken_address_of_the_cluster_is_named() {
+    use crate::vault::sealed::{Passphrase, SealTo, seal_with};
+    use crate::vault::{MasterKey, file};
+
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let to = SealTo::Passphrase(Passphrase::from_bytes(b"right").expect("it is one"));
+    let sealed = seal_with(&MasterKey::generate().to_tor_file_bytes(), &to, 4).expect("it seals");
+    file::create_new(&directory.path().join("sealed"), &sealed).expect("the directory is ours");
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("loopback is there");
+    let address = taken.local_addr().expect("it is bound");
+    let text = format!(
+        "state_dir = \"state\"\n[vault]\nunlock = \"file:gone\"\n[cluster]\nenabled = true\n\
+         listen = \"{address}\"\n[[service]]\nname = \"main\"\nkey = \"sealed\"\n\
+         [[service.port]]\nvirtual = 80\nhello = true\n"
+    );
+    let config = directory.path().join("rustbalance.toml");
+    std::fs::write(&config, text).expect("there is room");
+    let args = super::CheckArgs { config: Some(config), onionbalance: None, explain: false };
+    let (mut out, mut err) = (Vec::new(), Vec::new());
+    let code = super::check(&args, None, &mut out, &mut err).expect("there is room");
+    let said = String::from_utf8(err).expect("it is text");
+    assert!(code == 78 && said.contains("gone; correct `unlock`"), "{said}");
+    assert!(
+        said.contains(&format!("other nodes at {address}")) && !said.contains("key new"),
+        "{said}"
+    );
+    let wrong =
+        SealTo::recipients(&["AGE-SECRET-KEY-1ABC".to_owned()]).err().expect("it is secret");
+    assert!(!format!("{wrong} {wrong:?}").contains("1ABC"));
+}

@@ -389,3 +389,23 @@ fn a_copy_of_a_machine_is_not_let_in_while_the_machine_lives() {
         join(copy).await.expect("it takes the place of one that is gone").end().await;
     });
 }
+
+#[test]
+fn machines_that_restart_at_new_addresses_find_the_one_that_has_stayed() {
+    run(async {
+        for stays in 0..3 {
+            let mut machines = cluster(3).await;
+            for (number, machine) in machines.iter_mut().enumerate() {
+                machine.kill().await;
+                if number != stays {
+                    machine.listener = listener();
+                }
+            }
+            machines.iter_mut().for_each(Machine::start);
+            until("one cluster", || machines.iter().all(|one| one.members() == 3)).await;
+            for machine in &mut machines {
+                machine.kill().await;
+            }
+        }
+    });
+}

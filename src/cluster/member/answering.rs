@@ -16,15 +16,16 @@ use super::{Heard, Member, MemberError, PATIENCE, RETRY, STRANGERS_BYTES_MAX, lo
 use crate::base::repeats::Repeats;
 use crate::cluster::clock;
 use crate::cluster::command::{Command, MemberId, Name32, Outcome, Rejection, Written};
-use crate::cluster::keys::{KeyRequest, NotGiven, Sealed, hand_out};
+use crate::cluster::keys::{Keeper, KeyRequest, NotGiven, Sealed, hand_out};
 use crate::cluster::link::{Link, LinkError, Route};
-use crate::cluster::protocol::{Answer, Arrival, Committed, Met, Report, Request};
+use crate::cluster::protocol::{Answer, Arrival, Committed, Met, Request};
 use crate::cluster::protocol::{MemberList, Served, Standing, Welcome};
 use crate::cluster::raft::Peer;
 use crate::cluster::raft::engine::Wrote;
 use crate::cluster::services::{Configured, difference};
 use crate::cluster::state::State;
 use crate::cluster::ticket::Ticket;
+use crate::cluster::vault::message::VaultCall;
 use crate::limits::{
     CLUSTER_ADDRESSES_MAX, CLUSTER_COMMAND_BYTES_MAX, CLUSTER_FRAME_BYTES_MAX,
     CLUSTER_LINK_IDLE_SECONDS_MAX, CLUSTER_LINKS_MAX, CLUSTER_SERVES_BYTES_MAX, CLUSTER_SILENCE_MS,
@@ -157,6 +158,29 @@ where
     }
 }
 
+/// The longest frame that is read from a machine.
+pub(in crate::cluster) fn frame_bytes_max(
+    keeper: &dyn Keeper,
+    machine: Name32,
+    is_member: bool,
+) -> u32 {
+    match is_member || keeper.vault().is_some_and(|vault| vault.knows(machine)) {
+        true => CLUSTER_FRAME_BYTES_MAX,
+        false => STRANGERS_BYTES_MAX,
+    }
+}
+
+/// Answer a call for the vault on the link that it came by.
+pub(in crate::cluster) async fn answer_vault(
+    keeper: &dyn Keeper,
+    call: VaultCall,
+    link: &mut Link,
+    back: Route,
+) -> Result<(), LinkError> {
+    let vault = keeper.vault().ok_or(LinkError::Astray)?;
+    link.write(back, &vault.answer(link.peer(), call).await?).await
+}
+
 impl Member {
     /// Answer other machines, for as long as the future is polled.
     pub(super) async fn serve(self, listener: TcpListener) -> Infallible {
@@ -189,12 +213,12 @@ impl Member {
             let peer = link.peer();
             let is_members = self.has_member(|_, machine| machine == peer);
             place = place.proved(is_members)?;
-            let bytes_max = if is_members { CLUSTER_FRAME_BYTES_MAX } else { STRANGERS_BYTES_MAX };
+            let bytes_max = frame_bytes_max(&*self.keeper, peer, is_members);
             let read = tokio::time::timeout(IDLE, link.read_up_to(bytes_max)).await;
             let (route, request): (Route, Request) = read.unwrap_or(Err(LinkError::Silent))?;
             let back = Route { from: route.to, to: route.from, ..route };
             let is_ours = route.cluster == self.asker.cluster && route.to == self.asker.id;
-            if !is_ours && !matches!(request, Request::Join(_) | Request::Meet) {
+            if !is_ours && request.is_for_a_member() {
                 return Err(match is_members && route.cluster == self.asker.cluster {
                     // It does not know yet that this machine was started anew.
                     true => LinkError::Io(io::ErrorKind::NotConnected.into()),
@@ -205,17 +229,7 @@ impl Member {
                 self.has_member(|id, machine| (id, machine) == (route.from, link.peer()));
             match request {
                 Request::Join(arrival) => {
-                    let answer = match self.let_in(link.peer(), arrival).await {
-                        Ok(welcome) => Answer::Welcome(welcome),
-                        Err(MemberError::Refused(Rejection::Stranger)) => Answer::Stranger,
-                        Err(
-                            error @ (MemberError::Refused(_)
-                            | MemberError::Ticket(_)
-                            | MemberError::Cloned(_)
-                            | MemberError::OtherServices(_)),
-                        ) => Answer::Refused(error.to_string()),
-                        Err(error) => Answer::Later(error.to_string()),
-                    };
+                    let answer = self.answer_join(link.peer(), arrival).await;
                     link.write(back, &answer).await?;
                 }
                 Request::Meet => {
@@ -225,10 +239,15 @@ impl Member {
                         return Ok(());
                     }
                 }
+                // It joins, and says where it is then.
+                Request::Moved(_) => return link.write(back, &()).await,
+                Request::Vault(call) => answer_vault(&*self.keeper, call, &mut link, back).await?,
                 // Also one that was evicted is told.
-                Request::Report { report, last, clock_ms, clients } => {
+                Request::Report { report, last, clock_ms, clients, traffic } => {
                     if is_member {
-                        self.note_heard(route.from, report, clock_ms, clients);
+                        let skew_ms = clock_ms.cast_signed() - clock::wall_ms().cast_signed();
+                        let heard = Heard { at: clock::now(), report, skew_ms, clients, traffic };
+                        lock(&self.heard).insert(route.from, heard);
                     }
                     link.write(back, &self.standing(route.from, last, is_member)).await?;
                 }
@@ -253,6 +272,21 @@ impl Member {
         }
     }
 
+    /// Let a machine in, or say why not.
+    async fn answer_join(&self, machine: Name32, arrival: Arrival) -> Answer {
+        match self.let_in(machine, arrival).await {
+            Ok(welcome) => Answer::Welcome(welcome),
+            Err(MemberError::Refused(Rejection::Stranger)) => Answer::Stranger,
+            Err(
+                error @ (MemberError::Refused(_)
+                | MemberError::Ticket(_)
+                | MemberError::Cloned(_)
+                | MemberError::OtherServices(_)),
+            ) => Answer::Refused(error.to_string()),
+            Err(error) => Answer::Later(error.to_string()),
+        }
+    }
+
     /// Have another member's command committed, if this one leads. Where an entry of the log was
     /// longer than a frame, the log could not be sent to others any more.
     async fn commit(&self, command: Written) -> Result<Option<Committed>, LinkError> {
@@ -265,12 +299,6 @@ impl Member {
             Ok(Wrote::Committed(index, outcome)) => Some((index, outcome)),
             Ok(Wrote::Elsewhere(_)) | Err(_) => None,
         })
-    }
-
-    /// Note how another member stands.
-    fn note_heard(&self, id: MemberId, report: Report, clock_ms: u64, clients: u64) {
-        let skew_ms = clock_ms.cast_signed() - clock::wall_ms().cast_signed();
-        lock(&self.heard).insert(id, Heard { at: clock::now(), report, skew_ms, clients });
     }
 
     /// Serve clients that another member has introduced; whether each is served.

@@ -8,7 +8,7 @@ use super::{LOOK, Node};
 use crate::cluster::clock;
 use crate::cluster::command::{Command, MemberId, Name32, Rejection};
 use crate::cluster::member::MemberError;
-use crate::cluster::naming::{Dealer, Kept, Level, Naming, PointCounts, Pool};
+use crate::cluster::naming::{Dealer, Kept, Level, MEMBERS_MIN, Naming, PointCounts, Pool};
 use crate::cluster::protocol::{Report, Served};
 use crate::cluster::state::State;
 use crate::limits::{HYDRA_FRESH_POINTS_SECONDS_MAX, HYDRA_UPLOADS_SECONDS_MAX};
@@ -93,7 +93,13 @@ impl Node {
     fn see_naming(&self, state: &State) -> SeenNaming {
         let mut seen = self.seen_naming.lock().unwrap_or_else(PoisonError::into_inner);
         if self.member.is_in(state) {
-            seen.follow(state.naming(), SystemTime::now());
+            let naming = state.naming();
+            if seen.epoch.is_some_and(|(before, _)| before != naming.epoch) {
+                let named = state.members().values().filter(|one| naming.names(one.machine));
+                let named: Vec<&str> = named.map(|one| one.name.as_str()).collect();
+                tracing::info!("Roulette has drawn {named:?} for epoch {}", naming.epoch);
+            }
+            seen.follow(naming, SystemTime::now());
         }
         *seen
     }
@@ -190,6 +196,12 @@ impl Node {
     async fn name(&self, state: &State, naming: Naming) -> Result<u64, MemberError> {
         let (expect, naming) = (state.naming().changed, naming.among(&machines(state)));
         self.member.propose(&Command::Name { expect, naming }).await.map(|(index, _)| index)
+    }
+
+    /// How many members Roulette needs, if there are fewer.
+    pub(crate) fn members_needed(&self) -> Option<usize> {
+        let needed = MEMBERS_MIN.max(2 * self.waits.naming.draw);
+        (self.member.state().borrow().members().len() < needed).then_some(needed)
     }
 
     /// Draw other machines as often as this level says.

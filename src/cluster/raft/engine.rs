@@ -114,6 +114,10 @@ impl RaftLog {
                 leader_node,
                 ..
             }))) => Ok(Wrote::Elsewhere(leader_id.zip(leader_node))),
+            // Another member leads now, and may still commit it: it is not passed on.
+            Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_))) => {
+                Ok(Wrote::Elsewhere(None))
+            }
             Err(error) => Err(EngineError::new(&error)),
         }
     }
@@ -171,6 +175,11 @@ impl RaftLog {
             && self.settle_voters(&BTreeSet::from([id]), &BTreeSet::new()).await
     }
 
+    /// Whether a change of voters is half done: both the old and the new ones have to agree.
+    fn is_joint(&self) -> bool {
+        self.raft.metrics().borrow_watched().membership_config.get_joint_config().len() > 1
+    }
+
     /// Have another member lead, if this one does.
     pub async fn hand_over(&self, to: MemberId) {
         // It may have ended by itself.
@@ -185,6 +194,13 @@ impl RaftLog {
         heard: &BTreeSet<MemberId>,
         lost: &BTreeSet<MemberId>,
     ) -> bool {
+        if self.is_joint() {
+            // A change of nothing leaves the joint configuration.
+            let finish = ChangeMembers::AddVoterIds(BTreeSet::new());
+            if self.raft.change_membership(finish, true).await.is_err() {
+                return false;
+            }
+        }
         let members: BTreeSet<MemberId> = self.state.borrow().members().keys().copied().collect();
         let before: BTreeSet<MemberId> = self.raft.voter_ids().collect();
         let mut voters: BTreeSet<MemberId> = before.intersection(&members).copied().collect();
@@ -215,5 +231,38 @@ impl RaftLog {
     pub async fn end(&self) {
         // It may have ended by itself.
         let _ = self.raft.shutdown().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::time::Duration;
+
+    use futures::FutureExt as _;
+    use openraft::ChangeMembers;
+
+    use crate::cluster::member::tests::{founder, join, run, ticket};
+
+    #[test]
+    fn a_change_of_voters_that_was_interrupted_is_finished() {
+        run(async {
+            let first = founder().await;
+            let second = join(2, &ticket(&first, 1)).await.expect("it has a ticket");
+            let (log, both) = (first.log(), BTreeSet::from([first.id(), second.id()]));
+            let alone = ChangeMembers::ReplaceAllVoters(BTreeSet::from([first.id()]));
+            assert!(log.raft.change_membership(alone, true).now_or_never().is_none());
+            let mut again = tokio::time::interval(Duration::from_millis(10));
+            let settled = async {
+                while !log.is_joint() {
+                    again.tick().await;
+                }
+                assert_eq!(log.voters(), both, "the union shows nothing to change");
+                while !log.settle_voters(&both, &BTreeSet::new()).await || log.is_joint() {
+                    again.tick().await;
+                }
+            };
+            tokio::time::timeout(Duration::from_secs(60), settled).await.expect("it is uniform");
+        });
     }
 }

@@ -298,7 +298,8 @@ fn requests_are_those_of_the_release() {
         let (cannot_publish, kept) = (Some(unable), kept.get(at).copied());
         let (flooded, hands_in, puts_off) = (at == 0, at == 1, at == 2);
         let report = Report { cannot_publish, signs: 2, flooded, hands_in, kept, puts_off };
-        let request = Request::Report { report, last: 13, clock_ms: 14, clients: 15 };
+        let request =
+            Request::Report { report, last: 13, clock_ms: 14, clients: 15, traffic: None };
         stored.pin(&format!("request/report-{at}"), &request);
     }
     stored.end();

@@ -278,7 +278,12 @@ pub(super) fn check_vault(raw: &RawVault, checker: &mut Checker<'_>) -> Vault {
         Unlock::Prompt
     });
     let stored_periods = checker.within(raw.stored_periods(), 0..=STORED_PERIODS_MAX);
-    Vault { warn_before, unlock, requires_memory, stored_periods }
+    let rejoin = raw.rejoin().at;
+    let requires_approval = rejoin.value == "approve";
+    if !requires_approval && rejoin.value != "auto" {
+        checker.problems.push(rejoin.problem("there is no such way", "write auto or approve"));
+    }
+    Vault { warn_before, unlock, requires_memory, stored_periods, requires_approval }
 }
 
 /// `[vault] unlock`, with paths below `base`; `None` where it makes no sense.

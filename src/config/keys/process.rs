@@ -91,6 +91,14 @@ table! {
         /// kept in `state_dir`: a start publishes with them before the operator unlocks the keys.
         /// With them a stolen disk publishes for so many days.
         stored_periods: Number = number(0), Reload, |config| config.vault.stored_periods;
+
+        /// How a node of a cluster gets its keys from an open node after a restart. `"auto"`: at
+        /// once, if it is at the address where it last had them. `"approve"`: only after
+        /// `rustbalance cluster approve`. If one node has `"approve"`, that holds for all.
+        rejoin: Text = text("auto"), Reload, |config| match config.vault.requires_approval {
+            true => "approve",
+            false => "auto",
+        };
     }
 }
 

@@ -118,6 +118,14 @@ impl Publisher {
         waits && self.service.has_points()
     }
 
+    /// Whether this machine serves, and only leaves publishing to another node.
+    pub(super) fn is_not_drawn(&self) -> bool {
+        let right = &self.service.publish_right;
+        right.is_withheld(Reason::NotDrawn)
+            && right.withheld_count() == 1
+            && self.service.has_points()
+    }
+
     /// Whether another machine has published every live period, and clients find this one's points.
     pub(super) fn is_published_by_another(&self) -> bool {
         let Some(fence) = &self.fence else { return false };

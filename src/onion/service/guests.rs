@@ -78,7 +78,10 @@ impl Service {
                 now.points.is_empty() || now.congestion_control.is_some()
             }),
             lacks_points,
-            points: all.iter().flat_map(|points| points.iter().cloned()).collect(),
+            // One of each instance first: the last ones may be left out.
+            points: (0..all.iter().map(|points| points.len()).max().unwrap_or(0))
+                .flat_map(|at| all.iter().filter_map(move |points| points.get(at).cloned()))
+                .collect(),
         }
     }
 

@@ -21,7 +21,7 @@ use serde::de::DeserializeOwned;
 
 pub(super) use self::document::routes;
 use self::document::{PublishedDocument, Refusals, StatusDocument, VerifiedDocument};
-pub(super) use self::keys::{CLUSTER, VAULT};
+pub(super) use self::keys::{CLUSTER, CLUSTER_VAULT, VAULT};
 use super::Site;
 use super::access::Operator;
 use super::local::LocalRequest;

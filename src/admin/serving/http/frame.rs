@@ -61,7 +61,7 @@ pub(super) async fn around(
 pub(super) async fn in_time(request: Request, next: Next) -> Response {
     let seconds = match request.uri().path() {
         api::VERIFY => limits::HTTP_VERIFY_SECONDS_MAX,
-        api::CLUSTER => limits::CLUSTER_ORDER_SECONDS_MAX,
+        api::CLUSTER | api::CLUSTER_VAULT => limits::CLUSTER_ORDER_SECONDS_MAX,
         api::VAULT => limits::UNLOCK_SECONDS_MAX,
         _ => limits::HTTP_REQUEST_SECONDS_MAX,
     };

@@ -187,6 +187,7 @@ fn token(csrf: &str) -> Markup {
 /// The dashboard's content at this time.
 fn content(view: &PageView<'_>, csrf: &str, now: SystemTime) -> Markup {
     html! {
+        (process::health(view.status))
         (process::alarms(view.status, now))
         (turbo::section(view.status, csrf))
         (charts::section(view.history.process()))

@@ -3,7 +3,7 @@
 use super::family::Measure::{Seconds, Things};
 use super::family::{Family, counter, gauge};
 use super::services::{HYDRA_STATES, minute};
-use crate::admin::status::{HydraMode, NodeState};
+use crate::admin::status::{ClusterStatus, HydraMode, KeysState, NodeState};
 
 /// See the module.
 pub(super) static FAMILIES: &[Family] = &[
@@ -42,6 +42,39 @@ pub(super) static FAMILIES: &[Family] = &[
                 let nodes = cluster.members.iter().filter(|node| node.state == state);
                 out.add(&[&name], nodes.count() as u64);
             }
+        },
+    ),
+    gauge(
+        "cluster_nodes_missing",
+        Things,
+        &[],
+        "Nodes of the cluster that do not answer, with those that are away and not evicted.",
+        |status, out| {
+            let counts = status.cluster.as_ref().map(ClusterStatus::nodes_heard);
+            out.known(&[], counts.map(|(heard, all)| (all - heard) as u64));
+        },
+    ),
+    gauge(
+        "cluster_nodes_open",
+        Things,
+        &[],
+        "Nodes of the cluster that answer and whose keys are open.",
+        |status, out| {
+            let inside = status.cluster.as_ref().filter(|cluster| cluster.member.is_some());
+            let open = |all: &ClusterStatus| {
+                all.members.iter().filter(|one| one.keys == Some(KeysState::Open)).count() as u64
+            };
+            out.known(&[], inside.map(open));
+        },
+    ),
+    gauge(
+        "cluster_services_without_keys",
+        Things,
+        &[],
+        "Services that this node does not serve, because their keys have not come.",
+        |status, out| {
+            let cluster = status.cluster.as_ref();
+            out.known(&[], cluster.map(|cluster| cluster.services_without_keys.len() as u64));
         },
     ),
     gauge(

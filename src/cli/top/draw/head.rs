@@ -164,11 +164,12 @@ fn cluster(cluster: &ClusterStatus) -> Vec<String> {
         return vec![format!("{node} is in no cluster")];
     }
     let serving = members.iter().filter(|one| one.state == NodeState::Serving).count();
+    let (_, all) = cluster.nodes_heard();
     let named = members.iter().filter(|one| one.named).count();
     vec![
         match named == members.len() {
-            true => format!("cluster {serving}/{} nodes serve", members.len()),
-            false => format!("cluster {serving}/{} nodes serve, {named} named", members.len()),
+            true => format!("cluster {serving}/{all} nodes serve"),
+            false => format!("cluster {serving}/{all} nodes serve, {named} named"),
         },
         match publisher {
             Some(publisher) => format!("{publisher} publishes"),
@@ -202,6 +203,7 @@ fn problems(status: &ProcessStatus) -> Vec<String> {
     };
     let trouble = status.network.trouble.clone().filter(|trouble| !is_told(trouble));
     let mut problems: Vec<String> = trouble.into_iter().collect();
+    problems.extend(status.cluster.iter().flat_map(ClusterStatus::problems));
     if status.memory.refusing {
         problems.push("memory is short: new clients are refused".to_owned());
     }

@@ -43,6 +43,7 @@ use super::super::refusal::Refusal;
         super::close_circuit,
         super::keys::order_vault,
         super::keys::order_cluster,
+        super::keys::order_cluster_vault,
     ),
     components(schemas(Refusal)),
     security(("token" = []))
@@ -122,7 +123,8 @@ pub(in super::super) fn routes() -> (Router<Arc<Site>>, OpenApi) {
         .route("/api/v1/circuits/verdict", post(super::judge_circuit))
         .route("/api/v1/circuits/close", post(super::close_circuit))
         .route("/api/v1/vault/order", post(super::keys::order_vault))
-        .route("/api/v1/cluster/order", post(super::keys::order_cluster));
+        .route("/api/v1/cluster/order", post(super::keys::order_cluster))
+        .route("/api/v1/cluster/vault", post(super::keys::order_cluster_vault));
     let text: Arc<str> = text(&document).into();
     let shown = move |_: Operator| {
         let text = text.to_string();

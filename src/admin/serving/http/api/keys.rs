@@ -8,13 +8,18 @@ use super::document::Refusals;
 use super::{Asked, JsonBody, JsonResult};
 use crate::admin::http::local::LocalRequest;
 use crate::admin::http::refusal::Refusal;
-use crate::admin::{ClusterAnswer, ClusterOrder, VaultAnswer, VaultOrder};
+use crate::admin::{
+    ClusterAnswer, ClusterOrder, ClusterVaultAnswer, ClusterVaultOrder, VaultAnswer, VaultOrder,
+};
 
 /// Where sealed keys are opened, which takes seconds for each.
 pub(in super::super) const VAULT: &str = "/api/v1/vault/order";
 
 /// Where a node enters a cluster, which waits for the others.
 pub(in super::super) const CLUSTER: &str = "/api/v1/cluster/order";
+
+/// Where the keys of all nodes are locked, which waits for them.
+pub(in super::super) const CLUSTER_VAULT: &str = "/api/v1/cluster/vault";
 
 /// Lock, open or remove sealed keys.
 ///
@@ -48,5 +53,22 @@ pub(super) async fn order_cluster(
     JsonBody(order): JsonBody<ClusterOrder>,
 ) -> JsonResult<ClusterAnswer> {
     let done = site.source.order_cluster(order).await;
+    done.map(Json).map_err(|refused| Refusal::new(StatusCode::CONFLICT, refused.to_string()))
+}
+
+/// Lock or wipe the sealed keys of all nodes, or approve a node's request for keys.
+///
+/// On the admin socket alone. The answer comes when it is done, after up to 20 s.
+#[utoipa::path(post, path = "/api/v1/cluster/vault", tag = "keys", request_body = ClusterVaultOrder,
+    responses((status = 200, description = "Which nodes it has reached", body = ClusterVaultAnswer),
+        (status = 409, description = "Nothing has changed", body = Refusal,
+            content_type = "application/problem+json"),
+        Refusals))]
+pub(super) async fn order_cluster_vault(
+    _: LocalRequest,
+    State(site): Asked,
+    JsonBody(order): JsonBody<ClusterVaultOrder>,
+) -> JsonResult<ClusterVaultAnswer> {
+    let done = site.source.order_cluster_vault(order).await;
     done.map(Json).map_err(|refused| Refusal::new(StatusCode::CONFLICT, refused.to_string()))
 }

@@ -1,12 +1,12 @@
 //! The cluster: its nodes, and which one publishes.
 
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use maud::{Markup, html};
 
 use super::service::swaps;
 use super::token;
-use super::words::{Tone, UNKNOWN, ahead, count, cut, known, state};
+use super::words::{Tone, UNKNOWN, ahead, count, cut, known, length, pace, state};
 use crate::admin::status::{
     HydraState, NodeRole, NodeState, NodeStatus, NodesHydraStatus, ProcessStatus, RouletteLevel,
     RouletteState, RouletteStatus,
@@ -15,6 +15,7 @@ use crate::admin::status::{
 /// The nodes; nothing where this process is none.
 pub(super) fn nodes(status: &ProcessStatus, csrf: &str, now: SystemTime) -> Markup {
     let Some(cluster) = &status.cluster else { return html! {} };
+    let all = |of: fn(&NodeStatus) -> Option<u64>| cluster.members.iter().filter_map(of).sum();
     html! {
         h2 { "Cluster" }
         @match (cluster.role, &cluster.publisher) {
@@ -34,6 +35,7 @@ pub(super) fn nodes(status: &ProcessStatus, csrf: &str, now: SystemTime) -> Mark
             },
             (_, None) => p .quiet { "No node publishes yet." },
         }
+        @if let Some(missing) = cluster.missing_nodes() { p .reason { (cut(&missing)) "." } }
         @if !cluster.lost.is_empty() {
             p .quiet {
                 "Lost: " (cut(&cluster.lost.join(", "))) ". Until they are back, or "
@@ -49,10 +51,20 @@ pub(super) fn nodes(status: &ProcessStatus, csrf: &str, now: SystemTime) -> Mark
                             th scope="col" { "Node" }
                             th scope="col" { "State" }
                             th scope="col" .n { "Points" }
+                            th scope="col" .n { "To clients" }
+                            th scope="col" .n { "From clients" }
                             th scope="col" .n { "Heard" }
                         }
                     }
                     tbody { @for one in &cluster.members { (node(one)) } }
+                    tfoot {
+                        tr {
+                            th scope="row" colspan="3" { "All nodes" }
+                            td .n { (pace(Some(all(|one| one.bytes_out_per_second)))) }
+                            td .n { (pace(Some(all(|one| one.bytes_in_per_second)))) }
+                            td {}
+                        }
+                    }
                 }
             }
             @let hydra = &cluster.hydra;
@@ -112,12 +124,14 @@ fn roulette(roulette: &RouletteStatus, csrf: &str, now: SystemTime) -> Markup {
 /// One node.
 fn node(one: &NodeStatus) -> Markup {
     let (tone, word) = match one.state {
-        NodeState::Joining => (Tone::Soon, "joining"),
-        NodeState::Serving => (Tone::Good, "serving"),
+        NodeState::Joining => (Tone::Soon, one.word()),
+        NodeState::Serving if one.reason.is_some() => (Tone::Warn, one.word()),
+        NodeState::Serving => (Tone::Good, one.word()),
         NodeState::Suspect => (Tone::Bad, "not heard"),
         NodeState::Leaving => (Tone::Idle, "leaving"),
     };
     let heard = match one.heard_ms {
+        Some(ms @ 10_000..) => format!("{} ago", length(Duration::from_millis(ms))),
         Some(ms) => format!("{}\u{a0}ms ago", count(ms)),
         None if one.state == NodeState::Suspect => UNKNOWN.to_owned(),
         None => "this node".to_owned(),
@@ -129,8 +143,11 @@ fn node(one: &NodeStatus) -> Markup {
                 (state(tone, word))
                 @if !one.named { span .why { "stands by" } }
                 @if one.flooded { span .why { "flooded" } }
+                @if let Some(reason) = &one.reason { span .why { (cut(reason)) } }
             }
             td .n { (known(Some(one.points))) }
+            td .n { (pace(one.bytes_out_per_second)) }
+            td .n { (pace(one.bytes_in_per_second)) }
             td .n { (heard) }
         }
     }

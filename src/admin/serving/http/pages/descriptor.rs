@@ -4,26 +4,31 @@ use std::time::SystemTime;
 
 use maud::{Markup, html};
 
+use super::PageView;
 use super::words::{Tone, UNKNOWN, ago, ahead, bytes, count, cut, state};
 use crate::admin::status::{
-    DescriptorStatus, PublishedDescriptor, PublishedStatus, ServiceStatus, Share, UploadState,
-    UploadStatus, VerificationStatus,
+    DescriptorStatus, PublishedDescriptor, ServiceStatus, Share, UploadState, UploadStatus,
+    VerificationStatus,
 };
 
 /// Characters of a relay's identity that tell it from the others.
 const RELAY_CHARS: usize = 12;
 
 /// Everything about the descriptors of a service.
-pub(super) fn blocks(
-    published: &[PublishedStatus],
-    service: &ServiceStatus,
-    now: SystemTime,
-) -> Markup {
-    let own = published.iter().find(|one| one.service == service.name);
+pub(super) fn blocks(view: &PageView<'_>, service: &ServiceStatus, now: SystemTime) -> Markup {
+    let announced = view.status.cluster.iter().flat_map(|cluster| &cluster.published);
+    let own = view.published.iter().find(|one| one.service == service.name);
     let descriptors = own.map_or(&[][..], |own| &own.descriptors);
     html! {
         h3 { "Descriptors" }
-        @if descriptors.is_empty() {
+        @if let Some(node) = &service.published_by {
+            p {
+                "Published by " (cut(node)) "."
+                @for one in announced.filter(|one| one.service == service.name) {
+                    " Time period " (one.period) ": revision " (count(one.revision)) "."
+                }
+            }
+        } @else if descriptors.is_empty() {
             p .quiet { "Nothing is published yet." }
         } @else {
             div .scroll { (table(descriptors, now)) }

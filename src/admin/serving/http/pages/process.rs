@@ -7,7 +7,7 @@ use maud::{Markup, html};
 use super::PageView;
 use super::history::{Series, SeriesKind};
 use super::words::{Tone, UNKNOWN, ahead, bytes, count, cut, known, plural, state};
-use crate::admin::status::{EventStatus, ProcessStatus};
+use crate::admin::status::{ClusterStatus, EventStatus, ProcessStatus, ServiceState};
 use crate::limits;
 use crate::tor::status::LinkStatus;
 
@@ -19,6 +19,29 @@ const FLOOD_MIN: u64 = 100;
 
 /// Fewer failed decryptions and replays in an hour are normal: clients send some again.
 const STRAY_MIN: u64 = 100;
+
+/// The state of this node in one line: that of its worst service, with the reason.
+pub(super) fn health(status: &ProcessStatus) -> Markup {
+    let problem = status.cluster.iter().flat_map(ClusterStatus::problems).next();
+    let unready = status.services.iter().filter(|one| one.state != ServiceState::Ready);
+    let worst = unready.min_by_key(|one| one.state != ServiceState::Degraded);
+    let (tone, word) = match worst.map(|one| one.state) {
+        _ if problem.is_some() => (Tone::Bad, "degraded"),
+        Some(ServiceState::Degraded) => (Tone::Bad, "degraded"),
+        Some(ServiceState::Draining) => (Tone::Idle, "draining"),
+        Some(_) => (Tone::Soon, "starting"),
+        None if status.services.is_empty() => (Tone::Soon, "starting"),
+        None => (Tone::Good, "ready"),
+    };
+    let why = worst.and_then(|one| Some(format!("{}: {}", one.name, one.reason.as_ref()?)));
+    html! {
+        p #health .health {
+            @if let Some(cluster) = &status.cluster { b { (cut(&cluster.node)) } " " }
+            (state(tone, word))
+            @if let Some(why) = problem.or(why) { " " (cut(&why)) }
+        }
+    }
+}
 
 /// What needs the operator now.
 pub(super) fn alarms(status: &ProcessStatus, now: SystemTime) -> Markup {

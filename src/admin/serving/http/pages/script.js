@@ -169,7 +169,22 @@ function changeTurbo(event) {
   now.plan.textContent = isTurboChanged() ? `${before} → ${after} once applied.${less}` : "";
 }
 
+// ---------- the button that copies an address
+
+async function copy(event) {
+  const button = event.target.closest("[data-copy]");
+  if (!button) return;
+  getSelection().selectAllChildren(button.previousElementSibling);
+  try {
+    await navigator.clipboard.writeText(button.dataset.copy);
+  } catch {
+    // A page without HTTPS has no such clipboard, except on loopback.
+    document.execCommand("copy");
+  }
+}
+
 if (live) {
+  live.addEventListener("click", copy);
   live.addEventListener("input", changeTurbo);
   document.addEventListener("visibilitychange", listen);
   complete();

@@ -38,7 +38,7 @@ pub(super) fn sections(view: &PageView<'_>, csrf: &str, now: SystemTime) -> Mark
                             @if !many { (backends(service, csrf)) }
                         }
                         div {
-                            (descriptor::blocks(view.published, service, now))
+                            (descriptor::blocks(view, service, now))
                             (keys(&service.vault, now))
                             @if many { (backends(service, csrf)) }
                         }

@@ -51,7 +51,7 @@ fn switch(turbo: &TurboStatus, csrf: &str) -> Markup {
                 label .switch {
                     input #turbo-enabled type="checkbox" name="enabled" value="on"
                         autocomplete="off" checked[turbo.enabled];
-                    span { "Enable Turbo Mode" }
+                    span { "Enable Turbo Mode (Experimental)" }
                 }
                 div .number {
                     label for="turbo-instances" { "Number of Instances:" }
@@ -142,7 +142,10 @@ fn line(service: &ServiceStatus) -> Markup {
     html! {
         p .line data-key=(service.name) {
             b { "Status:" } " " (text)
-            @if let Some(address) = address { code { (address) } }
+            @if let Some(address) = address {
+                code { (address) }
+                " " button .plain.copy type="button" data-copy=(address) { "Copy address" }
+            }
         }
     }
 }

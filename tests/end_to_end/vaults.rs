@@ -1,0 +1,325 @@
+//! A sealed master key in a cluster: in the memory of every node, and on no disk.
+
+use std::net::TcpListener;
+use std::os::unix::fs::FileExt as _;
+use std::path::Path;
+use std::process::Command;
+
+use nix::sys::signal::Signal;
+use rustbalance_lab::Lab;
+use serde_json::Value;
+
+use crate::sealed::{PASSPHRASE, vault, with_passphrase};
+use crate::secrets::files;
+use crate::service::{Service, Spec, state_dir};
+use support::nodes::{Node, agreed};
+
+/// Three nodes after one unlock on the first, which has granted the others this; the directory of
+/// the sealed key; and the secret bytes of the key.
+fn cluster(lab: &Lab, grants: [&str; 2]) -> (Vec<Node>, tempfile::TempDir, Vec<u8>) {
+    let kept = tempfile::tempdir().expect("a temporary directory");
+    let at = |name: &str| kept.path().join(name).display().to_string();
+    let made = Command::new(support::binary()).args(["key", "new", &at("plain")]).output();
+    assert!(made.expect("the binary was built").status.success());
+    assert!(
+        with_passphrase(PASSPHRASE, &["key", "seal", &at("plain"), &at("sealed")]).status.success()
+    );
+    let secret = std::fs::read(at("plain")).expect("it was made")[32..].to_vec();
+    std::fs::remove_file(at("plain")).expect("it is there");
+    let more = |_| Spec { turbo_lines: "[vault]\nunlock = \"wait\"".to_owned(), ..Spec::default() };
+    let keys = [&at("sealed"), "cluster", "cluster"].map(str::to_owned);
+    let start = |(number, key): (usize, &String)| Node::start(lab, number, key, &[], &more);
+    let nodes: Vec<Node> = keys.iter().enumerate().map(start).collect();
+    agreed(&nodes, "they answer", || nodes.iter().all(|one| one.cluster().is_some()).then_some(()));
+    let (code, said) = run(&nodes[1], &["status", "--ready"]);
+    assert!(
+        code == 1 && said.contains("main: not served, because its keys have not come"),
+        "{said}"
+    );
+    nodes[0].order(&["init"]);
+    unlock(&nodes[0]);
+    for (node, grant) in nodes[1..].iter().zip(grants) {
+        let identity = node.order(&["identity"]);
+        let ticket = nodes[0].order(&["ticket", "--grant", grant, "--for", identity.trim()]);
+        let said = node.order(&["join", ticket.trim()]);
+        assert!(said.contains("in memory") && !said.to_lowercase().contains("unsealed"), "{said}");
+    }
+    wait_for(&nodes, ["open"; 3]);
+    (nodes, kept, secret)
+}
+
+/// Run a command on a node: its exit code, and what it says.
+fn run(node: &Node, arguments: &[&str]) -> (i32, String) {
+    let socket = state_dir(&node.service).join("admin.sock");
+    let done = Command::new(support::binary()).args(arguments).arg("--socket").arg(socket).output();
+    let done = done.expect("the binary was built");
+    let said = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
+    (done.status.code().expect("it ends by itself"), said)
+}
+
+/// `vault unlock`.
+fn unlock(node: &Node) {
+    assert_eq!(vault(&node.service, Some(PASSPHRASE), &["unlock"]), (0, "main: open\n".into()));
+}
+
+/// The status of a node's keys.
+fn keys(node: &Node) -> Value {
+    node.service.try_status().unwrap_or_default()["services"][0]["vault"].clone()
+}
+
+/// Wait until the keys of the nodes are in these states.
+fn wait_for<const N: usize>(nodes: &[Node], states: [&str; N]) {
+    let is_so = || nodes.iter().zip(states).all(|(node, state)| keys(node)["state"] == state);
+    agreed(nodes, &format!("keys: {states:?}"), || is_so().then_some(()));
+}
+
+/// Wait until a node says this of its keys, which are locked; returns all that it says.
+fn is_told(nodes: &[Node], number: usize, text: &str) -> String {
+    let reason = || keys(&nodes[number])["reason"].as_str().map(str::to_owned);
+    let reason = agreed(nodes, text, || reason().filter(|reason| reason.contains(text)));
+    assert_eq!(keys(&nodes[number])["state"], "locked");
+    reason
+}
+
+/// Approve on node `by` what node `number` asks for, once that is refused for this reason.
+fn approve(nodes: &[Node], (by, number): (usize, usize), why: &str) {
+    let reason = is_told(nodes, number, why);
+    let code = reason.split("approve ").nth(1).and_then(|rest| rest.split('`').next());
+    let code = code.expect("it prints its code");
+    assert!(!nodes[by].service.log().contains(code), "the code comes from the asking node alone");
+    assert_eq!(run(&nodes[by], &["cluster", "approve", "0000-0000-0000-0000-0000"]).0, 1);
+    let (exit, said) = run(&nodes[by], &["cluster", "approve", code]);
+    assert!(exit == 0 && said.ends_with(": has the keys\n"), "{said}");
+    assert_eq!(keys(&nodes[number])["state"], "open");
+}
+
+/// SIGKILL.
+fn kill(node: &mut Node) {
+    node.service.signal(Signal::SIGKILL);
+    node.service.wait(30);
+}
+
+/// Start a node again on its disk.
+fn start(lab: &Lab, node: &mut Node) {
+    let dir = node.service.take_dir();
+    node.service = Service::start_closed(lab, &node.spec, dir);
+}
+
+/// Have a node listen at another port from its next start on.
+fn relocate(node: &mut Node) {
+    let free = TcpListener::bind("127.0.0.1:0").and_then(|one| one.local_addr()).expect("a port");
+    let old =
+        node.spec.turbo_lines.lines().find(|line| line.starts_with("listen")).expect("a line");
+    node.spec.turbo_lines = node.spec.turbo_lines.replace(old, &format!("listen = \"{free}\""));
+}
+
+/// The files of a node that have these bytes.
+fn files_with(node: &Node, bytes: &[u8]) -> usize {
+    let has = |path: &&std::path::PathBuf| {
+        std::fs::read(path).is_ok_and(|all| all.windows(bytes.len()).any(|some| some == bytes))
+    };
+    files(state_dir(&node.service).parent().expect("it has one")).iter().filter(has).count()
+}
+
+/// Whether the writable memory of a node, as root or a dump sees it, has these bytes; `None` for a
+/// user who cannot read it.
+fn memory_has(node: &Node, bytes: &[u8]) -> Option<bool> {
+    let process = Path::new("/proc").join(node.service.pid().to_string());
+    let memory = std::fs::File::open(process.join("mem")).ok()?;
+    let pages = std::fs::File::open(process.join("pagemap")).ok()?;
+    let maps = std::fs::read_to_string(process.join("maps")).ok()?;
+    let has = |line: &str| {
+        let (from, to) = line.split(' ').next()?.split_once('-')?;
+        let (from, to) = (u64::from_str_radix(from, 16).ok()?, u64::from_str_radix(to, 16).ok()?);
+        let mut entries = vec![0; (to - from) as usize / 4096 * 8];
+        pages.read_exact_at(&mut entries, from / 4096 * 8).ok()?;
+        // The highest two bits of an entry: the page is in memory, or in swap.
+        let used = entries.chunks(8).zip((from..).step_by(4096)).filter(|(one, _)| one[7] >= 64);
+        let mut page = vec![0; 4096];
+        used.map(|(_, at)| at).find(|at| {
+            memory.read_exact_at(&mut page, *at).is_ok()
+                && memchr::memmem::find(&page, bytes).is_some()
+        })
+    };
+    Some(maps.lines().filter(|line| line.contains(" rw")).any(|line| has(line).is_some()))
+}
+
+#[test]
+fn one_unlock_serves_through_all_restarts_and_the_key_is_on_no_disk() {
+    let (lab, client) = crate::lab();
+    let (mut nodes, _kept, secret) = cluster(lab, ["master"; 2]);
+    nodes.iter_mut().for_each(|node| node.service.wait_until_ready());
+    let onion = nodes[0].service.onion.clone();
+    let said = nodes[0].order(&["roulette", "calm"]);
+    assert!(said.contains("draws nothing") && said.contains("the cluster has 3"), "{said}");
+    nodes[0].order(&["roulette", "off"]);
+    let follows = |node: &Node| {
+        let said = run(node, &["status"]).1;
+        said.contains("main: ready") && said.contains("published by")
+    };
+    let followers = || nodes.iter().filter(|node| follows(node)).count();
+    agreed(&nodes, "two say which node publishes", || (followers() == 2).then_some(()));
+    let fetch =
+        |nodes: &[Node]| agreed(nodes, "a page", || client.fetch_fresh(&onion, 80, "/").ok());
+    for number in 0..3 {
+        let other = (number + 1) % 3;
+        kill(&mut nodes[number]);
+        let (status, name) =
+            (|| nodes[other].service.service_status(), support::nodes::NAMES[number]);
+        let missed = format!("2 of 3 nodes answer; {name} was last heard");
+        let says =
+            |status: &Value| status["reason"].as_str().is_some_and(|it| it.contains(&missed));
+        let status = agreed(&nodes, &missed, || Some(status()).filter(says));
+        assert_eq!(status["state"], "degraded");
+        assert!(
+            status["summary"].as_str().is_some_and(|it| it.contains("/3 Instances")),
+            "{status}"
+        );
+        start(lab, &mut nodes[number]);
+        wait_for(&nodes, ["open"; 3]);
+        let event = format!("over to node \\\"{name}\\\"");
+        let is_logged = || nodes.iter().all(|node| node.service.log().contains(&event));
+        agreed(&nodes, "an event on every node", || is_logged().then_some(()));
+        nodes[number].service.wait_until_ready();
+        fetch(&nodes);
+    }
+    nodes.iter_mut().for_each(kill);
+    nodes.iter_mut().for_each(|node| start(lab, node));
+    let says_so = |(code, said): (i32, String)| code == 1 && said.contains("no node has open keys");
+    agreed(&nodes, "none publishes", || {
+        says_so(run(&nodes[1], &["cluster", "status"])).then_some(())
+    });
+    is_told(&nodes, 0, "vault unlock");
+    unlock(&nodes[2]);
+    wait_for(&nodes, ["open"; 3]);
+    nodes.iter_mut().for_each(|node| node.service.wait_until_ready());
+    fetch(&nodes);
+    for node in &nodes {
+        assert!(
+            files_with(node, b"127.0.0.1") > 0 && memory_has(node, onion.as_bytes()) != Some(false)
+        );
+        for half in secret.chunks(32) {
+            assert_eq!((files_with(node, half), memory_has(node, half) == Some(true)), (0, false));
+        }
+    }
+}
+
+#[test]
+fn a_stolen_disk_an_evicted_node_and_one_with_credentials_get_no_master_key() {
+    let (lab, _) = crate::lab();
+    let (mut nodes, kept, _) = cluster(lab, ["master", "credentials"]);
+    assert_eq!(files_with(&nodes[2], b"rustbalance credentials\n"), 0);
+    kill(&mut nodes[2]);
+    start(lab, &mut nodes[2]);
+    wait_for(&nodes, ["open"; 3]);
+    assert_eq!(keys(&nodes[2])["kind"], "credentials");
+
+    // With a copy of the sealed file, it asks for the master key.
+    kill(&mut nodes[2]);
+    let copy = state_dir(&nodes[2].service).join("main.key");
+    std::fs::copy(kept.path().join("sealed"), &copy).expect("there is room");
+    start(lab, &mut nodes[2]);
+    is_told(&nodes, 2, "the node has no grant");
+    assert!(
+        run(&nodes[2], &["vault", "wipe", "--yes", "--cluster"]).1.contains("only a node with")
+    );
+
+    kill(&mut nodes[1]);
+    relocate(&mut nodes[1]);
+    start(lab, &mut nodes[1]);
+    approve(&nodes, (0, 1), "the node has a new address");
+
+    // An open node that has not heard all others, and then one that is strict.
+    nodes.iter_mut().for_each(kill);
+    nodes[..2].iter_mut().for_each(|node| start(lab, node));
+    wait_for(&nodes, ["locked"; 2]);
+    unlock(&nodes[0]);
+    approve(&nodes, (0, 1), "has not heard all other nodes");
+    nodes[2].spec.turbo_lines.push_str("\nrejoin = \"approve\"");
+    start(lab, &mut nodes[2]);
+    is_told(&nodes, 2, "the node has no grant");
+    kill(&mut nodes[1]);
+    start(lab, &mut nodes[1]);
+    approve(&nodes, (0, 1), "rejoin = \"approve\"");
+
+    // Any member can let an evicted machine in again.
+    let members = |node: &Node| node.cluster().and_then(|it| Some(it["members"].as_array()?.len()));
+    agreed(&nodes, "all are in", || nodes.iter().all(|one| members(one) == Some(3)).then_some(()));
+    kill(&mut nodes[1]);
+    agreed(&nodes, "evicted", || {
+        (run(&nodes[0], &["cluster", "evict", "node-b"]).0 == 0).then_some(())
+    });
+    start(lab, &mut nodes[1]);
+    agreed(&nodes, "it is out", || nodes[1].cluster().filter(|it| it["role"] == "outside"));
+    agreed(&nodes, "it is let in", || {
+        let ticket = nodes[2].order(&["ticket"]);
+        (run(&nodes[1], &["cluster", "join", ticket.trim()]).0 == 0).then_some(())
+    });
+    is_told(&nodes, 1, "the node was evicted");
+}
+
+#[test]
+fn a_lock_and_a_wipe_reach_a_node_that_was_away() {
+    let (lab, _) = crate::lab();
+    let (mut nodes, kept, _) = cluster(lab, ["master"; 2]);
+    assert_eq!(run(&nodes[1], &["vault", "lock"]), (0, "main: locked\n".to_owned()));
+    kill(&mut nodes[1]);
+    start(lab, &mut nodes[1]);
+    // Meanwhile another node asks, and is served.
+    kill(&mut nodes[2]);
+    start(lab, &mut nodes[2]);
+    wait_for(&nodes, ["open", "locked", "open"]);
+    is_told(&nodes, 1, "a command has locked the keys");
+    assert_eq!(run(&nodes[0], &["vault", "unlock"]).0, 0);
+    wait_for(&nodes, ["open"; 3]);
+
+    nodes[2].service.signal(Signal::SIGSTOP);
+    let (code, said) = run(&nodes[0], &["vault", "lock", "--cluster"]);
+    nodes[2].service.signal(Signal::SIGCONT);
+    assert!(
+        code == 1 && said.contains("node-a: locked") && said.contains("node-c: NOT REACHED"),
+        "{said}"
+    );
+    wait_for(&nodes, ["locked"; 3]);
+    unlock(&nodes[1]);
+    wait_for(&nodes, ["open"; 3]);
+
+    kill(&mut nodes[2]);
+    let (code, said) = run(&nodes[1], &["vault", "wipe", "--yes", "--cluster"]);
+    assert!(
+        code == 1 && said.contains("node-b: wiped") && said.contains("node-c: NOT REACHED"),
+        "{said}"
+    );
+    start(lab, &mut nodes[2]);
+    let sealed = |node: &Node| state_dir(&node.service).join("main.key");
+    let all = [kept.path().join("sealed"), sealed(&nodes[1]), sealed(&nodes[2])];
+    agreed(&nodes, "no file is left", || all.iter().all(|file| !file.exists()).then_some(()));
+    wait_for(&nodes, ["locked"; 3]);
+}
+
+#[test]
+fn a_node_says_which_address_is_taken_and_which_port_has_no_backend() {
+    let (lab, _) = crate::lab();
+    let dead = TcpListener::bind("127.0.0.1:0").and_then(|one| one.local_addr()).expect("a port");
+    let kept = tempfile::tempdir().expect("a temporary directory");
+    let key = kept.path().join("main.key").display().to_string();
+    let made = Command::new(support::binary()).args(["key", "new", &key]).output();
+    assert!(made.expect("the binary was built").status.success());
+    let taken = std::sync::Mutex::new(None);
+    let more = |address| {
+        *taken.lock().expect("no panic") = Some(TcpListener::bind(address).expect("it is free"));
+        Spec::default()
+    };
+    let nodes = [Node::start(lab, 0, &key, &[dead.to_string()], &more)];
+    let other = taken.into_inner().expect("no panic").expect("it was bound");
+    let address = format!("other nodes at {}", other.local_addr().expect("it is bound"));
+    agreed(&nodes, "it says so", || nodes[0].cluster().filter(|it| it["trouble"].is_string()));
+    let (code, said) = run(&nodes[0], &["cluster", "init"]);
+    assert!(code == 1 && said.contains(&address), "{said}");
+    assert!(run(&nodes[0], &["status"]).1.contains(&address));
+    assert!(nodes[0].service.log().contains(&address));
+    drop(other);
+    agreed(&nodes, "it listens", || (run(&nodes[0], &["cluster", "init"]).0 == 0).then_some(()));
+    let says = || run(&nodes[0], &["status"]).1.contains("degraded (no backend is up for port 80)");
+    agreed(&nodes, "it is degraded", || says().then_some(()));
+}
