@@ -6,9 +6,13 @@
 //! the API's schemas of the values here.
 
 #[cfg(feature = "admin")]
+mod clients;
+#[cfg(feature = "admin")]
 mod serving;
 pub mod status;
 
+#[cfg(feature = "admin")]
+pub use self::clients::{AuthorizedClient, ClientsAnswer, ClientsOrder, ClientsRefused};
 #[cfg(feature = "admin")]
 pub use self::serving::*;
 pub use crate::base::log_book::LevelRefused;

@@ -18,6 +18,7 @@
 mod bootstrap;
 mod changing;
 mod circuits;
+mod clients;
 #[cfg(feature = "cluster")]
 mod cluster;
 #[cfg(not(feature = "cluster"))]
@@ -29,6 +30,7 @@ mod cores_io;
 pub mod daemons;
 mod data_core;
 mod data_cores;
+mod defence;
 #[cfg(feature = "admin")]
 mod desk;
 #[cfg(not(feature = "admin"))]

@@ -9,6 +9,7 @@ pub mod args;
 pub mod backend;
 pub mod check;
 pub mod circuit;
+mod client;
 mod cluster;
 pub mod completions;
 pub mod ctor;
@@ -63,6 +64,9 @@ pub fn main() -> ExitCode {
     let held = (matches.subcommand_name() == Some("run")).then_some(held);
     if let Some((order, target)) = args::cluster_vault_order(&matches) {
         return vault::run_for_cluster(&order, &target);
+    }
+    if let Some(command) = args::client_command(&matches) {
+        return client::run(command);
     }
     let cli = match args::command(&matches) {
         Ok(cli) => cli,

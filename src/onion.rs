@@ -20,6 +20,7 @@
 
 mod backlog;
 pub mod config;
+pub(crate) mod defence;
 pub mod descriptor;
 pub mod eviction;
 pub mod fence;

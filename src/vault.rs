@@ -16,6 +16,7 @@
 
 pub mod address;
 pub(crate) mod authorized_clients;
+pub(crate) mod client_keys;
 pub mod config;
 mod counter;
 pub mod credentials;

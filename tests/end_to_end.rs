@@ -10,6 +10,8 @@ mod arti;
 mod backends;
 #[path = "end_to_end/classic.rs"]
 mod classic;
+#[path = "end_to_end/clients.rs"]
+mod clients;
 #[path = "end_to_end/cluster.rs"]
 mod cluster;
 #[path = "end_to_end/cores.rs"]
@@ -18,6 +20,8 @@ mod cores;
 mod daemons;
 #[path = "end_to_end/dashboard.rs"]
 mod dashboard;
+#[path = "end_to_end/defence.rs"]
+mod defence;
 #[path = "end_to_end/descriptor.rs"]
 mod descriptor;
 #[path = "end_to_end/embed.rs"]

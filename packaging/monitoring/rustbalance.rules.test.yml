@@ -155,6 +155,22 @@ tests:
               summary: 'a has used 4 guards in a day'
               runbook: docs/monitoring.md#rustbalancemanyguards
 
+  - name: an overused rendezvous point alerts; old circuits and a few dropped cells do not
+    interval: 1m
+    input_series:
+      - {series: 'rustbalance_defence_findings_total{instance="a",check="rendezvous_point"}', values: '0x4 7x5'}
+      - {series: 'rustbalance_defence_findings_total{instance="a",check="circuit_age"}', values: '0+9x10'}
+      - {series: 'rustbalance_defence_findings_total{instance="a",check="dropped_cell"}', values: '0+1x10'}
+    alert_rule_test:
+      - {alertname: RustBalanceGuardDiscovery, eval_time: 3m}
+      - alertname: RustBalanceGuardDiscovery
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, check: rendezvous_point}
+            exp_annotations:
+              summary: 'a sees a sign of guard discovery: rendezvous_point'
+              runbook: docs/monitoring.md#rustbalanceguarddiscovery
+
   - name: no way into the Tor network, a guard that refuses, and a wrong clock
     interval: 1m
     input_series:

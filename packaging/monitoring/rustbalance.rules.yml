@@ -119,6 +119,15 @@ groups:
           summary: "{{ $labels.instance }} has used {{ $value }} guards in a day"
           runbook: docs/monitoring.md#rustbalancemanyguards
 
+      - alert: RustBalanceGuardDiscovery
+        expr: >-
+          increase(rustbalance_defence_findings_total{check=~"rendezvous_point|hsdir_bytes|no_link|circuits_failing"}[30m]) > 0
+          or increase(rustbalance_defence_findings_total{check="dropped_cell"}[30m]) > 20
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} sees a sign of guard discovery: {{ $labels.check }}"
+          runbook: docs/monitoring.md#rustbalanceguarddiscovery
+
       - alert: RustBalanceClockSkew
         expr: abs(rustbalance_clock_skew_seconds) > 60
         for: 5m

@@ -155,6 +155,15 @@ pub trait StatusSource: Send + Sync + 'static {
         futures::future::ready(Err(ClusterRefused("this process is no node".to_owned()))).boxed()
     }
 
+    /// List, add or remove authorized clients. By default no service has any.
+    fn order_clients(
+        &self,
+        order: super::ClientsOrder,
+    ) -> BoxFuture<'static, Result<super::ClientsAnswer, super::ClientsRefused>> {
+        let _ = order;
+        futures::future::ready(Err(super::ClientsRefused("no service is private".into()))).boxed()
+    }
+
     /// The newest events whose number is above `after`, the oldest first. By default none.
     fn events(&self, after: u64) -> Vec<status::EventStatus> {
         let _ = after;

@@ -50,6 +50,9 @@ pub struct ProcessStatus {
     /// The way into the Tor network.
     #[serde(default)]
     pub network: NetworkStatus,
+    /// What the checks against guard discovery have found, by check.
+    #[serde(default)]
+    pub defence_total: std::collections::BTreeMap<String, u64>,
     /// Tasks that live on its cores: a few for each circuit, stream and link.
     #[serde(default)]
     pub tasks: u64,
@@ -243,6 +246,19 @@ pub struct ServiceStatus {
     /// The node that publishes it, where another one does: then `descriptors` is empty here.
     #[serde(default)]
     pub published_by: Option<String>,
+    /// Its authorized clients; `None` for a public service.
+    #[serde(default)]
+    pub clients: Option<ClientsStatus>,
+}
+
+/// The authorized clients of a service.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ClientsStatus {
+    /// How many there are.
+    pub count: u64,
+    /// The descriptor's lines for them, with the service's own and the padding.
+    pub lines: u64,
 }
 
 /// What a process has of a service's keys, and for how long.

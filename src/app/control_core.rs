@@ -140,6 +140,7 @@ impl ControlCore {
             () = watch => Ok(()),
             () = memory.watch(roster, fronts, cores, stack.queue_quota()) => Ok(()),
             () = turbo.run() => Ok(()),
+            () = super::defence::watch_outages(&self.parts) => Ok(()),
             () = be_node => Ok(()),
             () = number_of_daemons => Ok(()),
             () = cores.group.watch_lag() => Ok(()),
@@ -273,6 +274,7 @@ impl ControlCore {
         self.parts.bootstrap.wait_for(Some("about to take over"));
         let successor = self.desk.take_over(predecessor).await?;
         self.owner.send_replace(true);
+        super::clients::read_all(&self.parts.roster);
         for error in self.parts.fronts.take_over(&self.listens) {
             // Clients over Tor, and of all other listeners, are served all the same.
             tracing::error!("{error}; free the address, and SIGHUP tries again");

@@ -31,10 +31,10 @@ use crate::admin::status::{
 use crate::admin::succession::Succession;
 pub(super) use crate::admin::succession::{Predecessor, Successor};
 use crate::admin::{
-    AdminError, BackendRequest, CircuitId, ClusterAnswer, ClusterOrder, ClusterRefused,
-    ClusterVaultAnswer, ClusterVaultOrder, PathState, StatusSource, SwapAnswer, SwapRefused,
-    SwapRequest, TurboOrder, TurboRefused, VaultAnswer, VaultOrder, VaultRefused, VerdictRequest,
-    onionbalance,
+    AdminError, BackendRequest, CircuitId, ClientsAnswer, ClientsOrder, ClientsRefused,
+    ClusterAnswer, ClusterOrder, ClusterRefused, ClusterVaultAnswer, ClusterVaultOrder, PathState,
+    StatusSource, SwapAnswer, SwapRefused, SwapRequest, TurboOrder, TurboRefused, VaultAnswer,
+    VaultOrder, VaultRefused, VerdictRequest, onionbalance,
 };
 use crate::base::clock::rfc3339;
 use crate::base::log_book::{Entry, LevelRefused, LogBook};
@@ -193,6 +193,19 @@ impl StatusSource for Desk {
         order: ClusterVaultOrder,
     ) -> BoxFuture<'static, Result<ClusterVaultAnswer, ClusterRefused>> {
         self.parts.cluster.order_vault(order)
+    }
+
+    fn order_clients(
+        &self,
+        order: ClientsOrder,
+    ) -> BoxFuture<'static, Result<ClientsAnswer, ClientsRefused>> {
+        let (roster, changing) = (Arc::clone(&self.parts.roster), Arc::clone(&self.parts.changing));
+        let refused = |error: &dyn std::error::Error| ClientsRefused(error.to_string());
+        let work = apart(move || {
+            let _one_at_a_time = changing.begin().map_err(|error| refused(&error))?;
+            super::clients::order(&roster, &order)
+        });
+        work.map(move |done| done.unwrap_or_else(|error| Err(refused(&error)))).boxed()
     }
 
     fn events(&self, after: u64) -> Vec<EventStatus> {

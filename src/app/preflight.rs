@@ -285,6 +285,9 @@ pub fn existing_keys(
             wrong(Lasts::Always, text);
             continue;
         }
+        super::clients::problems(config, service)
+            .into_iter()
+            .for_each(|it| wrong(Lasts::Always, it));
         match unlocker.load(&source) {
             Ok(found) => {
                 let own = match &found {
@@ -322,14 +325,13 @@ pub fn existing_keys(
 
 /// Why a service would become public without its operator's word, if it would.
 fn private_service(service: &Service, key: &Path) -> Option<String> {
-    if service.is_declared_public {
+    if service.is_declared_public || service.settings.clients_directory.is_some() {
         return None;
     }
     let clients = AuthorizedClients::beside(key)?;
     Some(format!(
-        "{clients}, and RustBalance would serve everybody who knows the address: keep the service \
-         on C tor; or, to make it public, write `public = true` in [service.clients] or move \
-         authorized_clients away"
+        "{clients}, and RustBalance would serve everybody who knows the address: in \
+         [service.clients], name authorized_clients as `directory`, or write `public = true`"
     ))
 }
 

@@ -162,6 +162,7 @@ impl Running {
         self.parts.vault.follow(config);
         self.parts.hydra.configure(config.hydra);
         drop(locks_now);
+        super::clients::read_all(roster);
         let turbo = &self.parts.turbo;
         let options = turbo_options(config);
         if turbo.engine() != options.map(|options| options.engine) {

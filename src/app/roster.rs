@@ -115,8 +115,12 @@ impl ServiceShared {
         };
         let guests = guests(&settings, &common.daemons.borrow());
         let overload = Arc::clone(&common.overload);
+        let service = common.instances.seat(settings, guests, overload);
+        if let Err(error) = service.read_clients(&common.state_dir) {
+            tracing::error!(service = service.settings.name, "{error}");
+        }
         Ok(Arc::new(ServiceShared {
-            service: common.instances.seat(settings, guests, overload),
+            service,
             plane,
             onion,
             keys: watch::channel(keys).0,

@@ -93,8 +93,7 @@ fn parts(
     let hydra = Arc::new(Hydra::new(options.hydra, &instances, &cores, &changing));
     let roster = roster(state_dir, options, &instances)?;
     let Common { overload, visits, .. } = roster.common().clone();
-    let daemons = Daemons::new(options.daemons.clone(), state_dir.path(), &roster);
-    let daemons = Arc::new(daemons);
+    let daemons = Arc::new(Daemons::new(options.daemons.clone(), state_dir.path(), &roster));
     let fronts = Fronts::new(cores_max, options.sockets.clone(), &roster, &daemons, &overload);
     let fronts = Arc::new(fronts);
     let stacks = Arc::new(Stacks::new(GuardPlan::new(stacks, sources), &options.arti));
@@ -113,12 +112,8 @@ fn parts(
         order: order.clone(),
     };
     let data_cores = Arc::new(DataCores::new(model, options.plan.clone()));
-    let turbo = Turbo::new(
-        options.turbo,
-        state_dir.path(),
-        (&data_cores, &cores, &daemons),
-        (&roster, &changing),
-    );
+    let threads = (&data_cores, &cores, &daemons);
+    let turbo = Turbo::new(options.turbo, state_dir.path(), threads, (&roster, &changing));
     let unlocker = std::mem::replace(&mut options.unlocker, Unlocker::closed());
     let files = std::mem::take(&mut options.key_files);
     let vault = Vault::new(unlocker, files, options.stored_periods, &roster, &changing);

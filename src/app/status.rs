@@ -13,12 +13,14 @@ use super::roster::ServiceShared;
 use super::stacks::Stacks;
 use super::wellness;
 use crate::admin::status::{
-    ClusterStatus, CoreStatus, DescriptorStatus, InstanceRole, InstanceState, InstanceStatus,
-    LookUpsStatus, ProcessStatus, RouletteStatus, ServiceStatus, VaultStatus, VerificationStatus,
+    ClientsStatus, ClusterStatus, CoreStatus, DescriptorStatus, InstanceRole, InstanceState,
+    InstanceStatus, LookUpsStatus, ProcessStatus, RouletteStatus, ServiceStatus, VaultStatus,
+    VerificationStatus,
 };
 use crate::base::clock::rfc3339;
 use crate::base::lost_lines;
 use crate::onion::service::Seat;
+use crate::onion::service::clients::auth_lines;
 use crate::onion::status::{
     DescriptorStatus as Published, Engine, GuestState, HeldState, KeysState, KeysStatus,
     PublisherStatus, ServiceState,
@@ -39,6 +41,7 @@ pub(super) fn status(parts: &Parts) -> ProcessStatus {
     let skew = served.iter().find_map(|one| one.publisher.borrow().clock_skew_ms);
     let (turbo_status, cluster) = (parts.turbo.status(), parts.cluster.status());
     let missing_nodes = cluster.as_ref().and_then(ClusterStatus::missing_nodes);
+    let network = network(&parts.cores, &parts.bootstrap, &parts.stacks);
     ProcessStatus {
         pid: std::process::id(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -49,7 +52,8 @@ pub(super) fn status(parts: &Parts) -> ProcessStatus {
         io: parts.cores.io_summary(),
         circuits: parts.stacks.circuits.to_string(),
         clock_skew_ms: skew,
-        network: network(&parts.cores, &parts.bootstrap, &parts.stacks),
+        defence_total: parts.instances.defence.totals(&network.circuits_closed_total),
+        network,
         tasks: parts.cores.group.cores().iter().map(|core| core.tasks() as u64).sum(),
         cores: cores(&parts.cores),
         memory: parts.memory.status(),
@@ -230,6 +234,10 @@ fn service(
             relays_today: shared.service.relays_today() as u64,
             ..parts.cluster.roulette()
         },
+        clients: shared.service.authorized_clients().map(|all| ClientsStatus {
+            count: all.len() as u64,
+            lines: auth_lines(all.len()) as u64,
+        }),
         published_by: publisher.by_another.then(|| parts.cluster.publisher()).flatten(),
     }
 }

@@ -145,6 +145,7 @@ pub(super) async fn watch(service: &ServiceShared, stacks: &Stacks, overload: &O
             (_, None) => tracing::info!(service = service.name(), "each port has a backend again"),
         }
         let (seats, now) = (service.service.seats(), Instant::now());
+        service.service.disconnect_if_due(now);
         let guests = service.service.guests().len();
         if guests > 0 && seats.len() + guests > 1 {
             machine.look(service, overload, now);

@@ -7,7 +7,8 @@ mod admin;
 mod backend;
 mod check;
 mod circuit;
-pub(super) mod cluster;
+pub(super) mod client;
+mod cluster;
 mod completions;
 mod ctor;
 mod descriptor;
@@ -59,6 +60,7 @@ pub use self::turbo::{TurboArgs, TurboChange, TurboCommand};
 pub use self::vault::{VaultArgs, VaultCommand};
 
 pub(super) use self::check::state_dir;
+pub(super) use self::client::{ClientCommand, ClientTarget};
 pub(super) use self::cluster::cluster_vault_order;
 pub use crate::compat::args::*;
 
@@ -88,7 +90,8 @@ pub const EXIT_CONFIG: u8 = 78;
         rustbalance top                              the same, live\n\n\
         Exit codes: 0 done, 1 failed, 64 wrong command line, 78 wrong configuration.",
     arg_required_else_help = true,
-    disable_help_subcommand = true
+    disable_help_subcommand = true,
+    subcommand(client::command())
 )]
 pub struct Cli {
     /// What to do.
@@ -175,6 +178,11 @@ pub(super) fn matches(
 /// The second half of [`parse`].
 pub(super) fn command(matches: &clap::ArgMatches) -> Result<Cli, u8> {
     <Cli as clap::FromArgMatches>::from_arg_matches(matches).map_err(printed)
+}
+
+/// The command, if it is `client`.
+pub(super) fn client_command(matches: &clap::ArgMatches) -> Option<ClientCommand> {
+    clap::FromArgMatches::from_arg_matches(matches.subcommand_matches("client")?).ok()
 }
 
 /// Print what clap found; returns the exit code.

@@ -83,11 +83,10 @@ fn check(
         // The keys were read before without an error.
         let keys = existing_keys(&config, &Unlocker::closed()).unwrap_or_default();
         for (service, key) in config.services.iter().zip(keys) {
+            let name = &service.settings.name;
             match key.and_then(|found| found.guard()) {
-                Some(guard) => writeln!(out, "# service {:?}: {guard}", service.settings.name)?,
-                None => {
-                    writeln!(out, "# service {:?}: there is no key yet", service.settings.name)?
-                }
+                Some(guard) => writeln!(out, "# service {name:?}: {guard}")?,
+                None => writeln!(out, "# service {name:?}: there is no key yet")?,
             }
         }
     } else {

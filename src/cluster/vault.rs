@@ -34,6 +34,7 @@ use super::keys::{Handed, NotGiven};
 use super::link::Identity;
 use super::ticket::Grant;
 use crate::limits::{VAULT_HAND_OVERS_MAX, VAULT_LOOK_MS, VAULT_PAUSE_SECONDS_MAX};
+use crate::vault::client_keys::ClientEntries;
 use crate::vault::grant::{MasterSigned, NodeGrant};
 use crate::vault::transfer::ReceiverKey;
 use crate::vault::{KeysKind, MasterKey, ServiceKeys};
@@ -50,6 +51,8 @@ pub(crate) struct LocalService {
     pub(crate) is_sealed: bool,
     /// Whether it needs keys from another node: they are locked, or credentials that end soon.
     pub(crate) needs_keys: bool,
+    /// Its authorized clients; `None` for a public service.
+    pub(crate) clients: Option<ClientEntries>,
 }
 
 impl LocalService {
@@ -83,6 +86,9 @@ pub(crate) trait LocalKeys: Send + Sync {
         terms: &GrantTerms,
         is_wanted: &dyn Fn() -> bool,
     ) -> Result<(), NotGiven>;
+
+    /// Take in the authorized clients that another node has for an onion address.
+    fn merge_clients(&self, onion: &str, theirs: &ClientEntries);
 
     /// Lock or wipe the keys that are sealed, if there are any; `false` where they are locked and a
     /// file is left.

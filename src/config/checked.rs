@@ -19,6 +19,7 @@ mod check;
 mod cluster;
 mod ctor;
 mod defaults;
+mod defence;
 mod hydra;
 mod listen;
 mod port;

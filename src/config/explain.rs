@@ -11,7 +11,8 @@ use std::time::Duration;
 use super::checked::{Config, Service};
 use super::keys::{
     RawAdmin, RawBackend, RawCheck, RawClients, RawCluster, RawClusterHydra, RawConfig, RawCtor,
-    RawHydra, RawListen, RawLog, RawPort, RawRemote, RawRoulette, RawService, RawTurbo, RawVault,
+    RawDefence, RawHydra, RawListen, RawLog, RawPort, RawRemote, RawRoulette, RawService, RawTurbo,
+    RawVault,
 };
 use super::schema::RawTable;
 use crate::base::redact::REDACTED;
@@ -107,6 +108,7 @@ fn write_config(config: &Config, out: &mut String) -> std::fmt::Result {
     write_table::<RawVault>(config, out)?;
     write_table::<RawTurbo>(config, out)?;
     write_table::<RawHydra>(config, out)?;
+    write_table::<RawDefence>(config, out)?;
     write_table::<RawCtor>(config, out)?;
     write_table::<RawCluster>(config, out)?;
     write_table::<RawClusterHydra>(config, out)?;

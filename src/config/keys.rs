@@ -9,12 +9,14 @@
 //! for [`super::checked`] to say.
 
 mod cluster;
+mod defence;
 mod hydra;
 mod port;
 mod process;
 mod service;
 
 pub(super) use self::cluster::{RawCluster, RawClusterHydra, RawRoulette};
+pub(super) use self::defence::RawDefence;
 pub(super) use self::hydra::RawHydra;
 pub(super) use self::port::{RawBackend, RawCheck, RawPort};
 pub(super) use self::process::{

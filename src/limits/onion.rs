@@ -226,3 +226,20 @@ const _: () = assert!(INTRODUCTIONS_SEEN_MAX > INTRODUCTIONS_PER_POINT_MAX as us
 // Two uploads to one HSDir must be a second apart: that is the grain of the revision counter.
 const _: () = assert!(PUBLISH_DEBOUNCE_MS >= 1_000 && UPLOAD_BACKOFF_MS_MIN >= 1_000);
 const _: () = assert!(POINT_TURNS_MAX > INSTANCES_MAX as usize * INTRO_POINTS_MAX as usize);
+
+/// A descriptor has a multiple of so many `auth-client` lines (rend-spec-v3, section 2.5.1.2).
+pub(crate) const AUTH_LINES_MULTIPLE: usize = 16;
+
+/// Authorized clients of a service: with the service's own line, as many as fit into 50,000 bytes
+/// beside three introduction points. A further one is refused.
+pub(crate) const CLIENTS_MAX: usize = 22 * AUTH_LINES_MULTIPLE - 1;
+
+/// Names of clients that a service remembers. Then the oldest removal is forgotten, and a node that
+/// has missed it could bring that client back.
+pub(crate) const CLIENT_ENTRIES_MAX: usize = 1024;
+
+/// A file with the key of a client; the line has 70 bytes, or 127 with an address.
+pub(crate) const CLIENT_FILE_BYTES_MAX: usize = 1024;
+
+/// How long the introduction points that a removed client knows still answer the others.
+pub(crate) const CLIENT_GRACE_SECONDS: u64 = 12;

@@ -1,5 +1,6 @@
 //! Settings of an onion service; `config` checks them before they arrive here.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::limits;
@@ -10,6 +11,8 @@ pub use crate::vault::{OnionAddress, OnionAddressError};
 pub struct ServiceSettings {
     /// The service's name in configuration, log and status.
     pub name: String,
+    /// Where the `*.auth` files of its authorized clients are; `None` for a public service.
+    pub clients_directory: Option<PathBuf>,
     /// Introduction points that each instance keeps.
     pub intro_points_per_instance: u8,
     /// Introduction points in the published descriptor at most.
@@ -32,6 +35,8 @@ pub struct ServiceSettings {
     pub theft_check_interval: Option<Duration>,
     /// How often remote instances are fetched and probed.
     pub remote_interval: RemoteInterval,
+    /// The checks against guard discovery.
+    pub defence: DefenceSettings,
 }
 
 impl ServiceSettings {
@@ -39,6 +44,7 @@ impl ServiceSettings {
     pub fn new(name: &str) -> ServiceSettings {
         ServiceSettings {
             name: name.to_owned(),
+            clients_directory: None,
             intro_points_per_instance: limits::INTRO_POINTS_PER_INSTANCE_DEFAULT,
             intro_points_max: limits::INTRO_POINTS_DEFAULT,
             distinct_descriptors: true,
@@ -49,6 +55,7 @@ impl ServiceSettings {
             verify_interval: None,
             theft_check_interval: Some(Duration::from_secs(limits::THEFT_CHECK_SECONDS_DEFAULT)),
             remote_interval: RemoteInterval::default(),
+            defence: DefenceSettings::default(),
         }
     }
 
@@ -61,6 +68,40 @@ impl ServiceSettings {
             rendezvous_building_max: 8,
             theft_check_interval: None,
             ..ServiceSettings::new(name)
+        }
+    }
+}
+
+/// The checks against guard discovery: `[defence]`. A zero switches its check off.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DefenceSettings {
+    /// A rendezvous point is overused above so many times its share of the consensus weight.
+    pub rendezvous_use_ratio: u32,
+    /// Whether an overused point gets no circuit.
+    pub closes_overused: bool,
+    /// Bytes of an HSDir's answer that is not the signed descriptor.
+    pub hsdir_bytes_max: u64,
+    /// Bytes that the streams of a client's circuit may carry.
+    pub circuit_bytes_max: u64,
+    /// The age at which a client's circuit closes.
+    pub circuit_age_max: Duration,
+    /// So long without a link is an outage.
+    pub no_link: Duration,
+    /// So long with only failing circuits is an outage.
+    pub circuits_failing: Duration,
+}
+
+impl Default for DefenceSettings {
+    fn default() -> DefenceSettings {
+        DefenceSettings {
+            rendezvous_use_ratio: limits::RENDEZVOUS_USE_RATIO_DEFAULT,
+            closes_overused: false,
+            hsdir_bytes_max: limits::HSDIR_ANSWER_BYTES_DEFAULT,
+            circuit_bytes_max: 0,
+            circuit_age_max: Duration::from_secs(limits::CIRCUIT_AGE_SECONDS_DEFAULT),
+            no_link: Duration::from_secs(limits::NO_LINK_SECONDS_DEFAULT),
+            circuits_failing: Duration::from_secs(limits::CIRCUITS_FAILING_SECONDS_DEFAULT),
         }
     }
 }
@@ -104,6 +145,8 @@ pub struct RemoteConfig {
     pub weight: u16,
     /// Whether the relays of its points are asked if they still have them.
     pub probe: bool,
+    /// The file `.auth_private` with which its descriptor is read, if it has authorized clients.
+    pub client_key: Option<PathBuf>,
 }
 
 impl RemoteConfig {
@@ -113,6 +156,12 @@ impl RemoteConfig {
     /// [`OnionAddressError`].
     pub fn new(address: &str, number: usize) -> Result<RemoteConfig, OnionAddressError> {
         let address = address.parse()?;
-        Ok(RemoteConfig { address, name: format!("remote-{number}"), weight: 1, probe: true })
+        Ok(RemoteConfig {
+            address,
+            name: format!("remote-{number}"),
+            weight: 1,
+            probe: true,
+            client_key: None,
+        })
     }
 }

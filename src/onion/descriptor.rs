@@ -6,24 +6,29 @@
 //! [`limits::INTRO_POINTS_MAX`] points: C tor clients reject the whole descriptor above that, and
 //! arti's builder does not check it. See rend-spec-v3, section 2.4.
 
+mod public_lines;
+
 use std::num::NonZeroU8;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use rand::CryptoRng;
+use rand::seq::SliceRandom as _;
+use rand::{CryptoRng, RngExt as _};
 use tor_cell::chancell::msg::HandshakeType;
 use tor_hscrypto::RevisionCounter;
 use tor_linkspec::decode::Strictness;
 use tor_linkspec::{OwnedChanTargetBuilder, RelayIds};
+use tor_llcrypto::pk::curve25519;
 use tor_netdir::params::NetParameters;
 use tor_netdoc::NetdocBuilder as _;
 use tor_netdoc::doc::hsdesc::{HsDesc, HsDescBuilder, IntroPointDesc};
 use tor_protover::{Protocols, named};
 use tor_units::IntegerMinutes;
 
-use super::period::PeriodKeys;
+use super::period::{PeriodKeys, client_keypair};
 use crate::limits;
-use crate::vault::{NoCredentials, SignError};
+use crate::vault::client_keys::ClientKey;
+use crate::vault::{NoCredentials, PeriodCredentials, SignError};
 
 /// Why a descriptor could not be built.
 #[derive(Debug, thiserror::Error)]
@@ -138,6 +143,19 @@ fn shuffled(points: &[(usize, IntroPointDesc)]) -> Vec<IntroPointDesc> {
     points
 }
 
+/// The keys of the `auth-client` lines: the clients', the service's own and random ones, shuffled.
+fn line_keys(
+    clients: &[ClientKey],
+    credentials: &PeriodCredentials,
+    chance: &mut dyn CryptoRng,
+) -> Vec<curve25519::PublicKey> {
+    let own = *client_keypair(credentials.reader_key()).public().as_bytes();
+    let mut keys: Vec<[u8; 32]> = clients.iter().map(|key| key.0).chain([own]).collect();
+    keys.resize_with(keys.len().next_multiple_of(limits::AUTH_LINES_MULTIPLE), || chance.random());
+    keys.shuffle(chance);
+    keys.into_iter().map(curve25519::PublicKey::from).collect()
+}
+
 /// Build and sign the descriptor of one period, with the period's credentials. `points` come with
 /// the numbers of their instances, at most [`limits::INTRO_POINTS_MAX`] of them. `chance` makes the
 /// keys of the encrypted layers.
@@ -151,6 +169,19 @@ pub fn build(
     offer: &Offer,
     params: &NetParameters,
     now: SystemTime,
+    chance: &mut dyn CryptoRng,
+) -> Result<Descriptor, DescriptorError> {
+    build_for(period, points, revision, (offer, None), params, now, chance)
+}
+
+/// [`build`], for these `clients` alone if there is a list of them.
+pub(super) fn build_for(
+    period: &PeriodKeys,
+    points: &[(usize, IntroPointDesc)],
+    revision: u64,
+    (offer, clients): (&Offer, Option<&[ClientKey]>),
+    params: &NetParameters,
+    now: SystemTime,
     mut chance: &mut dyn CryptoRng,
 ) -> Result<Descriptor, DescriptorError> {
     let count = points.len();
@@ -160,6 +191,7 @@ pub fn build(
     let credentials = period.credentials.as_ref().map_err(NoCredentials::clone)?;
     let points = shuffled(points);
     let expiry = now + Duration::from_secs(limits::DESCRIPTOR_CERT_LIFETIME_SECONDS);
+    let line_keys = clients.map(|clients| line_keys(clients, credentials, chance));
     let text = HsDescBuilder::default()
         .blinded_id(&period.public.blinded)
         .hs_desc_sign(credentials.signing_key())
@@ -174,12 +206,22 @@ pub fn build(
         .lifetime(IntegerMinutes::new(limits::DESCRIPTOR_LIFETIME_MINUTES))
         .revision_counter(RevisionCounter::from(revision))
         .subcredential(period.public.subcredential)
-        .auth_clients(None)
+        .auth_clients(line_keys.as_deref())
         // No limit here: the size is checked below, with an error that says what to do.
         .max_generated_len(usize::MAX)
         .build_sign(&mut chance)
         .map_err(|error| DescriptorError::Encode(error.to_string()))?;
-    let (bytes, max) = (text.len(), size_max(count, params));
+    let (text, max) = match clients {
+        // Their lines take room that fewer points would not give back.
+        Some(_) => (Some(text), size_max(usize::MAX, params)),
+        None => {
+            let (round, signing) = ((&period.public, revision), credentials.signing_key());
+            (public_lines::padded(&text, round, signing, chance), size_max(count, params))
+        }
+    };
+    let text =
+        text.ok_or_else(|| DescriptorError::Encode("its first layer is unreadable".into()))?;
+    let bytes = text.len();
     if bytes > max {
         return Err(DescriptorError::TooLarge { points: count, bytes, max });
     }

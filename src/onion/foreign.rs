@@ -85,11 +85,27 @@ impl ForeignKeys {
         netdir: &NetDir,
         now: SystemTime,
     ) -> Result<Foreign, ForeignError> {
-        let document =
-            HsDesc::parse_decrypt_validate(text, &self.blinded, &self.subcredential, None)
-                .map_err(|error| ForeignError::Invalid(error.to_string()))?
-                .if_valid_at(&now)
-                .map_err(|_| ForeignError::Expired)?;
+        self.read_as(None, text, netdir, now)
+    }
+
+    /// [`Self::read`], as the authorized client with this secret key.
+    pub(super) fn read_as(
+        &self,
+        client: Option<[u8; 32]>,
+        text: &str,
+        netdir: &NetDir,
+        now: SystemTime,
+    ) -> Result<Foreign, ForeignError> {
+        let client = client.map(super::period::client_keypair);
+        let document = HsDesc::parse_decrypt_validate(
+            text,
+            &self.blinded,
+            &self.subcredential,
+            client.as_ref(),
+        )
+        .map_err(|error| ForeignError::Invalid(error.to_string()))?
+        .if_valid_at(&now)
+        .map_err(|_| ForeignError::Expired)?;
         if document.requires_intro_authentication() {
             return Err(ForeignError::WantsAuthentication);
         }

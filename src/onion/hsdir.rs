@@ -12,8 +12,10 @@ use tor_hscrypto::pk::HsBlindId;
 use tor_linkspec::OwnedCircTarget;
 use tor_netdoc::doc::hsdesc::{HsDesc, IntroPointDesc};
 
+use super::defence::DefenceFinding;
 use super::period::ReadKeys;
 use super::published::Digest;
+use super::service::Service;
 use crate::tor::circuits::{DirCircuit, RequestError};
 use crate::tor::stack::CircuitPool;
 use crate::tor::turns::Purpose;
@@ -90,8 +92,13 @@ pub(super) struct HeldDescriptor {
 }
 
 /// Ask `hsdir` what it holds of a period, once.
-pub(super) async fn held(pool: &CircuitPool, hsdir: OwnedCircTarget, keys: ReadKeys) -> Held {
-    match download(pool, hsdir, keys.blinded).await {
+pub(super) async fn held(
+    service: &Service,
+    pool: &CircuitPool,
+    hsdir: OwnedCircTarget,
+    keys: ReadKeys,
+) -> Held {
+    match download(service, pool, hsdir, keys.blinded).await {
         Ok(Some(text)) => read(&text, keys, SystemTime::now()),
         Ok(None) => Held::Nothing,
         Err(error) => Held::Unreachable(error.to_string()),
@@ -137,18 +144,43 @@ fn outer_revision(text: &str) -> Option<u64> {
 /// # Errors
 /// [`RequestError`].
 pub(super) async fn download(
+    service: &Service,
     pool: &CircuitPool,
     hsdir: OwnedCircTarget,
     blinded: HsBlindId,
 ) -> Result<Option<String>, RequestError> {
     pool.turn(Purpose::Look).await?;
     let request = HsDescDownloadRequest::new(blinded);
-    let response = pool.ask_hsdir(hsdir, DirCircuit::Client, &request).await?;
+    let answer = pool.ask_hsdir(hsdir, DirCircuit::Client, &request).await;
+    let bytes_max = service.settings.defence.hsdir_bytes_max;
+    let is_too_large = match &answer {
+        Ok(response) => is_padded(response.output_unchecked(), &blinded, bytes_max),
+        Err(RequestError::Failed(error)) => matches!(
+            &**error,
+            tor_dirclient::Error::RequestFailed(failed)
+                if matches!(failed.error, tor_dirclient::RequestError::ResponseTooLong(_))
+        ),
+        Err(_) => false,
+    };
+    if is_too_large && bytes_max > 0 {
+        service.defence.note(DefenceFinding::HsdirBytes);
+    }
+    let response = answer?;
     if response.status_code() == 404 {
         return Ok(None);
     }
     let text = response.into_output_string();
     text.map(Some).map_err(|error| RequestError::Answer(Box::new(error)))
+}
+
+/// Whether an answer has more than `bytes_max`, and is anything but a descriptor that the blinded
+/// key has signed: the size of that one is the service's choice.
+fn is_padded(answer: &[u8], blinded: &HsBlindId, bytes_max: u64) -> bool {
+    let is_signed = |text: &str| {
+        text.starts_with("hs-descriptor ")
+            && HsDesc::parse(text, blinded).is_ok_and(|one| one.check_signature().is_ok())
+    };
+    answer.len() as u64 > bytes_max && !str::from_utf8(answer).is_ok_and(is_signed)
 }
 
 #[cfg(test)]

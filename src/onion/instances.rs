@@ -63,6 +63,8 @@ pub struct Instances {
     stand_by: AtomicBool,
     /// The services, each with a seat for each instance. Locked while instances change.
     services: Mutex<Vec<Weak<Service>>>,
+    /// The checks against guard discovery, which the services share.
+    pub(crate) defence: Arc<super::defence::Defence>,
 }
 
 impl Instances {
@@ -72,7 +74,7 @@ impl Instances {
         let all = (0..at_start).map(entry).collect();
         let first_guest = if at_start == 0 { 0 } else { limits::INSTANCES_MAX };
         let (now, stand_by) = (watch::channel(all).0, AtomicBool::new(false));
-        Instances { now, first_guest, cores, stand_by, services: Mutex::default() }
+        Instances { now, first_guest, cores, stand_by, ..Instances::default() }
     }
 
     /// Set whether instances stand by until they are named: those of new services, and new ones.
@@ -106,7 +108,7 @@ impl Instances {
         services.retain(|one| one.strong_count() > 0);
         let first_guest = usize::from(self.first_guest);
         let (guests, now) = ((first_guest, guests), (self.new_role(), overload));
-        let service = Service::with_seats(settings, &self.all(), guests, now);
+        let service = Service::with_seats(settings, self, guests, now);
         services.push(Arc::downgrade(&service));
         service
     }

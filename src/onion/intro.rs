@@ -3,8 +3,8 @@
 //! The circuit's handler only counts each message that arrives, and adds it to the instance's
 //! [`Backlog`]. See rend-spec-v3, sections 3.1 and 3.2.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use rand::RngExt as _;
@@ -60,6 +60,8 @@ pub(super) struct PointKeys {
     pub(super) worn_out: Notify,
     /// Whether a descriptor has named the point.
     is_named: AtomicBool,
+    /// From when on its INTRODUCE2 are dropped, if it was retired. Its circuit closes later.
+    ends: Mutex<Option<Instant>>,
 }
 
 impl std::fmt::Debug for PointKeys {
@@ -86,6 +88,7 @@ impl PointKeys {
             introductions_max,
             worn_out: Notify::new(),
             is_named: AtomicBool::new(false),
+            ends: Mutex::new(None),
         })
     }
 
@@ -102,6 +105,17 @@ impl PointKeys {
     /// A descriptor is about to name the point.
     pub(super) fn set_named(&self) {
         self.is_named.store(true, Ordering::Relaxed);
+    }
+
+    /// The point answers no client from this time on, or from an earlier one that it has.
+    pub(super) fn end_by(&self, end: Instant) {
+        let mut ends = self.ends.lock().unwrap_or_else(PoisonError::into_inner);
+        *ends = Some(ends.map_or(end, |ends| ends.min(end)));
+    }
+
+    /// Whether that time has come.
+    fn has_ended(&self, now: Instant) -> bool {
+        self.ends.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|ends| ends <= now)
     }
 
     /// Count an INTRODUCE2; ring at the last one for these keys.
@@ -153,7 +167,9 @@ pub(super) async fn establish(
                 counters.note_introduction_unnamed();
             }
             let (keys, arrived) = (Arc::clone(&keys), Instant::now());
-            introductions.add(Introduction { keys, message, arrived });
+            if !keys.has_ended(arrived) {
+                introductions.add(Introduction { keys, message, arrived });
+            }
         }
     };
     let dos = dos.and_then(dos_params);

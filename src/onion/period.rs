@@ -9,8 +9,10 @@ use std::time::SystemTime;
 use tor_checkable::timed::TimeRangeBound;
 use tor_hscrypto::Subcredential;
 use tor_hscrypto::pk::HsBlindId;
+use tor_hscrypto::pk::HsClientDescEncKeypair;
 use tor_hscrypto::time::TimePeriod;
 use tor_linkspec::OwnedCircTarget;
+use tor_llcrypto::pk::curve25519;
 use tor_netdir::NetDir;
 use tor_netdoc::doc::hsdesc::{HsDesc, HsDescError};
 
@@ -52,12 +54,21 @@ pub(super) struct ReadKeys {
     pub(super) blinded: HsBlindId,
     /// The descriptor is encrypted with it.
     pub(super) subcredential: Subcredential,
+    /// The service's own key among those of its authorized clients.
+    pub(super) reader: Option<[u8; 32]>,
+}
+
+/// The pair of a client's secret key.
+pub(super) fn client_keypair(secret: [u8; 32]) -> HsClientDescEncKeypair {
+    let secret = curve25519::StaticSecret::from(secret);
+    HsClientDescEncKeypair::new(curve25519::PublicKey::from(&secret).into(), secret.into())
 }
 
 impl ReadKeys {
     /// All layers of a descriptor, with their signatures checked.
     pub(super) fn decrypt(&self, text: &str) -> Result<TimeRangeBound<HsDesc>, HsDescError> {
-        HsDesc::parse_decrypt_validate(text, &self.blinded, &self.subcredential, None)
+        let reader = self.reader.map(client_keypair);
+        HsDesc::parse_decrypt_validate(text, &self.blinded, &self.subcredential, reader.as_ref())
     }
 }
 
@@ -74,7 +85,12 @@ impl PeriodKeys {
 
     /// The keys to ask for the period's descriptor, and to read it.
     pub(super) fn read_keys(&self) -> ReadKeys {
-        ReadKeys { blinded: self.public.blinded.id(), subcredential: self.public.subcredential }
+        let reader = self.credentials.as_ref().ok().map(PeriodCredentials::reader_key);
+        ReadKeys {
+            blinded: self.public.blinded.id(),
+            subcredential: self.public.subcredential,
+            reader,
+        }
     }
 }
 

@@ -190,8 +190,13 @@ impl Points {
     /// Close replaced points that no client can use any more, for as long as the future is polled.
     /// One after another: `onion::instance` says why.
     pub(super) async fn expire_lingering(&self) {
+        let mut retirements = self.service.retirements();
         loop {
-            runtime::sleep(Duration::from_millis(limits::POINTS_LINGERING_LOOK_MS)).await;
+            let look = Duration::from_millis(limits::POINTS_LINGERING_LOOK_MS);
+            // Also where no point of this instance is named now.
+            if let Ok(Ok(())) = runtime::timeout(look, retirements.changed()).await {
+                self.lingering.end_by(*retirements.borrow());
+            }
             while self.lingering.has_useless(Instant::now()) {
                 // By chance, since other instances close theirs at the same time.
                 let gap_ms = limits::POINT_LEAVE_GAP_MS_MAX / 2..=limits::POINT_LEAVE_GAP_MS_MAX;

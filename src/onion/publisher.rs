@@ -291,12 +291,14 @@ impl Publisher {
             return;
         }
         self.first_point.get_or_insert(now);
+        let have_clients_changed = self.service.clients.take_change();
         let urgency = match () {
             // When no point that clients know is left, the rate bound is skipped.
             () if self.periods.rounds().any(|round| self.is_gone(round)) => Urgency::Now,
             () if self.periods.rounds().any(|round| self.has_lost_an_instance(round)) => {
                 Urgency::Soon
             }
+            () if have_clients_changed => Urgency::Soon,
             () => Urgency::Turn,
         };
         self.periods.want(urgency, now);
@@ -424,11 +426,7 @@ impl Publisher {
             republish_at: self.periods.republish_at(),
             unwritten_at: self.unwritten_at,
         };
-        self.status.send_if_modified(|old| {
-            let changed = *old != status;
-            *old = status;
-            changed
-        });
+        self.status.send_if_modified(|old| std::mem::replace(old, status) != *old);
     }
 }
 

@@ -46,6 +46,8 @@ use crate::limits;
 use crate::runtime;
 use crate::tor::circuits::RequestError;
 use crate::tor::stack::CircuitPool;
+use crate::vault::KeyError;
+use crate::vault::client_keys::read_private;
 
 /// Why a descriptor was not fetched.
 #[derive(Debug, thiserror::Error)]
@@ -65,6 +67,9 @@ enum FetchError {
     /// The descriptor that was found cannot be used.
     #[error(transparent)]
     Foreign(#[from] ForeignError),
+    /// The file of `client_key`.
+    #[error(transparent)]
+    ClientKey(#[from] Box<KeyError>),
     /// An HSDir had an older copy than the known one, and none had a newer.
     #[error("its HSDirs hold older descriptors than the one that is known")]
     Stale,
@@ -163,9 +168,11 @@ impl Remote {
         let keys = ForeignKeys::derive(self.config.address, netdir.hs_time_period())?;
         let hsdirs = hsdirs(&netdir, &keys)?;
         let known = view.revision_in(keys.period.interval_num());
+        let client =
+            self.config.client_key.as_deref().map(read_private).transpose().map_err(Box::new)?;
         let mut failed = FetchError::NoHsDirs;
         for hsdir in hsdirs.into_iter().take(limits::REMOTE_HSDIRS_TRIED_MAX) {
-            let text = match hsdir::download(&self.pool, hsdir, keys.blinded).await {
+            let text = match hsdir::download(&self.service, &self.pool, hsdir, keys.blinded).await {
                 Ok(Some(text)) => text,
                 Ok(None) => {
                     failed = worse(failed, FetchError::NotFound);
@@ -176,7 +183,7 @@ impl Remote {
                     continue;
                 }
             };
-            match keys.read(&text, &netdir, SystemTime::now()) {
+            match keys.read_as(client.as_deref().copied(), &text, &netdir, SystemTime::now()) {
                 Ok(found) if known.is_some_and(|known| known > found.revision) => {
                     failed = FetchError::Stale;
                 }

@@ -52,6 +52,9 @@ enum RendezvousError {
     /// No circuit can end there. Where the client was introduced here, that was seen before.
     #[error("unusable rendezvous point")]
     BadPoint,
+    /// Clients name the point too often, and `[defence]` refuses such points.
+    #[error("overused rendezvous point")]
+    Overused,
     /// It waited so long that the client has given up by now.
     #[error("waited too long for a core")]
     TooLate,
@@ -73,7 +76,6 @@ pub(super) async fn run(
     pool: &CircuitPool,
     serve: &impl ServeStream,
 ) {
-    let instance = seat.number();
     let slots = Slots::new(service.settings.rendezvous_building_max, &seat.counters);
     let times = Arc::new(BuildTimes::new());
     if crate::tor::engine::of_pool(pool).is_some() {
@@ -103,7 +105,7 @@ pub(super) async fn run(
                 Ok(session) => {
                     seat.counters.note_rendezvous();
                     seat.counters.rendezvous_times.note(received.elapsed());
-                    session.run(&seat, young, instance, &serve).await;
+                    session.run(&service, &seat, young, &serve).await;
                 }
                 Err(error) => note_failed(&service, &seat, cookie, &error),
             }
@@ -159,6 +161,11 @@ async fn meet(
     }
     let netdir = pool.directory().netdir(Timeliness::Timely).map_err(before_engine)?;
     let target = request.point.target(&netdir).ok_or(RendezvousError::BadPoint)?;
+    let checks = &service.settings.defence;
+    let is_overused = service.defence.note_point(&netdir, &target, checks.rendezvous_use_ratio);
+    if is_overused && checks.closes_overused {
+        return Err(RendezvousError::Overused);
+    }
     let circuit = tokio::select! {
         circuit = build(pool, &netdir, &target, request.received, slot, times) => circuit?,
         () = slot.given_up() => return Err(RendezvousError::GivenUp),

@@ -15,6 +15,7 @@
 //!
 //! No lock here is held across an await, and none is taken for each byte or cell.
 
+pub(crate) mod clients;
 mod essential;
 mod guests;
 mod naming;
@@ -78,6 +79,8 @@ pub struct Seat {
 pub struct Service {
     /// What was configured.
     pub settings: ServiceSettings,
+    /// Who may read its descriptor.
+    pub(super) clients: clients::ServiceClients,
     /// One seat for each in-process instance, by number.
     seats: RwLock<Arc<[Arc<Seat>]>>,
     /// Instances that are not in this process, by number.
@@ -114,6 +117,8 @@ pub struct Service {
     relays: DailyRelays,
     /// Whether memory is short, for every service of the process.
     pub(super) overload: Arc<Overload>,
+    /// The checks against guard discovery, for every service of the process.
+    pub(super) defence: Arc<super::defence::Defence>,
     /// Clients that another node shall serve.
     pub referrals: Referrals,
 }
@@ -244,14 +249,15 @@ impl Service {
     /// [`super::Instances::seat`].
     pub(super) fn with_seats(
         settings: ServiceSettings,
-        members: &[Arc<InstanceEntry>],
+        instances: &super::Instances,
         (first_guest, guests): (usize, Vec<GuestConfig>),
         (role, overload): (Role, Arc<Overload>),
     ) -> Arc<Service> {
         let guest = |(number, config)| Arc::new(Guest::new(number, config));
         Arc::new(Service {
             settings,
-            seats: RwLock::new(members.iter().map(|one| Seat::new(one, role)).collect()),
+            clients: clients::ServiceClients::default(),
+            seats: RwLock::new(instances.all().iter().map(|one| Seat::new(one, role)).collect()),
             guests: RwLock::new((first_guest..).zip(guests).map(guest).collect()),
             first_guest,
             subcredentials: RwLock::default(),
@@ -269,6 +275,7 @@ impl Service {
             unnamed: Unnamed::default(),
             relays: DailyRelays::default(),
             overload,
+            defence: Arc::clone(&instances.defence),
             referrals: Referrals::new(),
         })
     }

@@ -13,7 +13,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::task::{Context, Poll};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Semaphore;
@@ -24,8 +24,9 @@ pub(super) use self::meeting::tests::{handshake, introduce2, parsed};
 pub(super) use self::meeting::{
     ANSWER_BYTES, ClientHandshake, HOP_KEY_BYTES, MeetingError, RendezvousCircuit,
 };
+use super::defence::{CircuitBudget, DefenceFinding};
 use super::open::{Flow, OpenCircuit as Circuit, now_ms};
-use super::service::Seat;
+use super::service::{Seat, Service};
 use crate::base::counters::OpenGuard;
 use crate::base::stream::{CircuitId, ClientStream, EndReason, IncomingStream};
 use crate::limits;
@@ -75,11 +76,15 @@ impl Session {
     /// the time for a first stream has passed.
     pub(super) async fn run(
         mut self,
+        service: &Service,
         seat: &Seat,
         young: OpenGuard,
-        instance: usize,
         serve: &impl ServeStream,
     ) {
+        let (instance, checks) = (seat.number(), &service.settings.defence);
+        let budget = CircuitBudget::new(checks.circuit_bytes_max, &service.defence);
+        let age_max = Some(checks.circuit_age_max).filter(|age| !age.is_zero());
+        let too_old_at = age_max.map(|age| Instant::now() + age);
         let serial = NEXT_SERIAL.fetch_add(1, Ordering::Relaxed);
         let circuit = CircuitId { instance: u16::try_from(instance).unwrap_or(u16::MAX), serial };
         let idle = Duration::from_secs(limits::RENDEZVOUS_IDLE_SECONDS);
@@ -93,41 +98,36 @@ impl Session {
         let mut closed = std::pin::pin!(self.tunnel.closed());
         loop {
             let patience = if young.is_some() { first } else { idle };
+            let left =
+                too_old_at.map_or(patience, |at| at.saturating_duration_since(Instant::now()));
             let next = tokio::select! {
                 () = &mut closed => return,
                 // Told to close (memory is short, or on request): its streams end with it.
                 () = place.circuit.close_wanted() => return self.tunnel.close(),
-                next = runtime::timeout(patience, self.begun.next()) => next,
+                next = runtime::timeout(patience.min(left), self.begun.next()) => next,
             };
             match next {
                 Ok(Some(wire)) => {
                     let (tunnel, open) = (self.tunnel.clone(), Arc::clone(&place.circuit));
                     open.note_used(now_ms());
-                    let stream = SessionStream { wire, tunnel, circuit, open };
-                    match Arc::clone(&self.served).try_acquire_owned() {
-                        Ok(permit) => {
-                            // In a box, for the task would have room for it twice: as what it
-                            // captures and as what it selects from.
-                            let served = Box::pin(serve.serve(instance, stream));
-                            let tunnel = self.tunnel.clone();
-                            let (young, open) = (young.take(), Arc::clone(&place.circuit));
-                            let counted = seat.circuits.count_stream();
-                            runtime::spawn(async move {
-                                // A backend that reads nothing would keep a stream whose client is
-                                // gone for ever.
-                                tokio::select! {
-                                    () = served => {}
-                                    () = linger(&tunnel) => {}
-                                }
-                                open.note_used(now_ms());
-                                drop((permit, young, counted));
-                            });
-                        }
+                    let stream =
+                        SessionStream { wire, tunnel, circuit, open, budget: budget.clone() };
+                    let Ok(permit) = Arc::clone(&self.served).try_acquire_owned() else {
                         // Rejecting a stream fails only when the circuit has failed.
-                        Err(_) => drop(stream.reject(EndReason::ResourceLimit).await),
-                    }
+                        drop(stream.reject(EndReason::ResourceLimit).await);
+                        continue;
+                    };
+                    // In a box, for the task would have room for it twice: as what it captures and
+                    // as what it selects from.
+                    let served = Box::pin(serve.serve(instance, stream));
+                    let held = (permit, young.take(), seat.circuits.count_stream());
+                    self.spawn_stream(served, Arc::clone(&place.circuit), held);
                 }
                 Ok(None) => return,
+                Err(_) if left < patience => {
+                    service.defence.note(DefenceFinding::CircuitAge);
+                    return self.tunnel.close();
+                }
                 Err(_) if young.take().is_some() => {}
                 Err(_) if self.served.available_permits() == self.streams_max => {
                     seat.counters.note_rendezvous_idle_closed();
@@ -136,6 +136,25 @@ impl Session {
                 Err(_) => {}
             }
         }
+    }
+
+    /// Serve a stream in a task of its own, and drop what it has `held` at its end.
+    fn spawn_stream(
+        &self,
+        served: impl Future<Output = ()> + Send + 'static,
+        open: Arc<Circuit>,
+        held: impl Send + 'static,
+    ) {
+        let tunnel = self.tunnel.clone();
+        runtime::spawn(async move {
+            // A backend that reads nothing would keep a stream whose client is gone for ever.
+            tokio::select! {
+                () = served => {}
+                () = linger(&tunnel) => {}
+            }
+            open.note_used(now_ms());
+            drop(held);
+        });
     }
 }
 
@@ -155,6 +174,8 @@ pub struct SessionStream {
     circuit: CircuitId,
     /// The circuit's entry in the list of open circuits.
     open: Arc<Circuit>,
+    /// What the circuit may still carry.
+    budget: Option<Arc<CircuitBudget>>,
 }
 
 #[async_trait::async_trait]
@@ -171,7 +192,12 @@ impl IncomingStream for SessionStream {
 
     async fn accept(self) -> io::Result<OpenStream> {
         let data = self.wire.accept().await?;
-        Ok(OpenStream { data, tunnel: self.tunnel, flow: self.open.open_flow() })
+        Ok(OpenStream {
+            data,
+            tunnel: self.tunnel,
+            flow: self.open.open_flow(),
+            budget: self.budget,
+        })
     }
 
     async fn reject(self, reason: EndReason) -> io::Result<()> {
@@ -191,6 +217,17 @@ pub struct OpenStream {
     tunnel: ClientCircuit,
     /// Records the stream's bytes for `open`.
     flow: Arc<Flow>,
+    /// What the circuit may still carry.
+    budget: Option<Arc<CircuitBudget>>,
+}
+
+impl OpenStream {
+    /// Close the circuit if these bytes have used up its budget.
+    fn spend(&self, bytes: Option<usize>) {
+        if self.budget.as_ref().zip(bytes).is_some_and(|(budget, bytes)| budget.spend(bytes)) {
+            self.tunnel.close();
+        }
+    }
 }
 
 /// How many bytes a read or a write has moved: `None` while it has to wait, 0 after a failure,
@@ -222,6 +259,7 @@ impl AsyncRead for OpenStream {
         let this = self.get_mut();
         let read = this.data.bytes().poll_read(cx, buffer);
         this.flow.note_inward(moved(&read));
+        this.spend(moved(&read));
         read
     }
 }
@@ -235,6 +273,7 @@ impl AsyncWrite for OpenStream {
         let this = self.get_mut();
         let written = this.data.bytes().poll_write(cx, bytes);
         this.flow.note_outward(moved(&written));
+        this.spend(moved(&written));
         written
     }
 

@@ -1,7 +1,7 @@
 //! Finds C tor's client authorization beside a key: `authorized_clients/NAME.auth` in a
-//! `HiddenServiceDir` (tor(1), CLIENT AUTHORIZATION). RustBalance would serve every client under
-//! that key, so `app::preflight` refuses it, and commands that copy a key warn. No `.auth` file is
-//! opened.
+//! `HiddenServiceDir` (tor(1), CLIENT AUTHORIZATION). Without `[service.clients]` RustBalance would
+//! serve every client under that key, so `app::preflight` refuses it, and commands that copy a key
+//! warn. No `.auth` file is opened.
 
 use std::fmt;
 use std::io;
@@ -39,8 +39,8 @@ impl AuthorizedClients {
     #[cfg(feature = "cli")]
     pub(crate) fn warning(&self) -> String {
         format!(
-            "{self}; RustBalance has no client authorization, and serves everybody who knows the \
-             address: keep a private service on C tor"
+            "{self}; RustBalance serves everybody who knows the address, unless `directory` in \
+             [service.clients] names those files"
         )
     }
 }

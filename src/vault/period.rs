@@ -16,10 +16,12 @@
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
+use digest::Digest as _;
 use tor_cert::{CertType, CertifiedKey, Ed25519Cert, EncodedEd25519Cert};
 use tor_hscrypto::Subcredential;
 use tor_hscrypto::pk::{HsBlindIdKey, HsBlindIdKeypair, HsIdKey};
 use tor_hscrypto::time::TimePeriod;
+use tor_llcrypto::d::Sha3_256;
 use tor_llcrypto::pk::ed25519;
 use tor_netdoc::doc::hsdesc::create_desc_sign_key_cert;
 use zeroize::Zeroizing;
@@ -155,6 +157,13 @@ impl PeriodCredentials {
             Ok(()) => Ok(certificate),
             Err(_) => Err(SignError::Damaged),
         }
+    }
+
+    /// The secret key with which the service reads its own descriptors under client authorization.
+    /// It is the same on every node, and opens nothing else.
+    pub(crate) fn reader_key(&self) -> [u8; 32] {
+        let digest = Sha3_256::new().chain_update("rustbalance descriptor reader 1\n");
+        stack::wiped(|| digest.chain_update(self.counter_key.expose()).finalize().into())
     }
 
     /// The revision counter that C tor would use, so many seconds after the beginning of the

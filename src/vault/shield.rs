@@ -1,8 +1,8 @@
 //! A key at rest in memory that root can read: encrypted under a large random key of the process,
 //! as OpenSSH shields its keys.
 //!
-//! A side channel or a cold boot reads memory with errors, and one wrong bit of the large key leaves
-//! the key closed. Against a reader of all memory this does nothing.
+//! A side channel or a cold boot reads memory with errors, and one wrong bit of the large key
+//! leaves the key closed. Against a reader of all memory this does nothing.
 
 use std::sync::OnceLock;
 

@@ -193,7 +193,9 @@ fn one_unlock_serves_through_all_restarts_and_the_key_is_on_no_disk() {
     unlock(&nodes[2]);
     wait_for(&nodes, ["open"; 3]);
     nodes.iter_mut().for_each(|node| node.service.wait_until_ready());
-    fetch(&nodes);
+    // The first has asked its HSDirs after each restart, and C tor asks each once in 15 minutes.
+    let client = lab.client("after-restarts").expect("it starts");
+    agreed(&nodes, "a page", || client.fetch_fresh(&onion, 80, "/").ok());
     for node in &nodes {
         assert!(
             files_with(node, b"127.0.0.1") > 0 && memory_has(node, onion.as_bytes()) != Some(false)

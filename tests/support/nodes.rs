@@ -55,7 +55,7 @@ impl Node {
             instances: 1,
             backends: backends.to_vec(),
             port_lines: if backends.is_empty() { "" } else { CHECKS }.to_owned(),
-            service_lines: format!("key = {key:?}"),
+            service_lines: format!("key = {key:?}\n{}", more.service_lines),
             // Machines have addresses of their own: relays bound the circuits for each.
             turbo_lines: format!(
                 "source_addresses = [{source:?}]\n[cluster]\nenabled = true\nname = {name:?}\n\

@@ -15,7 +15,6 @@ const FILES_MAX: usize = 3;
 const CHANGES: &[&str] = &[
     "the number of instances",
     "a metric",
-    "client authorization",
     "the circuit engine",
     "another way of balancing",
     "an encrypted key",

@@ -65,8 +65,12 @@ const PUBLISHER: &[&str] = &[
 const MAY_READ_CLOCKS: &[&str] = &["src/onion/publisher/outside.rs"];
 
 /// Files that may open a file with options of their own: to read, or with `create_new`.
-const MAY_OPEN: &[&str] =
-    &["crates/core/src/base/no_follow.rs", "src/vault/file.rs", "src/generate.rs"];
+const MAY_OPEN: &[&str] = &[
+    "src/vault/client_keys.rs",
+    "crates/core/src/base/no_follow.rs",
+    "src/vault/file.rs",
+    "src/generate.rs",
+];
 
 /// What to use in place of a call that writes through a link.
 const NO_FOLLOW: &str = "it follows links: use `base::no_follow` or `base::whole_file`";

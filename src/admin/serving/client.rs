@@ -227,6 +227,15 @@ pub(crate) fn order_cluster_vault(
     call(path, "POST /api/v1/cluster/vault", order, limits::CLUSTER_ORDER_SECONDS_MAX)
 }
 
+/// List, add or remove authorized clients.
+#[cfg(feature = "cli")]
+pub(crate) fn order_clients(
+    path: &Path,
+    order: &crate::admin::ClientsOrder,
+) -> Result<crate::admin::ClientsAnswer, AskError> {
+    post(path, "/api/v1/clients/order", order)
+}
+
 /// Ask the API for something that is there at once.
 fn get<T: DeserializeOwned>(path: &Path, target: &str) -> Result<T, AskError> {
     ask(path, &format!("GET {target}"), "", limits::ADMIN_SECONDS_MAX)

@@ -216,6 +216,7 @@ fn cluster() -> ClusterStatus {
 /// A status with something in every list, and with what is not known.
 pub(super) fn sample() -> ProcessStatus {
     let service = ServiceStatus {
+        clients: None,
         published_by: None,
         name: "main".to_owned(),
         onion: "example.onion".to_owned(),
@@ -253,6 +254,7 @@ pub(super) fn sample() -> ProcessStatus {
         creates_refused_total: None,
     };
     ProcessStatus {
+        defence_total: std::collections::BTreeMap::new(),
         cluster: Some(cluster()),
         listens: Vec::new(),
         version: "0.1.0".to_owned(),

@@ -40,6 +40,7 @@ use crate::limits::{CLUSTER_CREDENTIALS_PERIODS, CLUSTER_RENEWAL_PERIODS};
 use crate::onion::ServiceSettings;
 use crate::onion::revision::RevisionError;
 use crate::plane::front::FrontError;
+use crate::vault::client_keys::ClientEntries;
 use crate::vault::{
     Credentials, CredentialsError, KeyError, KeyFormatError, KeysKind, MasterKey, ServiceKeys,
     Window,
@@ -143,6 +144,7 @@ fn configured(settings: &ServiceSettings, onion: Option<&str>) -> Configured {
     let all = [
         ("intro_points_per_instance", settings.intro_points_per_instance.to_string()),
         ("intro_points_max", settings.intro_points_max.to_string()),
+        ("clients", if settings.clients_directory.is_some() { "private" } else { "public" }.into()),
         ("distinct_descriptors", settings.distinct_descriptors.to_string()),
     ];
     Configured {
@@ -170,7 +172,8 @@ impl LocalKeys for Keys {
                 }
             };
             let (name, onion) = (one.name().to_owned(), one.onion.clone());
-            LocalService { name, onion, keys, is_sealed: self.vault.is_sealed(one), needs_keys }
+            let (is_sealed, clients) = (self.vault.is_sealed(one), one.service.client_entries());
+            LocalService { name, onion, keys, is_sealed, needs_keys, clients }
         };
         self.roster.served().iter().filter(|one| is_shared(one)).map(local).collect()
     }
@@ -200,6 +203,17 @@ impl LocalKeys for Keys {
         is_wanted: &dyn Fn() -> bool,
     ) -> Result<(), NotGiven> {
         self.take(handed, terms, is_wanted).map(drop).map_err(|error| NotGiven(error.to_string()))
+    }
+
+    fn merge_clients(&self, onion: &str, theirs: &ClientEntries) {
+        for form in self.roster.all().iter().filter(|one| one.onion == onion) {
+            if let Err(error) = form.service.merge_clients(theirs) {
+                tracing::error!(
+                    service = form.name(),
+                    "another node has authorized clients: {error}"
+                );
+            }
+        }
     }
 
     fn obey(&self, command: ClosingCommand) -> Result<bool, NotGiven> {

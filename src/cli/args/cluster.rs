@@ -65,9 +65,9 @@ fn approve() -> Command {
     Target::augment_args(Command::new("approve"))
         .about("Hand the keys to the node that asks for them with this code")
         .long_about(
-            "Hand the keys to the node that asks for them with this code\n\nRun this on a node whose \
-             master key is open. Take the code from the asking machine itself: a stolen disk can \
-             ask too.",
+            "Hand the keys to the node that asks for them with this code\n\nRun this on a node \
+             whose master key is open. Take the code from the asking machine itself: a stolen disk \
+             can ask too.",
         )
         .arg(code.help("The code, as `rustbalance status` prints it on the node that asks"))
 }

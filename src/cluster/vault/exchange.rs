@@ -59,6 +59,10 @@ impl ClusterVault {
             commands: record.commands.clone(),
             locked_ms: record.locked_ms,
             hand_overs: state.hand_overs.iter().cloned().collect(),
+            clients: services
+                .iter()
+                .filter_map(|it| Some((it.onion.clone(), it.clients.clone()?)))
+                .collect(),
             request: state.request.as_ref().map(|(request, _)| request.clone()),
             refusal: state.peers.get(&machine).and_then(|peer| peer.refusal),
         }
@@ -164,6 +168,14 @@ impl ClusterVault {
         let services = self.keys.local_services();
         let is_news = self.state().note_report(machine, report, &services, answered_at.is_none());
         self.obey_commands(machine, &report.commands, answered_at).await;
+        for service in services {
+            let theirs = report.clients.get(&service.onion);
+            if let Some(theirs) = theirs.filter(|theirs| service.clients.as_ref() != Some(theirs)) {
+                let (keys, theirs) = (Arc::clone(&self.keys), theirs.clone());
+                let merge = move || keys.merge_clients(&service.onion, &theirs);
+                let _ = tokio::task::spawn_blocking(merge).await;
+            }
+        }
         if is_news {
             self.look_again.notify_one();
         }
@@ -360,7 +372,8 @@ impl VaultState {
             }
         });
         if let Some(refusal) = refused.filter(|_| refused != peer.refusal) {
-            tracing::warn!("node {:?} asks for keys, and gets none: {refusal}", peer.name);
+            let node = &peer.name;
+            tracing::warn!("node {node:?} asks for keys, and gets none: {refusal}");
         }
         peer.refusal = refused;
         if is_approved {

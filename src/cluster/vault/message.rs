@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::command::Name32;
 use crate::vault::KeysKind;
+use crate::vault::client_keys::ClientEntries;
 use crate::vault::grant::{MasterSigned, NodeGrant, Unlocked, approval_code};
 use crate::vault::transfer::TransferPurpose;
 
@@ -46,6 +47,9 @@ pub(in crate::cluster) struct VaultReport {
     pub(super) locked_ms: Option<u64>,
     /// When it has last handed keys over, and to which nodes.
     pub(super) hand_overs: Vec<(u64, String)>,
+    /// The authorized clients of each onion address that has any.
+    #[serde(default)]
+    pub(super) clients: BTreeMap<String, ClientEntries>,
     /// What it asks for.
     pub(super) request: Option<KeysRequest>,
     /// Why it does not serve the request of the node that it tells.

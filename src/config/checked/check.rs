@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use super::admin::{self, check_admin};
 use super::cluster::check_cluster;
+use super::defence::check_defence;
 use super::hydra::{check_hydra, join_thresholds};
 use super::service::{CLUSTERS_KEY, check_service};
 use super::{
@@ -139,6 +140,8 @@ pub(super) fn check(
         let place = (&admin, &*state_dir);
         services.extend(admin::dashboard_service(&raw, place, services, &mut checker));
     }
+    let defence = check_defence(&raw.defence, &mut checker);
+    services.iter_mut().flatten().for_each(|service| service.settings.defence = defence);
     let served = services.as_deref().unwrap_or_default();
     let ctor = super::ctor::check_ctor(&raw.ctor, &state_dir, served, &mut checker);
     let remotes = raw.services.iter().all(|service| !service.remotes.is_empty());

@@ -83,6 +83,7 @@ fn check_remote(raw: &RawRemote, number: usize, checker: &mut Checker<'_>) -> Op
     };
     remote.weight = weight;
     remote.probe = raw.probe().value();
+    remote.client_key = raw.client_key.as_ref().map(|typed| checker.path(typed));
     if let Some(name) = &raw.name {
         let long = name.value.chars().count() > SERVICE_NAME_CHARS_MAX;
         if name.value.is_empty() || long || name.value.chars().any(char::is_control) {

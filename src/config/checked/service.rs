@@ -85,6 +85,7 @@ pub(super) fn check_service(raw: &RawService, checker: &mut Checker<'_>) -> Opti
         theft_check_interval,
         intro_dos,
         streams_per_circuit_max,
+        clients_directory: check_clients(raw, checker),
         remotes: check_remotes(raw, checker),
         remote_interval: check_interval(raw, checker),
         ..ServiceSettings::new(&name)
@@ -99,6 +100,16 @@ pub(super) fn check_service(raw: &RawService, checker: &mut Checker<'_>) -> Opti
         circuit_limits,
         ports,
     })
+}
+
+/// The directory of authorized clients, which a public service has not.
+fn check_clients(raw: &RawService, checker: &mut Checker<'_>) -> Option<PathBuf> {
+    let typed = raw.clients.directory.as_ref()?;
+    if raw.clients.public().value() {
+        let fix = "remove `public`, or `directory`";
+        checker.problems.push(typed.problem("the service is public, and has clients", fix));
+    }
+    Some(checker.path(typed))
 }
 
 /// The file of credentials: only in place of a key.

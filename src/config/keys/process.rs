@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use super::{RawCluster, RawHydra, RawService};
+use super::{RawCluster, RawDefence, RawHydra, RawService};
 use crate::config::checked::{
     ADMIN_SOCKET_DEFAULT, Config, InstanceCount, LOG_LEVEL_DEFAULT, LogFormat, StackCount,
 };
@@ -45,6 +45,7 @@ table! {
         vault: RawVault = absent(), Reload, |_| Shown::Nothing;
         turbo: RawTurbo = absent(), Restart, |_| Shown::Nothing;
         hydra: RawHydra = absent(), Reload, |_| Shown::Nothing;
+        defence: RawDefence = absent(), Reload, |_| Shown::Nothing;
         ctor: RawCtor = absent(), Restart, |_| Shown::Nothing;
         listens as "listen": Vec<RawListen> = absent(), Reload, |_| Shown::Nothing;
         cluster: RawCluster = absent(), Restart, |_| Shown::Nothing;

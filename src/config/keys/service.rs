@@ -151,9 +151,14 @@ table! {
 }
 
 table! {
-    /// Who may reach the service. There is no client authorization: everybody who knows the address
-    /// is served.
+    /// Who may reach the service: without `directory`, everybody who knows the address.
     RawClients "[service.clients]", Open, of Service {
+        /// Makes the service private: only clients with a file `NAME.auth` in this directory, as C
+        /// tor has them, can read its descriptor. With an empty directory no client can.
+        /// `rustbalance client` adds and removes clients.
+        directory: Text = unset("none: the service is public", "\"clients\""), Reload,
+            |service| service.settings.clients_directory.as_deref();
+
         /// `true`: serve everybody although `authorized_clients/*.auth` lies beside the key, with
         /// which C tor serves those clients only. `false`: such a key is refused.
         ///
@@ -181,6 +186,11 @@ table! {
 
         /// `false`: relays are not asked whether its points are still there.
         probe: Switch = switch(true), Reload, |remote| remote.probe;
+
+        /// A file `.auth_private`, protected like a key file, if the instance has authorized
+        /// clients.
+        client_key: Text = unset("none", "\"remote-0.auth_private\""), Reload,
+            |remote| remote.client_key.as_deref();
     }
 }
 

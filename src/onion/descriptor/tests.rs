@@ -134,3 +134,34 @@ fn a_document_that_the_network_does_not_take_is_too_large() {
     let error = error.expect_err("28 kB are more than 10");
     assert!(matches!(error, DescriptorError::TooLarge { points: 16, max: 10_000, .. }), "{error}");
 }
+
+#[test]
+fn lines_come_in_sixteens_and_only_authorized_keys_read_a_private_descriptor() {
+    use crate::onion::period::{ReadKeys, client_keypair};
+    use crate::vault::client_keys::ClientKey;
+
+    let (keys, params, now) = (keys(), NetParameters::default(), SystemTime::now());
+    let secret =
+        |number: usize| std::array::from_fn(|at| (number >> (at % 2 * 8)) as u8 ^ at as u8);
+    let public = |number| ClientKey(*client_keypair(secret(number)).public().as_bytes());
+    let build = |clients: Option<usize>, count: u8| {
+        let clients: Option<Vec<_>> = clients.map(|clients| (0..clients).map(public).collect());
+        let offer = (&OFFER, clients.as_deref());
+        super::build_for(&keys, &points(count), 7, offer, &params, now, &mut rand::rng())
+    };
+    let sizes = [(None, 16, 16, 30_000), (Some(0), 16, 16, 30_000), (Some(16), 16, 32, 30_000)];
+    let large = [(Some(175), 16, 176, 50_000), (Some(limits::CLIENTS_MAX), 3, 352, 50_000)];
+    for (clients, count, lines, bytes_max) in sizes.into_iter().chain(large) {
+        let text = build(clients, count).expect("it fits").text;
+        let (_, layer) = super::public_lines::open(&text, &keys.public, 7).expect("it is ours");
+        assert_eq!(
+            (layer.matches("\nauth-client ").count(), text.len() < bytes_max),
+            (lines, true)
+        );
+        let reads = |reader| ReadKeys { reader, ..keys.read_keys() }.decrypt(&text).is_ok();
+        assert!(reads(keys.read_keys().reader), "the service reads its own");
+        assert_eq!(reads(Some(secret(3))), clients != Some(0));
+        assert_eq!([reads(None), reads(Some(secret(999)))], [clients.is_none(); 2]);
+    }
+    assert!(matches!(build(Some(limits::CLIENTS_MAX), 16), Err(DescriptorError::TooLarge { .. })));
+}

@@ -68,3 +68,13 @@ fn the_counter_is_the_documents_and_not_what_stands_before_it() {
     assert_eq!(outer_revision("hs-descriptor 3\nrevision-counter many\n"), None);
     assert_eq!(outer_revision("revision-counter 9\n"), None);
 }
+
+#[test]
+fn only_a_signed_descriptor_may_exceed_the_bound_on_bytes() {
+    let keys = keys();
+    let (text, padding) = (document(&keys, 7), "@x\n".repeat(100));
+    let is_padded = |text: &str| super::is_padded(text.as_bytes(), &keys.read_keys().blinded, 200);
+    assert!(!is_padded(&text) && !is_padded("404 not here\n"));
+    assert!(is_padded(&padding) && is_padded(&(padding.clone() + &text)));
+    assert!(is_padded(&(text + &padding)));
+}

@@ -64,7 +64,10 @@ impl<C> LingeringPoints<C> {
 
     /// Let no point that lingers now answer for longer than until `end`.
     pub(super) fn end_by(&self, end: Instant) {
-        self.lock().iter_mut().for_each(|point| point.until = point.until.min(end));
+        for point in self.lock().iter_mut() {
+            point.until = point.until.min(end);
+            point.keys.end_by(end);
+        }
     }
 
     /// Whether there is a point that no client can use any more.

@@ -214,7 +214,7 @@ impl Network {
                 }
                 Deed::Ask(question, to_answer, slot) => {
                     let Question { hsdir, keys, .. } = *question;
-                    let held = hsdir::held(&network.pool, hsdir, keys).await;
+                    let held = hsdir::held(&network.service, &network.pool, hsdir, keys).await;
                     drop(slot);
                     let _ = network.answers.push(to_answer(held));
                 }
@@ -228,7 +228,7 @@ impl Network {
         let _question = self.questions.acquire().await;
         match inquiry {
             Inquiry::Hsdir { look, hsdir, keys } => {
-                let held = hsdir::held(&self.pool, hsdir, keys).await;
+                let held = hsdir::held(&self.service, &self.pool, hsdir, keys).await;
                 Testimony::Hsdir { look, key: keys.blinded, held }
             }
             Inquiry::Points { look, points } => {
@@ -268,7 +268,7 @@ impl Network {
         let held = async {
             // The semaphore is never closed.
             let _question = self.questions.acquire().await;
-            hsdir::held(&self.pool, hsdir, keys).await
+            hsdir::held(&self.service, &self.pool, hsdir, keys).await
         };
         let signed = |held| match held {
             Held::Descriptor(held) => Some((keys.blinded, held)),

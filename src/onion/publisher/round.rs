@@ -29,6 +29,7 @@ use super::outside::Now;
 use super::verification::Question;
 use crate::limits;
 use crate::vault::NoCredentials;
+use crate::vault::client_keys::ClientKey;
 
 /// Why a round could not be built; then nothing was published.
 #[derive(Debug, thiserror::Error)]
@@ -249,11 +250,12 @@ pub(super) fn next_revision(
 }
 
 impl Round {
-    /// Build the descriptor of a period with these points, this offer and this counter.
+    /// Build the descriptor of a period with these points, this offer to these clients and this
+    /// counter.
     pub(super) fn build(
         period: &Period,
         spread: Spread<IntroPointDesc>,
-        offer: &Offer,
+        offer: (&Offer, Option<&[ClientKey]>),
         revision: u64,
         netdir: &Arc<NetDir>,
         now: Now,
@@ -262,7 +264,7 @@ impl Round {
         let Now { instant, wall } = now;
         let params = netdir.params();
         let document = |set: &Vec<_>| {
-            descriptor::build(&period.keys, set, revision, offer, params, wall, chance)
+            descriptor::build_for(&period.keys, set, revision, offer, params, wall, chance)
         };
         let variants = spread.sets.iter().map(document).collect::<Result<_, _>>()?;
         let target = |(index, hsdir): (usize, OwnedCircTarget)| UploadTarget {

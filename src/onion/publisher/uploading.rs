@@ -40,6 +40,7 @@ impl Publisher {
                 if self.fence.is_some() {
                     round.set_announcing(Announcing::Waiting(now.instant));
                 }
+                self.warn_of_size(&round);
                 self.service.note_named(round.points());
                 self.published.record(round.digests(), now.seconds());
                 self.verifier.note_published(now.instant, chance);
@@ -58,6 +59,19 @@ impl Publisher {
         }
     }
 
+    /// Warn where the lines of authorized clients make a descriptor large.
+    fn warn_of_size(&self, round: &Round) {
+        let (bytes, settings) = (round.status().size_bytes, &self.service.settings);
+        if bytes > crate::limits::DESCRIPTOR_BYTES_GOOD_MAX && settings.clients_directory.is_some()
+        {
+            tracing::warn!(
+                service = settings.name,
+                "the descriptor has {bytes} bytes, and clients with the vanguards add-on refuse \
+                 more than 30,000; lower intro_points_max, or remove clients"
+            );
+        }
+    }
+
     /// Deal the points and build the documents; with fewer points each, if one is too large.
     fn build_round(
         &mut self,
@@ -69,6 +83,9 @@ impl Publisher {
         let hands = self.service.hands();
         let params = netdir.params();
         let offer = self.service.offer(params);
+        // After the points: those that have come up since a removal go with the list after it.
+        let clients = self.service.authorized_clients();
+        let clients = clients.map(|all| all.into_iter().map(|(_, key)| key).collect::<Vec<_>>());
         let settings = &self.service.settings;
         let number = |value: i32| usize::try_from(value).unwrap_or(1).max(1);
         let mut board = Board {
@@ -89,7 +106,15 @@ impl Publisher {
         let revision = next_revision(period, &mut self.revisions, netdir, now, is_urgent)?;
         loop {
             let dealt = spread(&hands, board, descriptor::at_same_relay);
-            match Round::build(period, dealt, &offer, revision, netdir, now, chance) {
+            match Round::build(
+                period,
+                dealt,
+                (&offer, clients.as_deref()),
+                revision,
+                netdir,
+                now,
+                chance,
+            ) {
                 Err(RoundError::Descriptor(DescriptorError::TooLarge {
                     points, bytes, ..
                 })) if points > 1 => {

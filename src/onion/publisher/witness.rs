@@ -34,6 +34,7 @@ use crate::onion::period::ReadKeys;
 use crate::onion::right::Reason;
 
 /// Which relays are asked, and what, for the look with this number.
+#[expect(clippy::large_enum_variant, reason = "a few are made in a minute")]
 pub(super) enum Inquiry {
     /// An HSDir: what clients get from it.
     Hsdir {

@@ -102,6 +102,17 @@ pub(super) static FAMILIES: &[Family] = &[
         },
     ),
     counter(
+        "defence_findings",
+        Things,
+        &["check"],
+        "What the checks against guard discovery have found, by check.",
+        |status, out| {
+            for (check, count) in &status.defence_total {
+                out.add(&[check], *count);
+            }
+        },
+    ),
+    counter(
         "native_begins_refused",
         Things,
         &[],

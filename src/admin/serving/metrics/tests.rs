@@ -69,6 +69,7 @@ fn number(value: &mut Value, next: &mut u64) {
 fn full() -> Value {
     let mut document = serde_json::to_value(sample()).expect("JSON");
     document["network"]["circuits_closed_total"] = json!({ "digest": 1 });
+    document["defence_total"] = json!({ "no_link": 1 });
     let durations = json!({ "bounds_ms": [10, 500], "counts": [1, 1, 1], "sum_ms": 1 });
     let core = |core| {
         json!({ "core": core, "io": "uring", "tasks": 1, "cpu_ms": 1, "waiting_ms": 1,

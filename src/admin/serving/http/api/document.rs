@@ -41,6 +41,7 @@ use super::super::refusal::Refusal;
         super::order_backend,
         super::judge_circuit,
         super::close_circuit,
+        super::keys::order_clients,
         super::keys::order_vault,
         super::keys::order_cluster,
         super::keys::order_cluster_vault,
@@ -122,6 +123,7 @@ pub(in super::super) fn routes() -> (Router<Arc<Site>>, OpenApi) {
         .route("/api/v1/backends/order", post(super::order_backend))
         .route("/api/v1/circuits/verdict", post(super::judge_circuit))
         .route("/api/v1/circuits/close", post(super::close_circuit))
+        .route("/api/v1/clients/order", post(super::keys::order_clients))
         .route("/api/v1/vault/order", post(super::keys::order_vault))
         .route("/api/v1/cluster/order", post(super::keys::order_cluster))
         .route("/api/v1/cluster/vault", post(super::keys::order_cluster_vault));

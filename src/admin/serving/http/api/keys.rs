@@ -9,7 +9,8 @@ use super::{Asked, JsonBody, JsonResult};
 use crate::admin::http::local::LocalRequest;
 use crate::admin::http::refusal::Refusal;
 use crate::admin::{
-    ClusterAnswer, ClusterOrder, ClusterVaultAnswer, ClusterVaultOrder, VaultAnswer, VaultOrder,
+    ClientsAnswer, ClientsOrder, ClusterAnswer, ClusterOrder, ClusterVaultAnswer,
+    ClusterVaultOrder, VaultAnswer, VaultOrder,
 };
 
 /// Where sealed keys are opened, which takes seconds for each.
@@ -70,5 +71,22 @@ pub(super) async fn order_cluster_vault(
     JsonBody(order): JsonBody<ClusterVaultOrder>,
 ) -> JsonResult<ClusterVaultAnswer> {
     let done = site.source.order_cluster_vault(order).await;
+    done.map(Json).map_err(|refused| Refusal::new(StatusCode::CONFLICT, refused.to_string()))
+}
+
+/// List, add or remove the authorized clients of a service.
+///
+/// On the admin socket alone.
+#[utoipa::path(post, path = "/api/v1/clients/order", tag = "keys", request_body = ClientsOrder,
+    responses((status = 200, description = "The clients afterwards", body = ClientsAnswer),
+        (status = 409, description = "Nothing has changed", body = Refusal,
+            content_type = "application/problem+json"),
+        Refusals))]
+pub(super) async fn order_clients(
+    _: LocalRequest,
+    State(site): Asked,
+    JsonBody(order): JsonBody<ClientsOrder>,
+) -> JsonResult<ClientsAnswer> {
+    let done = site.source.order_clients(order).await;
     done.map(Json).map_err(|refused| Refusal::new(StatusCode::CONFLICT, refused.to_string()))
 }

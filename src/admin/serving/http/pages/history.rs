@@ -30,6 +30,12 @@ pub(super) enum SeriesKind {
     Replays,
     /// Client circuits that were closed to make room.
     Closed,
+    /// Clients that named an overused rendezvous point.
+    Overused,
+    /// Circuits with a dropped cell, and padded answers of HSDirs.
+    Signals,
+    /// Times without a link, or with only failing circuits.
+    Outages,
     /// Streams that were refused because their circuit is banned, or broke a limit.
     Refused,
 }
@@ -182,8 +188,12 @@ impl History {
     /// Note the status at this time. The charts are right if this happens several times a minute.
     pub fn note(&mut self, at: SystemTime, status: &ProcessStatus) {
         let (begun, passed) = self.turn_to(at);
-        let own =
-            SeriesCounts::default().with(SeriesKind::Closed, status.memory.circuits_closed_total);
+        let found = |check: &str| status.defence_total.get(check).copied().unwrap_or(0);
+        let own = SeriesCounts::default()
+            .with(SeriesKind::Closed, status.memory.circuits_closed_total)
+            .with(SeriesKind::Overused, found("rendezvous_point"))
+            .with(SeriesKind::Signals, found("dropped_cell") + found("hsdir_bytes"))
+            .with(SeriesKind::Outages, found("no_link") + found("circuits_failing"));
         let mut gained = own.since(&self.counted.replace(own).unwrap_or(own));
         let mut before = std::mem::take(&mut self.services);
         for service in &status.services {

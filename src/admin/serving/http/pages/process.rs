@@ -92,6 +92,9 @@ pub(super) fn signs(view: &PageView<'_>) -> Markup {
         in_hour("Replays", SeriesKind::Replays, STRAY_MIN.max(introductions / 20)),
         in_hour("Circuits closed for memory", SeriesKind::Closed, 0),
         in_hour("Streams refused by limits", SeriesKind::Refused, STRAY_MIN),
+        in_hour("Uses of an overused rendezvous point", SeriesKind::Overused, 0),
+        in_hour("Dropped cells and padded answers", SeriesKind::Signals, STRAY_MIN),
+        in_hour("Outages of links or circuits", SeriesKind::Outages, 0),
         Sign { title: "Circuits banned now", number: count(banned), high: false },
     ];
     html! {

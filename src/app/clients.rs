@@ -1,0 +1,88 @@
+//! Client authorization for the whole process: what a start checks, and the operator's orders.
+
+use super::roster::Roster;
+#[cfg(feature = "admin")]
+use crate::admin::{AuthorizedClient, ClientsAnswer, ClientsOrder, ClientsRefused};
+use crate::config::{Config, Service};
+use crate::onion::service::clients::ClientBook;
+use crate::vault::client_keys::{read_directory, read_private};
+
+/// A sentence for each file of a service's client authorization that cannot be used.
+pub(super) fn problems(config: &Config, service: &Service) -> Vec<String> {
+    let (settings, mut problems) = (&service.settings, Vec::new());
+    if let Some(directory) = &settings.clients_directory {
+        problems.extend(read_directory(directory).err().map(|error| error.to_string()));
+        let book = ClientBook::load(&ClientBook::path(&config.state_dir, &settings.name));
+        problems.extend(book.err().map(|error| format!("{error}; put a copy back, or remove it")));
+    }
+    let keys = settings.remotes.iter().filter_map(|remote| remote.client_key.as_ref());
+    problems.extend(keys.filter_map(|path| read_private(path).err()).map(|it| it.to_string()));
+    problems
+}
+
+/// Read the clients of all services again. Blocks.
+pub(super) fn read_all(roster: &Roster) {
+    for one in roster.all() {
+        if let Err(error) = one.service.read_clients(&roster.common().state_dir) {
+            tracing::error!(service = one.name(), "{error}");
+        }
+    }
+}
+
+/// Carry out an order. Blocks.
+#[cfg(feature = "admin")]
+pub(super) fn order(
+    roster: &Roster,
+    order: &ClientsOrder,
+) -> Result<ClientsAnswer, ClientsRefused> {
+    use crate::onion::service::clients::ClientsError;
+    use crate::onion::status::Engine;
+
+    let refused = |error: &dyn std::fmt::Display| ClientsRefused(error.to_string());
+    let (ClientsOrder::List { service }
+    | ClientsOrder::Add { service, .. }
+    | ClientsOrder::Remove { service, .. }) = order;
+    let mut meant = roster.served();
+    meant.retain(|one| match service {
+        Some(name) => one.name() == name,
+        None => one.service.settings.clients_directory.is_some(),
+    });
+    let one = match (&meant[..], service) {
+        ([one], _) => one,
+        ([], Some(_)) => return Err(refused(&"there is no service of this name")),
+        ([], None) => return Err(refused(&ClientsError::Off)),
+        _ => return Err(refused(&"several services have clients; name one with --service")),
+    };
+    let changed = match order {
+        ClientsOrder::List { .. } => Ok(()),
+        ClientsOrder::Add { name, key, .. } => {
+            let is_simple =
+                |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "_-".contains(c);
+            if !(1..=64).contains(&name.len()) || !name.chars().all(is_simple) {
+                return Err(refused(&"a client's name has 1 to 64 of a-z, 0-9, - and _"));
+            }
+            one.service.add_client(name, key.parse().map_err(|error| refused(&error))?)
+        }
+        ClientsOrder::Remove { name, disconnect, .. } => {
+            one.service.remove_client(name, *disconnect)
+        }
+    };
+    let mut warnings = Vec::new();
+    match changed {
+        Err(error @ ClientsError::Book(..)) => {
+            warnings.push(format!("{error}; a restart may undo this"))
+        }
+        changed => changed.map_err(|error| refused(&error))?,
+    }
+    // Other forms of the service, which serve for a while still.
+    read_all(roster);
+    let has_others = one.service.guests().iter().any(|it| it.config.engine != Engine::Node);
+    if has_others && matches!(order, ClientsOrder::Remove { .. }) {
+        let text = "the client can use the introduction points of C tor instances until these \
+                    replace them; restart those instances";
+        warnings.push(text.to_owned());
+    }
+    let clients = one.service.authorized_clients().ok_or_else(|| refused(&ClientsError::Off))?;
+    let clients = clients.into_iter().map(|(name, key)| AuthorizedClient { name, key: key.into() });
+    Ok(ClientsAnswer { onion: one.onion.clone(), clients: clients.collect(), warnings })
+}
