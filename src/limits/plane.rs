@@ -12,11 +12,17 @@ pub const SPLICE_AFTER_FULL_BUFFERS: u8 = 2;
 /// What such a pipe holds.
 pub const SPLICE_PIPE_BYTES: usize = 256 * 1024;
 
-/// Pipes of one core that have bytes in them: half of what a user may have without privileges
-/// (`fs.pipe-user-pages-soft`: 64 MiB).
+/// The kernel's default size. A new pipe that holds less is closed: a copy takes fewer calls.
+pub(crate) const SPLICE_PIPE_BYTES_MIN: usize = 64 * 1024;
+
+/// After such a pipe, no new one is asked for in this time.
+pub(crate) const SPLICE_PIPE_RETRY_MS: u64 = 1000;
+
+/// Open pipes of the process: half of what a user may have without privileges
+/// (`fs.pipe-user-pages-soft`: 64 MiB), since an upgrade has two processes. Further streams copy.
 pub const SPLICE_PIPES_MAX: usize = 128;
 
-/// Pipes that a core keeps for streams to come.
+/// Empty pipes that the process keeps for streams to come, besides one on each core.
 pub const SPLICE_PIPES_SPARE_MAX: usize = 16;
 
 /// Reads and writes that one stream makes before other tasks of its core have their turn.
@@ -97,6 +103,8 @@ pub const HELLO_HEAD_BYTES_MAX: usize = 8 * 1024;
 pub const HELLO_SECONDS_MAX: u64 = 60;
 
 const _: () = assert!(RELAY_BUFFER_BYTES >= 498);
+const _: () = assert!(RELAY_BUFFER_BYTES <= SPLICE_PIPE_BYTES_MIN);
+const _: () = assert!(SPLICE_PIPE_BYTES_MIN <= SPLICE_PIPE_BYTES);
 const _: () = assert!(BACKEND_CONNECT_SECONDS_MAX <= BACKEND_ATTEMPTS_SECONDS_MAX);
 const _: () = assert!(INSTANCES_MAX as usize + GUESTS_MAX <= LISTEN_INSTANCE_FIRST as usize);
 

@@ -243,6 +243,11 @@ impl Pipe {
         };
         Ok(Pipe { read, write, bytes: usize::try_from(size).unwrap_or_default() })
     }
+
+    /// How many bytes fit: one or two pages once the user is beyond `fs.pipe-user-pages-soft`.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
 }
 
 #[cfg(test)]
