@@ -33,6 +33,7 @@ mod passphrase;
 mod process;
 pub mod run;
 mod signals;
+mod speed;
 pub mod status;
 mod systemd;
 #[cfg(feature = "top")]
@@ -67,6 +68,9 @@ pub fn main() -> ExitCode {
     }
     if let Some(command) = args::client_command(&matches) {
         return client::run(command);
+    }
+    if let Some(matches) = matches.subcommand_matches("speed") {
+        return speed::run(matches.get_flag("json"));
     }
     let cli = match args::command(&matches) {
         Ok(cli) => cli,

@@ -43,7 +43,7 @@ const FOLLOW_LOOK: Duration = Duration::from_secs(1);
 pub struct DaemonOptions {
     /// How many.
     pub instances: u16,
-    /// The CPUs on which they run, from the first one's on, and in turn.
+    /// The CPUs on which they run, from the first one's on, and in turn; empty: on any.
     pub cpus: Vec<usize>,
     /// tor.
     pub binary: PathBuf,
@@ -59,7 +59,7 @@ impl DaemonOptions {
     pub fn of(config: &Config, plan: &Plan) -> Result<DaemonOptions, Vec<String>> {
         let (binary, extra) = files(config)?;
         let most = usize::from(limits::CTOR_INSTANCES_MAX);
-        let cpus = pinning::cpus_beside(plan, &pinning::available_cores(), most);
+        let cpus = pinning::cpus_beside(plan, pinning::available_topology().order(), most);
         Ok(DaemonOptions { instances: config.ctor.instances, cpus, binary, extra })
     }
 }

@@ -30,8 +30,8 @@ use crate::tor::{ArtiSettings, OnionClient, StackError, TorStack};
 pub(super) struct DataCore {
     /// Its number.
     pub(super) number: u16,
-    /// The CPU it is pinned to.
-    pub(super) cpu: usize,
+    /// The CPU it is pinned to, if any.
+    pub(super) cpu: Option<usize>,
     /// The data cores.
     pub(super) cores: Arc<Cores>,
     /// The Tor stacks.
@@ -130,7 +130,7 @@ impl DataCore {
         std::thread::Builder::new().name(format!("data-{}", self.number)).spawn(move || {
             // It has reported its panics itself.
             let _ = before.map(JoinHandle::join);
-            if let Err(error) = pinning::pin_current_thread(self.cpu) {
+            if let Some(Err(error)) = self.cpu.map(pinning::pin_current_thread) {
                 tracing::warn!(core = self.number, "{error}; the core runs unpinned");
                 pinning::unpin_current_thread();
             }

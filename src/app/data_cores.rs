@@ -10,7 +10,7 @@ use std::thread::JoinHandle;
 use super::data_core::DataCore;
 use super::places::Places;
 use crate::onion::InstancesError;
-use crate::runtime::pinning::Plan;
+use crate::runtime::pinning::{self, Plan};
 
 /// See the module.
 pub(super) struct DataCores {
@@ -18,6 +18,8 @@ pub(super) struct DataCores {
     model: DataCore,
     /// Which CPU each runs on.
     plan: Plan,
+    /// CPUs that they may run on.
+    cpus: usize,
     /// Which of them have a thread.
     places: Arc<Places>,
     /// The threads, also those that have ended since.
@@ -39,12 +41,14 @@ impl DataCores {
     /// None runs yet.
     pub(super) fn new(model: DataCore, plan: Plan) -> DataCores {
         let places = Arc::clone(&model.places);
-        DataCores { model, plan, places, threads: Mutex::default() }
+        let cpus =
+            if plan.is_pinned() { plan.cpus.len() } else { pinning::available_cores().len() };
+        DataCores { model, plan, cpus, places, threads: Mutex::default() }
     }
 
     /// CPUs that they may run on.
     pub(super) fn cpus(&self) -> usize {
-        self.plan.cpus.len()
+        self.cpus
     }
 
     /// Start the threads of the start.
@@ -88,7 +92,8 @@ impl DataCores {
     /// Start the thread of a core; it begins when an earlier one of that core has ended.
     fn start_one(&self, core: u16) -> io::Result<()> {
         let mut threads = self.threads();
-        let one = DataCore { number: core, cpu: self.plan.cpu_of(core), ..self.model.clone() };
+        let cpu = self.plan.is_pinned().then(|| self.plan.cpu_of(core));
+        let one = DataCore { number: core, cpu, ..self.model.clone() };
         let thread = one.spawn(threads.remove(&core))?;
         threads.insert(core, thread);
         Ok(())

@@ -14,7 +14,7 @@ use super::options::{FromCluster, Options, ServiceOptions, TurboOptions};
 pub use super::preflight::existing_keys;
 use super::preflight::{self, Lasts, Neighbour, Ready, StartProblem};
 use super::running::Running;
-use super::sizing::{plan, turbo_options};
+use super::sizing::{plan, turbo_options, with_auto_counted};
 use super::start::start_after;
 use super::turbo::choice;
 use super::vault::{ClosedKeys, sources};
@@ -158,7 +158,8 @@ impl Launch {
         let in_process = config.turbo.instance_count(cpus) > 0;
         let (plan, turbo) = (plan(&config), turbo_options(&config));
         let unused = unused_sockets(&sockets, &config);
-        for warning in config.machine_warnings(cpus).iter().chain(&plan.warnings).chain(&unused) {
+        let of_machine = with_auto_counted(&config).machine_warnings(cpus);
+        for warning in of_machine.iter().chain(&plan.warnings).chain(&unused) {
             tell(Notice::Warning(warning.clone()));
         }
         let daemons = daemons(&config, &plan, turbo).map_err(LaunchError::Config)?;

@@ -1,12 +1,15 @@
 //! How many instances a start has, and on which CPUs: from `[turbo]`, the machine, and the choice
 //! that `rustbalance turbo` keeps in the state directory.
 
+use std::path::Path;
+
 use super::turbo::TurboOptions;
 use super::turbo::choice::{self, ConfiguredCount, TurboSetting};
 use crate::config::{Config, InstanceCount, Turbo};
 use crate::limits;
 use crate::onion::status::Engine;
 use crate::runtime::pinning::{self, Plan};
+use crate::runtime::topology::Topology;
 
 /// Which CPU runs what, with as many instances as the operator has chosen, or as the configuration
 /// says.
@@ -16,8 +19,26 @@ pub fn plan(config: &Config) -> Plan {
 
 /// See [`plan`]; for a process that may use these CPUs, without a bound on their time.
 pub fn plan_on(config: &Config, cpus: &[usize]) -> Plan {
+    plan_in(config, &Topology::read(Path::new("/"), cpus), None)
+}
+
+/// See [`plan`]; for a process with these CPUs and this quota of their time.
+pub(crate) fn plan_in(config: &Config, topology: &Topology, quota: Option<f64>) -> Plan {
     let turbo = turbo_now(config);
-    pinning::plan_on(cpus, cores_wanted(&turbo, cpus.len()), turbo.cores.as_deref())
+    let cores = cores_wanted(&turbo, topology.order().len());
+    let plan = pinning::plan_in(topology, quota, cores, turbo.cores.as_deref());
+    if turbo.pin { plan } else { plan.unpinned() }
+}
+
+/// The configuration with the number that `instances = "auto"` means on this machine, for warnings
+/// that depend on that number.
+pub(crate) fn with_auto_counted(config: &Config) -> Config {
+    let mut counted = config.clone();
+    if config.turbo.instances == InstanceCount::Auto {
+        let instances = u16::try_from(plan_for(&config.turbo).data.len());
+        counted.turbo.instances = InstanceCount::Fixed(instances.unwrap_or(limits::INSTANCES_MAX));
+    }
+    counted
 }
 
 /// `[turbo]`, with as many instances as the operator has chosen.
@@ -42,7 +63,8 @@ pub fn chosen_instances(config: &Config) -> Option<u16> {
 /// See [`plan`]; with what `turbo` says.
 fn plan_for(turbo: &Turbo) -> Plan {
     let cores = cores_wanted(turbo, pinning::available_cores().len());
-    pinning::plan(cores, turbo.cores.as_deref())
+    let plan = pinning::plan(cores, turbo.cores.as_deref());
+    if turbo.pin { plan } else { plan.unpinned() }
 }
 
 /// How many data cores `turbo` asks for where there are so many CPUs; `None` leaves it to the plan.

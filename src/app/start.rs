@@ -99,7 +99,7 @@ fn parts(
     let stacks = Arc::new(Stacks::new(GuardPlan::new(stacks, sources), &options.arti));
     let model = DataCore {
         number: 0,
-        cpu: 0,
+        cpu: None,
         cores: Arc::clone(&cores),
         stacks: Arc::clone(&stacks),
         roster: Arc::clone(&roster),

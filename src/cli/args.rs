@@ -20,6 +20,7 @@ mod key;
 mod log;
 mod man;
 mod run;
+mod speed;
 mod status;
 mod target;
 #[cfg(feature = "top")]
@@ -91,7 +92,8 @@ pub const EXIT_CONFIG: u8 = 78;
         Exit codes: 0 done, 1 failed, 64 wrong command line, 78 wrong configuration.",
     arg_required_else_help = true,
     disable_help_subcommand = true,
-    subcommand(client::command())
+    subcommand(client::command()),
+    subcommand(speed::command())
 )]
 pub struct Cli {
     /// What to do.

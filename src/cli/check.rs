@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use super::args::{CheckArgs, EXIT_CONFIG, EXIT_FAILED, configuration};
 use crate::app::launch::existing_keys;
 use crate::app::preflight::{self, Lasts, StartProblem};
-use crate::app::sizing::chosen_instances;
+use crate::app::sizing::{chosen_instances, with_auto_counted};
 use crate::app::state_files::FileProblems;
 use crate::config::{Config, Overrides, explain};
 use crate::vault::unlock::Unlocker;
@@ -63,8 +63,8 @@ fn check(
             Lasts::Running => {}
         }
     }
-    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
-    for warning in warnings.iter().chain(&config.machine_warnings(cpus)) {
+    let cpus = crate::runtime::pinning::available_cores().len();
+    for warning in warnings.iter().chain(&with_auto_counted(&config).machine_warnings(cpus)) {
         writeln!(err, "{file}: warning: {warning}")?;
     }
     for problem in &problems {

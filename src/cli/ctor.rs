@@ -50,7 +50,7 @@ fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<Str
     }
     let cpus = match &config.turbo.cores {
         Some(cores) => cores.clone(),
-        None => pinning::available_cores(),
+        None => pinning::available_topology().order().to_vec(),
     };
     let request = GenerateRequest {
         directory: args.directory.clone(),

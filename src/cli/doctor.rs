@@ -94,7 +94,7 @@ fn configured(loaded: Option<Result<Config, ConfigError>>) -> Vec<Finding> {
     findings.extend(log.map(|text| finding(Grade::Fail, "log", text)));
     findings.push(machine::rings(crate::app::sizing::plan(&config).data.len()));
     let cpus = std::thread::available_parallelism().map_or(1, usize::from);
-    findings.push(guards(&config, cpus));
+    findings.push(guards(&crate::app::sizing::with_auto_counted(&config), cpus));
     let over_tcp = |one: &ListenConfig| matches!(one.address, BackendAddress::Tcp(_));
     findings.extend(config.listens.iter().any(over_tcp).then(machine::listeners));
     findings

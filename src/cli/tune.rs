@@ -11,6 +11,7 @@
 
 mod attribute;
 mod change;
+mod drop_ins;
 #[cfg(feature = "fault-injection")]
 mod fault;
 mod machine;
@@ -21,6 +22,7 @@ mod show;
 mod sysctl_d;
 #[cfg(test)]
 mod tests;
+mod unit_cpus;
 mod value;
 
 use std::io::Write as _;
@@ -51,6 +53,9 @@ pub fn run(args: &TuneArgs) -> ExitCode {
             return ExitCode::from(EXIT_CONFIG);
         }
     };
+    for warning in machine.warnings.iter().filter(|_| command != TuneCommand::Rollback) {
+        eprintln!("rustbalance: warning: {warning}");
+    }
     let lines = match lines(args, command, &profile, &machine) {
         Ok(lines) => lines,
         Err(error) => {

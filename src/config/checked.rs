@@ -131,8 +131,10 @@ pub struct Turbo {
     /// Local addresses that links to guards go out from: those of stack `n` from number `n` modulo
     /// their count. Empty: whichever the kernel chooses.
     pub source_addresses: Vec<Ipv4Addr>,
-    /// The CPUs that data cores are pinned to, in order; `None`: all that the process may use.
+    /// The CPUs that data cores are pinned to, in order; `None`: chosen by the machine's topology.
     pub cores: Option<Vec<usize>>,
+    /// `false`: no thread and no daemon is pinned.
+    pub pin: bool,
     /// How long a data core that has nothing to do looks around before it sleeps.
     pub spin: Duration,
     /// What carries clients' circuits.
@@ -160,7 +162,7 @@ impl std::fmt::Display for CircuitEngine {
 }
 
 impl Turbo {
-    /// The number of instances where the process may use `cpus` CPUs.
+    /// The number of instances where the process may use `cpus` CPUs; for `"auto"` the most.
     pub fn instance_count(&self, cpus: usize) -> u16 {
         if !self.enabled {
             return 1;
@@ -193,7 +195,7 @@ impl Turbo {
 /// How many in-process instances there are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InstanceCount {
-    /// One for each core.
+    /// One for each physical core, with room for the control core and the backends.
     Auto,
     /// So many; none only beside instances that are not in this process.
     Fixed(u16),

@@ -1,4 +1,4 @@
-//! Bounds of `rustbalance tune`: what it reads.
+//! Bounds of `rustbalance tune`: what it reads, and how it places interrupts.
 
 /// Bytes of one file of a profile.
 pub const PROFILE_BYTES_MAX: u64 = 1 << 20;
@@ -11,3 +11,12 @@ pub const ORIGINALS_BYTES_MAX: u64 = 16 << 20;
 
 /// Bytes of one file of the kernel's, or below sysctl.d.
 pub const SETTING_BYTES_MAX: u64 = 1 << 20;
+
+/// CPUs that serve a network card, at least. With fewer free ones on the card's node, the service's
+/// own CPUs there serve the card too.
+#[cfg(feature = "cli")]
+pub(crate) const INTERRUPT_CPUS_MIN: usize = 2;
+
+/// The same holds when the service has more CPUs than this for each free one. An estimate.
+#[cfg(feature = "cli")]
+pub(crate) const CPUS_PER_INTERRUPT_CPU_MAX: usize = 4;

@@ -2,6 +2,7 @@
 
 mod bad_input;
 mod commands;
+mod cpus;
 mod directory;
 mod process;
 mod released;

@@ -13,8 +13,10 @@ use zeroize::Zeroizing;
 
 pub use self::hs_ntor::{Introduced, IntroductionKeys};
 use self::ntor::Ntor;
+pub(crate) use self::ntor::answer_ntor;
 use self::ntor_v3::NtorV3;
 use self::x25519::Secret;
+pub(crate) use self::x25519::public_key;
 use crate::cell::BODY_BYTES;
 use crate::crypto::{Backend, RelayLayer};
 

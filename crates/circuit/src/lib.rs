@@ -26,6 +26,7 @@ pub mod limits;
 pub mod link;
 pub mod message;
 mod parameters;
+pub mod speed;
 mod stream;
 
 pub use self::engine::{BuildError, Engine, Hop, Rendezvous};

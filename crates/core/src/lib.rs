@@ -14,3 +14,5 @@ pub mod base;
 pub mod limits;
 pub mod runtime;
 pub mod tor;
+
+pub use rustbalance_circuit::speed;

@@ -39,6 +39,7 @@ pub mod spare;
 pub mod testing;
 pub mod time;
 mod timers;
+pub mod topology;
 
 pub use self::attempts::{Attempts, Failures};
 pub use self::core::{

@@ -55,7 +55,7 @@ pub struct RunArgs {
     #[arg(long)]
     pub hello: bool,
 
-    /// Tor instances in this process [default: one for each core]
+    /// Tor instances in this process [default: one for each core, less some for backends]
     #[arg(long, value_name = "N", value_parser = instance_count())]
     pub instances: Option<u16>,
 

@@ -1,6 +1,7 @@
 //! Attributes: the files and parameters that a setting is written to. One setting may have many, as
 //! an interrupt each.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
@@ -85,10 +86,21 @@ pub(super) fn of(setting: &Setting, machine: &Machine) -> Vec<Wanted> {
         SettingKind::Listeners => {
             (!machine.listeners.is_empty()).then(|| Value::Set(machine.listeners.clone()))
         }
-        SettingKind::Irqbalance => (machine.has_others() && machine.runs(IRQBALANCE_NAME))
-            .then(|| Value::Set(machine.ours.clone())),
+        SettingKind::Irqbalance => {
+            let serving: BTreeSet<u16> =
+                machine.cards().into_iter().flat_map(|card| card.cpus).collect();
+            let banned = &machine.ours - &serving;
+            let is_wanted = machine.has_others() && !banned.is_empty();
+            (is_wanted && machine.runs(IRQBALANCE_NAME)).then_some(Value::Set(banned))
+        }
         SettingKind::Boot => machine.has_others().then(|| Value::Set(machine.ours.clone())),
-        SettingKind::Channels => Some(Value::Numbers(vec![machine.others().len() as u64])),
+        SettingKind::Channels => {
+            let queues = |card: Card| Value::Numbers(vec![card.cpus.len() as u64]);
+            let all = every(setting, machine).into_iter().zip(machine.cards());
+            return all
+                .map(|(attribute, card)| Wanted { attribute, value: queues(card) })
+                .collect();
+        }
         SettingKind::Sysctl | SettingKind::File | SettingKind::Limit | SettingKind::Ring => {
             setting.value.clone()
         }
@@ -104,15 +116,14 @@ fn of_cards(kind: SettingKind, machine: &Machine) -> Vec<Wanted> {
     if kind == SettingKind::Interrupts && machine.runs(IRQBALANCE_NAME) {
         return Vec::new();
     }
-    let (others, nodes) = (machine.others(), machine.nodes_of_ours());
+    let nodes = machine.nodes_of_ours();
     // Of `count` files of a card, that with the number `turn`.
-    let value = |turn: usize, count: usize| match kind {
-        SettingKind::Interrupts => {
-            let cpu = others.iter().nth(turn.checked_rem(others.len())?)?;
-            Some([*cpu].into())
-        }
+    let value = |card: &Card, turn: usize, count: usize| match kind {
+        SettingKind::Interrupts => Some([card.cpus[turn.checked_rem(card.cpus.len())?]].into()),
         // Enough queues reach every CPU by themselves.
-        SettingKind::Receive => (count < machine.cpus.len()).then(|| others.clone()),
+        SettingKind::Receive => {
+            (count < card.cpus.len()).then(|| card.cpus.iter().copied().collect())
+        }
         SettingKind::Transmit => (count > 1).then(|| {
             let cpus = machine.cpus.iter().enumerate();
             cpus.filter(|(index, _)| index % count == turn).map(|(_, cpu)| *cpu).collect()
@@ -124,7 +135,7 @@ fn of_cards(kind: SettingKind, machine: &Machine) -> Vec<Wanted> {
         let files = files_of(&card, kind);
         let count = files.len();
         wanted.extend(files.into_iter().enumerate().filter_map(|(turn, path)| {
-            let value = Value::Set(value(turn, count)?);
+            let value = Value::Set(value(&card, turn, count)?);
             Some(Wanted { attribute: Attribute::File(path), value })
         }));
     }

@@ -11,12 +11,16 @@ use std::path::{Path, PathBuf};
 
 use nix::sys::statfs::{PROC_SUPER_MAGIC, SYSFS_MAGIC, statfs};
 
+use super::drop_ins::DropIns;
+use super::sysctl_d::Setters;
+use super::unit_cpus::UnitCpus;
 use super::value;
 use crate::app::sizing;
 use crate::config::Config;
 use crate::limits;
-use crate::plane::config::BackendAddress;
+use crate::plane::config::{BackendAddress, PortTarget};
 use crate::runtime::pinning;
+use crate::runtime::topology::Topology;
 
 /// Numbers of the first user and PID namespace (`PROC_USER_INIT_INO` and `PROC_PID_INIT_INO` of the
 /// kernel's linux/proc_ns.h).
@@ -44,12 +48,18 @@ pub(super) struct Machine {
     pub(super) programs: Option<Programs>,
     /// Its CPUs.
     pub(super) cpus: BTreeSet<u16>,
-    /// Those that threads and daemons of ours are pinned to.
+    /// The same, physical cores first.
+    order: Vec<u16>,
+    /// Those that threads and daemons of ours are pinned to; without pinning, all allowed ones.
     pub(super) ours: BTreeSet<u16>,
-    /// The ports of our listeners.
+    /// The ports of our listeners, and of backends on this machine.
     pub(super) listeners: BTreeSet<u16>,
     /// Why settings that all namespaces share are not to be written here.
     pub(super) shared: Option<&'static str>,
+    /// Which file sets which sysctl when the machine starts.
+    pub(super) setters: Setters,
+    /// A sentence for each file of sysctl.d or systemd that cannot be read.
+    pub(super) warnings: Vec<String>,
 }
 
 /// A network card.
@@ -63,6 +73,8 @@ pub(super) struct Card {
     pub(super) receive: Vec<String>,
     /// Its queues to send.
     pub(super) transmit: Vec<String>,
+    /// The CPUs that are to serve it, the first choice first.
+    pub(super) cpus: Vec<u16>,
 }
 
 impl Machine {
@@ -70,22 +82,28 @@ impl Machine {
     pub(super) fn at(root: &Path, config: Option<&Config>) -> Machine {
         let programs =
             Programs { ethtool: PathBuf::from("ethtool"), systemctl: PathBuf::from("systemctl") };
+        let mut files = DropIns::below(root);
+        let setters = Setters::read(&mut files);
+        let unit = UnitCpus::read(&mut files, config.and_then(|config| config.file.as_deref()));
         let mut machine = Machine {
             root: root.to_owned(),
             programs: (root == Path::new("/")).then_some(programs),
             cpus: BTreeSet::new(),
+            order: Vec::new(),
             ours: BTreeSet::new(),
             listeners: config.map(listeners).unwrap_or_default(),
             shared: None,
+            setters,
+            warnings: files.warnings,
         };
         machine.shared = machine.why_shared();
         let online = machine.text("/sys/devices/system/cpu/online").unwrap_or_default();
         machine.cpus = value::list(&online).unwrap_or_default();
-        machine.ours = match config {
-            Some(config) => ours(config, &machine.cpus),
-            // Without a configuration a service takes every CPU.
-            None => machine.cpus.clone(),
-        };
+        machine.order = numbers(topology(root, &machine.cpus).order().iter().copied()).collect();
+        let allowed = unit.allowed(&machine.cpus);
+        let pinned =
+            config.and_then(|config| pinned(config, &topology(root, &allowed), unit.quota));
+        machine.ours = pinned.unwrap_or(allowed);
         machine
     }
 
@@ -122,12 +140,6 @@ impl Machine {
         names
     }
 
-    /// The CPUs that no thread of ours is pinned to; all, where there are no others.
-    pub(super) fn others(&self) -> BTreeSet<u16> {
-        let others: BTreeSet<u16> = &self.cpus - &self.ours;
-        if others.is_empty() { self.cpus.clone() } else { others }
-    }
-
     /// Whether there are CPUs beside ours.
     pub(super) fn has_others(&self) -> bool {
         !self.cpus.is_subset(&self.ours)
@@ -149,7 +161,9 @@ impl Machine {
             let (receive, transmit) = queues.partition(|queue| queue.starts_with("rx-"));
             let numbers = interrupts.unwrap_or_default();
             let interrupts = numbers.iter().filter_map(|number| number.parse().ok()).collect();
-            Some(Card { name, interrupts, receive, transmit })
+            let mut card = Card { name, interrupts, receive, transmit, cpus: Vec::new() };
+            card.cpus = self.cpus_for(&card);
+            Some(card)
         };
         names.filter_map(card).collect()
     }
@@ -157,11 +171,7 @@ impl Machine {
     /// The NUMA nodes that our CPUs are on; `None` where there is one node.
     pub(super) fn nodes_of_ours(&self) -> Option<BTreeSet<u16>> {
         let online = value::list(&self.text("/sys/devices/system/node/online")?)?;
-        let is_ours = |node: &u16| {
-            let cpus = self.text(&format!("/sys/devices/system/node/node{node}/cpulist"));
-            let cpus = cpus.and_then(|cpus| value::list(&cpus)).unwrap_or_default();
-            !cpus.is_disjoint(&self.ours)
-        };
+        let is_ours = |node: &u16| !self.cpus_of_node(*node).is_disjoint(&self.ours);
         (online.len() > 1).then(|| online.into_iter().filter(is_ours).collect())
     }
 
@@ -177,6 +187,30 @@ impl Machine {
         let is_first = !self.is_kernel() || self.path(FIRST_NETWORK).exists();
         let number = || std::fs::metadata("/proc/self/ns/net").map_or(0, |about| about.ino());
         (!is_first).then(number)
+    }
+
+    /// The CPUs of a NUMA node.
+    fn cpus_of_node(&self, node: u16) -> BTreeSet<u16> {
+        let cpus = self.text(&format!("/sys/devices/system/node/node{node}/cpulist"));
+        cpus.and_then(|cpus| value::list(&cpus)).unwrap_or_default()
+    }
+
+    /// The CPUs of a card's node that are not ours; where these are too few, ours there as well.
+    fn cpus_for(&self, card: &Card) -> Vec<u16> {
+        // That of virtio is the device's above; -1 stands for none.
+        let node = ["device/numa_node", "device/../numa_node"].into_iter().find_map(|place| {
+            self.text(&format!("/sys/class/net/{}/{place}", card.name))?.parse().ok()
+        });
+        let local = node.map(|node| self.cpus_of_node(node));
+        let local = local.filter(|local| !local.is_disjoint(&self.cpus));
+        let is_local = |cpu: &u16| local.as_ref().is_none_or(|local| local.contains(cpu));
+        let (ours, mut cpus): (Vec<u16>, Vec<u16>) =
+            self.order.iter().copied().filter(is_local).partition(|cpu| self.ours.contains(cpu));
+        let needed = self.ours.len().div_ceil(limits::CPUS_PER_INTERRUPT_CPU_MAX);
+        if cpus.len() < needed.max(limits::INTERRUPT_CPUS_MIN) {
+            cpus.extend(ours);
+        }
+        cpus
     }
 
     /// Whether a kernel answers for the files below the root, and no copy of them.
@@ -206,21 +240,42 @@ impl Machine {
     }
 }
 
-/// The CPUs that a service with this configuration pins its threads and daemons to.
-fn ours(config: &Config, cpus: &BTreeSet<u16>) -> BTreeSet<u16> {
-    let cpus: Vec<usize> = cpus.iter().copied().map(usize::from).collect();
-    let plan = sizing::plan_on(config, &cpus);
-    let daemons = pinning::cpus_beside(&plan, &cpus, usize::from(config.ctor.instances));
-    let all = plan.data.iter().copied().chain(plan.control).chain(daemons);
-    all.filter_map(|cpu| u16::try_from(cpu).ok()).collect()
+/// These CPUs of the machine below `root`.
+fn topology(root: &Path, cpus: &BTreeSet<u16>) -> Topology {
+    Topology::read(root, &cpus.iter().copied().map(usize::from).collect::<Vec<_>>())
 }
 
-/// The ports of TCP listeners.
+/// CPUs, as `tune` numbers them.
+fn numbers(cpus: impl Iterator<Item = usize>) -> impl Iterator<Item = u16> {
+    cpus.filter_map(|cpu| u16::try_from(cpu).ok())
+}
+
+/// The CPUs that a service with this configuration pins its threads and daemons to, if it does.
+fn pinned(config: &Config, topology: &Topology, quota: Option<f64>) -> Option<BTreeSet<u16>> {
+    let plan = sizing::plan_in(config, topology, quota);
+    let daemons = pinning::cpus_beside(&plan, topology.order(), usize::from(config.ctor.instances));
+    let all = plan.data.iter().copied().chain(plan.control).chain(daemons);
+    plan.is_pinned().then(|| numbers(all).collect())
+}
+
+/// The TCP ports on which the service listens, and its backends on loopback.
 fn listeners(config: &Config) -> BTreeSet<u16> {
-    let port = |address: &BackendAddress| match address {
-        BackendAddress::Tcp(address) => Some(address.port()),
+    let port = |address: &BackendAddress, is_ours: bool| match address {
+        BackendAddress::Tcp(address) if is_ours || address.ip().is_loopback() => {
+            Some(address.port())
+        }
         BackendAddress::Localhost { port } => Some(*port),
         _ => None,
     };
-    config.listens.iter().filter_map(|listen| port(&listen.address)).collect()
+    let own = [config.admin.listen, config.cluster.listen.filter(|_| config.cluster.enabled)];
+    let mut ports: BTreeSet<u16> = own.into_iter().flatten().map(|own| own.port()).collect();
+    ports.extend(config.listens.iter().filter_map(|listen| port(&listen.address, true)));
+    for one in config.services.iter().flat_map(|service| &service.ports) {
+        if let PortTarget::Backends(backends) = &one.target {
+            ports.extend(backends.iter().filter_map(|backend| port(&backend.address, false)));
+        }
+    }
+    // With 0 the kernel chooses a port.
+    ports.remove(&0);
+    ports
 }

@@ -1,7 +1,6 @@
 //! The plan: for each attribute what holds now, what is wanted, and what `apply` would do about it.
 //! Reads, and changes nothing.
 
-use std::collections::BTreeMap;
 use std::io;
 
 use serde::Serialize;
@@ -10,7 +9,7 @@ use super::attribute::{self, Attribute, Wanted, shown};
 use super::machine::Machine;
 use super::originals::Original;
 use super::profile::{Profile, Setting, SettingKind, Unit};
-use super::sysctl_d::{self, Setter};
+use super::sysctl_d::Setter;
 use super::value::{AllowedChange, Notation, Value};
 
 /// What is to be done about an attribute, or was done.
@@ -134,7 +133,7 @@ impl PlanLine {
 
 /// The whole plan. `with_links` allows changes that may drop a network card's link.
 pub(super) fn plan(profile: &Profile, machine: &Machine, with_links: bool) -> Vec<PlanLine> {
-    let look = Survey { machine, with_links, setters: sysctl_d::setters(machine) };
+    let look = Survey { machine, with_links };
     let of = |setting| {
         let wanted = attribute::of(setting, machine).into_iter();
         wanted.map(|wanted| look.line(setting, &wanted)).collect::<Vec<_>>()
@@ -148,8 +147,6 @@ struct Survey<'a> {
     machine: &'a Machine,
     /// See [`plan`].
     with_links: bool,
-    /// Which file sets which sysctl when the machine starts.
-    setters: BTreeMap<String, Setter>,
 }
 
 /// What is to be done, and why.
@@ -159,7 +156,7 @@ impl Survey<'_> {
     /// The line of an attribute.
     fn line(&self, setting: &Setting, wanted: &Wanted) -> PlanLine {
         let (form, attribute) = (setting.form(), &wanted.attribute);
-        let setter = self.setters.get(&setting.name);
+        let setter = self.machine.setters.of(&setting.name);
         let wanted_text = shown(form, &wanted.value);
         let mut line =
             PlanLine::of(setting, attribute, TuneStep::Skipped, wanted_text, String::new());

@@ -1,6 +1,8 @@
 //! Tests of `tune` on a copied tree: a machine with eight CPUs and one network card. What a real
 //! kernel does with the writes is in `tests/no_network/tuning.rs`.
 
+mod administrator;
+mod big_machines;
 mod documents;
 mod originals;
 mod profiles;
@@ -38,7 +40,7 @@ struct Tree {
 }
 
 impl Tree {
-    /// Eight CPUs on two nodes; a card with four interrupts and two queues on node 1.
+    /// Eight CPUs on two nodes; a card with four interrupts and two queues on node 0.
     fn new() -> Tree {
         let tree = Tree { root: tempfile::tempdir().expect("a temporary directory") };
         let files = [

@@ -340,7 +340,12 @@ pub(super) fn check_turbo(
     }
     let spin = Duration::from_micros(spin_us.into());
     let circuits = check_circuits(&raw.circuits().at, checker);
-    Some(Turbo { enabled, instances, stacks, source_addresses, cores, spin, circuits })
+    let pin = raw.pin().value();
+    if !pin && cores.is_some() {
+        let warning = "turbo.pin is false, so no thread is pinned to the CPUs of turbo.cores";
+        checker.warnings.push(warning.to_owned());
+    }
+    Some(Turbo { enabled, instances, stacks, source_addresses, cores, pin, spin, circuits })
 }
 
 /// `circuits`, of `[turbo]`.

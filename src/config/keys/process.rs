@@ -112,9 +112,10 @@ table! {
         /// kept in `state_dir`, and holds until one of the two changes here.
         enabled: Switch = switch(true), Reload, |config| config.turbo.enabled;
 
-        /// `"auto"` is one for each core; or a number up to 256. More than cores is allowed, with a
-        /// warning, for they only share the cores. 0 where every service has a remote instance, or
-        /// there are C tor daemons: then this machine only publishes what those serve.
+        /// `"auto"` is one for each physical core, less some for the control core and the backends;
+        /// or a number up to 256. More than CPUs is allowed, with a warning, for they only share
+        /// the CPUs. 0 where every service has a remote instance, or there are C tor daemons: then
+        /// this machine only publishes what those serve.
         ///
         /// A service without any instance on this machine needs no port.
         instances: NumberOrAuto = text("auto"), "\"auto\": one for each core", Reload,
@@ -150,9 +151,14 @@ table! {
 
         /// The CPUs that data cores are pinned to, in order, as the system numbers them. Keep them
         /// on one NUMA node, and leave one for the backends.
-        cores: Numbers = unset("every CPU that the process may use", "[2, 3]"), Restart, |config| {
+        cores: Numbers = unset("physical cores first, node by node", "[2, 3]"), Restart, |config| {
             config.turbo.cores.as_ref().map(|cores| Shown::Value(format!("{cores:?}")))
         };
+
+        /// `false`: the kernel places all threads and C tor daemons, as suits a machine that is
+        /// shared with other busy programs. Under a CPU quota below the number of CPUs, only the
+        /// data cores of `cores` are pinned.
+        pin: Switch = switch(true), Restart, |config| config.turbo.pin;
 
         /// Microseconds, 0 to 1000, for which a data core that has nothing to do looks around
         /// before it sleeps. What comes within that time is served without a wake by the kernel;

@@ -6,7 +6,7 @@ use sha2::Sha256;
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
-use super::x25519::{Exchange, Secret};
+use super::x25519::{Exchange, Secret, agree, public_key};
 use super::{HandshakeError, RelayKeys};
 
 const PROTOID: &[u8] = b"ntor-curve25519-sha256-1";
@@ -48,6 +48,24 @@ impl Ntor {
             .expect("a layer's keys are shorter than 255 digests");
         Ok(())
     }
+}
+
+/// A relay's `Y | AUTH` for `ID | B | X`, and the keys of the layer. For [`crate::speed`] alone,
+/// whose relays have no secrets: nothing is wiped.
+pub(crate) fn answer_ntor(
+    onion_secret: &[u8; 32],
+    secret: &[u8; 32],
+    request: &[u8],
+) -> Option<(Vec<u8>, [u8; 72])> {
+    let (id, rest) = request.split_first_chunk::<20>()?;
+    let ([b, x, ..], _) = rest.as_chunks::<32>() else { return None };
+    let (y, xy, xb) = (&public_key(secret), agree(secret, x).ok()?, agree(onion_secret, x).ok()?);
+    let secret_input = [&xy[..], &xb[..], id, b, x, y, PROTOID].concat();
+    let verify = hmac(T_VERIFY, &[&secret_input]);
+    let auth = hmac(T_MAC, &[&*verify, id, b, y, x, PROTOID, b"Server"]);
+    let mut keys = [0; 72];
+    Hkdf::<Sha256>::new(Some(T_KEY), &secret_input).expand(M_EXPAND, &mut keys).ok()?;
+    Some(([*y, *auth].concat(), keys))
 }
 
 fn hmac(key: &[u8], parts: &[&[u8]]) -> Secret {

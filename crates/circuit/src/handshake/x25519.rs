@@ -36,7 +36,7 @@ impl Exchange {
     }
 }
 
-fn public_key(secret: &[u8; 32]) -> [u8; 32] {
+pub(crate) fn public_key(secret: &[u8; 32]) -> [u8; 32] {
     #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
     if let Some(key) = graviola_key(secret) {
         return key.public_key().as_bytes();

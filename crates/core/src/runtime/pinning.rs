@@ -2,7 +2,10 @@
 //!
 //! Respects the CPUs that this process may use (`sched_getaffinity(2)`, so cpusets and `taskset`)
 //! and the CPU time that its cgroup grants (`cpu.max`). From four CPUs up the control core has one
-//! of its own; below that it shares the first data core's.
+//! of its own; below that it shares the first data core's. [`Topology`] orders the CPUs.
+//!
+//! A thread pins itself before it makes its ring and its buffers, so Linux takes the pages that the
+//! thread touches first from the thread's own NUMA node.
 
 use std::path::Path;
 use std::sync::OnceLock;
@@ -11,10 +14,14 @@ use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
 use super::cgroup;
+use super::topology::Topology;
 use crate::limits;
 
 /// The thread that calls, to the scheduler.
 const CALLER: Pid = Pid::from_raw(0);
+
+/// From so many CPUs on, the control core has one of its own and some stay free.
+const SEPARATE_CPUS_MIN: usize = 4;
 
 /// Which CPU each thread is pinned to.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,7 +30,8 @@ pub struct Plan {
     pub control: Option<usize>,
     /// One CPU for each data core of the start.
     pub data: Vec<usize>,
-    /// The CPUs that data cores may have, in order.
+    /// The CPUs that data cores may have, in order. Empty: no thread is pinned, and `data` tells
+    /// only the number of data cores.
     pub cpus: Vec<usize>,
     /// What the operator should know.
     pub warnings: Vec<String>,
@@ -35,6 +43,17 @@ impl Plan {
     pub fn cpu_of(&self, core: u16) -> usize {
         let turn = usize::from(core).checked_rem(self.cpus.len());
         turn.map_or(0, |turn| self.cpus[turn])
+    }
+
+    /// Whether data cores are pinned.
+    pub fn is_pinned(&self) -> bool {
+        !self.cpus.is_empty()
+    }
+
+    /// As many data cores, with every thread left to the scheduler.
+    #[must_use]
+    pub fn unpinned(self) -> Plan {
+        Plan { control: None, cpus: Vec::new(), ..self }
     }
 }
 
@@ -52,55 +71,68 @@ pub fn available_cores() -> Vec<usize> {
     (0..CpuSet::count()).filter(|cpu| set.is_set(*cpu) == Ok(true)).collect()
 }
 
+/// The CPUs that this process may use, in the order in which threads get them.
+pub fn available_topology() -> Topology {
+    Topology::read(Path::new("/"), &available_cores())
+}
+
 /// The CPU time that the cgroup of this process, or one above it, grants, in CPUs; `None` without
 /// a quota (`cpu.max` of cgroup v2, `cpu.cfs_quota_us` of v1).
 pub fn quota_cpus() -> Option<f64> {
     quota_below(Path::new(cgroup::MOUNT), &cgroup::own())
 }
 
-/// Decide which CPU runs which core. `instances` of `None` means one for each data core, and no
-/// more than the cgroup's CPU time keeps busy; `explicit` names the data cores' CPUs.
+/// Decide which CPU runs which core. `instances` of `None` means one for each physical core but the
+/// control core's, with a quarter of the CPUs left free, and no more than the cgroup's CPU time
+/// keeps busy; `explicit` names the data cores' CPUs.
+///
+/// Under a quota below the number of CPUs only `explicit` pins: such a process shares its CPUs with
+/// others, and all would choose the same ones.
 pub fn plan(instances: Option<usize>, explicit: Option<&[usize]>) -> Plan {
-    let available = available_cores();
     // Read before any thread is pinned, so that a thread can be unpinned later.
-    PROCESS_CORES.get_or_init(|| available.clone());
-    plan_for(&available, quota_cpus(), instances, explicit)
+    PROCESS_CORES.get_or_init(available_cores);
+    plan_in(&available_topology(), quota_cpus(), instances, explicit)
 }
 
 /// See [`plan`]; for a process that may use these CPUs, without a quota.
 pub fn plan_on(cpus: &[usize], instances: Option<usize>, explicit: Option<&[usize]>) -> Plan {
-    plan_for(cpus, None, instances, explicit)
+    plan_in(&Topology::read(Path::new("/"), cpus), None, instances, explicit)
 }
 
 /// See [`plan`]; for a machine with these CPUs and this quota.
-fn plan_for(
-    available: &[usize],
+pub fn plan_in(
+    topology: &Topology,
     quota: Option<f64>,
     instances: Option<usize>,
     explicit: Option<&[usize]>,
 ) -> Plan {
     let mut warnings = Vec::new();
-    let mut cores = available.to_vec();
+    let mut cores = topology.order().to_vec();
     if cores.is_empty() {
         warnings.push("cannot tell which CPUs may be used; threads are not pinned well".to_owned());
         cores.push(0);
     }
-    let (control, data) = match explicit {
-        Some(explicit) if !explicit.is_empty() => {
+    let explicit = explicit.filter(|explicit| !explicit.is_empty());
+    let (control, data, auto) = match explicit {
+        Some(explicit) => {
             for cpu in explicit.iter().filter(|cpu| !cores.contains(cpu)) {
                 warnings.push(format!("turbo.cores: CPU {cpu} may not be used by this process"));
             }
             let free = cores.iter().copied().find(|cpu| !explicit.contains(cpu));
-            (free.unwrap_or(explicit[0]), explicit.to_vec())
+            (free.unwrap_or(explicit[0]), explicit.to_vec(), explicit.len())
         }
-        _ if cores.len() >= 4 => (cores[0], cores[1..].to_vec()),
-        _ => (cores[0], cores.clone()),
+        None if cores.len() >= SEPARATE_CPUS_MIN => {
+            // Backends and interrupts get the SMT siblings, or else the last quarter.
+            let busy = topology.physical_cores().min(cores.len() - cores.len() / 4);
+            (cores[0], cores[1..].to_vec(), busy.saturating_sub(1).max(2))
+        }
+        None => (cores[0], cores.clone(), cores.len()),
     };
     // A part of a CPU keeps an instance busy as well.
     let granted = quota.map_or(usize::MAX, |cpus| cpus.ceil().max(1.0) as usize);
-    let wanted = instances.unwrap_or(data.len().min(granted));
+    let wanted = instances.unwrap_or(auto.min(granted));
     let wanted = wanted.clamp(1, usize::from(limits::INSTANCES_MAX));
-    if let Some(cpus) = quota.filter(|_| granted < data.len().max(wanted)) {
+    if let Some(cpus) = quota.filter(|_| granted < auto.max(wanted)) {
         warnings.push(format!(
             "the cgroup grants {cpus:.1} CPUs of time, for {wanted} instances on a machine with \
              {}: when it is used up, every circuit waits; raise CPUQuota (systemd) or --cpus",
@@ -116,12 +148,17 @@ fn plan_for(
     }
     let cpus = data;
     let data = (0..wanted).map(|turn| cpus[turn % cpus.len()]).collect();
-    Plan { control: Some(control), data, cpus, warnings }
+    let is_shared = quota.is_some_and(|cpus| cpus < cores.len() as f64);
+    let plan = Plan { control: (!is_shared).then_some(control), data, cpus, warnings };
+    if is_shared && explicit.is_none() { plan.unpinned() } else { plan }
 }
 
 /// A CPU for each of this many other processes of ours, such as C tor daemons: first those without
-/// a thread of `plan`, then the data cores', from the last one on.
+/// a thread of `plan`, then the data cores', from the last one on. None where `plan` pins nothing.
 pub fn cpus_beside(plan: &Plan, cpus: &[usize], daemons: usize) -> Vec<usize> {
+    if !plan.is_pinned() {
+        return Vec::new();
+    }
     let free = cpus.iter().filter(|cpu| !plan.data.contains(cpu) && plan.control != Some(**cpu));
     let order: Vec<usize> = free.chain(plan.data.iter().rev()).copied().collect();
     let order = if order.is_empty() { vec![0] } else { order };
@@ -192,24 +229,26 @@ fn quota_of(group: &Path) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Plan, available_cores, cpus_beside, pin_current_thread, quota_below};
+    use super::{
+        Plan, Topology, available_cores, cpus_beside, pin_current_thread, plan_in, quota_below,
+    };
 
     /// Without a quota.
     fn plan_for(cpus: &[usize], instances: Option<usize>, explicit: Option<&[usize]>) -> Plan {
-        super::plan_for(cpus, None, instances, explicit)
+        plan_in(&Topology::flat(cpus), None, instances, explicit)
     }
 
     #[test]
     fn a_quota_bounds_the_instances_unless_their_number_is_given() {
-        let eight: Vec<usize> = (0..8).collect();
-        let plan = super::plan_for(&eight, Some(1.5), None, None);
-        assert_eq!((plan.control, plan.data), (Some(0), vec![1, 2]));
+        let eight = Topology::flat(&[0, 1, 2, 3, 4, 5, 6, 7]);
+        let plan = plan_in(&eight, Some(1.5), None, None);
+        assert_eq!((plan.control, plan.data), (None, vec![1, 2]));
         assert!(plan.warnings[0].contains("1.5 CPUs"), "{:?}", plan.warnings);
-        let plan = super::plan_for(&eight, Some(0.2), None, None);
+        let plan = plan_in(&eight, Some(0.2), None, None);
         assert_eq!(plan.data, vec![1]);
-        let plan = super::plan_for(&eight, Some(1.5), Some(3), None);
+        let plan = plan_in(&eight, Some(1.5), Some(3), None);
         assert_eq!((plan.data, plan.warnings.len()), (vec![1, 2, 3], 1));
-        let plan = super::plan_for(&eight, Some(8.0), None, None);
+        let plan = plan_in(&eight, Some(8.0), None, None);
         assert!(plan.warnings.is_empty(), "{:?}", plan.warnings);
     }
 
@@ -245,7 +284,8 @@ mod tests {
         let two = plan_for(&[0, 1], None, None);
         assert_eq!((two.control, two.data), (Some(0), vec![0, 1]));
         let four = plan_for(&[0, 1, 2, 3], None, None);
-        assert_eq!((four.control, four.data), (Some(0), vec![1, 2, 3]));
+        assert_eq!((four.control, four.data), (Some(0), vec![1, 2]), "one is for the backends");
+        assert_eq!(plan_for(&[0, 1, 2, 3], Some(3), None).data, [1, 2, 3]);
     }
 
     #[test]

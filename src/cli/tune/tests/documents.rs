@@ -12,12 +12,17 @@ use super::super::value::AllowedChange;
 const HEAD: &str = "\
 # Made from tuning/*.toml by a test: change those, and run the test with RUSTBALANCE_BLESS=1.
 #
-# For machines whose files are managed (Ansible, images): copy this to /etc/sysctl.d, and run
-# `sysctl --system`. Where you can run a program, `rustbalance tune apply` does more: it never
-# lowers a value that is to be raised, keeps the originals, and cares for interrupts and clock rates
-# as well. Of two files that set a key, the one whose name sorts last wins. A \"-\" before a key
-# skips it where the kernel does not have it.
+# For machines whose files are managed (Ansible, images): copy this to
+# /etc/sysctl.d/00-rustbalance.conf, and run `sysctl --system`. Of two files that set a key, the one
+# whose name sorts last wins, so under that name this file lowers no value of another file. Where
+# you can run a program, `rustbalance tune apply` does more: it never lowers a value that is to be
+# raised, keeps the originals, and cares for interrupts and clock rates as well. A \"-\" before a
+# key skips it where the kernel does not have it.
 ";
+
+/// Sysctls that the file leaves out: without any file a machine has the profile's value or more, so
+/// a line could only lower them. systemd raises `fs.nr_open` by itself.
+const AT_LEAST_BY_DEFAULT: [&str; 1] = ["fs.nr_open"];
 
 /// What begins and ends the part of the page that is made.
 const MARKS: [&str; 2] = ["<!-- settings -->", "<!-- end of what is made from tuning/ -->"];
@@ -47,7 +52,9 @@ fn sysctl_file(profile: &Profile) -> String {
         let value = one.value.as_ref().map(|value| one.form().text(value));
         format!("\n# {}\n-{} = {}\n", one.why, one.name, value.expect("a sysctl has one"))
     };
-    let lines: String = profile.settings.iter().filter(is_set).map(line).collect();
+    let is_needed = |one: &&Setting| !AT_LEAST_BY_DEFAULT.contains(&one.name.as_str());
+    let lines: String =
+        profile.settings.iter().filter(is_set).filter(is_needed).map(line).collect();
     format!("{HEAD}{lines}")
 }
 
@@ -62,9 +69,9 @@ fn with_table(page: &str, profile: &Profile) -> String {
             (None, SettingKind::Irqbalance | SettingKind::Boot | SettingKind::Node) => {
                 "our CPUs".to_owned()
             }
-            (None, SettingKind::Listeners) => "ports of `[[listen]]`".to_owned(),
+            (None, SettingKind::Listeners) => "local ports of the configuration".to_owned(),
             (None, SettingKind::Transmit) => "each CPU its queue".to_owned(),
-            (None, _) => "the other CPUs".to_owned(),
+            (None, _) => "free CPUs of the card's node".to_owned(),
         };
         let direction = format!("{:?}", one.direction).to_lowercase();
         let [why, danger] = [&one.why, &one.danger].map(|text| text.replace('|', "\\|"));

@@ -1,0 +1,176 @@
+//! The relays and the client of one circuit, in memory. Each has the engine's own layer with the
+//! keys of the two directions exchanged. No key here is secret.
+
+use std::slice;
+use std::time::Instant;
+
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+
+use super::{BATCH_CELLS, PERIOD_BYTES};
+use crate::cell::{self, BODY_AT, Cell};
+use crate::crypto::{self, Backend, RelayLayer, Run, Tag, VirtualHop};
+use crate::handshake::{self, HandshakeKind, RelayKeys};
+use crate::message::{Message, command};
+use crate::{Engine, Event, Hop, LinkKey, Parameters, Rendezvous, StreamKey, VegasParameters};
+
+/// The circuits' congestion control.
+const VEGAS: VegasParameters = VegasParameters::PUBLIC_NETWORK;
+/// The client's only stream.
+const STREAM: u16 = 1;
+/// Bytes of `htype | hlen`, before a handshake's data.
+const HANDSHAKE_AT: usize = 4;
+
+/// The far side of a circuit.
+pub(super) struct FarCircuit {
+    /// The circuit's ID.
+    pub(super) id: u32,
+    /// The relays, the guard first.
+    relays: Vec<RelayLayer>,
+    /// The client's side of the virtual hop.
+    client: Run,
+    /// The place in the payload's period of the byte that comes next.
+    expected_at: usize,
+    /// DATA cells since the last SENDME.
+    unacknowledged: u32,
+    /// For keys and padding.
+    rng: StdRng,
+}
+
+impl FarCircuit {
+    /// Have `engine` build a circuit, meet its client and accept the client's stream.
+    pub(super) fn build(
+        engine: &mut Engine,
+        link: LinkKey,
+        backend: Backend,
+        relays: u8,
+    ) -> Option<(FarCircuit, StreamKey)> {
+        let now = Instant::now();
+        let next_cell = |engine: &mut Engine| {
+            let mut cells = Vec::new();
+            engine.transmit(link, &mut cells, 1, now);
+            cells.pop()
+        };
+        let onion_secret = [1; 32];
+        let ntor_key = handshake::public_key(&onion_secret);
+        let keys = RelayKeys { ed_identity: [0; 32], rsa_identity: [0; 20], ntor_key };
+        let hop =
+            Hop { keys, handshake: HandshakeKind::Ntor, link_specifiers: vec![0], sendme_inc: 31 };
+        let circuit = engine.create(link, &hop).ok()?;
+        let create = next_cell(engine)?;
+        let id = cell::circuit_id(&create);
+        let mut rng = StdRng::seed_from_u64(id.into());
+        let keys: [u8; 128] = rng.random();
+        let client = Box::new(VirtualHop::new(backend, &exchanged(keys, 64)));
+        let client = Run { hop: client, cells: 0..0, recognized: 0 };
+        let mut far =
+            FarCircuit { id, relays: Vec::new(), client, expected_at: 0, unacknowledged: 0, rng };
+
+        let created = far.add_relay(backend, &onion_secret, &create[BODY_AT..])?;
+        engine.receive(link, &[created], now);
+        for _ in 1..relays {
+            engine.extend(circuit, &hop).ok()?;
+            let mut extend = next_cell(engine)?;
+            let request = &far.for_last_relay(&mut extend)?.data[hop.link_specifiers.len()..];
+            engine.receive(link, &[far.add_relay(backend, &onion_secret, request)?], now);
+        }
+        let parameters = Parameters { fixed_window: 1000, vegas: Some(VEGAS) };
+        let (cookie, answer) = (&[0; 20], &[0; 64]);
+        let rendezvous = Rendezvous { cookie, answer, keys: &keys, parameters, streams_max: 1 };
+        engine.meet(circuit, &rendezvous, now).ok()?;
+        far.for_last_relay(&mut next_cell(engine)?)?;
+
+        let begin = Message { command: command::BEGIN, stream: STREAM, data: b":80\0" };
+        engine.receive(link, &[far.client_cell(&begin)], now);
+        let stream = std::iter::from_fn(|| engine.poll_event()).find_map(|event| match event {
+            Event::Begin { stream, .. } => Some(stream),
+            _ => None,
+        })?;
+        engine.accept(stream, now).ok()?;
+        far.open(slice::from_mut(&mut next_cell(engine)?), &mut [Tag::default()])?;
+        Some((far, stream))
+    }
+
+    /// Decrypt DATA cells of one batch, and append the SENDMEs that are due. Returns the bytes of
+    /// payload; `None` if a cell is not authentic or has other bytes than `payload`.
+    pub(super) fn receive(
+        &mut self,
+        cells: &mut [Cell],
+        payload: &[u8],
+        answers: &mut Vec<Cell>,
+    ) -> Option<usize> {
+        let (mut tags, mut bytes) = ([Tag::default(); BATCH_CELLS], 0);
+        self.open(cells, &mut tags)?;
+        for (cell, tag) in cells.iter().zip(&tags) {
+            let message = Message::of_tor1(cell)?;
+            let data = &payload[self.expected_at..][..message.data.len()];
+            if message != (Message { command: command::DATA, stream: STREAM, data }) {
+                return None;
+            }
+            bytes += data.len();
+            self.expected_at = (self.expected_at + data.len()) % PERIOD_BYTES;
+            self.unacknowledged = (self.unacknowledged + 1) % VEGAS.sendme_inc;
+            if self.unacknowledged == 0 {
+                // Version 1, and the length of the tag.
+                let data = &[&[1, 0, 20][..], &tag[..]].concat();
+                answers.push(self.client_cell(&Message {
+                    command: command::SENDME,
+                    stream: 0,
+                    data,
+                }));
+            }
+        }
+        Some(bytes)
+    }
+
+    /// Answer a request for one more relay, with CREATED2 or EXTENDED2.
+    fn add_relay(&mut self, backend: Backend, secret: &[u8; 32], request: &[u8]) -> Option<Cell> {
+        let request = &request[HANDSHAKE_AT..];
+        let (reply, keys) =
+            handshake::answer_ntor(secret, &self.rng.random::<[u8; 32]>(), request)?;
+        let data = &[&(reply.len() as u16).to_be_bytes()[..], &reply[..]].concat();
+        let mut cell = cell::empty(self.id, cell::command::CREATED2);
+        cell[BODY_AT..][..data.len()].copy_from_slice(data);
+        if let Some((last, before)) = self.relays.split_last_mut() {
+            let extended = Message { command: command::EXTENDED2, stream: 0, data };
+            cell = extended.cell(self.id, false, &mut self.rng);
+            last.originate(&mut cell);
+            before.iter_mut().rev().for_each(|relay| relay.encrypt(slice::from_mut(&mut cell)));
+        }
+        self.relays.push(RelayLayer::tor1(backend, &exchanged(keys, 40)));
+        Some(cell)
+    }
+
+    /// The message of a cell, if a relay recognizes it.
+    fn for_last_relay<'a>(&mut self, cell: &'a mut Cell) -> Option<Message<'a>> {
+        self.relays.iter_mut().find_map(|relay| relay.decrypt(slice::from_mut(&mut *cell)))?;
+        Message::of_tor1(cell)
+    }
+
+    /// Remove all layers from cells for the client; `None` unless all cells are authentic.
+    fn open(&mut self, cells: &mut [Cell], tags: &mut [Tag]) -> Option<()> {
+        if self.relays.iter_mut().any(|relay| relay.decrypt(cells).is_some()) {
+            return None;
+        }
+        self.client.cells = 0..cells.len();
+        crypto::open(slice::from_mut(&mut self.client), cells, tags);
+        (self.client.recognized == cells.len()).then_some(())
+    }
+
+    /// A message of the client, as it arrives at the service.
+    fn client_cell(&mut self, message: &Message<'_>) -> Cell {
+        let mut cells = [message.cell(self.id, false, &mut self.rng)];
+        self.client.cells = 0..1;
+        crypto::seal(slice::from_mut(&mut self.client), &mut cells, &mut [Tag::default()]);
+        self.relays.iter_mut().rev().for_each(|relay| relay.encrypt(&mut cells));
+        cells[0]
+    }
+}
+
+/// `Db | Df | Kb | Kf` from `Df | Db | Kf | Kb`, whose two digest seeds have `seeds_bytes`.
+fn exchanged<const N: usize>(mut keys: [u8; N], seeds_bytes: usize) -> [u8; N] {
+    let (seeds, ciphers) = keys.split_at_mut(seeds_bytes);
+    seeds.rotate_left(seeds_bytes / 2);
+    ciphers.rotate_left((N - seeds_bytes) / 2);
+    keys
+}
