@@ -138,6 +138,12 @@ pub fn generate(
     stack.check_sockets()?;
     let mut warnings = warnings(request, stack.cpus.len());
     warnings.extend(config.proxy_problem(&request.extra));
+    for service in config.services.iter().filter(|service| service.settings.pow.enabled) {
+        warnings.push(format!(
+            "service \"{}\": there is no proof of work, as OnionBalance cannot publish a puzzle",
+            service.settings.name
+        ));
+    }
     let haproxy = haproxy::text(&stack, &mut warnings).map_err(GenerateError::Config)?;
     let mut pending = vec![Pending { path: stack.layout.haproxy(), text: haproxy }];
     for number in 1..=stack.cpus.len() {

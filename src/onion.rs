@@ -38,6 +38,7 @@ mod open;
 pub mod period;
 pub mod point_text;
 pub mod points;
+mod pow;
 mod published;
 pub mod publisher;
 pub mod referral;

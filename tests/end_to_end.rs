@@ -48,6 +48,9 @@ mod machine;
 mod offline;
 #[path = "end_to_end/onionbalance.rs"]
 mod onionbalance;
+#[cfg(feature = "pow")]
+#[path = "end_to_end/pow.rs"]
+mod pow;
 #[path = "end_to_end/reload.rs"]
 mod reload;
 #[path = "end_to_end/sealed.rs"]

@@ -15,8 +15,8 @@ pub use self::hydra::{
 };
 use crate::base::histogram::Durations;
 pub use crate::onion::status::{
-    Engine, HeldState, HeldStatus, KeysKind, KeysState, Position, Protection, ServiceState, Share,
-    UploadCounts, UploadState, UploadStatus, VariantStatus, Verification,
+    Engine, HeldState, HeldStatus, KeysKind, KeysState, Position, PowStatus, Protection,
+    ServiceState, Share, UploadCounts, UploadState, UploadStatus, VariantStatus, Verification,
 };
 pub use crate::plane::status::{BackendState, BackendStatus, CircuitsStatus, ListenStatus};
 pub use crate::tor::status::{LinkStatus, NetworkStatus};
@@ -246,6 +246,9 @@ pub struct ServiceStatus {
     /// The node that publishes it, where another one does: then `descriptors` is empty here.
     #[serde(default)]
     pub published_by: Option<String>,
+    /// Proof of work, where it is on.
+    #[serde(default)]
+    pub pow: Option<PowStatus>,
     /// Its authorized clients; `None` for a public service.
     #[serde(default)]
     pub clients: Option<ClientsStatus>,

@@ -410,6 +410,7 @@ fn served(service: &Arc<ServiceShared>, hydra: &Hydra, bytes_max: usize) -> Serv
         usual_introductions: hydra.usual(service),
         accepted: service.elsewhere.accepted(),
         lacks_points: own.lacks_points,
+        pow_effort: service.service.pow.as_ref().map(|pow| pow.own_effort()).filter(|own| *own > 0),
         points: publishable(
             own.points.iter().filter_map(point_text::write),
             service.service.settings.intro_points_max,

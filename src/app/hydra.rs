@@ -285,6 +285,7 @@ impl ServiceWatch {
                 failed,
                 dropped: counters.queue_full_total(),
                 waiting: counters.introductions_waiting() + seat.rendezvous_waiting() as u64,
+                pow_effort: service.service.pow.as_ref().map_or(0, |pow| pow.own_effort()),
                 busy: handle.and_then(|one| one.cpu_time()).unwrap_or_default(),
             };
             let before = detector.is_flooded();

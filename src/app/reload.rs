@@ -64,6 +64,12 @@ impl Running {
         check_handlers(config, &self.parts.roster.common().handlers)
             .map_err(LaunchError::Config)?;
         check_standby(config).map_err(LaunchError::Config)?;
+        let has_pow = config.services.iter().any(|service| service.settings.pow.enabled);
+        if has_pow && !self.parts.roster.common().daemons.borrow().is_empty() {
+            let error = "[service.pow]: C tor daemons still run, and would refuse the clients that \
+                         solve a puzzle; start anew for that";
+            return Err(LaunchError::Config(vec![error.to_owned()]));
+        }
         let locks = *self.parts.vault.locks();
         let unlocker = self.parts.vault.unlocker();
         unlocker.follow(&config.vault.unlock);

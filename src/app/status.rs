@@ -230,6 +230,7 @@ fn service(
         next_publication_at: publisher.republish_at.map(time_of_day),
         vault: vault(&keys, &publisher.keys, parts.cluster.advice(shared)),
         hydra: parts.hydra.status(shared),
+        pow: shared.service.pow.as_ref().map(|pow| pow.status()),
         roulette: RouletteStatus {
             relays_today: shared.service.relays_today() as u64,
             ..parts.cluster.roulette()

@@ -57,6 +57,7 @@ fn ticket() -> (String, Vec<Vec<u8>>) {
         congestion_control: true,
         usual_introductions: 4,
         lacks_points: true,
+        pow_effort: Some(8),
         accepted: Some(7),
         points: vec!["point".to_owned()],
     };

@@ -82,6 +82,9 @@ pub struct Served {
     /// Whether too many of their introduction points are still being set up.
     #[serde(default)]
     pub lacks_points: bool,
+    /// The effort of proof of work that its load asks for, if it is above 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pow_effort: Option<u32>,
     /// Their introduction points. What is in them is for the publisher to read.
     pub points: Vec<String>,
 }

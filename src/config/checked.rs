@@ -23,6 +23,7 @@ mod defence;
 mod hydra;
 mod listen;
 mod port;
+mod pow;
 mod remote;
 mod service;
 
@@ -508,6 +509,13 @@ impl Config {
             ));
         }
         for service in &self.services {
+            if service.settings.pow.enabled && service.settings.intro_dos.is_some() {
+                warnings.push(format!(
+                    "service \"{}\": with dos_rate_per_second, relays drop introductions whatever \
+                     their proof of work; remove that key",
+                    service.settings.name
+                ));
+            }
             let points = u16::from(service.settings.intro_points_max);
             let instances = instances.saturating_add(daemons);
             if instances > points {

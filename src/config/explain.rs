@@ -11,8 +11,8 @@ use std::time::Duration;
 use super::checked::{Config, Service};
 use super::keys::{
     RawAdmin, RawBackend, RawCheck, RawClients, RawCluster, RawClusterHydra, RawConfig, RawCtor,
-    RawDefence, RawHydra, RawListen, RawLog, RawPort, RawRemote, RawRoulette, RawService, RawTurbo,
-    RawVault,
+    RawDefence, RawHydra, RawListen, RawLog, RawPort, RawPow, RawRemote, RawRoulette, RawService,
+    RawTurbo, RawVault,
 };
 use super::schema::RawTable;
 use crate::base::redact::REDACTED;
@@ -136,6 +136,7 @@ fn write_service(config: &Config, service: &Service, out: &mut String) -> std::f
         writeln!(out, "# The key is made at the first start, in {path}.")?;
     }
     write_table::<RawClients>(service, out)?;
+    write_table::<RawPow>(service, out)?;
     for port in &service.ports {
         write_table::<RawPort>(port, out)?;
         match &port.check {

@@ -12,6 +12,7 @@ mod cluster;
 mod defence;
 mod hydra;
 mod port;
+mod pow;
 mod process;
 mod service;
 
@@ -19,6 +20,7 @@ pub(super) use self::cluster::{RawCluster, RawClusterHydra, RawRoulette};
 pub(super) use self::defence::RawDefence;
 pub(super) use self::hydra::RawHydra;
 pub(super) use self::port::{RawBackend, RawCheck, RawPort};
+pub(super) use self::pow::RawPow;
 pub(super) use self::process::{
     RawAdmin, RawConfig, RawCtor, RawListen, RawLog, RawTurbo, RawVault,
 };

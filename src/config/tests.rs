@@ -2,6 +2,7 @@
 
 mod documents;
 mod ports;
+mod pow;
 mod refused;
 
 use std::path::Path;

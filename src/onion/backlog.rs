@@ -21,7 +21,8 @@ use super::intro::Introduction;
 use crate::base::counters::InstanceCounters;
 use crate::limits;
 
-/// See the module. The circuits of the instance's points add to it, and one task takes from it.
+/// The circuits of the instance's points add to it, and the instance's task takes from it; with
+/// proof of work, those of other instances too.
 pub(super) struct Backlog {
     /// The oldest first.
     waiting: Mutex<VecDeque<Introduction>>,
@@ -64,13 +65,27 @@ impl Backlog {
             if let Some(introduction) = self.take(Instant::now()) {
                 return introduction;
             }
-            // `notify_one` leaves a permit when no task waits, so no addition is missed.
-            self.added.notified().await;
+            self.addition().await;
         }
     }
 
+    /// Wait for an addition. `notify_one` leaves a permit when no task waits, so none is missed.
+    pub(super) async fn addition(&self) {
+        self.added.notified().await;
+    }
+
+    /// How many introductions wait.
+    pub(super) fn waiting(&self) -> usize {
+        self.lock().len()
+    }
+
+    /// The counters of its instance.
+    pub(super) fn counters(&self) -> &InstanceCounters {
+        &self.counters
+    }
+
     /// The introduction that is next at `now`, if any.
-    fn take(&self, now: Instant) -> Option<Introduction> {
+    pub(super) fn take(&self, now: Instant) -> Option<Introduction> {
         let is_older = |one: &Introduction, ms| {
             now.saturating_duration_since(one.arrived) > Duration::from_millis(ms)
         };

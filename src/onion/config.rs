@@ -37,6 +37,8 @@ pub struct ServiceSettings {
     pub remote_interval: RemoteInterval,
     /// The checks against guard discovery.
     pub defence: DefenceSettings,
+    /// Proof of work.
+    pub pow: PowSettings,
 }
 
 impl ServiceSettings {
@@ -56,6 +58,7 @@ impl ServiceSettings {
             theft_check_interval: Some(Duration::from_secs(limits::THEFT_CHECK_SECONDS_DEFAULT)),
             remote_interval: RemoteInterval::default(),
             defence: DefenceSettings::default(),
+            pow: PowSettings::default(),
         }
     }
 
@@ -103,6 +106,25 @@ impl Default for DefenceSettings {
             no_link: Duration::from_secs(limits::NO_LINK_SECONDS_DEFAULT),
             circuits_failing: Duration::from_secs(limits::CIRCUITS_FAILING_SECONDS_DEFAULT),
         }
+    }
+}
+
+/// What `[service.pow]` says. Off by default; only a checked configuration turns it on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PowSettings {
+    /// Whether descriptors have a puzzle, and introductions wait by effort.
+    pub(crate) enabled: bool,
+    /// Introductions that leave the queue in a second.
+    pub(crate) queue_rate: u32,
+    /// Introductions that leave it at once.
+    pub(crate) queue_burst: u32,
+}
+
+impl Default for PowSettings {
+    fn default() -> PowSettings {
+        let queue_rate = limits::POW_QUEUE_RATE_DEFAULT;
+        let queue_burst = queue_rate * limits::POW_QUEUE_BURST_SECONDS;
+        PowSettings { enabled: false, queue_rate, queue_burst }
     }
 }
 

@@ -26,6 +26,7 @@ use tor_protover::{Protocols, named};
 use tor_units::IntegerMinutes;
 
 use super::period::{PeriodKeys, client_keypair};
+use super::pow::sign_with;
 use crate::limits;
 use crate::vault::client_keys::ClientKey;
 use crate::vault::{NoCredentials, PeriodCredentials, SignError};
@@ -192,7 +193,7 @@ pub(super) fn build_for(
     let points = shuffled(points);
     let expiry = now + Duration::from_secs(limits::DESCRIPTOR_CERT_LIFETIME_SECONDS);
     let line_keys = clients.map(|clients| line_keys(clients, credentials, chance));
-    let text = HsDescBuilder::default()
+    let builder = HsDescBuilder::default()
         .blinded_id(&period.public.blinded)
         .hs_desc_sign(credentials.signing_key())
         .hs_desc_sign_cert(credentials.certificate(now)?)
@@ -208,8 +209,8 @@ pub(super) fn build_for(
         .subcredential(period.public.subcredential)
         .auth_clients(line_keys.as_deref())
         // No limit here: the size is checked below, with an error that says what to do.
-        .max_generated_len(usize::MAX)
-        .build_sign(&mut chance)
+        .max_generated_len(usize::MAX);
+    let text = sign_with(builder, period.puzzle.as_ref(), |whole| whole.build_sign(&mut chance))
         .map_err(|error| DescriptorError::Encode(error.to_string()))?;
     let (text, max) = match clients {
         // Their lines take room that fewer points would not give back.

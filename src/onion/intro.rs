@@ -43,8 +43,8 @@ impl IntroError {
     }
 }
 
-/// The keys of one introduction point, and what belongs to them. They never leave the core that
-/// made them; each point has new ones.
+/// The keys of one introduction point, and what belongs to them. They never leave the process;
+/// each point has new ones.
 pub(super) struct PointKeys {
     /// Names the point to its relay, and signs ESTABLISH_INTRO.
     session_id: ed25519::Keypair,
@@ -127,7 +127,7 @@ impl PointKeys {
     }
 }
 
-/// An INTRODUCE2 on its way to decryption, on the same core.
+/// An INTRODUCE2 on its way to decryption.
 pub(super) struct Introduction {
     /// The point it came through.
     pub(super) keys: Arc<PointKeys>,

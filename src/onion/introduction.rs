@@ -3,7 +3,8 @@
 //! Runs on the core whose point received the message. It costs about a twentieth of what serving
 //! the rendezvous costs (proposal 327: 0.26 ms against 5.3 ms in C tor), so only the rendezvous is
 //! balanced over cores, and over the nodes of a cluster where this one cannot serve it
-//! ([`super::referral`]).
+//! ([`super::referral`]). With proof of work the cores share the decryption too, and requests wait
+//! by effort (`onion::pow`).
 //!
 //! This module decrypts and parses what clients write, one message at a time; a panic on one
 //! message loses that message alone. Only the header, which is not encrypted and which the point's
@@ -40,6 +41,9 @@ pub(super) enum IntroductionError {
     /// It does not decrypt under any live subcredential, or its contents make no sense.
     #[error("INTRODUCE2 does not decrypt")]
     Invalid,
+    /// Its solution of the puzzle is wrong.
+    #[error("INTRODUCE2 with a wrong proof of work")]
+    WrongSolution,
     /// It asks for a key type or a capability that we did not advertise.
     #[error("INTRODUCE2 asks for what we did not advertise")]
     Unsupported,
@@ -65,13 +69,19 @@ pub(super) async fn run(
     service: &Arc<Service>,
     seat: &Seat,
     pool: &CircuitPool,
-    introductions: &Backlog,
+    introductions: &Arc<Backlog>,
 ) {
     let (instance, directory) = (seat.number(), pool.directory().as_ref());
-    let accept = |one: &Introduction| {
-        accept(service, instance, directory, pool.allows_local_addrs(), one, Instant::now())
+    let accept = |from: usize, one: &Introduction| {
+        accept(service, from, directory, pool.allows_local_addrs(), one, Instant::now())
     };
-    take_all(introductions, &seat.counters, accept).await;
+    let Some(pow) = &service.pow else {
+        return take_all(introductions, &seat.counters, |one| accept(instance, one)).await;
+    };
+    let decrypting = pow.backlogs.take_all((instance, introductions), |from, counters, one| {
+        count_failure(counters, || accept(from, one));
+    });
+    tokio::join!(decrypting, pow.serve(service));
 }
 
 /// Accept each introduction, and count the failures.
@@ -82,14 +92,21 @@ async fn take_all(
 ) {
     loop {
         let introduction = introductions.next().await;
-        // A panic leaves no state of ours half changed: what is shared is behind locks that outlive
-        // it.
-        let accepted = std::panic::catch_unwind(AssertUnwindSafe(|| accept(&introduction)));
-        if let Err(error) = accepted.unwrap_or(Err(IntroductionError::Panicked)) {
-            count(&error, counters);
-        }
+        count_failure(counters, || accept(&introduction));
         // One message per turn: sockets and circuits of this core go on under a flood.
         tokio::task::yield_now().await;
+    }
+}
+
+/// Accept one introduction, and count a failure or a panic.
+fn count_failure(
+    counters: &InstanceCounters,
+    accept: impl FnOnce() -> Result<(), IntroductionError>,
+) {
+    // A panic leaves no state of ours half changed: what is shared is behind locks that outlive it.
+    let accepted = std::panic::catch_unwind(AssertUnwindSafe(accept));
+    if let Err(error) = accepted.unwrap_or(Err(IntroductionError::Panicked)) {
+        count(&error, counters);
     }
 }
 
@@ -107,12 +124,14 @@ fn count(error: &IntroductionError, counters: &InstanceCounters) {
             counters.note_introduction_panicked();
             tracing::error!("a fault in this program: an introduction panicked; others go on");
         }
-        E::Invalid | E::Unsupported | E::BadTarget => counters.note_introduction_invalid(),
+        E::Invalid | E::WrongSolution | E::Unsupported | E::BadTarget => {
+            counters.note_introduction_invalid()
+        }
     }
 }
 
-/// Take one INTRODUCE2 as far as a core's queue. Waits for nothing.
-fn accept(
+/// Take one INTRODUCE2 as far as a core's queue, or the queue by effort. Waits for nothing.
+pub(super) fn accept(
     service: &Service,
     instance: usize,
     directory: &dyn NetDirProvider,
@@ -141,6 +160,7 @@ fn accept(
     // Bytes may be left over: the payload is padded.
     let payload: IntroduceHandshakePayload =
         Reader::from_slice(&plaintext).extract().map_err(|_| E::Invalid)?;
+    let effort = service.pow.as_ref().map_or(Ok(0), |pow| pow.verify(&payload))?;
     let OnionKey::NtorOnionKey(ntor_key) = payload.onion_key() else {
         return Err(E::Unsupported);
     };
@@ -152,11 +172,15 @@ fn accept(
         return Err(E::BadTarget);
     }
     let cookie = *payload.cookie();
+    let request =
+        RendezvousRequest { point, client, cookie, congestion_control, received: *arrived };
+    if let Some(pow) = &service.pow {
+        pow.enqueue(instance, request, effort);
+        return Ok(());
+    }
     if !service.cookies.insert(cookie.into(), now) {
         return Err(E::CookieSeen);
     }
-    let request =
-        RendezvousRequest { point, client, cookie, congestion_control, received: *arrived };
     if service.place(instance, request, has_memory) {
         return Ok(());
     }

@@ -17,6 +17,7 @@ use tor_netdir::NetDir;
 use tor_netdoc::doc::hsdesc::{HsDesc, HsDescError};
 
 use super::hash_ring::HashRing;
+use super::pow::Puzzle;
 use crate::vault::{NoCredentials, PeriodCredentials, PublicPeriod, ServiceKeys, SignError};
 
 /// Why a period's keys could not be derived.
@@ -44,6 +45,8 @@ pub struct PeriodKeys {
     pub(super) public: PublicPeriod,
     /// What publishing needs, or why there is nothing.
     pub(super) credentials: Result<PeriodCredentials, NoCredentials>,
+    /// The puzzle that its descriptors name, where the service has proof of work.
+    pub(super) puzzle: Option<Puzzle>,
 }
 
 /// The blinded key to ask an HSDir with for one period's descriptor, and the subcredential to
@@ -80,7 +83,7 @@ impl PeriodKeys {
     pub fn derive(keys: &ServiceKeys, time_period: TimePeriod) -> Result<PeriodKeys, PeriodError> {
         let public = keys.public_period(time_period)?;
         let credentials = keys.period(public.clone());
-        Ok(PeriodKeys { public, credentials })
+        Ok(PeriodKeys { public, credentials, puzzle: None })
     }
 
     /// The keys to ask for the period's descriptor, and to read it.

@@ -15,6 +15,7 @@
 //! [`pacing`] bounds the rate, with rounds of their own for lost instances). A round of one period
 //! begins when
 //! * the period begins, or its HSDir set changes with the directory,
+//! * its puzzle has another seed or effort,
 //! * its published descriptor is one to two hours old, at a random time ([`timetable`]),
 //! * an HSDir has refused its descriptor, as HSDirs do when they hold a higher counter: the
 //!   publisher asks the HSDir what it holds and uses a higher counter in the next round. The wait
@@ -34,6 +35,7 @@ mod keys;
 mod live;
 mod outside;
 pub mod pacing;
+mod puzzles;
 mod round;
 mod timetable;
 mod uploading;
@@ -54,6 +56,7 @@ use self::timetable::Urgency;
 use self::verification::{HsdirAnswer, Verifier};
 use self::witness::{Testimony, Witness};
 use super::fence::Fence;
+use super::pow::PowControl;
 use super::published::Published;
 use super::revision::Revisions;
 use super::right::Reason;
@@ -77,6 +80,8 @@ pub struct Publisher {
     revisions: Revisions,
     /// Live periods, each with its last round.
     periods: Periods,
+    /// Seeds and effort, where the service has proof of work.
+    pow: PowControl,
     /// When the first point came up.
     first_point: Option<Instant>,
     /// Whether the service has been ready.
@@ -136,6 +141,7 @@ impl Publisher {
         let settings = &service.settings;
         let verifier = Verifier::new(settings.verify_interval, settings.theft_check_interval);
         let publisher = Publisher {
+            pow: PowControl::new(&settings.name, revisions.beside("pow").with_extension("")),
             service,
             fence: None,
             keys,
@@ -190,6 +196,7 @@ impl Publisher {
             self.periods.next_round().filter(|_| free),
             self.periods.next_attempt().filter(|_| may_upload),
             self.periods.republish_at(),
+            self.pow.poll_at(),
             waited.filter(|at| *at > now),
             self.verifier.next_check().filter(|_| self.can_verify(outlook)),
             self.witness.next_due().filter(|_| outlook.netdir.is_some()),
@@ -222,6 +229,7 @@ impl Publisher {
         if self.periods.expire(instant) {
             self.share_subcredentials();
         }
+        self.follow_puzzles(now);
         self.watch_clock(outlook);
         let obstacle = self.find_obstacle(outlook, instant);
         if obstacle.is_none() {
@@ -298,7 +306,7 @@ impl Publisher {
             () if self.periods.rounds().any(|round| self.has_lost_an_instance(round)) => {
                 Urgency::Soon
             }
-            () if have_clients_changed => Urgency::Soon,
+            () if have_clients_changed => Urgency::Access,
             () => Urgency::Turn,
         };
         self.periods.want(urgency, now);

@@ -38,6 +38,7 @@ use super::descriptor::{Offer, sendme_increment};
 use super::guest::{Guest, GuestConfig};
 use super::instance_entry::{InstanceEntry, Stage};
 use super::open::OpenCircuits;
+use super::pow::PowDefence;
 use super::referral::Referrals;
 use super::rendezvous::RendezvousRequest;
 use super::replay::SeenCookies;
@@ -121,6 +122,8 @@ pub struct Service {
     pub(super) defence: Arc<super::defence::Defence>,
     /// Clients that another node shall serve.
     pub referrals: Referrals,
+    /// Proof of work, where it is on.
+    pub(crate) pow: Option<PowDefence>,
 }
 
 pub use self::guests::OwnPoints;
@@ -255,6 +258,7 @@ impl Service {
     ) -> Arc<Service> {
         let guest = |(number, config)| Arc::new(Guest::new(number, config));
         Arc::new(Service {
+            pow: PowDefence::new(settings.pow),
             settings,
             clients: clients::ServiceClients::default(),
             seats: RwLock::new(instances.all().iter().map(|one| Seat::new(one, role)).collect()),
@@ -584,7 +588,8 @@ impl Service {
             let counters = &seat.counters;
             seat.waiting() + counters.rendezvous_young() + counters.streams_open() > 0
         };
-        self.seats().iter().any(busy) || self.referrals.waiting() > 0
+        let queued = self.pow.as_ref().map_or(0, PowDefence::waiting);
+        self.seats().iter().any(busy) || self.referrals.waiting() + queued > 0
     }
 }
 

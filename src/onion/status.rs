@@ -279,6 +279,32 @@ pub struct UploadCounts {
     pub failed_total: u64,
 }
 
+/// Proof of work of one service, on this machine.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PowStatus {
+    /// Whether it is on.
+    pub enabled: bool,
+    /// The effort that descriptors suggest, or are about to.
+    pub suggested_effort: u32,
+    /// Introductions that wait by effort.
+    pub queue: u64,
+    /// Solutions that were right.
+    pub verified_total: u64,
+    /// Solutions that were wrong, or for an unknown seed.
+    pub invalid_total: u64,
+    /// Solutions that came before.
+    pub replayed_total: u64,
+    /// Introductions that a full queue has dropped.
+    pub trimmed_total: u64,
+    /// Introductions that waited too long.
+    pub expired_total: u64,
+    /// Introductions that left the queue, and that no core or node took.
+    pub dropped_total: u64,
+    /// When the first of the current seeds expires (RFC 3339, UTC).
+    pub seed_until: Option<String>,
+}
+
 /// Whether descriptors can be signed: the worst state last.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

@@ -19,6 +19,9 @@ use crate::base::redact::REDACTED;
 /// What the digest begins with. C tor's has the zero byte that ends the text.
 const PREFIX: &[u8] = b"rev-counter-generation\0";
 
+/// What the digest of a seed begins with. Nodes of different releases must agree on it.
+const SEED_PREFIX: &[u8] = b"rustbalance pow seed v1\0";
+
 /// Key stream that is added at once: two bytes for each second.
 const CHUNK_BYTES: usize = 8192;
 
@@ -42,6 +45,12 @@ impl CounterKey {
     /// The key, for the file of credentials.
     pub(super) fn expose(&self) -> &[u8; 32] {
         self.0.expose()
+    }
+
+    /// The seed of proof of work with this number. It tells nothing of the key or of other seeds.
+    pub(super) fn pow_seed(&self, number: u64) -> [u8; 32] {
+        let digest = Sha3_256::new().chain_update(SEED_PREFIX).chain_update(self.0.expose());
+        digest.chain_update(number.to_be_bytes()).finalize().into()
     }
 
     /// The counter so many seconds after the beginning of the period's shared random run. It grows

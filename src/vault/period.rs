@@ -171,6 +171,11 @@ impl PeriodCredentials {
     pub fn counter(&self, seconds: u32) -> u64 {
         self.counter_key.at(seconds)
     }
+
+    /// The seed of proof of work with this number: the same wherever the period has credentials.
+    pub(crate) fn pow_seed(&self, number: u64) -> [u8; 32] {
+        stack::wiped(|| self.counter_key.pow_seed(number))
+    }
 }
 
 impl fmt::Debug for PeriodCredentials {

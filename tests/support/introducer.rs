@@ -20,14 +20,16 @@ use rustbalance_lab::{Client, Lab};
 use tor_bytes::Writeable as _;
 use tor_cell::relaycell::hs::AuthKeyType;
 use tor_cell::relaycell::hs::intro_payload::{IntroduceHandshakePayload, OnionKey};
+use tor_cell::relaycell::hs::pow::ProofOfWork;
 use tor_cell::relaycell::msg::{AnyRelayMsg, Body as _, EstablishRendezvous, Introduce1};
+use tor_checkable::Timebound as _;
 use tor_circmgr::ClientOnionServiceDataTunnel;
-use tor_hscrypto::pk::{HsId, HsIdKey};
+use tor_hscrypto::pk::{HsBlindId, HsId, HsIdKey};
 use tor_hscrypto::{RendCookie, Subcredential};
 use tor_linkspec::{CircTarget as _, EncodedLinkSpec, OwnedChanTarget, OwnedCircTarget};
 use tor_llcrypto::pk::curve25519;
 use tor_netdir::{NetDir, Timeliness};
-use tor_netdoc::doc::hsdesc::IntroPointDesc;
+use tor_netdoc::doc::hsdesc::{HsDesc, IntroPointDesc};
 use tor_proto::client::circuit::handshake::hs_ntor::{HsNtorClientState, HsNtorServiceInfo};
 use tor_proto::{MetaCellDisposition, MsgHandler};
 
@@ -40,6 +42,9 @@ pub enum Meeting {
     Silent,
     /// An address without a relay: its listener sends nothing.
     Nowhere(SocketAddr),
+    /// As `Nowhere`. Every introduction has the same solution of the descriptor's puzzle, which
+    /// this function finds.
+    Solved(SocketAddr, fn(&HsDesc, HsBlindId) -> ProofOfWork),
     /// None: the introductions cannot be decrypted. All of them go to one introduction point.
     Nonsense,
 }
@@ -143,6 +148,8 @@ struct Tools {
     subcredential: Subcredential,
     /// The rendezvous point to name.
     meeting: Meeting,
+    /// The solution in every introduction.
+    proof: Option<ProofOfWork>,
 }
 
 /// The introducer's thread.
@@ -167,11 +174,18 @@ async fn run(
     let pool = stack.circuit_pool().expect("the core runs");
     say("it has a directory");
     let netdir = pool.directory().netdir(Timeliness::Timely).expect("it was bootstrapped");
-    let (named, subcredential) = read(onion, descriptor, &netdir);
+    let (named, blinded, subcredential) = read(onion, descriptor, &netdir);
     let points = if known.is_empty() { named } else { known };
     drop(netdir);
     say("it has read the descriptor");
-    let tools = Tools { pool, points, subcredential, meeting };
+    let proof = match meeting {
+        Meeting::Solved(_, solve) => {
+            let read = HsDesc::parse_decrypt_validate(descriptor, &blinded, &subcredential, None);
+            Some(solve(&read.expect("it was read").dangerously_assume_timely(), blinded))
+        }
+        _ => None,
+    };
+    let tools = Tools { pool, points, subcredential, meeting, proof };
     let worker = || async {
         let mut kept = Vec::new();
         while !over.load(Ordering::Relaxed) {
@@ -190,8 +204,12 @@ async fn run(
     futures::future::join_all((0..AT_ONCE).map(|_| worker())).await;
 }
 
-/// The points of a service, and its subcredential, from the descriptor of one of its periods.
-fn read(onion: &str, descriptor: &str, netdir: &NetDir) -> (Vec<IntroPointDesc>, Subcredential) {
+/// The points of a service, its blinded key and subcredential, from the descriptor of a period.
+fn read(
+    onion: &str,
+    descriptor: &str,
+    netdir: &NetDir,
+) -> (Vec<IntroPointDesc>, HsBlindId, Subcredential) {
     let address: OnionAddress = onion.parse().expect("it is an address");
     let id: HsId = onion.parse().expect("it is an address");
     let key = HsIdKey::try_from(id).expect("it is a key");
@@ -203,8 +221,8 @@ fn read(onion: &str, descriptor: &str, netdir: &NetDir) -> (Vec<IntroPointDesc>,
         let keys = ForeignKeys::derive(address, period).ok()?;
         let found = keys.read(descriptor, netdir, SystemTime::now());
         let points = found.inspect_err(|error| eprintln!("{period:?}: {error}")).ok()?.points;
-        let (_, subcredential) = key.compute_blinded_key(period).ok()?;
-        Some((points, subcredential))
+        let (blinded, subcredential) = key.compute_blinded_key(period).ok()?;
+        Some((points, blinded.id(), subcredential))
     });
     of_period.expect("it is a descriptor of a live period, or of one beside")
 }
@@ -246,7 +264,7 @@ async fn introduce(tools: &Tools) -> Result<Option<ClientOnionServiceDataTunnel>
             arrivals.recv().await.ok_or("no RENDEZVOUS_ESTABLISHED")?;
             (Some((tunnel, arrivals)), specs, key)
         }
-        Meeting::Nowhere(address) => {
+        Meeting::Nowhere(address) | Meeting::Solved(address, _) => {
             let (specs, key) = nowhere(address);
             (None, specs, key)
         }
@@ -269,7 +287,7 @@ async fn introduce(tools: &Tools) -> Result<Option<ClientOnionServiceDataTunnel>
     // Without the service's own value nothing of it can be read.
     let subcredential =
         if makes_sense { tools.subcredential } else { Subcredential::from([0; 32]) };
-    let message = introduce1(point, subcredential, (cookie, specs, key));
+    let message = introduce1(point, subcredential, (cookie, specs, key), tools.proof.clone());
     let (handler, mut arrivals) = Arrivals::new();
     let last = tunnel.last_hop().map_err(|e| text(&e))?;
     tunnel.start_conversation(Some(message.into()), handler, last).await.map_err(|e| text(&e))?;
@@ -301,6 +319,7 @@ fn introduce1(
     point: &IntroPointDesc,
     subcredential: Subcredential,
     (cookie, specs, key): (RendCookie, Vec<EncodedLinkSpec>, curve25519::PublicKey),
+    proof: Option<ProofOfWork>,
 ) -> Introduce1 {
     let with = |body: Vec<u8>| {
         let session = point.ipt_sid_key().as_bytes().to_vec();
@@ -308,7 +327,7 @@ fn introduce1(
     };
     let mut header = Vec::new();
     with(Vec::new()).encode_onto(&mut header).expect("it can be encoded");
-    let payload = IntroduceHandshakePayload::new(cookie, OnionKey::NtorOnionKey(key), specs, None);
+    let payload = IntroduceHandshakePayload::new(cookie, OnionKey::NtorOnionKey(key), specs, proof);
     let mut plaintext = Vec::new();
     payload.write_onto(&mut plaintext).expect("it can be encoded");
     let service = HsNtorServiceInfo::new(

@@ -15,6 +15,7 @@ mod cluster;
 mod cores;
 mod family;
 mod instances;
+mod pow;
 mod process;
 mod services;
 
@@ -40,6 +41,7 @@ fn families() -> impl Iterator<Item = &'static Family> {
         process::FAMILIES,
         cores::FAMILIES,
         services::FAMILIES,
+        pow::FAMILIES,
         instances::FAMILIES,
         backends::FAMILIES,
         cluster::FAMILIES,

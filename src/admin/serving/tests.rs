@@ -218,6 +218,7 @@ pub(super) fn sample() -> ProcessStatus {
     let service = ServiceStatus {
         clients: None,
         published_by: None,
+        pow: None,
         name: "main".to_owned(),
         onion: "example.onion".to_owned(),
         state: ServiceState::Ready,

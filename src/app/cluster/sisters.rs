@@ -67,6 +67,10 @@ impl LocalNode {
         if let Some(usual) = usual {
             service.elsewhere.note_usual(usual, Instant::now());
         }
+        if let Some(pow) = &service.service.pow {
+            let efforts = now.values().filter_map(|(_, served)| served.pow_effort);
+            pow.set_others_effort(efforts.max().unwrap_or(0));
+        }
         service.service.referrals.open(now.values().any(|(_, served)| served.percent > 0));
         for (id, (all, served)) in now {
             let name = names.as_ref().and_then(|state| state.members().get(&id));

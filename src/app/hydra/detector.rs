@@ -25,6 +25,8 @@ pub(super) struct Counts {
     pub(super) waiting: u64,
     /// CPU time of the instance's core.
     pub(super) busy: Duration,
+    /// The effort of proof of work that this process asks for. Its queue keeps the others short.
+    pub(super) pow_effort: u32,
 }
 
 /// What a look found.
@@ -173,7 +175,9 @@ fn has_harmed(from: &Counts, to: &Counts, window: Duration, rules: &Hydra) -> bo
     let grows = growth * window.as_millis() > u128::from(introductions) * 250;
     // Every core serves clients that come to one: their failures are those of all.
     let fails = tried >= u64::from(rules.rendezvous_floor) && is_much(failed, tried);
-    useless || introductions >= few && fails || more(|one| one.dropped) > 0 || busy && grows
+    let is_dropping = more(|one| one.dropped) > 0;
+    let is_dear = introductions >= few && to.pow_effort > 0;
+    useless || introductions >= few && fails || is_dropping || is_dear || busy && grows
 }
 
 #[cfg(test)]

@@ -257,6 +257,7 @@ fn every_member_sees_that_a_flooded_one_was_replaced_and_why_another_one_is_not(
             congestion_control: false,
             usual_introductions: 0,
             lacks_points: false,
+            pow_effort: None,
             accepted: None,
             points: vec!["a point".to_owned()],
         };

@@ -268,6 +268,7 @@ fn requests_are_those_of_the_release() {
         usual_introductions: 4,
         accepted: Some(13),
         lacks_points: true,
+        pow_effort: None,
         points: vec!["point".to_owned()],
     };
     let settings = BTreeMap::from([("intro_points".to_owned(), "3".to_owned())]);

@@ -144,6 +144,7 @@ pub(super) fn check(
     services.iter_mut().flatten().for_each(|service| service.settings.defence = defence);
     let served = services.as_deref().unwrap_or_default();
     let ctor = super::ctor::check_ctor(&raw.ctor, &state_dir, served, &mut checker);
+    super::pow::check_verifiers(&raw, ctor.instances, &mut checker);
     let remotes = raw.services.iter().all(|service| !service.remotes.is_empty());
     let elsewhere = ctor.instances > 0 || remotes;
     let turbo = check_turbo(&raw.turbo, !raw.services.is_empty(), elsewhere, &mut checker);

@@ -88,6 +88,7 @@ pub(super) fn check_service(raw: &RawService, checker: &mut Checker<'_>) -> Opti
         clients_directory: check_clients(raw, checker),
         remotes: check_remotes(raw, checker),
         remote_interval: check_interval(raw, checker),
+        pow: super::pow::check_pow(raw, checker),
         ..ServiceSettings::new(&name)
     };
     let ports = check_ports(raw, checker)?;

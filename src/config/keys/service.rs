@@ -1,6 +1,6 @@
 //! What one service is told, but for its ports: `[[service]]` and `[[service.remote]]`.
 
-use super::RawPort;
+use super::{RawPort, RawPow};
 use crate::config::checked::{CLUSTERS_KEY, OVER_LIMIT, SERVICE_NAME_DEFAULT, Service};
 use crate::config::explain::{Shown, word};
 use crate::config::kinds::{Number, Switch, Text};
@@ -141,6 +141,9 @@ table! {
 
         /// The table `[service.clients]`.
         clients: RawClients = absent(), Reload, |_| Shown::Nothing;
+
+        /// The table `[service.pow]`.
+        pow: RawPow = absent(), Reload, |_| Shown::Nothing;
 
         /// Tables `[[service.port]]`, at least one, at most 256.
         ports as "port": Vec<RawPort> = absent(), Reload, |_| Shown::Nothing;

@@ -33,6 +33,11 @@ pub(super) struct Live {
 }
 
 impl Live {
+    /// Want a round.
+    pub(super) fn want(&mut self, urgency: Urgency, now: Instant) {
+        self.times.want(urgency, now);
+    }
+
     /// Whether there are credentials for the period.
     fn can_publish(&self) -> bool {
         self.period.keys.credentials.is_ok()

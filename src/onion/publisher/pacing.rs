@@ -1,7 +1,7 @@
 //! When a round of uploads may begin: changes are collected for a moment, a few rounds may follow
 //! each other directly, then one a minute. Lost instances and nodes have rounds of their own, two a
-//! minute. Knows nothing about descriptors; takes the time as an argument, so that a test can drive
-//! it.
+//! minute; so have changes of the effort or of the authorized clients, four a minute. Knows nothing
+//! about descriptors; takes the time as an argument, so that a test can drive it.
 
 use std::time::{Duration, Instant};
 
@@ -44,6 +44,18 @@ impl Tokens {
     }
 }
 
+/// Whose token a round takes.
+#[derive(Clone, Copy, Debug, Default)]
+enum RoundAllowance {
+    /// That of changes.
+    #[default]
+    Changes,
+    /// That of losses.
+    Losses,
+    /// That of the effort and the authorized clients.
+    Access,
+}
+
 /// Decides when the next round begins.
 #[derive(Debug)]
 pub struct Pacing {
@@ -51,10 +63,12 @@ pub struct Pacing {
     changes: Tokens,
     /// For instances and nodes that are gone.
     losses: Tokens,
+    /// For another effort, and other authorized clients.
+    access: Tokens,
     /// When the wanted round may begin, if one is wanted.
     due: Option<Instant>,
-    /// Whether it begins then because something is gone.
-    is_for_loss: bool,
+    /// Whose token lets it begin then.
+    allowance: RoundAllowance,
 }
 
 /// How long changes are collected.
@@ -67,7 +81,9 @@ impl Pacing {
             Tokens::new(limits::PUBLISH_ROUNDS_BURST, limits::PUBLISH_ROUND_INTERVAL_SECONDS, now);
         let losses =
             Tokens::new(limits::LOSS_ROUNDS_BURST, limits::LOSS_ROUND_INTERVAL_SECONDS, now);
-        Pacing { changes, losses, due: None, is_for_loss: false }
+        let access =
+            Tokens::new(limits::ACCESS_ROUNDS_BURST, limits::ACCESS_ROUND_INTERVAL_SECONDS, now);
+        Pacing { changes, losses, access, due: None, allowance: RoundAllowance::Changes }
     }
 
     /// A round is wanted: it begins after the debounce, or when the next token comes.
@@ -81,11 +97,30 @@ impl Pacing {
     /// A round is wanted because an instance or a node is lost: it begins after the debounce, or
     /// when the next token for losses comes.
     pub fn want_soon(&mut self, now: Instant) {
+        self.want_from(RoundAllowance::Losses, now);
+    }
+
+    /// A round is wanted because the effort or the authorized clients have changed: it begins after
+    /// the debounce, or when the next token for these comes.
+    pub(super) fn want_for_access(&mut self, now: Instant) {
+        self.want_from(RoundAllowance::Access, now);
+    }
+
+    /// A round is wanted, and takes a token of this allowance unless another one comes earlier.
+    fn want_from(&mut self, allowance: RoundAllowance, now: Instant) {
         self.want(now);
-        let soon = self.losses.next(now).max(now + DEBOUNCE);
+        let soon = self.tokens(allowance).next(now).max(now + DEBOUNCE);
         if self.due.is_some_and(|due| soon <= due) {
-            self.due = Some(soon);
-            self.is_for_loss = true;
+            (self.due, self.allowance) = (Some(soon), allowance);
+        }
+    }
+
+    /// The tokens of an allowance.
+    fn tokens(&mut self, allowance: RoundAllowance) -> &mut Tokens {
+        match allowance {
+            RoundAllowance::Changes => &mut self.changes,
+            RoundAllowance::Losses => &mut self.losses,
+            RoundAllowance::Access => &mut self.access,
         }
     }
 
@@ -112,8 +147,8 @@ impl Pacing {
             return false;
         }
         self.due = None;
-        let is_for_loss = std::mem::take(&mut self.is_for_loss);
-        let tokens = if is_for_loss { &mut self.losses } else { &mut self.changes };
+        let allowance = std::mem::take(&mut self.allowance);
+        let tokens = self.tokens(allowance);
         tokens.left = tokens.left.saturating_sub(1);
         true
     }
@@ -122,6 +157,7 @@ impl Pacing {
     fn refill(&mut self, now: Instant) {
         self.changes.refill(now);
         self.losses.refill(now);
+        self.access.refill(now);
     }
 }
 
@@ -196,6 +232,22 @@ mod tests {
             now += Duration::from_secs(30);
         }
         assert_eq!(rounds(&mut pacing, now, 10).len(), 4);
+    }
+
+    #[test]
+    fn another_effort_waits_behind_no_change_and_uses_up_no_round_of_a_loss() {
+        let start = Instant::now();
+        let mut pacing = Pacing::new(start);
+        assert_eq!(rounds(&mut pacing, start, 10).len(), 4);
+        let at = |seconds| start + Duration::from_secs(seconds);
+        for second in [10, 12, 14, 16] {
+            pacing.want_for_access(at(second));
+            assert!(pacing.take(at(second + 1)), "within the debounce");
+        }
+        pacing.want_for_access(at(18));
+        assert_eq!(pacing.next_round(), Some(at(26)));
+        pacing.want_soon(at(18));
+        assert!(pacing.take(at(19)));
     }
 
     #[test]

@@ -17,6 +17,8 @@ use crate::limits;
 pub(super) enum Urgency {
     /// When the rate allows it.
     Turn,
+    /// Earlier, from rounds of their own: the effort or the authorized clients have changed.
+    Access,
     /// Earlier, from the rounds for losses: an instance is lost.
     Soon,
     /// Regardless of the rate: no point that clients know works any more.
@@ -51,6 +53,7 @@ impl Timetable {
     pub(super) fn want(&mut self, urgency: Urgency, now: Instant) {
         match urgency {
             Urgency::Turn => self.pacing.want(now),
+            Urgency::Access => self.pacing.want_for_access(now),
             Urgency::Soon => self.pacing.want_soon(now),
             Urgency::Now => self.pacing.want_now(now),
             Urgency::AtOnce => self.pacing.want_at_once(now),

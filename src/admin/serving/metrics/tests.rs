@@ -91,6 +91,9 @@ fn full() -> Value {
     let service = &mut document["services"][0];
     service["hydra"]["last_swap_at"] = json!("2026-01-01T00:20:00Z");
     service["roulette"]["next_at"] = json!("2026-01-01T00:30:00Z");
+    service["pow"] = json!({ "enabled": true, "suggested_effort": 1, "queue": 1,
+        "verified_total": 1, "invalid_total": 1, "replayed_total": 1, "trimmed_total": 1,
+        "expired_total": 1, "dropped_total": 1, "seed_until": "2026-01-01T00:40:00Z" });
     let mut here = service["instances"][0].clone();
     (here["engine"], here["core"]) = (json!("arti"), json!(0));
     here["role"] = json!("named");

@@ -151,10 +151,18 @@ fn process(status: &ProcessStatus) -> Vec<String> {
     }
     let memory = &status.memory;
     facts.push(format!("memory {} of {}", bytes(memory.held_bytes), bytes(memory.max_bytes)));
+    facts.extend(pow(status));
     facts.push(format!("io {}", status.io));
     facts.extend(keys(status));
     facts.push(format!("version {}", status.version));
     facts
+}
+
+/// Proof of work, if a service has it: the highest effort, and all introductions that wait.
+fn pow(status: &ProcessStatus) -> Option<String> {
+    let all = status.services.iter().filter_map(|service| service.pow.as_ref());
+    let effort = all.clone().map(|pow| pow.suggested_effort).max()?;
+    Some(format!("effort {effort}, {} queued", all.map(|pow| pow.queue).sum::<u64>()))
 }
 
 /// What is to be known of the cluster.

@@ -8,7 +8,7 @@ use super::words::{Tone, UNKNOWN, ago, ahead, count, cut, known, pace, plural, s
 use super::{PageView, charts, descriptor, token, turbo};
 use crate::admin::status::{
     Engine, HydraMode, HydraState, HydraStatus, InstanceRole, InstanceState, InstanceStatus,
-    KeysKind, KeysState, Protection, ServiceState, ServiceStatus, VaultStatus,
+    KeysKind, KeysState, PowStatus, Protection, ServiceState, ServiceStatus, VaultStatus,
 };
 use crate::limits;
 use crate::plane::status::{BackendState, BackendStatus};
@@ -39,6 +39,7 @@ pub(super) fn sections(view: &PageView<'_>, csrf: &str, now: SystemTime) -> Mark
                         }
                         div {
                             (descriptor::blocks(view, service, now))
+                            @if let Some(status) = &service.pow { (pow(status, now)) }
                             (keys(&service.vault, now))
                             @if many { (backends(service, csrf)) }
                         }
@@ -69,6 +70,26 @@ fn heading(view: &PageView<'_>, service: &ServiceStatus, at: usize) -> Markup {
         span .fact { (plural(streams, "stream")) }
         span .fact { (pace(Some(out))) " to clients" }
         @if view.status.services.len() > 1 { code .fact { (service.onion) } }
+    }
+}
+
+/// Proof of work: the effort, the queue, and what became of solutions and introductions.
+fn pow(pow: &PowStatus, now: SystemTime) -> Markup {
+    let tone = if pow.suggested_effort == 0 { Tone::Good } else { Tone::Warn };
+    html! {
+        h3 { "Proof of work" }
+        p {
+            (state(tone, &format!("effort {}", pow.suggested_effort))) ", "
+            (plural(pow.queue, "introduction")) " in the queue"
+            @if let Some(until) = &pow.seed_until { ". The seed expires " (ahead(until, now)) }
+            "."
+        }
+        p .quiet {
+            "Solutions: " (count(pow.verified_total)) " verified, " (count(pow.invalid_total))
+            " invalid, " (count(pow.replayed_total)) " replayed. Not served: "
+            (count(pow.trimmed_total)) " trimmed, " (count(pow.expired_total)) " expired, "
+            (count(pow.dropped_total)) " dropped."
+        }
     }
 }
 

@@ -1,0 +1,135 @@
+//! Proof of work: under a flood, stock clients solve the puzzle and are served.
+
+use std::collections::BTreeMap;
+use std::net::TcpListener;
+use std::time::{Duration, Instant};
+
+use rustbalance_lab::client::fresh_user;
+use rustbalance_lab::wait_until;
+use serde_json::Value;
+use tor_cell::relaycell::hs::pow::ProofOfWork;
+use tor_cell::relaycell::hs::pow::v1::ProofOfWorkV1;
+use tor_checkable::Timebound as _;
+use tor_hscrypto::pk::HsBlindId;
+use tor_hscrypto::pow::v1::{Instance, SolverInput};
+use tor_netdoc::doc::hsdesc::HsDesc;
+use tor_netdoc::doc::hsdesc::pow::PowParams;
+
+use crate::arti_client::ArtiClient;
+use crate::introducer::{Introducer, Meeting};
+use crate::nodes::{Keys, agreed, cluster_by, publisher_of};
+use crate::service::{Service, Spec, echo, reaches};
+
+/// Requests of each kind of client.
+const REQUESTS: u64 = 10;
+
+/// The flood is of 30 introductions a second at most.
+const PACE: Duration = Duration::from_millis(200);
+
+/// The table, for a queue that so many leave in a second.
+fn table(rate: u32) -> String {
+    format!("[service.pow]\nenabled = true\nqueue_rate = {rate}\nqueue_burst = {rate}\n")
+}
+
+/// A number in the status of proof of work.
+fn pow(service: &Service, field: &str) -> u64 {
+    service.service_status()["pow"][field].as_u64().expect("a number")
+}
+
+/// Wait until such a number is as wanted.
+fn wait_for(service: &Service, field: &str, is_so: impl Fn(u64) -> bool) {
+    wait_until(field, 200, || is_so(pow(service, field)).then_some(()))
+        .unwrap_or_else(|error| panic!("{error}: {:#}\n{}", service.status(), service.log()));
+}
+
+/// The revision counter of each of its descriptors, and whether all its HSDirs have it.
+fn revisions(service: &Service) -> BTreeMap<u64, bool> {
+    let status = service.service_status();
+    let all = status["descriptors"].as_array().expect("a list").iter();
+    let revision = |one: &Value| one["revision"].as_u64().expect("a number");
+    all.map(|one| (revision(one), one["hsdirs_ok"] == one["hsdirs_total"])).collect()
+}
+
+/// A solution of a descriptor's puzzle, with effort 1.
+fn solve(descriptor: &HsDesc, blinded: HsBlindId) -> ProofOfWork {
+    let [PowParams::V1(params)] = descriptor.pow_params() else { panic!("it has one puzzle") };
+    let instance = Instance::new(blinded, params.seed().clone().dangerously_assume_timely());
+    let solved = SolverInput::new(instance, 1.into()).solve(&mut rand::rng()).run();
+    let solved = solved.expect("the solver runs");
+    let (nonce, bytes) = (solved.nonce().clone(), solved.proof_to_bytes());
+    ProofOfWork::V1(ProofOfWorkV1::new(nonce, solved.effort(), solved.seed_head(), bytes))
+}
+
+/// How many requests succeed; prints their times.
+fn served(who: &str, request: impl Fn() -> bool) -> u64 {
+    let timed = |_| {
+        let begun = Instant::now();
+        request().then(|| begun.elapsed().as_millis())
+    };
+    let times: Vec<u128> = (0..REQUESTS).filter_map(timed).collect();
+    println!("{who}: {} of {REQUESTS} served, in {times:?} ms", times.len());
+    times.len() as u64
+}
+
+#[test]
+fn clients_that_solve_the_puzzle_are_served_in_a_flood_and_a_solution_works_once() {
+    let (lab, client) = crate::lab();
+    let spec = Spec { backends: vec![echo()], service_lines: table(5), ..Spec::default() };
+    let service = Service::start(lab, &spec);
+    let onion = &service.onion;
+    assert!(reaches(client, onion), "{}", service.log());
+    assert_eq!((pow(&service, "suggested_effort"), pow(&service, "verified_total")), (0, 0));
+    let silent = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
+    let nowhere = silent.local_addr().expect("it is bound");
+
+    let replays = Introducer::start(lab, client, onion, Meeting::Solved(nowhere, solve), PACE);
+    wait_for(&service, "replayed_total", |replayed| replayed >= 12);
+    drop(replays);
+    assert_eq!((pow(&service, "verified_total"), pow(&service, "invalid_total")), (1, 0));
+
+    let (tor, arti) = (lab.client_with("pow", "").expect("it starts"), ArtiClient::start(lab));
+    let flood = Introducer::start(lab, client, onion, Meeting::Nowhere(nowhere), PACE);
+    wait_for(&service, "queue", |queue| queue > 5);
+    let (begun, before) = (Instant::now(), revisions(&service));
+    wait_for(&service, "suggested_effort", |effort| effort > 0);
+    wait_until("HSDirs have the effort", 60, || {
+        let is_new = |(revision, is_taken)| is_taken && !before.contains_key(&revision);
+        revisions(&service).into_iter().all(is_new).then_some(())
+    })
+    .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    println!("HSDirs have the effort {:?} after the queue began", begun.elapsed());
+    // Both have no descriptor yet. A lab may lose a request of each.
+    assert!(served("C tor", || reaches(&tor, onion)) >= REQUESTS - 1, "{}", service.log());
+    let of_tor = pow(&service, "verified_total");
+    assert!(of_tor >= REQUESTS, "{of_tor}");
+    assert!(served("arti", || arti.echo(onion, b"hello").is_ok()) >= REQUESTS - 1);
+    assert!(pow(&service, "verified_total") >= of_tor + REQUESTS - 1);
+    wait_for(&service, "expired_total", |expired| expired > 0);
+    println!("{} sent in {:?}: {}", flood.sent(), begun.elapsed(), service.service_status()["pow"]);
+    assert_eq!(pow(&service, "invalid_total"), 0);
+    drop(flood);
+    wait_for(&service, "suggested_effort", |effort| effort == 0);
+}
+
+#[test]
+fn nodes_share_the_seed_and_the_effort_that_a_flood_raises_at_one_of_them() {
+    let (lab, client) = crate::lab();
+    // Only the first node gets a queue.
+    let rates = std::cell::Cell::new(1);
+    let more = |_| Spec { turbo_lines: table(rates.replace(1000)), ..Spec::default() };
+    let (nodes, _key) = cluster_by(lab, &[Vec::new(), Vec::new()], Keys::Copied, &more);
+    publisher_of(&nodes, 6);
+    let silent = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
+    let nowhere = Meeting::Nowhere(silent.local_addr().expect("it is bound"));
+    let onion = &nodes[0].service.onion;
+    let _flood = Introducer::start(lab, client, onion, nowhere, PACE);
+    nodes.iter().for_each(|node| wait_for(&node.service, "suggested_effort", |effort| effort > 0));
+    let tor = lab.client_with("pow-nodes", "").expect("it starts");
+    agreed(&nodes, "each node has verified a solution", || {
+        // The client may have fetched a descriptor before the effort was in it.
+        tor.control().ok()?.fetch_descriptor(onion).ok()?;
+        tor.stream(onion, 80, &fresh_user()).ok()?;
+        nodes.iter().all(|node| pow(&node.service, "verified_total") > 0).then_some(())
+    });
+    assert!(nodes.iter().all(|node| pow(&node.service, "invalid_total") == 0));
+}
