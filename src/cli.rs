@@ -72,6 +72,9 @@ pub fn main() -> ExitCode {
     if let Some(matches) = matches.subcommand_matches("speed") {
         return speed::run(matches.get_flag("json"));
     }
+    if let Some((file, without)) = args::torrc_import(&matches) {
+        return import::run_for_torrc(&file, &without);
+    }
     let cli = match args::command(&matches) {
         Ok(cli) => cli,
         Err(code) => return ExitCode::from(code),

@@ -13,6 +13,8 @@ mod events;
 mod eviction;
 mod http;
 mod hydra;
+#[cfg(feature = "cli")]
+mod import;
 mod onion;
 mod pages;
 mod plane;
@@ -36,6 +38,8 @@ pub use self::events::*;
 pub use self::eviction::*;
 pub use self::http::*;
 pub use self::hydra::*;
+#[cfg(feature = "cli")]
+pub(crate) use self::import::*;
 pub use self::onion::*;
 pub use self::pages::*;
 pub use self::plane::*;

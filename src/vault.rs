@@ -18,6 +18,8 @@ pub mod address;
 pub(crate) mod authorized_clients;
 pub(crate) mod client_keys;
 pub mod config;
+#[cfg(feature = "cli")]
+pub(crate) mod control_port;
 mod counter;
 pub mod credentials;
 pub mod error;

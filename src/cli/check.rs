@@ -2,7 +2,7 @@
 //! that `run` makes before it starts ([`crate::app::preflight`]); writes and starts nothing.
 
 use std::io::Write;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use super::args::{CheckArgs, EXIT_CONFIG, EXIT_FAILED, configuration};
@@ -10,7 +10,9 @@ use crate::app::launch::existing_keys;
 use crate::app::preflight::{self, Lasts, StartProblem};
 use crate::app::sizing::{chosen_instances, with_auto_counted};
 use crate::app::state_files::FileProblems;
-use crate::config::{Config, Overrides, explain};
+use crate::config::import::escape::{shell_word, shown_path};
+use crate::config::import::torrc;
+use crate::config::{Config, ConfigError, Overrides, explain};
 use crate::vault::unlock::Unlocker;
 
 /// Run the command.
@@ -43,10 +45,7 @@ fn check(
     let overrides = Overrides { state_dir, instances: None };
     let config = match config.and_then(|config| config.with_overrides(&overrides)) {
         Ok(config) => config,
-        Err(error) => {
-            writeln!(err, "{error}")?;
-            return Ok(EXIT_CONFIG);
-        }
+        Err(error) => return refuse(&error, args.config.as_deref(), err),
     };
     let file = args.onionbalance.iter().chain(&args.config).next().map(|file| file.display());
     let file = file.expect("one of them was read");
@@ -100,6 +99,17 @@ fn check(
         )?;
     }
     Ok(0)
+}
+
+/// Say why there is no configuration, and what converts `file` if that is a torrc.
+fn refuse(error: &ConfigError, file: Option<&Path>, err: &mut impl Write) -> std::io::Result<u8> {
+    writeln!(err, "{error}")?;
+    if let Some(file) = file.filter(|file| torrc::is_one(file)) {
+        let file = shown_path(file);
+        let import = format!("rustbalance import torrc {}", shell_word(&file));
+        writeln!(err, "{file}: this looks like a torrc; convert it with `{import}`")?;
+    }
+    Ok(EXIT_CONFIG)
 }
 
 /// The files that `run` would start without, unless the state directory has a problem already.

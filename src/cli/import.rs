@@ -1,6 +1,7 @@
 //! `rustbalance import`: prints the configuration of another program as one of ours.
 //! Warnings go to standard error; nothing is written or started.
 
+use std::fmt::Display;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -10,6 +11,7 @@ use super::key::GOBALANCE_LEAKS;
 use crate::config::ConfigError;
 use crate::config::import::first_rustbalance::FirstRustBalance;
 use crate::config::import::onionbalance::OnionBalance;
+use crate::config::import::torrc;
 use crate::vault::authorized_clients::AuthorizedClients;
 use crate::vault::{KeyError, KeyFormat, KeyFormatError, MasterKey, OnionAddress};
 
@@ -18,6 +20,13 @@ pub fn run(args: &ImportArgs) -> ExitCode {
     let (mut out, mut err) = (std::io::stdout().lock(), std::io::stderr().lock());
     // Where the output cannot be written, no report of that is possible either.
     let code = import(&args.command, &mut out, &mut err).unwrap_or(EXIT_FAILED);
+    ExitCode::from(code)
+}
+
+/// [`run`], for `import torrc`.
+pub(super) fn run_for_torrc(file: &Path, without: &[String]) -> ExitCode {
+    let (mut out, mut err) = (std::io::stdout().lock(), std::io::stderr().lock());
+    let code = print(torrc::import(file, without), &mut out, &mut err).unwrap_or(EXIT_FAILED);
     ExitCode::from(code)
 }
 
@@ -35,6 +44,15 @@ fn import(
         ImportCommand::Gobalance { file } => onionbalance(file, true),
         ImportCommand::RustbalanceV0 { file } => first_rustbalance(file),
     };
+    print(imported, out, err)
+}
+
+/// Print what came of a file; returns the exit code.
+fn print(
+    imported: Result<(String, Vec<String>), impl Display>,
+    out: &mut impl Write,
+    err: &mut impl Write,
+) -> std::io::Result<u8> {
     let (text, warnings) = match imported {
         Ok(imported) => imported,
         Err(error) => {

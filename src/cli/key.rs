@@ -1,7 +1,10 @@
 //! `rustbalance key`: make, import or show a master key, and derive credentials from one. Never
 //! prints a secret.
 
+mod service_directory;
+
 use std::io::Write;
+use std::os::fd::AsFd as _;
 use std::os::fd::RawFd;
 use std::path::Path;
 use std::process::ExitCode;
@@ -9,12 +12,16 @@ use std::time::SystemTime;
 
 use anyhow::Context;
 
+use self::service_directory::{KEY_FILE, ServiceDirectory};
 use super::args::{EXIT_FAILED, KeyArgs, KeyCommand, OpeningArgs, PublishedBy};
 use super::passphrase;
 use crate::base::clock::rfc3339;
+use crate::base::secret;
+use crate::config::import::AUTHORIZED_CLIENTS;
 use crate::limits::{CREDENTIALS_FILE_BYTES_MAX, KEY_FILE_BYTES_MAX};
 use crate::vault::authorized_clients::AuthorizedClients;
 use crate::vault::config::Unlock;
+use crate::vault::control_port;
 use crate::vault::file;
 use crate::vault::sealed::{self, SealTo};
 use crate::vault::service::days_left;
@@ -62,7 +69,7 @@ fn execute(
     match command {
         KeyCommand::New { file } => new(file, out),
         KeyCommand::Import { source, file, published_by } => {
-            let format = import(source, file, out)?;
+            let format = import(source, file, out, err)?;
             told(*published_by, format, err)
         }
         KeyCommand::Seal { source, file, recipient } => {
@@ -99,6 +106,8 @@ fn execute(
 /// The file of keys from which a command makes another, with which a service can be run.
 fn copied(command: &KeyCommand) -> Option<&Path> {
     match command {
+        // Its clients are copied with the key.
+        KeyCommand::Import { source, .. } if source.is_dir() => None,
         KeyCommand::Import { source, .. }
         | KeyCommand::Seal { source, .. }
         | KeyCommand::Unseal { file: source, .. }
@@ -128,18 +137,78 @@ fn new(file: &Path, out: &mut impl Write) -> anyhow::Result<()> {
     print(out, &key)
 }
 
-/// `key import`: the form that was found; none of a bare seed.
-fn import(source: &Path, file: &Path, out: &mut impl Write) -> anyhow::Result<Option<KeyFormat>> {
-    let loaded = match MasterKey::load_with_format(source) {
-        Err(KeyError::Format { source: KeyFormatError::BareSeed, .. }) => {
-            MasterKey::load_seed(source).map(|key| (key, None))
+/// `key import`: the form that was found, if it is one that `run` reads.
+fn import(
+    source: &Path,
+    file: &Path,
+    out: &mut impl Write,
+    err: &mut impl Write,
+) -> anyhow::Result<Option<KeyFormat>> {
+    // Any other error would repeat the argument.
+    anyhow::ensure!(
+        ![source, file]
+            .iter()
+            .any(|path| control_port::has_key(path.as_os_str().as_encoded_bytes())),
+        "other users can read a key on the command line, and the shell's history keeps it; give a \
+         file with the key, or - and the key on standard input"
+    );
+    if !source.is_dir() {
+        let (key, format) = read_key(source)?;
+        key.create_new(file).map_err(one_line)?;
+        print(out, &key)?;
+        return Ok(format);
+    }
+    let found = ServiceDirectory::read(source)?;
+    found.write(file)?;
+    print(out, &found.key)?;
+    if !found.clients.is_empty() {
+        writeln!(
+            err,
+            "note: this is a private service; its clients ({}) are copied to {}, which `directory` \
+             in [service.clients] has to name",
+            found.clients.len(),
+            file.with_file_name(AUTHORIZED_CLIENTS).display()
+        )
+        .context("cannot print a note")?;
+    }
+    Ok(Some(KeyFormat::Tor))
+}
+
+/// The key in a file or on standard input, in any form.
+fn read_key(source: &Path) -> anyhow::Result<(MasterKey, Option<KeyFormat>)> {
+    let is_input = source == Path::new("-") && source.symlink_metadata().is_err();
+    let (bytes, guard) = match is_input {
+        true => {
+            // Past the buffer of `Stdin`, which would keep a copy.
+            let input = std::io::stdin().as_fd().try_clone_to_owned().map(std::fs::File::from);
+            let bytes = input.and_then(|input| secret::read(input, KEY_FILE_BYTES_MAX + 1));
+            (bytes.context("cannot read standard input")?, Guard::Permissions)
         }
-        loaded => loaded.map(|(key, format)| (key, Some(format))),
+        false => file::read(source, KEY_FILE_BYTES_MAX).map_err(|error| match error {
+            KeyError::Exposed { .. } if source.ends_with(KEY_FILE) => {
+                anyhow::anyhow!("{error}; for a key of tor's user, give its directory as root")
+            }
+            error => one_line(error),
+        })?,
     };
-    let (key, format) = loaded.map_err(one_line)?;
-    key.create_new(file).map_err(one_line)?;
-    print(out, &key)?;
-    Ok(format)
+    anyhow::ensure!(
+        bytes.len() <= KEY_FILE_BYTES_MAX,
+        "standard input has more than {KEY_FILE_BYTES_MAX} bytes; give one key"
+    );
+    match MasterKey::parse(source, &bytes, guard) {
+        Ok((key, format)) => Ok((key, Some(format))),
+        Err(_) if control_port::has_key(&bytes) => {
+            let key = control_port::parse(&bytes);
+            Ok((key.with_context(|| format!("key {}", source.display()))?, None))
+        }
+        Err(KeyError::Format { source: KeyFormatError::BareSeed, .. }) if is_input => {
+            anyhow::bail!("standard input has the 32 bytes of a bare seed; give a seed as a file")
+        }
+        Err(KeyError::Format { source: KeyFormatError::BareSeed, .. }) => {
+            Ok((MasterKey::load_seed(source).map_err(one_line)?, None))
+        }
+        Err(error) => Err(one_line(error)),
+    }
 }
 
 /// `key derive`

@@ -1,7 +1,7 @@
 //! Addresses: the forms that an operator may write, and why a text is none of them.
 
 mod error;
-mod quoted;
+pub(super) mod quoted;
 
 use std::ffi::OsString;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};

@@ -7,4 +7,5 @@ mod directory;
 mod process;
 mod released;
 mod starting;
+mod torrc;
 mod tuning;

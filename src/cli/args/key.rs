@@ -12,7 +12,8 @@ use crate::limits::{CREDENTIALS_PERIODS_MAX, PERIOD_MINUTES_MAX, PERIOD_MINUTES_
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     rustbalance key new master.key\n  \
-    rustbalance key import /var/lib/tor/site/hs_ed25519_secret_key master.key\n  \
+    rustbalance key import /var/lib/tor/site site/master.key\n  \
+    rustbalance key import - master.key < reply-of-add-onion\n  \
     rustbalance key import onionbalance.pem master.key\n  \
     rustbalance key show master.key\n  \
     rustbalance key show --published-by gobalance master.key\n  \
@@ -50,10 +51,13 @@ pub enum KeyCommand {
         /// The file to make
         file: PathBuf,
     },
-    /// Copy a key of tor (hs_ed25519_secret_key), OnionBalance (PEM) or the first RustBalance (a
-    /// bare seed of 32 bytes) into a new file
+    /// Copy a key of tor (a HiddenServiceDir, hs_ed25519_secret_key, or ED25519-V3:... of its
+    /// control port), OnionBalance (PEM) or the first RustBalance (a bare seed) into a new file
+    ///
+    /// Root may copy a HiddenServiceDir of tor's user. The directory of the new file is then made
+    /// if necessary, and the service's authorized_clients are copied into it.
     Import {
-        /// The key to read
+        /// The file or the HiddenServiceDir to read; - for standard input
         source: PathBuf,
         /// The file to make, in tor's form
         file: PathBuf,

@@ -24,7 +24,7 @@ pub enum QuotesError {
 }
 
 /// What is between the quotes that `text` begins and ends with.
-pub(super) fn unquote(text: &str) -> Result<Vec<u8>, QuotesError> {
+pub(in crate::config) fn unquote(text: &str) -> Result<Vec<u8>, QuotesError> {
     let mut rest = text.strip_prefix('"').ok_or(QuotesError::Missing)?.as_bytes();
     let mut out = Vec::new();
     loop {

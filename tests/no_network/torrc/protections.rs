@@ -1,0 +1,140 @@
+//! What protects a service under tor is carried over, or ends the import.
+
+use std::os::unix::fs::symlink;
+
+use super::{
+    CLIENT, SERVICE, assert_refused, directory, follow, import, place, tables, tor, write,
+};
+
+#[test]
+fn a_protection_that_would_be_lost_is_an_error_until_it_is_given_up_by_name() {
+    let place = place();
+    for line in [
+        "UseBridges 1",
+        "usebridges \"1\"",
+        "+EntryNodes {de}",
+        "MiddleNodes {de}",
+        "HSLayer2Nodes {de}",
+        "_HSLayer3Nodes {de}",
+        "ExcludeNodes {de}",
+        "NodeFamily a,b",
+        "NumEntryGuards 1",
+        "GuardLifetime 90 days",
+        "TCPProxy haproxy 127.0.0.1:1",
+        "Socks5ProxyPassword hunter2",
+        "HTTPSProxyAuthenticator me:hunter2",
+        "OutboundBindAddress [::1]",
+        "ReachableAddresses *:443",
+        "FascistFirewall 1",
+        "ClientUseIPv6 0",
+        "DirAuthority hunter2",
+        "PublishHidServDescriptors 0",
+        "AccountingMax 5 GBytes",
+        "Sandbox 1",
+        "HiddenServiceAuthorizeClient stealth hunter2",
+    ] {
+        let name = line.split(' ').next().expect("it has a name").trim_start_matches('+');
+        let refused = import(&place, format!("{SERVICE}{line}\n"));
+        assert_eq!((refused.code, refused.out.as_str()), (78, ""), "{line}");
+        assert!(refused.err.contains(&format!("`--without {name}`")), "{refused:?}");
+        let said = place.rustbalance(&["import", "torrc", "torrc", "--without", name]);
+        assert!(said.code == 0 && said.err.starts_with("warning: torrc:3: "), "{said:?}");
+        assert!(said.out.contains(&format!("{name} -> left out by --without")), "{said:?}");
+        assert!(!format!("{refused:?}{said:?}").contains("hunter2"), "{refused:?}{said:?}");
+    }
+}
+
+#[test]
+fn the_last_line_of_a_protection_holds_and_no_abbreviation_hides_one() {
+    let place = place();
+    for lines in ["UseBridges 1\nUseBridges 0", "ExcludeNodes {de}\n/ExcludeNodes", "Sandbox 0"] {
+        assert_eq!(tables(&place, format!("{SERVICE}{lines}\n")), tables(&place, SERVICE));
+    }
+    assert_refused(&place, &format!("{SERVICE}UseBridges 0\nUseBridges 1\n"), "torrc:4: ");
+    assert_refused(&place, &format!("{SERVICE}ExcludeNod {{de}}\n"), "as ExcludeNodes");
+    let dump = tor(&place, &["--dump-config", "short"]).expect("tor takes the abbreviation");
+    assert!(dump.contains("ExcludeNodes {de}"), "{dump}");
+}
+
+/// Proves that the import has a rule for each `HiddenService*` option of the installed tor, and
+/// takes none of its options for an abbreviation.
+#[test]
+fn every_option_of_tor_is_known_by_its_full_name() {
+    let place = place();
+    write(&place, "torrc", "");
+    let options = tor(&place, &["--list-torrc-options"]).expect("tor lists its options");
+    let options = options.lines().filter(|option| *option != "HiddenServiceDir");
+    let (of_services, others): (Vec<_>, Vec<_>) =
+        options.partition(|one| one.starts_with("Hidden"));
+    assert!(of_services.len() > 15 && others.len() > 300, "{of_services:?} {others:?}");
+    let lines = |options: &[&str]| format!("{SERVICE}{} 1\n", options.join(" 1\n"));
+    let said = import(&place, lines(&of_services));
+    assert!(!said.err.contains("not the full name"), "{said:?}");
+    let said = import(&place, lines(&others));
+    assert!(!said.err.contains("write it out") && !said.err.contains("more problems"), "{said:?}");
+}
+
+#[test]
+fn a_proxy_and_a_source_address_are_carried_over() {
+    let place = place();
+    for (line, url) in [
+        ("Socks4Proxy 127.0.0.1", "socks4://127.0.0.1:1080"),
+        ("HTTPSProxy [::1]", "http://[::1]:443"),
+        ("Socks5Proxy 127.0.0.1:9", "socks5://127.0.0.1:9"),
+    ] {
+        let found = tables(&place, format!("{SERVICE}{line}\n"));
+        assert_eq!(found["arti"]["channel"]["outbound_proxy"].as_str(), Some(url));
+    }
+    assert_refused(&place, &format!("{SERVICE}Socks5Proxy proxy.example:9\n"), "IP address");
+    let lines = "OutboundBindAddressOR 127.0.0.2\nOutboundBindAddress 127.0.0.3\n\
+                 Socks5Proxy 127.0.0.1:9\nHashedControlPassword hunter2\nBridge hunter2\n";
+    let said = import(&place, format!("{SERVICE}{lines}"));
+    assert!(said.out.contains("[turbo]\nsource_addresses = [\"127.0.0.2\"]\n"), "{said:?}");
+    assert!(said.out.contains("# HashedControlPassword\n") && !said.out.contains("hunter2"));
+    directory(&place, "etc");
+    let checked = follow(&place, &said.out);
+    assert_eq!(checked.code, 0, "{checked:?}");
+}
+
+#[test]
+fn a_single_onion_service_is_imported_with_a_warning() {
+    let lines = "HiddenServiceSingleHopMode 1\nHiddenServiceNonAnonymousMode 1\n";
+    let said = import(&place(), format!("{lines}{SERVICE}"));
+    assert_eq!((said.code, said.err.matches("always hides its location").count()), (0, 2));
+}
+
+#[test]
+fn proof_of_work_has_tors_rate_and_burst() {
+    let place = place();
+    for (lines, rate, burst) in [
+        ("", 250, 2500),
+        ("HiddenServicePoWQueueRate 3\nHiddenServicePoWQueueBurst 10\n", 3, 10),
+        ("HiddenServicePoWQueueRate 0\n", 1_000_000, 1_000_000),
+    ] {
+        let found = tables(&place, format!("{SERVICE}{lines}HiddenServicePoWDefensesEnabled 1\n"));
+        let expected = format!("enabled = true\nqueue_rate = {rate}\nqueue_burst = {burst}");
+        assert_eq!(found["service"][0]["pow"].as_table(), expected.parse().ok().as_ref());
+    }
+}
+
+#[test]
+fn clients_are_named_where_tor_has_some_and_an_unreadable_list_is_an_error() {
+    let place = place();
+    let clients = || tables(&place, SERVICE)["service"][0].get("clients").cloned();
+    write(&place, "site/authorized_clients/one.auth.off", CLIENT);
+    assert_eq!(clients(), None, "tor serves everybody");
+    write(&place, "site/authorized_clients/one.auth", CLIENT);
+    let named = clients().expect("tor serves one client")["directory"].clone();
+    assert_eq!(named.as_str(), Some("site/authorized_clients"));
+    directory(&place, "etc");
+    let checked = follow(&place, &import(&place, SERVICE).out);
+    assert_eq!(checked.code, 0, "{checked:?}");
+
+    let list = place.path("site/authorized_clients");
+    std::fs::remove_dir_all(&list).expect("the place is ours");
+    // A loop of links, since root may read every directory.
+    symlink(&list, &list).expect("a new link");
+    assert_refused(&place, SERVICE, "may be a private one");
+    let said = import(&place, "HiddenServiceDir absent\nHiddenServicePort 80\n");
+    assert!(said.code == 0 && said.err.contains("there is no such directory"), "{said:?}");
+}
