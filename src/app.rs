@@ -53,6 +53,7 @@ pub mod preflight;
 mod reload;
 mod roster;
 mod running;
+mod single_onion;
 pub mod sizing;
 mod stacks;
 mod start;

@@ -82,7 +82,7 @@ pub fn main() -> ExitCode {
     match cli.command {
         CliCommand::Run(args) => run::run(&args, held),
         CliCommand::Check(args) => check::run_in(&args, args::state_dir(&matches)),
-        CliCommand::Doctor(args) => doctor::run(&args),
+        CliCommand::Doctor(args) => doctor::run_for(&args, args::wanted_rate(&matches)),
         CliCommand::Key(args) => key::run(&args),
         CliCommand::Import(args) => import::run(&args),
         CliCommand::Status(args) => status::run(&args),

@@ -59,6 +59,8 @@ mod sealed;
 mod secrets;
 #[path = "end_to_end/serve.rs"]
 mod serve;
+#[path = "end_to_end/single_onion.rs"]
+mod single_onion;
 #[path = "end_to_end/systemd.rs"]
 mod systemd;
 #[path = "end_to_end/turbo.rs"]

@@ -45,6 +45,9 @@ pub struct ProcessStatus {
     /// What carries clients' circuits: `native` or `arti`.
     #[serde(default)]
     pub circuits: String,
+    /// Whether circuits to clients have one hop, so that the machine's location is public.
+    #[serde(default)]
+    pub single_onion: bool,
     /// How far our clock is off in milliseconds, positive when it is behind.
     pub clock_skew_ms: Option<i64>,
     /// The way into the Tor network.
@@ -67,6 +70,9 @@ pub struct ProcessStatus {
     pub look_ups: LookUpsStatus,
     /// Links to relays.
     pub links: Vec<LinkStatus>,
+    /// Further links, to the rendezvous and introduction points of single onion mode.
+    #[serde(default)]
+    pub direct_links: u64,
     /// C tor daemons that it runs.
     #[serde(default)]
     pub daemons: Vec<DaemonStatus>,

@@ -150,10 +150,8 @@ impl Launch {
         let neighbour = if take_over { Neighbour::Predecessor } else { Neighbour::Absent };
         // Keys that exist are read now: a start that is refused writes nothing.
         let looked = preflight::look(&config, &handlers, &sockets, neighbour, &unlocker);
-        let (arti, keys) = match looked {
-            (problems, Some(Ready { arti, keys })) if problems.is_empty() => (arti, keys),
-            (problems, _) => return Err(refused(problems)),
-        };
+        let ready = looked.1.filter(|_| looked.0.is_empty());
+        let Ready { arti, keys } = ready.ok_or_else(|| refused(looked.0))?;
         let cpus = pinning::available_cores().len();
         let in_process = config.turbo.instance_count(cpus) > 0;
         let (plan, turbo) = (plan(&config), turbo_options(&config));
@@ -340,6 +338,13 @@ pub(super) fn services(
                 Arc::new(key.into())
             }
         };
+        // The address of a sealed key is known only now.
+        let onion = keys.onion_address().to_string();
+        if let Some(text) =
+            super::single_onion::refusal(&config.state_dir, &service.settings, &onion)
+        {
+            return Err(vec![text]);
+        }
         Ok(Some(ServiceOptions {
             settings: settings(service),
             ports: service.ports.clone(),

@@ -178,6 +178,7 @@ impl Memory {
             ticks.tick().await;
             let services: Vec<_> =
                 roster.all().iter().map(|one| Arc::clone(&one.service)).collect();
+            eviction::share_memory(&services, self.budget.max.unwrap_or(u64::MAX));
             let closed = eviction::make_room(&services);
             if closed > 0 {
                 tracing::debug!(

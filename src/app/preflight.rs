@@ -14,6 +14,7 @@ use std::path::Path;
 
 use super::desk;
 use super::roster::revisions_file;
+use super::single_onion::refusal;
 use super::sizing::turbo_options;
 use super::state_files::FileProblems;
 use super::vault::{address_file, source};
@@ -196,7 +197,13 @@ impl Problems {
 /// The `[arti]` table; everything that is wrong with it, with its file.
 fn check_arti(config: &Config) -> Result<ArtiSettings, Vec<String>> {
     let is_native = config.turbo.circuits == CircuitEngine::Native;
-    let settings = ArtiSettings::check(&config.arti, &config.state_dir);
+    let (is_single_onion, mut tables) = (config.single_onion().is_some(), config.arti.clone());
+    if is_single_onion {
+        // They hide guards, and so a location.
+        tables.entry("vanguards").or_insert_with(|| toml::toml! { mode = "disabled" }.into());
+    }
+    let settings = ArtiSettings::check(&tables, &config.state_dir);
+    let settings = settings.map(|settings| settings.with_single_onion(is_single_onion));
     settings.map(|settings| settings.with_native_circuits(is_native)).map_err(|errors| {
         let file: String = config.file.iter().map(|file| format!("{}: ", file.display())).collect();
         errors.iter().map(|error| format!("{file}{error}")).collect()
@@ -290,6 +297,13 @@ pub fn existing_keys(
             .for_each(|it| wrong(Lasts::Always, it));
         match unlocker.load(&source) {
             Ok(found) => {
+                if let Found::Keys(keys) = &found
+                    && let onion = keys.onion_address().to_string()
+                    && let Some(text) = refusal(&config.state_dir, &service.settings, &onion)
+                {
+                    errors.push(StartProblem { what: "single onion", text, lasts: Lasts::Always });
+                    continue;
+                }
                 let own = match &found {
                     Found::Keys(keys) => Some(keys.onion_address()),
                     Found::Sealed(_) => None,

@@ -61,6 +61,10 @@ impl Running {
             let error = "state_dir cannot change while the service runs: start anew for that";
             return Err(LaunchError::Config(vec![error.to_owned()]));
         }
+        if config.single_onion().is_some() != self.parts.roster.common().is_single_onion {
+            let error = "[single_onion] cannot change while the service runs: start anew for that";
+            return Err(LaunchError::Config(vec![error.to_owned()]));
+        }
         check_handlers(config, &self.parts.roster.common().handlers)
             .map_err(LaunchError::Config)?;
         check_standby(config).map_err(LaunchError::Config)?;

@@ -6,7 +6,7 @@
 //! roster. A service that changes is two forms of one address for a while.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::sync::watch;
@@ -18,6 +18,7 @@ use super::visits::Visits;
 use crate::base::overload::Overload;
 use crate::base::stream::OpenOnion;
 use crate::onion::config::RemoteConfig;
+pub(super) use crate::onion::revision::revisions_file;
 use crate::onion::revision::{RevisionError, Revisions};
 use crate::onion::right::Reason;
 use crate::onion::status::{Engine, PublisherStatus};
@@ -51,6 +52,8 @@ pub(super) struct Common {
     pub(super) instances: Arc<Instances>,
     /// Whether memory is short.
     pub(super) overload: Arc<Overload>,
+    /// Whether the process has started in single onion mode.
+    pub(super) is_single_onion: bool,
     /// Backends inside this process.
     pub(super) handlers: Handlers,
     /// Backends that are onion services.
@@ -100,9 +103,11 @@ impl ServiceShared {
         common: &Common,
         replaces: Vec<Arc<ServiceShared>>,
     ) -> Result<Arc<ServiceShared>, RevisionError> {
-        let ServiceOptions { settings, ports, circuit_limits, keys } = options;
+        let ServiceOptions { mut settings, ports, circuit_limits, keys } = options;
         let revisions = Revisions::load(&revisions_file(&common.state_dir, &settings.name))?;
         let onion = keys.onion_address().to_string();
+        settings.single_onion.take_if(|_| !common.is_single_onion);
+        super::single_onion::begin(&common.state_dir, &mut settings, &onion);
         let plane = match replaces.last() {
             // What is known of backends and circuits, and what they hold, goes on. The caller gives
             // the plane the ports of this form, once nothing can fail any more.
@@ -181,11 +186,6 @@ impl ServiceShared {
         // The sender is ours, so this ends for no other reason.
         let _ = self.order.subscribe().wait_for(|order| *order >= at_least).await;
     }
-}
-
-/// Where the revision counters of a service are kept.
-pub(super) fn revisions_file(state_dir: &Path, service: &str) -> PathBuf {
-    state_dir.join(format!("revisions-{service}.json"))
 }
 
 /// The instances of a service that are not in this process.

@@ -165,7 +165,11 @@ fn roster(
         overload: Arc::default(),
         handlers: options.handlers.clone(),
         visits: Arc::default(),
+        is_single_onion: options.arti.is_single_onion(),
     };
+    if common.is_single_onion {
+        tracing::warn!("single onion mode: relays and clients can learn where this machine is");
+    }
     let roster = Arc::new(Roster::new(common));
     let services = std::mem::take(&mut options.services).into_iter();
     let services = services.map(|service| roster.make(service, Vec::new()));

@@ -42,6 +42,8 @@ pub(super) fn status(parts: &Parts) -> ProcessStatus {
     let (turbo_status, cluster) = (parts.turbo.status(), parts.cluster.status());
     let missing_nodes = cluster.as_ref().and_then(ClusterStatus::missing_nodes);
     let network = network(&parts.cores, &parts.bootstrap, &parts.stacks);
+    let (direct, others): (Vec<_>, _) =
+        parts.cores.group.links().into_iter().partition(|link| link.is_direct());
     ProcessStatus {
         pid: std::process::id(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -51,6 +53,7 @@ pub(super) fn status(parts: &Parts) -> ProcessStatus {
         turbo_status,
         io: parts.cores.io_summary(),
         circuits: parts.stacks.circuits.to_string(),
+        single_onion: parts.roster.common().is_single_onion,
         clock_skew_ms: skew,
         defence_total: parts.instances.defence.totals(&network.circuits_closed_total),
         network,
@@ -58,7 +61,8 @@ pub(super) fn status(parts: &Parts) -> ProcessStatus {
         cores: cores(&parts.cores),
         memory: parts.memory.status(),
         look_ups: look_ups(),
-        links: links(&parts.cores, &parts.stacks),
+        links: links(&others, &parts.stacks),
+        direct_links: direct.len() as u64,
         daemons: parts.daemons.status(),
         services: served.iter().map(|one| service(parts, one, missing_nodes.as_ref())).collect(),
         listens: parts.fronts.all().iter().map(|front| front.status()).collect(),
@@ -127,8 +131,7 @@ fn time_of_day(at: Instant) -> String {
 }
 
 /// The links to relays. Relays are numbered in the order in which their links opened.
-fn links(cores: &Cores, stacks: &Stacks) -> Vec<LinkStatus> {
-    let records = cores.group.links();
+fn links(records: &[Arc<LinkRecord>], stacks: &Stacks) -> Vec<LinkStatus> {
     let guard = |record: &LinkRecord| {
         let first = records.iter().find(|other| other.has_relay_of(record));
         first.map_or(record.number, |other| other.number)

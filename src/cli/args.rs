@@ -63,6 +63,7 @@ pub use self::vault::{VaultArgs, VaultCommand};
 pub(super) use self::check::state_dir;
 pub(super) use self::client::{ClientCommand, ClientTarget};
 pub(super) use self::cluster::cluster_vault_order;
+pub(super) use self::doctor::wanted_rate;
 pub(super) use self::import::torrc_import;
 pub use crate::compat::args::*;
 

@@ -4,6 +4,7 @@
 //! do. Exits with 1 when anything fails. Starts and writes nothing. The last line is of what `tune`
 //! can mend, by the same data.
 
+mod capacity;
 mod machine;
 
 use std::io::Write as _;
@@ -50,12 +51,26 @@ fn finding(grade: Grade, what: &'static str, text: impl Into<String>) -> Finding
 
 /// Run the command.
 pub fn run(args: &DoctorArgs) -> ExitCode {
+    run_for(args, None)
+}
+
+/// Run the command, for a wanted rate in Mbit/s.
+pub(super) fn run_for(args: &DoctorArgs, rate: Option<u32>) -> ExitCode {
     let mut findings = machine::findings();
     let (config, onionbalance) = (args.config.as_deref(), args.onionbalance.as_deref());
     let loaded = configuration(config, onionbalance);
     let tuning =
         machine::tuning(&super::tune::wanting(loaded.as_ref().and_then(|one| one.as_ref().ok())));
+    let defaults = Config::from_backends(&[], true);
+    let config = loaded.as_ref().map_or(Some(&defaults), |loaded| loaded.as_ref().ok());
+    let capacity = config.map(|config| {
+        let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+        let turbo = &crate::app::sizing::with_auto_counted(config).turbo;
+        let stacks = turbo.stack_count(turbo.instance_count(cpus));
+        capacity::capacity(config, turbo.guard_sets(stacks).into(), rate)
+    });
     findings.extend(configured(loaded));
+    findings.extend(capacity);
     findings.push(tuning);
     let text = render(&findings, args.json);
     // A reader that has gone wants no more.

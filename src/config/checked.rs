@@ -26,6 +26,7 @@ mod port;
 mod pow;
 mod remote;
 mod service;
+mod single_onion;
 
 pub use self::cluster::{ClusterHydra, Roulette, RouletteLevel};
 pub use self::hydra::{Hydra, HydraMode};

@@ -12,7 +12,7 @@ use super::checked::{Config, Service};
 use super::keys::{
     RawAdmin, RawBackend, RawCheck, RawClients, RawCluster, RawClusterHydra, RawConfig, RawCtor,
     RawDefence, RawHydra, RawListen, RawLog, RawPort, RawPow, RawRemote, RawRoulette, RawService,
-    RawTurbo, RawVault,
+    RawSingleOnion, RawTurbo, RawVault,
 };
 use super::schema::RawTable;
 use crate::base::redact::REDACTED;
@@ -109,6 +109,7 @@ fn write_config(config: &Config, out: &mut String) -> std::fmt::Result {
     write_table::<RawTurbo>(config, out)?;
     write_table::<RawHydra>(config, out)?;
     write_table::<RawDefence>(config, out)?;
+    write_table::<RawSingleOnion>(config, out)?;
     write_table::<RawCtor>(config, out)?;
     write_table::<RawCluster>(config, out)?;
     write_table::<RawClusterHydra>(config, out)?;

@@ -15,6 +15,7 @@ mod port;
 mod pow;
 mod process;
 mod service;
+mod single_onion;
 
 pub(super) use self::cluster::{RawCluster, RawClusterHydra, RawRoulette};
 pub(super) use self::defence::RawDefence;
@@ -25,3 +26,4 @@ pub(super) use self::process::{
     RawAdmin, RawConfig, RawCtor, RawListen, RawLog, RawTurbo, RawVault,
 };
 pub(super) use self::service::{RawClients, RawRemote, RawService};
+pub(super) use self::single_onion::RawSingleOnion;

@@ -3,7 +3,7 @@
 use super::checked::Config;
 use super::keys::{
     RawAdmin, RawCluster, RawClusterHydra, RawConfig, RawCtor, RawHydra, RawLog, RawRoulette,
-    RawTurbo, RawVault,
+    RawSingleOnion, RawTurbo, RawVault,
 };
 use super::schema::{Effect, ExampleLine, Key, RawTable, Table};
 
@@ -13,6 +13,7 @@ pub fn differences(before: &Config, now: &Config) -> Vec<String> {
     let mut found = differing::<RawConfig>(before, now);
     found.extend(differing::<RawTurbo>(before, now));
     found.extend(differing::<RawHydra>(before, now));
+    found.extend(differing::<RawSingleOnion>(before, now));
     found.extend(differing::<RawCtor>(before, now));
     found.extend(differing::<RawCluster>(before, now));
     found.extend(differing::<RawClusterHydra>(before, now));

@@ -17,6 +17,12 @@ pub const CIRCUIT_BYTES: u64 = 107_000;
 /// The same for a circuit of the native engine: the bound of `clients.memory`.
 pub(crate) const NATIVE_CIRCUIT_BYTES: u64 = 4_000;
 
+/// What is planned for such a circuit with a stream, when the memory budget is divided.
+pub(crate) const USED_CIRCUIT_BYTES: u64 = 12_000;
+
+/// Such circuits on one core, whatever its memory: eviction looks at each of them once a second.
+pub(crate) const NATIVE_CIRCUITS_MAX: u64 = 250_000;
+
 /// From this part of the memory budget on, closing circuits by our estimates has not been enough,
 /// and arti's quota is as tight as it can be: to lose a link costs less than to be killed.
 pub const MEMORY_OVERRUN_PERCENT: u64 = 110;

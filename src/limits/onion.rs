@@ -106,7 +106,8 @@ pub const RENDEZVOUS_WAITING_MAX: usize = 512;
 /// to [`RENDEZVOUS_BUILD_MS_MAX`], or for `RENDEZVOUS_SLOT_MS` while newer ones wait.
 pub const RENDEZVOUS_BUILDING_MAX: usize = 512;
 
-/// Rendezvous circuits open on one core: 42 kB each, so about 340 MB.
+/// Rendezvous circuits open on one core with arti's engine: 42 kB each, so about 340 MB. The native
+/// engine may have as many more as the core's share of the memory holds.
 pub const RENDEZVOUS_OPEN_MAX: u64 = 8192;
 
 /// A request older than this is not served any more: the client has given up.

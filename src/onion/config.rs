@@ -37,6 +37,8 @@ pub struct ServiceSettings {
     pub remote_interval: RemoteInterval,
     /// The checks against guard discovery.
     pub defence: DefenceSettings,
+    /// `None` for a service that hides where it runs.
+    pub single_onion: Option<SingleOnion>,
     /// Proof of work.
     pub pow: PowSettings,
 }
@@ -58,6 +60,7 @@ impl ServiceSettings {
             theft_check_interval: Some(Duration::from_secs(limits::THEFT_CHECK_SECONDS_DEFAULT)),
             remote_interval: RemoteInterval::default(),
             defence: DefenceSettings::default(),
+            single_onion: None,
             pow: PowSettings::default(),
         }
     }
@@ -73,6 +76,14 @@ impl ServiceSettings {
             ..ServiceSettings::new(name)
         }
     }
+}
+
+/// Single onion mode: `[single_onion]`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SingleOnion {
+    /// Addresses that may be served so although they were served anonymously.
+    pub confirmed: Vec<OnionAddress>,
 }
 
 /// The checks against guard discovery: `[defence]`. A zero switches its check off.

@@ -73,6 +73,23 @@ pub struct Offer {
     pub congestion_control: Option<u8>,
 }
 
+/// What all descriptors of a round say besides their points.
+#[derive(Clone, Copy)]
+pub(super) struct DescriptorTerms<'a> {
+    /// What the instances support.
+    pub(super) offer: &'a Offer,
+    /// The clients that can read them; `None` for everybody.
+    pub(super) clients: Option<&'a [ClientKey]>,
+    /// Whether the service is in single onion mode.
+    pub(super) is_single_onion: bool,
+}
+
+impl<'a> From<&'a Offer> for DescriptorTerms<'a> {
+    fn from(offer: &'a Offer) -> DescriptorTerms<'a> {
+        DescriptorTerms { offer, clients: None, is_single_onion: false }
+    }
+}
+
 /// A signed descriptor, ready for upload.
 #[derive(Clone, Debug)]
 pub struct Descriptor {
@@ -172,15 +189,15 @@ pub fn build(
     now: SystemTime,
     chance: &mut dyn CryptoRng,
 ) -> Result<Descriptor, DescriptorError> {
-    build_for(period, points, revision, (offer, None), params, now, chance)
+    build_for(period, points, revision, offer.into(), params, now, chance)
 }
 
-/// [`build`], for these `clients` alone if there is a list of them.
+/// [`build`], on these terms.
 pub(super) fn build_for(
     period: &PeriodKeys,
     points: &[(usize, IntroPointDesc)],
     revision: u64,
-    (offer, clients): (&Offer, Option<&[ClientKey]>),
+    DescriptorTerms { offer, clients, is_single_onion }: DescriptorTerms<'_>,
     params: &NetParameters,
     now: SystemTime,
     mut chance: &mut dyn CryptoRng,
@@ -199,7 +216,7 @@ pub(super) fn build_for(
         .hs_desc_sign_cert(credentials.certificate(now)?)
         .create2_formats(&[HandshakeType::NTOR])
         .auth_required(None)
-        .is_single_onion_service(false)
+        .is_single_onion_service(is_single_onion)
         .intro_points(&points)
         .intro_auth_key_cert_expiry(expiry)
         .intro_enc_key_cert_expiry(expiry)

@@ -62,12 +62,19 @@ pub fn make_room(services: &[Arc<Service>]) -> u64 {
     make_room_at(services, now_ms())
 }
 
+/// Give each instance its share of the memory budget. Services share it, as they share the core.
+pub(crate) fn share_memory(services: &[Arc<Service>], bytes: u64) {
+    for seats in services.iter().map(|service| service.seats()) {
+        seats.iter().for_each(|seat| seat.circuits.set_memory_share(bytes / seats.len() as u64));
+    }
+}
+
 /// See [`make_room`].
 fn make_room_at(services: &[Arc<Service>], now_ms: u64) -> u64 {
     let mut closed = 0;
     for (service, seat) in seats(services) {
         let open = seat.circuits_now();
-        let (most, scarce) = (limits::RENDEZVOUS_OPEN_MAX, limits::MEMORY_REFUSE_PERCENT);
+        let (most, scarce) = (seat.circuits.most(), limits::MEMORY_REFUSE_PERCENT);
         // Times 10,000, so that a percent is a whole number.
         let Some(shortage) = Shortage::of(open * 10_000, most * 10_000, scarce) else { continue };
         let goal = most * limits::SHORT_GOAL_PERCENT / 100;

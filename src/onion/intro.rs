@@ -151,6 +151,7 @@ pub(super) struct EstablishedPoint {
 /// [`IntroError`]; the circuit is closed then.
 pub(super) async fn establish(
     (pool, purpose): (&CircuitPool, Purpose),
+    is_direct: bool,
     relay: &OwnedCircTarget,
     keys: &Arc<PointKeys>,
     dos: Option<IntroDos>,
@@ -173,8 +174,11 @@ pub(super) async fn establish(
         }
     };
     let dos = dos.and_then(dos_params);
-    let circuit =
-        pool.establish_point_as(purpose, relay, &keys.session_id, dos, introduced).await?;
+    let session_id = &keys.session_id;
+    let circuit = match is_direct {
+        true => pool.establish_direct_point(purpose, relay, session_id, dos, introduced).await?,
+        false => pool.establish_point_as(purpose, relay, session_id, dos, introduced).await?,
+    };
     Ok(EstablishedPoint { circuit, description })
 }
 

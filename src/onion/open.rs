@@ -263,6 +263,8 @@ pub(super) struct OpenCircuits {
     ended: AtomicBool,
     /// Whether they are the native engine's.
     are_native: AtomicBool,
+    /// The core's share of the memory budget, in bytes.
+    memory_share: AtomicU64,
     /// Each of their streams holds a clone.
     streams: StreamCount,
 }
@@ -296,6 +298,19 @@ impl OpenCircuits {
     /// The circuits of this core are the native engine's.
     pub(super) fn set_native(&self) {
         self.are_native.store(true, Ordering::Relaxed);
+    }
+
+    /// Set the core's share of the memory budget.
+    pub(super) fn set_memory_share(&self, bytes: u64) {
+        self.memory_share.store(bytes, Ordering::Relaxed);
+    }
+
+    /// How many the core may have: what its share of the memory holds, and no fewer than
+    /// [`limits::RENDEZVOUS_OPEN_MAX`].
+    pub(super) fn most(&self) -> u64 {
+        let fitting = self.memory_share.load(Ordering::Relaxed) / limits::USED_CIRCUIT_BYTES;
+        let fitting = if self.are_native.load(Ordering::Relaxed) { fitting } else { 0 };
+        fitting.clamp(limits::RENDEZVOUS_OPEN_MAX, limits::NATIVE_CIRCUITS_MAX)
     }
 
     /// What one of them costs without a stream.

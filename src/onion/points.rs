@@ -223,7 +223,9 @@ impl Points {
         let (relay, counters) = (&place.reserved.relay, &self.seat.counters);
         let is_essential = self.service.is_essential(&self.seat, slot);
         let turn = (&self.pool, if is_essential { Purpose::Point } else { Purpose::Look });
-        intro::establish(turn, relay, &place.keys, dos, &self.introductions, counters).await
+        let is_direct = self.service.settings.single_onion.is_some();
+        intro::establish(turn, is_direct, relay, &place.keys, dos, &self.introductions, counters)
+            .await
     }
 
     /// A relay and new keys for it; `None` when no relay is left.

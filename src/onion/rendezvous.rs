@@ -2,12 +2,13 @@
 //!
 //! Each core takes requests from its own queue, builds at most [`limits::RENDEZVOUS_BUILDING_MAX`]
 //! circuits at a time ([`super::slots`] decides which are given up for newer requests), and keeps
-//! at most [`limits::RENDEZVOUS_OPEN_MAX`] open. See rend-spec-v3, sections 3.3 and 4.
+//! as many open as its share of the memory holds. See rend-spec-v3, sections 3.3 and 4.
 
 mod attempts;
 mod point;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use tor_hscrypto::RendCookie;
@@ -166,8 +167,10 @@ async fn meet(
     if is_overused && checks.closes_overused {
         return Err(RendezvousError::Overused);
     }
+    let is_direct = service.settings.single_onion.is_some() && netdir.by_ids(&target).is_some();
+    let arrived = request.received;
     let circuit = tokio::select! {
-        circuit = build(pool, &netdir, &target, request.received, slot, times) => circuit?,
+        circuit = build(pool, &netdir, &target, is_direct, arrived, slot, times) => circuit?,
         () = slot.given_up() => return Err(RendezvousError::GivenUp),
     };
     drop(netdir);
@@ -181,16 +184,24 @@ fn before_engine(error: impl Into<CircuitError>) -> MeetingError {
     MeetingError::Circuit(error.into())
 }
 
-/// A circuit to the rendezvous point of a client whose introduction has `arrived`.
+/// A circuit to the rendezvous point of a client whose introduction has `arrived`. The first
+/// attempt `is_direct` in single onion mode: it asks no guard, so it waits for no turn.
 async fn build(
     pool: &CircuitPool,
     netdir: &Arc<NetDir>,
     target: &VerbatimLinkSpecCircTarget<OwnedCircTarget>,
+    is_direct: bool,
     arrived: Instant,
     slot: &Slot,
     times: &BuildTimes,
 ) -> Result<RendezvousCircuit, RendezvousError> {
-    let turn = || async move { Ok(pool.client_turn(arrived).await.map_err(before_engine)?) };
+    let is_exempt = &AtomicBool::new(is_direct);
+    let turn = || async move {
+        if !is_exempt.swap(false, Ordering::Relaxed) {
+            pool.client_turn(arrived).await.map_err(before_engine)?;
+        }
+        Ok(())
+    };
     let build = |number: u32| async move {
         if number > 0 {
             tracing::debug!(number, "another attempt at a rendezvous circuit");
@@ -198,7 +209,15 @@ async fn build(
         }
         let patience = Duration::from_millis(limits::RENDEZVOUS_ATTEMPT_MS_MAX);
         let begun = Instant::now();
-        let built = runtime::timeout(patience, RendezvousCircuit::build(pool, netdir, target));
+        let built = runtime::timeout(patience, async {
+            if is_direct
+                && number == 0
+                && let Some(built) = RendezvousCircuit::build_direct(pool, netdir, target).await
+            {
+                return built;
+            }
+            RendezvousCircuit::build(pool, netdir, target).await
+        });
         let circuit = built.await.map_err(|_| RendezvousError::Timeout)??;
         times.note(begun.elapsed());
         Ok(circuit)

@@ -72,6 +72,11 @@ struct Highest {
     used_at_seconds: u64,
 }
 
+/// Where the revision counters of a service are kept.
+pub(crate) fn revisions_file(state_dir: &Path, service: &str) -> PathBuf {
+    state_dir.join(format!("revisions-{service}.json"))
+}
+
 /// A blinded key as the file names it.
 fn name(key: HsBlindId) -> String {
     let bytes: [u8; 32] = *key.as_ref();

@@ -184,7 +184,7 @@ impl Seat {
 
     /// Whether this core has room for another client.
     pub(super) fn has_room(&self) -> bool {
-        self.is_alive() && self.circuits_now() < limits::RENDEZVOUS_OPEN_MAX
+        self.is_alive() && self.circuits_now() < self.circuits.most()
     }
 
     /// Client circuits of this core: open, being built and waiting.
@@ -482,8 +482,8 @@ impl Service {
     }
 
     /// Hand a rendezvous to the core with the least work; the instance `from`, through whose point
-    /// it came, wins a tie. A draining instance gets it only if no other can take it. Returns the
-    /// number of the instance.
+    /// it came, wins a tie. In single onion mode the core with the link to the rendezvous point
+    /// goes first. A draining instance gets it only if no other can take it. Returns the instance.
     ///
     /// # Errors
     /// [`NoSeat`], when no core can take it, and the request.
@@ -501,7 +501,10 @@ impl Service {
         if order.is_empty() {
             return Err((NoSeat::CoresFull, request));
         }
-        order.sort_by_key(|(drains, load, elsewhere, _)| (*drains, *load, *elsewhere));
+        let owner = self.settings.single_onion.as_ref().and_then(|_| request.point.link_core());
+        order.sort_by_key(|(drains, load, elsewhere, seat)| {
+            (*drains, owner != Some(seat.entry.core), *load, *elsewhere)
+        });
         let mut request = request;
         for (_, _, elsewhere, seat) in order {
             match seat.rendezvous.push(request) {

@@ -49,6 +49,7 @@ const FENCES: &[Fence] = &[
         crates: &["tor_proto"],
         inside: &[
             "crates/core/src/tor/circuits/",
+            "crates/core/src/tor/direct.rs",
             "crates/core/src/tor/engine/build.rs",
             "crates/core/src/tor/load.rs",
             "crates/core/src/tor/protocols.rs",

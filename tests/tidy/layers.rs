@@ -37,7 +37,7 @@ const TABLE: &[(&str, &[&str])] = &[
     ("ctor", &["runtime", "base", "limits"]),
     ("vault", &["base", "limits"]),
     ("runtime", &["base", "limits"]),
-    ("file_version", &["base"]),
+    ("file_version", &["base", "limits"]),
     ("base", &["limits"]),
     ("limits", &[]),
 ];

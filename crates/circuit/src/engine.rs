@@ -38,6 +38,8 @@ pub struct Engine {
     rng: StdRng,
     /// Its links.
     links: Table<Link>,
+    /// Those that have got cells since [`Engine::poll_link`] named them last.
+    sendable: VecDeque<LinkKey>,
     /// Its circuits.
     circuits: Table<Circuit>,
     /// Their streams.
@@ -65,6 +67,17 @@ struct Link {
     control: VecDeque<Cell>,
     /// Circuits with cells for their clients, in the order of their turns.
     ready: VecDeque<CircuitKey>,
+    /// Whether it is among the engine's `sendable`.
+    is_listed: bool,
+}
+
+impl Link {
+    /// It has got cells.
+    fn list(&mut self, key: LinkKey, sendable: &mut VecDeque<LinkKey>) {
+        if !std::mem::replace(&mut self.is_listed, true) {
+            sendable.push_back(key);
+        }
+    }
 }
 
 /// What a timer wakes.
@@ -100,6 +113,7 @@ impl Engine {
             backend,
             rng: StdRng::from_seed(seed),
             links: Table::new(),
+            sendable: VecDeque::new(),
             circuits: Table::new(),
             streams: Table::new(),
             events: VecDeque::new(),
@@ -117,8 +131,11 @@ impl Engine {
     }
 
     /// A link has closed, and with it its circuits.
-    pub fn remove_link(&mut self, link: LinkKey) {
-        let Some(link) = self.links.remove(link.0) else { return };
+    pub fn remove_link(&mut self, key: LinkKey) {
+        let Some(link) = self.links.remove(key.0) else { return };
+        if link.is_listed {
+            self.sendable.retain(|listed| *listed != key);
+        }
         let mut circuits: Vec<CircuitKey> = link.circuits.into_values().collect();
         circuits.sort_unstable();
         circuits.into_iter().for_each(|circuit| self.close_for(circuit, CloseCause::LinkLost));
@@ -191,6 +208,7 @@ impl Engine {
             link.circuits.remove(&circuit.id);
             if !cause.is_remote() {
                 link.control.push_back(cell::empty(circuit.id, cell::command::DESTROY));
+                link.list(circuit.link, &mut self.sendable);
             }
         }
         let streams = circuit.client.map(|client| client.close(&mut self.memory));

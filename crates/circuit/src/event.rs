@@ -1,7 +1,7 @@
 //! What an engine tells its caller, and the keys by which both name links, circuits and streams.
 
 /// A link of one engine.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LinkKey(pub(crate) Key);
 
 /// A circuit of one engine. After [`Event::Closed`] the key names nothing.

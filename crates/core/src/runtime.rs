@@ -23,7 +23,7 @@ pub mod executor;
 pub(crate) mod first_hop;
 pub mod kernel_socket;
 mod lag;
-mod link_owner;
+pub(crate) mod link_owner;
 pub mod link_stream;
 mod look_up;
 pub mod mailbox;

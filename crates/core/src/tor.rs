@@ -7,6 +7,7 @@
 
 pub mod circuits;
 pub mod config;
+mod direct;
 mod directory;
 #[doc(hidden)]
 pub mod engine;

@@ -255,6 +255,8 @@ pub(super) fn sample() -> ProcessStatus {
         creates_refused_total: None,
     };
     ProcessStatus {
+        single_onion: false,
+        direct_links: 0,
         defence_total: std::collections::BTreeMap::new(),
         cluster: Some(cluster()),
         listens: Vec::new(),

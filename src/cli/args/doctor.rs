@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::Args;
+use clap::{Arg, ArgMatches, Args, value_parser};
 
 /// `doctor --help` begins with this.
 pub(super) const LONG: &str = "Look for what would go wrong on this machine: clock, cores, limits, \
@@ -10,6 +10,7 @@ pub(super) const LONG: &str = "Look for what would go wrong on this machine: clo
 
 /// Arguments of `doctor`.
 #[derive(Debug, Args)]
+#[command(arg(rate_flag()))]
 pub struct DoctorArgs {
     /// Look at this configuration's directories and keys too
     #[arg(long, value_name = "FILE")]
@@ -20,4 +21,15 @@ pub struct DoctorArgs {
     /// Print a JSON list of {"grade", "what", "text"} instead of lines
     #[arg(long)]
     pub json: bool,
+}
+
+/// `--rate`. It is no field of [`DoctorArgs`], which programs make with a struct literal.
+fn rate_flag() -> Arg {
+    let flag = Arg::new("rate").long("rate").value_name("MBIT").value_parser(value_parser!(u32));
+    flag.help("Say which configuration carries so many Mbit/s")
+}
+
+/// The value of `doctor --rate` in a whole command line.
+pub(in crate::cli) fn wanted_rate(matches: &ArgMatches) -> Option<u32> {
+    matches.subcommand_matches("doctor")?.get_one("rate").copied()
 }

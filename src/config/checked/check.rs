@@ -11,6 +11,7 @@ use super::cluster::check_cluster;
 use super::defence::check_defence;
 use super::hydra::{check_hydra, join_thresholds};
 use super::service::{CLUSTERS_KEY, check_service};
+use super::single_onion::check_single_onion;
 use super::{
     CircuitEngine, Config, InstanceCount, LOG_LEVEL_DEFAULT, Log, LogFormat, Service, StackCount,
     Turbo, Vault, listen,
@@ -141,7 +142,6 @@ pub(super) fn check(
         services.extend(admin::dashboard_service(&raw, place, services, &mut checker));
     }
     let defence = check_defence(&raw.defence, &mut checker);
-    services.iter_mut().flatten().for_each(|service| service.settings.defence = defence);
     let served = services.as_deref().unwrap_or_default();
     let ctor = super::ctor::check_ctor(&raw.ctor, &state_dir, served, &mut checker);
     super::pow::check_verifiers(&raw, ctor.instances, &mut checker);
@@ -157,9 +157,13 @@ pub(super) fn check(
         false => refuse_clusters_keys(&raw, &mut checker),
     }
     let log = check_log(&raw.log, &mut checker);
+    let single_onion = check_single_onion(&raw, turbo.as_ref(), &mut checker);
     checker.problems.extend(super::arti::onion_backend_problem(&raw.arti, served));
     checker.warnings.extend(super::arti::warnings(&raw.arti));
     let warnings = std::mem::take(&mut checker.warnings);
+    for service in services.iter_mut().flatten() {
+        (service.settings.defence, service.settings.single_onion) = (defence, single_onion.clone());
+    }
     Some(Config {
         file: Some(file.to_owned()),
         state_dir,

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use super::{RawCluster, RawDefence, RawHydra, RawService};
+use super::{RawCluster, RawDefence, RawHydra, RawService, RawSingleOnion};
 use crate::config::checked::{
     ADMIN_SOCKET_DEFAULT, Config, InstanceCount, LOG_LEVEL_DEFAULT, LogFormat, StackCount,
 };
@@ -46,6 +46,7 @@ table! {
         turbo: RawTurbo = absent(), Restart, |_| Shown::Nothing;
         hydra: RawHydra = absent(), Reload, |_| Shown::Nothing;
         defence: RawDefence = absent(), Reload, |_| Shown::Nothing;
+        single_onion: RawSingleOnion = absent(), Restart, |_| Shown::Nothing;
         ctor: RawCtor = absent(), Restart, |_| Shown::Nothing;
         listens as "listen": Vec<RawListen> = absent(), Reload, |_| Shown::Nothing;
         cluster: RawCluster = absent(), Restart, |_| Shown::Nothing;

@@ -170,3 +170,21 @@ fn a_factor_that_no_flood_could_reach_is_refused() {
     assert!(found.contains("half_life_s = 1810 or more"), "{found}");
     good(&format!("{text}half_life_s = 1810\n"));
 }
+
+#[test]
+fn single_onion_mode_needs_both_keys_and_the_circuit_engine() {
+    let with = |lines: &str| format!("{MINIMAL}[single_onion]\n{lines}\n");
+    let both = "enabled = true\nlocation_is_public = true";
+    for (lines, words) in [
+        ("enabled = true".to_owned(), "reveals where"),
+        ("location_is_public = true".to_owned(), "not enabled"),
+        (format!("{both}\n[turbo]\ncircuits = \"arti\""), "no circuits of one hop"),
+        (format!("{both}\n[ctor]\ninstances = 1"), "C tor daemons"),
+    ] {
+        let found = problems(&with(&lines));
+        assert!(found.iter().any(|one| one.reason.contains(words)), "{lines}: {found:?}");
+    }
+    let config = read(&with(&format!("{both}\nconfirmed = [{ONION:?}]"))).expect("it is right");
+    assert_eq!(config.single_onion().map(|mode| mode.confirmed.len()), Some(1));
+    assert!(read(&with("")).expect("it is right").single_onion().is_none());
+}

@@ -146,7 +146,7 @@ fn lines_come_in_sixteens_and_only_authorized_keys_read_a_private_descriptor() {
     let public = |number| ClientKey(*client_keypair(secret(number)).public().as_bytes());
     let build = |clients: Option<usize>, count: u8| {
         let clients: Option<Vec<_>> = clients.map(|clients| (0..clients).map(public).collect());
-        let offer = (&OFFER, clients.as_deref());
+        let offer = super::DescriptorTerms { clients: clients.as_deref(), ..(&OFFER).into() };
         super::build_for(&keys, &points(count), 7, offer, &params, now, &mut rand::rng())
     };
     let sizes = [(None, 16, 16, 30_000), (Some(0), 16, 16, 30_000), (Some(16), 16, 32, 30_000)];
@@ -164,4 +164,17 @@ fn lines_come_in_sixteens_and_only_authorized_keys_read_a_private_descriptor() {
         assert_eq!([reads(None), reads(Some(secret(999)))], [clients.is_none(); 2]);
     }
     assert!(matches!(build(Some(limits::CLIENTS_MAX), 16), Err(DescriptorError::TooLarge { .. })));
+}
+
+#[test]
+fn single_onion_mode_is_in_the_descriptor() {
+    let (keys, offer) = (keys(), Offer { congestion_control: None });
+    for is_single_onion in [false, true] {
+        let terms = super::DescriptorTerms { is_single_onion, ..(&offer).into() };
+        let (points, params, now) = ([(0, point(1))], NetParameters::default(), SystemTime::now());
+        let built = super::build_for(&keys, &points, 1, terms, &params, now, &mut rand::rng());
+        let read = keys.read_keys().decrypt(built.expect("it is built").text());
+        let read = read.expect("it is ours").if_valid_at(&now);
+        assert_eq!(read.expect("it is new").is_single_onion_service(), is_single_onion);
+    }
 }

@@ -163,3 +163,15 @@ fn streams_that_are_gone_take_no_room() {
     let flows = place.circuit.flows.lock().expect("no panic").len();
     assert!(flows < 10, "{flows}");
 }
+
+#[test]
+fn native_circuits_are_bounded_by_the_cores_share_of_the_memory() {
+    let circuits = super::OpenCircuits::default();
+    let most = |bytes| {
+        circuits.set_memory_share(bytes);
+        circuits.most()
+    };
+    assert_eq!(most(1_200_000_000), 8192);
+    circuits.set_native();
+    assert_eq!([0, 1_200_000_000, u64::MAX].map(most), [8192, 100_000, 250_000]);
+}

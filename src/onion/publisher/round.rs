@@ -14,7 +14,7 @@ use tor_linkspec::{HasRelayIds as _, OwnedCircTarget, RelayIds};
 use tor_netdir::NetDir;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
-use super::super::descriptor::{self, Descriptor, DescriptorError, Offer, point_name};
+use super::super::descriptor::{self, Descriptor, DescriptorError, DescriptorTerms, point_name};
 use super::super::hash_ring::RingPosition;
 use super::super::hsdir::HeldDescriptor;
 use super::super::period::{Period, PeriodError, ReadKeys};
@@ -29,7 +29,6 @@ use super::outside::Now;
 use super::verification::Question;
 use crate::limits;
 use crate::vault::NoCredentials;
-use crate::vault::client_keys::ClientKey;
 
 /// Why a round could not be built; then nothing was published.
 #[derive(Debug, thiserror::Error)]
@@ -250,12 +249,12 @@ pub(super) fn next_revision(
 }
 
 impl Round {
-    /// Build the descriptor of a period with these points, this offer to these clients and this
+    /// Build the descriptor of a period with these points, these terms and this
     /// counter.
     pub(super) fn build(
         period: &Period,
         spread: Spread<IntroPointDesc>,
-        offer: (&Offer, Option<&[ClientKey]>),
+        terms: DescriptorTerms<'_>,
         revision: u64,
         netdir: &Arc<NetDir>,
         now: Now,
@@ -264,7 +263,7 @@ impl Round {
         let Now { instant, wall } = now;
         let params = netdir.params();
         let document = |set: &Vec<_>| {
-            descriptor::build_for(&period.keys, set, revision, offer, params, wall, chance)
+            descriptor::build_for(&period.keys, set, revision, terms, params, wall, chance)
         };
         let variants = spread.sets.iter().map(document).collect::<Result<_, _>>()?;
         let target = |(index, hsdir): (usize, OwnedCircTarget)| UploadTarget {

@@ -104,17 +104,15 @@ impl Publisher {
             }
         };
         let revision = next_revision(period, &mut self.revisions, netdir, now, is_urgent)?;
+        let is_single_onion = self.service.settings.single_onion.is_some();
+        let terms = descriptor::DescriptorTerms {
+            offer: &offer,
+            clients: clients.as_deref(),
+            is_single_onion,
+        };
         loop {
             let dealt = spread(&hands, board, descriptor::at_same_relay);
-            match Round::build(
-                period,
-                dealt,
-                (&offer, clients.as_deref()),
-                revision,
-                netdir,
-                now,
-                chance,
-            ) {
+            match Round::build(period, dealt, terms, revision, netdir, now, chance) {
                 Err(RoundError::Descriptor(DescriptorError::TooLarge {
                     points, bytes, ..
                 })) if points > 1 => {

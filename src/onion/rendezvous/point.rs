@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use tor_linkspec::verbatim::VerbatimLinkSpecCircTarget;
-use tor_linkspec::{EncodedLinkSpec, HasAddrs as _, OwnedCircTarget};
+use tor_linkspec::{EncodedLinkSpec, HasAddrs as _, LinkSpec, OwnedCircTarget};
 use tor_llcrypto::pk::curve25519;
 use tor_netdir::NetDir;
 
@@ -22,6 +22,14 @@ impl RendezvousPoint {
         netdir: &NetDir,
     ) -> Option<VerbatimLinkSpecCircTarget<OwnedCircTarget>> {
         netdir.circ_target_from_verbatim_linkspecs(&self.specifiers, &self.ntor_key).ok()
+    }
+
+    /// The data core that owns a link to the point.
+    pub(in crate::onion) fn link_core(&self) -> Option<u16> {
+        self.specifiers.iter().find_map(|specifier| match specifier.parse() {
+            Ok(LinkSpec::Ed25519Id(relay)) => crate::runtime::core::link_core(&relay.into()),
+            _ => None,
+        })
     }
 
     /// Whether the point is worth a circuit. No relay extends a circuit to a private address, but

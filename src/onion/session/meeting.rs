@@ -197,6 +197,18 @@ impl RendezvousCircuit {
         Ok(RendezvousCircuit::Arti(Box::new(ArtiCircuit { tunnel, params, open })))
     }
 
+    /// Build a circuit with `target` as its only hop; `None` where no such circuit may be built.
+    pub(in crate::onion) async fn build_direct(
+        pool: &CircuitPool,
+        netdir: &Arc<NetDir>,
+        target: &VerbatimLinkSpecCircTarget<OwnedCircTarget>,
+    ) -> Option<Result<RendezvousCircuit, MeetingError>> {
+        let built = engine::of_pool(pool)?.direct_circuit_to(netdir, target).await?;
+        Some(
+            built.map(|one| RendezvousCircuit::Native(one, Arc::clone(netdir))).map_err(Into::into),
+        )
+    }
+
     /// Make the client the last hop, accept its streams, and tell the client.
     ///
     /// # Errors

@@ -100,7 +100,10 @@ fn a_proxy_and_a_source_address_are_carried_over() {
 fn a_single_onion_service_is_imported_with_a_warning() {
     let lines = "HiddenServiceSingleHopMode 1\nHiddenServiceNonAnonymousMode 1\n";
     let said = import(&place(), format!("{lines}{SERVICE}"));
-    assert_eq!((said.code, said.err.matches("always hides its location").count()), (0, 2));
+    assert_eq!((said.code, said.err.matches("is public").count()), (0, 1));
+    assert!(said.out.contains("[single_onion]\nenabled = true\nlocation_is_public = true\n"));
+    let half = import(&place(), format!("HiddenServiceSingleHopMode 1\n{SERVICE}"));
+    assert!(half.code == 78 && half.err.contains("both or neither"), "{half:?}");
 }
 
 #[test]

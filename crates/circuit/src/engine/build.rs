@@ -78,6 +78,7 @@ impl Engine {
         let mut cell = cell::empty(id, cell::command::CREATE2);
         cell[BODY_AT..BODY_AT + request.len()].copy_from_slice(&request);
         state.control.push_back(cell);
+        state.list(link, &mut self.sendable);
         let extending = Some((Box::new(handshake), hop.sendme_inc));
         let circuit = Circuit { link, id, layers: Vec::new(), extending, client: None };
         let key = CircuitKey(self.circuits.insert(circuit));
@@ -133,6 +134,7 @@ impl Engine {
         }
         let message = Message { command, stream: 0, data };
         link.control.extend(circuit.cell_for_last_relay(&message, &mut self.rng));
+        link.list(circuit.link, &mut self.sendable);
         Ok(circuit)
     }
 

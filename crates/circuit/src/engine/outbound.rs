@@ -15,6 +15,18 @@ impl Engine {
         self.links.get(link.0).is_some_and(|link| link.control.len() + link.ready.len() > 0)
     }
 
+    /// A link that has got cells since it was last named here: thousands of links cost no search.
+    pub fn poll_link(&mut self) -> Option<LinkKey> {
+        let key = self.sendable.pop_front()?;
+        self.links.get_mut(key.0)?.is_listed = false;
+        Some(key)
+    }
+
+    /// Whether [`Engine::poll_link`] would name a link.
+    pub fn has_links_to_poll(&self) -> bool {
+        !self.sendable.is_empty()
+    }
+
     /// Append encrypted cells until `cells` has `cells_max`. They have to reach the link, in order.
     pub fn transmit(
         &mut self,
@@ -89,6 +101,7 @@ impl Engine {
         {
             (client.is_listed, client.served_at) = (true, now);
             link.ready.push_back(key);
+            link.list(circuit.link, &mut self.sendable);
         }
     }
 

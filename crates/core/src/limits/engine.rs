@@ -23,6 +23,13 @@ pub(crate) const LINK_READ_BYTES: usize = 16 * 1024;
 /// Reads or writes of a link before other tasks of its core have their turn.
 pub(crate) const LINK_TURNS_MAX: usize = 16;
 
+/// Links of a stack in single onion mode. Beyond it the one that is idle for longest closes; where
+/// none is idle, the client gets three hops.
+pub(crate) const DIRECT_LINKS_MAX: usize = 5000;
+
+/// How long an introduction point's circuit of one hop may take, before one of three is built.
+pub(crate) const DIRECT_POINT_MS_MAX: u64 = 10_000;
+
 /// Engines on one link: one for each core, and one more that is ending. A further one gets no
 /// circuit there.
 pub(crate) const LINK_ENGINES_MAX: usize = 2 * super::INSTANCES_MAX as usize;

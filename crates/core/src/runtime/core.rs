@@ -8,10 +8,11 @@
 //! What is below a thread's executor is up to its [`super::driver`].
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
 
 use super::attempts::{Attempts, ConnectOutcome, Record};
 use super::executor::{self, RunQueue};
@@ -109,7 +110,14 @@ pub struct LinkRecord {
     guards: Arc<GuardHistory>,
     /// How circuit engines reach it.
     shared: OnceLock<Arc<SharedLink>>,
+    /// Whether it was opened for circuits of one hop, in single onion mode.
+    is_direct: bool,
+    /// Where it is found by its relay.
+    by_relay: Arc<LinksByRelay>,
 }
+
+/// The open links whose handshake is over, by relay and number.
+type LinksByRelay = RwLock<BTreeMap<(RelayIdentity, u64), Weak<LinkRecord>>>;
 
 impl Drop for LinkRecord {
     fn drop(&mut self) {
@@ -117,7 +125,11 @@ impl Drop for LinkRecord {
         self.closed.received.fetch_add(read(&self.bytes_in), Ordering::Relaxed);
         self.closed.sent.fetch_add(read(&self.bytes_out), Ordering::Relaxed);
         let (first_hop, now) = (self.first_hop(), time::now());
-        if let Some(guard) = first_hop.guard() {
+        if let Some(relay) = first_hop.relay {
+            let mut links = self.by_relay.write().unwrap_or_else(PoisonError::into_inner);
+            links.remove(&(relay, self.number));
+        }
+        if let Some(guard) = first_hop.guard().filter(|_| !self.is_direct) {
             self.guards.note_closed(guard, now);
             self.guards.ends(self.stack, |ends| ends.closed_at = Some(now));
         } else if first_hop.relay.is_none() {
@@ -143,6 +155,12 @@ impl LinkRecord {
         CoreId(index).data_index()
     }
 
+    /// Whether it was opened for circuits of one hop, in single onion mode.
+    #[doc(hidden)]
+    pub fn is_direct(&self) -> bool {
+        self.is_direct
+    }
+
     /// Whether the other link leads to the same relay. Behind a proxy that is known only after both
     /// handshakes.
     pub fn has_relay_of(&self, other: &LinkRecord) -> bool {
@@ -163,8 +181,14 @@ impl LinkRecord {
     }
 
     /// See [`Self::first_hop`]; for the link's stream.
-    pub(super) fn set_first_hop(&self, first_hop: FirstHop) {
-        *self.first_hop.lock().unwrap_or_else(PoisonError::into_inner) = first_hop;
+    pub(super) fn set_first_hop(self: &Arc<Self>, first_hop: FirstHop) {
+        let mut known = self.first_hop.lock().unwrap_or_else(PoisonError::into_inner);
+        let was_unknown = std::mem::replace(&mut *known, first_hop).relay.is_none();
+        drop(known);
+        if let Some(relay) = first_hop.relay.filter(|_| was_unknown) {
+            let mut links = self.by_relay.write().unwrap_or_else(PoisonError::into_inner);
+            links.insert((relay, self.number), Arc::downgrade(self));
+        }
     }
 }
 
@@ -187,6 +211,8 @@ pub struct CoreGroup {
     sources: OnceLock<Vec<Ipv4Addr>>,
     /// Links that are open now.
     links: RwLock<Vec<std::sync::Weak<LinkRecord>>>,
+    /// The same by relay.
+    by_relay: Arc<LinksByRelay>,
     /// Bytes of links that have closed.
     links_closed: Arc<LinkBytes>,
     /// What is left of links that have ended.
@@ -356,7 +382,11 @@ impl CoreGroup {
     }
 
     /// Take note of a link that has just connected.
-    pub(super) fn record_link(&self, peer: std::net::SocketAddr) -> Arc<LinkRecord> {
+    pub(super) fn record_link(
+        &self,
+        peer: std::net::SocketAddr,
+        is_direct: bool,
+    ) -> Arc<LinkRecord> {
         let record = Arc::new(LinkRecord {
             number: self.link_numbers.fetch_add(1, Ordering::Relaxed),
             peer,
@@ -368,9 +398,13 @@ impl CoreGroup {
             first_hop: Mutex::default(),
             guards: Arc::clone(&self.guards),
             shared: OnceLock::new(),
+            is_direct,
+            by_relay: Arc::clone(&self.by_relay),
         });
         let mut links = self.links.write().unwrap_or_else(PoisonError::into_inner);
-        links.retain(|link| link.strong_count() > 0);
+        if links.len() == links.capacity() {
+            links.retain(|link| link.strong_count() > 0);
+        }
         links.push(Arc::downgrade(&record));
         record
     }
@@ -398,7 +432,8 @@ impl CoreGroup {
     /// How many different relays were asked to be the first hop of a circuit that leads further,
     /// over links that were open in the last 24 hours.
     pub fn guards_last_day(&self) -> usize {
-        let open = self.links().iter().filter_map(|link| link.first_hop().guard()).collect();
+        let open = self.links().into_iter().filter(|link| !link.is_direct);
+        let open = open.filter_map(|link| link.first_hop().guard()).collect();
         self.guards.count(open, time::now())
     }
 
@@ -458,12 +493,28 @@ pub(crate) fn share_links() {
     current_group().inspect(|group| group.shares_links.store(true, Ordering::Relaxed));
 }
 
+/// The links to this relay whose handshake is over, the newest first.
+fn links_to(relay: &RelayIdentity) -> Vec<Arc<LinkRecord>> {
+    let Some(group) = current_group() else { return Vec::new() };
+    // None is dropped under the lock, which its `Drop` takes.
+    let links = group.by_relay.read().unwrap_or_else(PoisonError::into_inner);
+    links
+        .range((*relay, 0)..=(*relay, u64::MAX))
+        .rev()
+        .filter_map(|(_, one)| one.upgrade())
+        .collect()
+}
+
 /// The newest open link of a stack to this relay, once its handshake is over.
 pub(crate) fn shared_link(stack: u16, relay: &RelayIdentity) -> Option<Arc<SharedLink>> {
-    let links = open_links().into_iter().rev();
-    let mut links =
-        links.filter(|link| link.stack == stack && link.first_hop().relay == Some(*relay));
+    let mut links = links_to(relay).into_iter().filter(|link| link.stack == stack);
     links.find_map(|link| link.shared.get().filter(|shared| !shared.is_closed()).cloned())
+}
+
+/// The data core that owns the newest link to the relay with this ed25519 identity.
+#[doc(hidden)]
+pub fn link_core(relay: &[u8; 32]) -> Option<u16> {
+    links_to(relay).first()?.data_core()
 }
 
 /// The calling core's engine has begun a circuit.

@@ -1,9 +1,32 @@
 //! Chooses the core that owns a link which is shared with circuit engines. A link costs its core a
 //! part of every byte, so the links to guards lie on different cores.
 
+use std::cell::Cell;
 use std::sync::{Arc, PoisonError};
 
 use super::core::{CoreGroup, CoreHandle, current_group};
+
+thread_local! {
+    /// Whether the future that is being polled opens direct links.
+    static OPENS_DIRECT: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Run a future whose new links are direct ones (`tor::direct`): the calling core owns them.
+pub(crate) async fn as_direct<F: Future>(future: F) -> F::Output {
+    let mut future = Box::pin(future);
+    std::future::poll_fn(|cx| {
+        OPENS_DIRECT.set(true);
+        let polled = future.as_mut().poll(cx);
+        OPENS_DIRECT.set(false);
+        polled
+    })
+    .await
+}
+
+/// Whether the caller runs within [`as_direct`].
+pub(super) fn opens_direct() -> bool {
+    OPENS_DIRECT.get()
+}
 
 /// The core of a link whose connection is being made. Until it is dropped, it counts as a link of
 /// that core: the links to both guards often open at the same moment.
@@ -18,7 +41,7 @@ impl LinkOwner {
     /// The data core of the caller's stack with the fewest links that lead to guards or may do so,
     /// and then with the fewest links. `None` where links are not shared.
     pub(super) fn choose() -> Option<LinkOwner> {
-        let group = current_group().filter(|group| group.shares_links())?;
+        let group = current_group().filter(|group| group.shares_links() && !opens_direct())?;
         let mut connecting = group.connecting.lock().unwrap_or_else(PoisonError::into_inner);
         let links = group.links();
         let core = group.cores_for_links().into_iter().min_by_key(|core| {

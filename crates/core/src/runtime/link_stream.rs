@@ -30,7 +30,7 @@ use tor_rtcompat::StreamOps;
 
 use super::attempts::Attempt;
 use super::core::{CoreHandle, CoreId, LinkRecord, current_core, current_group};
-use super::link_owner::LinkOwner;
+use super::link_owner::{LinkOwner, opens_direct};
 use super::ring;
 use crate::limits;
 
@@ -135,7 +135,7 @@ impl LinkStream {
             ahead: Box::default(),
             start: 0,
             end: 0,
-            record: group.map(|group| group.record_link(peer)),
+            record: group.map(|group| group.record_link(peer, opens_direct())),
         })
     }
 

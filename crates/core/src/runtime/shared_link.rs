@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crossbeam_queue::ArrayQueue;
+use crossbeam_queue::SegQueue;
 use futures::io::{AsyncRead, AsyncWrite};
 use futures::task::AtomicWaker;
 use rustbalance_circuit::cell::Cell;
@@ -29,14 +29,13 @@ pub(crate) use self::port::LinkPort;
 use self::port::PortQueues;
 use self::task::LinkTask;
 use super::CoreId;
-use crate::limits;
 
 /// What the task of a link shares with arti and the engines.
 pub(crate) struct SharedLink {
     /// The core of the task.
     owner: CoreId,
-    /// From all ports to the task, in order. It has room for all that they can send.
-    messages: ArrayQueue<PortMessage>,
+    /// From all ports to the task, in order. The ports and their batches bound it.
+    messages: SegQueue<PortMessage>,
     /// Wakes the task.
     task: AtomicWaker,
     /// Ports whose last message the task has not taken.
@@ -75,7 +74,7 @@ impl SharedLink {
     ) -> (Arc<SharedLink>, Pipe, impl Future<Output = ()> + Send) {
         let link = Arc::new(SharedLink {
             owner,
-            messages: ArrayQueue::new(limits::LINK_ENGINES_MAX * (limits::BATCHES_OUTWARD_MAX + 2)),
+            messages: SegQueue::new(),
             task: AtomicWaker::new(),
             ports: AtomicUsize::new(0),
             next_port: AtomicU32::new(0),
@@ -94,7 +93,7 @@ impl SharedLink {
 
     /// Give the task a message.
     fn tell(&self, message: PortMessage) {
-        assert!(self.messages.push(message).is_ok(), "there is room for all ports' messages");
+        self.messages.push(message);
         self.task.wake();
     }
 }

@@ -93,6 +93,8 @@ pub struct ArtiSettings {
     has_reduced_padding: bool,
     /// Whether clients' circuits are those of `tor::engine`.
     has_native_circuits: bool,
+    /// Whether circuits of one hop may be built.
+    is_single_onion: bool,
 }
 
 impl ArtiSettings {
@@ -203,6 +205,19 @@ impl ArtiSettings {
     #[doc(hidden)]
     pub fn has_native_circuits(&self) -> bool {
         self.has_native_circuits
+    }
+
+    /// The same, in single onion mode or not. The mode needs the circuit engine.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_single_onion(self, is_single_onion: bool) -> ArtiSettings {
+        ArtiSettings { is_single_onion, ..self }
+    }
+
+    /// Whether circuits of one hop may be built.
+    #[doc(hidden)]
+    pub fn is_single_onion(&self) -> bool {
+        self.is_single_onion && self.has_native_circuits
     }
 
     /// The configuration in the form that arti's managers take.
@@ -342,6 +357,7 @@ fn resolve(table: &toml::Table) -> Result<ArtiSettings, Vec<ArtiSettingsError>> 
         memory_bytes_max: memory_max.map(|bytes| bytes.as_usize() as u64),
         has_reduced_padding: padding == Some("reduced"),
         has_native_circuits: false,
+        is_single_onion: false,
     })
 }
 

@@ -42,6 +42,9 @@ pub enum NativeError {
     /// No link to the guard could be opened, or a better guard is back.
     #[error("the guard cannot be used")]
     Guard,
+    /// No direct link to the rendezvous point could be opened.
+    #[error("no link to the rendezvous point")]
+    NoLink,
     /// A relay of the stem has not answered.
     #[error("no stem in time")]
     Timeout,

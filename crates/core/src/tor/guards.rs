@@ -32,7 +32,8 @@ use crate::runtime::{self, CoreRuntime, open_links};
 
 /// The first hops of a stack's open links.
 pub(super) fn first_hops(stack: u16) -> impl Iterator<Item = FirstHop> {
-    open_links().into_iter().filter(move |link| link.stack == stack).map(|link| link.first_hop())
+    let links = open_links().into_iter();
+    links.filter(move |link| link.stack == stack && !link.is_direct()).map(|link| link.first_hop())
 }
 
 /// See the module.

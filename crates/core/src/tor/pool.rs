@@ -10,6 +10,7 @@ use tor_netdir::NetDirProvider;
 use tor_proto::circuit::UniqId;
 use tor_rtcompat::scheduler::TaskHandle;
 
+use super::direct::DirectLinks;
 use super::engine::CoreEngine;
 use super::guards::GuardKeeper;
 use super::load::{CircuitLaunchError, CountedCircuit, Load};
@@ -31,6 +32,8 @@ pub struct CircuitPool {
     pub(super) allows_local_addrs: bool,
     /// The core's circuit engine, where clients' circuits are native.
     pub(super) engine: Option<CoreEngine>,
+    /// The stack's direct links, in single onion mode.
+    pub(super) direct: Option<Arc<DirectLinks>>,
     /// Schedules of the pool's tasks.
     pub(super) _tasks: Arc<Vec<TaskHandle>>,
 }

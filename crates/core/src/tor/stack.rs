@@ -385,6 +385,7 @@ impl TorStack {
         let allows_local_addrs = self.allows_local_addrs;
         let is_data_core = runtime::current_core().is_some_and(|core| core.data_index().is_some());
         Ok(CircuitPool {
+            direct: self.paths.as_ref().and_then(|paths| paths.direct.clone()),
             engine: self.paths.as_ref().filter(|_| is_data_core).map(CoreEngine::start),
             pool,
             directory: provider,
@@ -426,7 +427,8 @@ impl TorStack {
     pub async fn meet_links(&self) {
         self.creates_left();
         let links = open_links();
-        let links: Vec<_> = links.iter().filter(|link| link.stack == self.number).collect();
+        let links: Vec<_> =
+            links.iter().filter(|link| link.stack == self.number && !link.is_direct()).collect();
         let numbers: Vec<u64> = links.iter().map(|link| link.number).collect();
         self.skews.keep_only(&numbers);
         self.load.keep_only(&numbers);

@@ -112,6 +112,12 @@ pub(super) static FAMILIES: &[Family] = &[
             }
         },
     ),
+    gauge("single_onion", Things, &[], "1 in single onion mode.", |status, out| {
+        out.add(&[], status.single_onion);
+    }),
+    gauge("direct_links", Things, &[], "Open links of single onion mode.", |status, out| {
+        out.add(&[], status.direct_links);
+    }),
     counter(
         "native_begins_refused",
         Things,

@@ -18,15 +18,15 @@ enum TorrcRule {
     Refused(&'static str, &'static str),
     /// A comment says this.
     Noted(&'static str),
-    /// A comment and a warning say this, unless its value is the first word here.
-    Warned(&'static str, &'static str),
     /// `outbound_proxy`, with this scheme and tor's default port.
     Proxy(&'static str, u16),
     /// `source_addresses`
     Source,
+    /// `[single_onion]`, if both options of the rule are on.
+    SingleOnion,
 }
 
-use TorrcRule::{Noted, Proxy, Refused, Source, Warned};
+use TorrcRule::{Noted, Proxy, Refused, SingleOnion, Source};
 
 /// The option for links to relays, which goes above `OutboundBindAddress`.
 const SOURCE_OF_LINKS: &str = "OutboundBindAddressOR";
@@ -82,14 +82,7 @@ const RULES: &[(&[&str], TorrcRule)] = &[
             "RustBalance locks only its keys in memory; its unit can have MemorySwapMax=0",
         ),
     ),
-    (
-        &["HiddenServiceSingleHopMode", "HiddenServiceNonAnonymousMode"],
-        Warned(
-            "0",
-            "RustBalance always hides its location, with longer circuits; relays and clients may \
-             already know where these addresses are served",
-        ),
-    ),
+    (&["HiddenServiceSingleHopMode", "HiddenServiceNonAnonymousMode"], SingleOnion),
     (&["UseEntryGuards"], Noted("nothing: RustBalance always has guards")),
     (&["VanguardsLiteEnabled"], Noted("nothing: RustBalance has full vanguards by default")),
     (&["MaxMemInQueues"], Noted("nothing: memory_max bounds the whole process")),
@@ -156,20 +149,18 @@ pub(super) fn convert(lines: &[&TorrcLine], report: &mut TorrcReport) -> String 
             },
         }
     }
-    let (mut proxy, mut source) = (None, None);
+    let (mut proxy, mut source, mut single_onion) = (None, None, Vec::new());
     for (option, rule) in rules() {
         let Some(all @ &[.., line]) = in_force.get(option).map(Vec::as_slice) else { continue };
         let is = |word: &str| line.value.split_whitespace().next() == Some(word);
         match rule {
-            Refused(idle, _) | Warned(idle, _) if is(idle) => {
+            Refused(idle, _) if is(idle) => {
                 comments.push_str(&line.comment("nothing: with this value it has no effect"));
             }
             Refused(_, reason) => report.refuse_protection(line, reason),
             Noted(_) => {}
-            Warned(_, warning) => {
-                report.warn(line, warning);
-                comments.push_str(&line.comment(format_args!("nothing: {warning}")));
-            }
+            SingleOnion if is("1") => single_onion.push(line),
+            SingleOnion => comments.push_str(&line.comment("nothing: it is off")),
             Proxy(..) if proxy.is_some() => report.refuse(line, "tor takes one proxy; keep one"),
             Proxy(scheme, port) => {
                 proxy = proxy_url(line, scheme, port, report);
@@ -187,6 +178,7 @@ pub(super) fn convert(lines: &[&TorrcLine], report: &mut TorrcReport) -> String 
         }
     }
     comments.push_str(&list(&others));
+    comments.push_str(&single_onion_table(&single_onion, report));
     if let Some(source) = source {
         comments.push_str(&format!("\n[turbo]\nsource_addresses = [\"{source}\"]\n"));
     }
@@ -194,6 +186,24 @@ pub(super) fn convert(lines: &[&TorrcLine], report: &mut TorrcReport) -> String 
         comments.push_str(&format!("\n[arti.channel]\noutbound_proxy = \"{proxy}\"\n"));
     }
     comments
+}
+
+/// The table for the lines that switch single onion mode on.
+fn single_onion_table(lines: &[&TorrcLine], report: &mut TorrcReport) -> String {
+    match lines {
+        [] => String::new(),
+        [line] => {
+            let reason = "tor needs both HiddenServiceSingleHopMode 1 and \
+                          HiddenServiceNonAnonymousMode 1; write both or neither";
+            report.refuse(line, reason);
+            String::new()
+        }
+        [line, ..] => {
+            report.warn(line, "single onion mode: the location of this machine is public");
+            let comments: String = lines.iter().map(|one| one.comment("[single_onion]")).collect();
+            format!("\n{comments}[single_onion]\nenabled = true\nlocation_is_public = true\n")
+        }
+    }
 }
 
 /// The value of `outbound_proxy` for a line.

@@ -147,7 +147,7 @@ fn build(periods: &[Period], revisions: &mut Revisions, netdir: &Arc<NetDir>) ->
     let mut round = |period| {
         let spread = spread(&[hand(0), hand(1)], board, |_, _| false);
         let revision = next_revision(period, revisions, netdir, now, false).expect("it is kept");
-        Round::build(period, spread, (&offer, None), revision, netdir, now, &mut rand::rng())
+        Round::build(period, spread, (&offer).into(), revision, netdir, now, &mut rand::rng())
             .expect("it can be built")
     };
     periods.iter().map(&mut round).collect()

@@ -85,9 +85,13 @@ impl LinkPort {
         Some(LinkPort { link: Arc::clone(link), number, queues })
     }
 
-    /// Whether this is a port of that link.
-    pub(crate) fn is_of(&self, link: &Arc<SharedLink>) -> bool {
-        Arc::ptr_eq(&self.link, link)
+    /// Free the memory of the batches that are not on their way.
+    pub(crate) fn trim(&self) {
+        while self.queues.spare.pop().is_some() {}
+        let empty = &self.queues.empty.queue;
+        for _ in 0..empty.len() {
+            let _ = empty.pop().map(|_| empty.push(Vec::new()));
+        }
     }
 
     /// Give the cells that have come to `read`; `waker` is woken for further ones, and for room to

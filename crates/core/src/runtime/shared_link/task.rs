@@ -17,6 +17,11 @@ use super::{PortMessage, SharedLink};
 use crate::limits;
 use crate::runtime::time::{self, Sleep};
 
+thread_local! {
+    /// Room for one read, for all links of a core.
+    static READ: std::cell::Cell<Vec<u8>> = const { std::cell::Cell::new(Vec::new()) };
+}
+
 /// Carries cells between the stream and the parties, until the link closes.
 pub(super) struct LinkTask<S> {
     /// What it shares with them.
@@ -27,8 +32,6 @@ pub(super) struct LinkTask<S> {
     multiplexer: Multiplexer,
     /// What has come for the parties.
     inboxes: Inboxes,
-    /// Room for one read.
-    read: Box<[u8]>,
     /// arti's cells and the link's own, which go before the next batch.
     wire: Vec<u8>,
     /// The batch that is being written, with its port.
@@ -110,7 +113,6 @@ impl<S: AsyncRead + AsyncWrite + Unpin> LinkTask<S> {
             tls,
             multiplexer: Multiplexer::default(),
             inboxes: Inboxes::default(),
-            read: vec![0; limits::LINK_READ_BYTES].into(),
             wire: Vec::new(),
             batch: None,
             written: 0,
@@ -229,13 +231,27 @@ impl<S: AsyncRead + AsyncWrite + Unpin> LinkTask<S> {
         if !self.inboxes.deliver(&self.link) {
             return Poll::Pending;
         }
+        let mut room = READ.take();
+        room.resize(limits::LINK_READ_BYTES, 0);
+        let polled = self.poll_read(cx, &mut room, now);
+        READ.set(room);
+        polled
+    }
+
+    /// [`Self::poll_receive`], through this `room`.
+    fn poll_read(
+        &mut self,
+        cx: &mut Context<'_>,
+        room: &mut [u8],
+        now: Instant,
+    ) -> Poll<io::Result<()>> {
         let mut turns = 0;
-        while let Poll::Ready(length) = Pin::new(&mut self.tls).poll_read(cx, &mut self.read)? {
+        while let Poll::Ready(length) = Pin::new(&mut self.tls).poll_read(cx, room)? {
             if length == 0 {
                 return Poll::Ready(Ok(()));
             }
             let put = |party, bytes: &[u8]| self.inboxes.put(party, bytes);
-            self.multiplexer.receive(&self.read[..length], now, put);
+            self.multiplexer.receive(&room[..length], now, put);
             turns += 1;
             if turns == limits::LINK_TURNS_MAX {
                 cx.waker().wake_by_ref();

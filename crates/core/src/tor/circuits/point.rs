@@ -109,6 +109,45 @@ impl CircuitPool {
         let tunnel = runtime::timeout(wait, self.build(Box::pin(tunnel))).await;
         let tunnel = tunnel.map_err(|_| CircuitError::NoAnswer("circuit"))??;
         drop(netdir);
+        self.establish_on(tunnel, relay, session_id, dos, introduced).await
+    }
+
+    /// [`Self::establish_point_as`] over one hop, in single onion mode; over three where no such
+    /// circuit can be built.
+    ///
+    /// # Errors
+    /// [`CircuitError`]; the circuit is closed then.
+    #[doc(hidden)]
+    pub async fn establish_direct_point(
+        &self,
+        purpose: Purpose,
+        relay: &OwnedCircTarget,
+        session_id: &ed25519::Keypair,
+        dos: Option<DosParams>,
+        introduced: impl FnMut(Introduce2) + Send + 'static,
+    ) -> Result<PointCircuit, CircuitError> {
+        let netdir = self.netdir()?;
+        let tunnel = async { self.direct.as_ref()?.tunnel(&netdir, &netdir.by_ids(relay)?).await };
+        let wait = Duration::from_millis(limits::DIRECT_POINT_MS_MAX);
+        let tunnel = runtime::timeout(wait, Box::pin(tunnel)).await;
+        drop(netdir);
+        match tunnel {
+            Ok(Some(one)) => {
+                self.establish_on(one.into(), relay, session_id, dos, introduced).await
+            }
+            _ => self.establish_point_as(purpose, relay, session_id, dos, introduced).await,
+        }
+    }
+
+    /// Make the last hop of a circuit an introduction point.
+    async fn establish_on(
+        &self,
+        tunnel: ServiceOnionServiceIntroTunnel,
+        relay: &OwnedCircTarget,
+        session_id: &ed25519::Keypair,
+        dos: Option<DosParams>,
+        introduced: impl FnMut(Introduce2) + Send + 'static,
+    ) -> Result<PointCircuit, CircuitError> {
         let supported =
             relay.protovers().supports_named_subver(tor_protover::named::HSINTRO_RATELIM);
         let dos = dos.filter(|_| supported);

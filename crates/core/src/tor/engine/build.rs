@@ -15,15 +15,15 @@ use tor_guardmgr::{
 };
 use tor_linkspec::{HasRelayIds as _, OwnedChanTarget, RelayIdSet, RelayIds};
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
-use tor_netdir::{NetDir, Timeliness};
+use tor_netdir::{NetDir, Relay, Timeliness};
 use tor_proto::channel::Channel;
-use tor_proto::client::circuit::TimeoutEstimator;
 
 use super::driver::EngineDriver;
 use super::{NativeCircuit, NativeError, StackPaths, relays};
 use crate::limits;
 use crate::runtime::core::{note_circuit_started, shared_link};
 use crate::runtime::{self, time};
+use crate::tor::direct::NoTimeouts;
 
 /// How often a link is looked for whose task has not sent arti's NETINFO yet.
 const LINK_POLL: Duration = Duration::from_millis(2);
@@ -34,18 +34,17 @@ const ANSWER_TIME: Duration = Duration::from_millis(limits::GUARD_ANSWER_MS_MAX)
 pub(super) struct HeldLink {
     /// Its name in the core's engine.
     pub(super) key: LinkKey,
+    /// The core's engine.
+    driver: Arc<EngineDriver>,
     /// arti's end.
     pub(super) channel: Arc<Channel>,
     /// A circuit of arti's that is never created: arti closes a link without any after minutes.
     _reserved: Mutex<Box<dyn Send>>,
 }
 
-/// For the circuit that is never created.
-struct NoTimeouts;
-
-impl TimeoutEstimator for NoTimeouts {
-    fn circuit_build_timeout(&self, _: usize) -> Duration {
-        ANSWER_TIME
+impl Drop for HeldLink {
+    fn drop(&mut self) {
+        self.driver.detach(self.key);
     }
 }
 
@@ -78,7 +77,7 @@ pub(super) struct StemBuilder {
     /// The core's engine.
     pub(super) driver: Arc<EngineDriver>,
     /// The links that its circuits hold.
-    links: Mutex<Vec<Weak<HeldLink>>>,
+    links: Mutex<BTreeMap<Ed25519Identity, Weak<HeldLink>>>,
     /// Relays to which the last extensions have failed: how many, and when the last.
     failures: Mutex<BTreeMap<Ed25519Identity, (u32, Instant)>>,
 }
@@ -132,6 +131,27 @@ impl StemBuilder {
         }
     }
 
+    /// Build a circuit with this relay as its only hop. No failure is held against a guard.
+    pub(super) async fn direct(
+        &self,
+        netdir: &NetDir,
+        relay: &Relay<'_>,
+    ) -> Result<NativeCircuit, NativeError> {
+        let hop = relays::hop(relay, netdir.params()).ok_or(NativeError::NoRelay("point"))?;
+        let open = async {
+            let channel = self.paths.direct.as_ref()?.channel(relay).await?;
+            self.hold(channel, *relay.id(), self.paths.padding(netdir.params())).await
+        };
+        let link = match self.held(relay.id()) {
+            Some(link) => link,
+            None => Box::pin(open).await.ok_or(NativeError::NoLink)?,
+        };
+        let mut circuit = NativeCircuit::create(&self.driver, link, &hop)?;
+        circuit.is_direct = true;
+        circuit.extended().await.map_err(NativeError::Closed)?;
+        Ok(circuit)
+    }
+
     /// Choose the relays of a stem.
     fn plan(&self, point: Option<&RelayIds>) -> Result<StemPlan, NativeError> {
         const NO_GUARD: NativeError = NativeError::NoRelay("guard");
@@ -169,29 +189,53 @@ impl StemBuilder {
         if provenance == ChanProvenance::NewlyCreated {
             monitor.skew(channel.clock_skew());
         }
-        let is_same = |link: &Arc<HeldLink>| Arc::ptr_eq(&link.channel, &channel);
-        if let Some(link) = lock(&self.links).iter().filter_map(Weak::upgrade).find(is_same) {
-            return Ok(link);
+        let identity = *guard.ed_identity().ok_or(NativeError::Guard)?;
+        self.hold(channel, identity, padding).await.ok_or(NativeError::Guard)
+    }
+
+    /// The open link to a relay on which this core has circuits.
+    fn held(&self, relay: &Ed25519Identity) -> Option<Arc<HeldLink>> {
+        let link = lock(&self.links).get(relay)?.upgrade();
+        link.filter(|link| !link.channel.is_closing())
+    }
+
+    /// Attach the core's engine to a link of arti's, unless it is attached.
+    async fn hold(
+        &self,
+        channel: Arc<Channel>,
+        relay: Ed25519Identity,
+        padding: (Duration, Duration),
+    ) -> Option<Arc<HeldLink>> {
+        let held = || self.held(&relay).filter(|link| Arc::ptr_eq(&link.channel, &channel));
+        if let Some(link) = held() {
+            return Some(link);
         }
-        let reserved = channel.new_tunnel(Arc::new(NoTimeouts)).await;
-        let reserved = reserved.map_err(|_| NativeError::Guard)?;
-        let identity = (*guard.ed_identity().ok_or(NativeError::Guard)?).into();
+        let reserved = channel.new_tunnel(Arc::new(NoTimeouts)).await.ok()?;
         let until = time::now() + ANSWER_TIME;
         let shared = loop {
-            match shared_link(self.paths.stack, &identity) {
+            match shared_link(self.paths.stack, &relay.into()) {
                 Some(shared) => break shared,
-                None if channel.is_closing() || time::now() > until => {
-                    return Err(NativeError::Guard);
-                }
+                None if channel.is_closing() || time::now() > until => return None,
                 None => runtime::sleep(LINK_POLL).await,
             }
         };
-        let key = self.driver.attach(&shared, padding).ok_or(NativeError::Guard)?;
-        let link = Arc::new(HeldLink { key, channel, _reserved: Mutex::new(Box::new(reserved)) });
-        let mut links = lock(&self.links);
-        links.retain(|link| link.strong_count() > 0);
-        links.push(Arc::downgrade(&link));
-        Ok(link)
+        if let Some(link) = held() {
+            return Some(link);
+        }
+        let (key, driver) = (self.driver.attach(&shared, padding)?, Arc::clone(&self.driver));
+        let _reserved = Mutex::new(Box::new(reserved) as _);
+        let link = Arc::new(HeldLink { key, driver, channel, _reserved });
+        lock(&self.links).insert(relay, Arc::downgrade(&link));
+        Some(link)
+    }
+
+    /// Forget the links that no circuit holds, and free what the engine keeps for later.
+    pub(super) fn trim(&self, memory_bytes_max: usize) {
+        lock(&self.links).retain(|_, link| link.strong_count() > 0);
+        self.driver.with(|state| {
+            state.engine.set_memory_bytes_max(memory_bytes_max);
+            state.trim();
+        });
     }
 
     /// A circuit was extended to a relay, or could not be.

@@ -52,6 +52,8 @@ pub struct NativeCircuit {
     pub(super) link: Arc<HeldLink>,
     /// Counts it as in use, once a client has it.
     pub(super) counted: Option<CountedCircuit>,
+    /// Whether the rendezvous point is its only relay.
+    pub(super) is_direct: bool,
 }
 
 /// A client's stream. Dropping it ends it as a failed one, unless it was closed.
@@ -113,7 +115,14 @@ impl NativeCircuit {
             let key = state.engine.create(link.key, hop);
             key.inspect(|key| state.follow(*key, Arc::clone(&news)))
         })?;
-        Ok(NativeCircuit { driver: Arc::clone(driver), key, news, link, counted: None })
+        Ok(NativeCircuit {
+            driver: Arc::clone(driver),
+            key,
+            news,
+            link,
+            counted: None,
+            is_direct: false,
+        })
     }
 
     /// Send an EXTEND2.
@@ -147,7 +156,7 @@ impl NativeCircuit {
         congestion_control: bool,
         streams_max: u32,
     ) -> Result<(), NativeError> {
-        let parameters = relays::parameters(params, congestion_control);
+        let parameters = relays::parameters(params, congestion_control, self.is_direct);
         let client = Rendezvous { cookie, answer, keys, parameters, streams_max };
         Ok(self.driver.with(|state| state.engine.meet(self.key, &client, time::now()))?)
     }

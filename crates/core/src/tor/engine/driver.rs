@@ -5,13 +5,16 @@
 //! written.
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
+use crossbeam_queue::SegQueue;
+use futures::task::AtomicWaker;
 use rustbalance_circuit::crypto::Backend;
 use rustbalance_circuit::{CircuitKey, Engine, Event, LinkKey, StreamKey};
 
@@ -34,7 +37,9 @@ pub(super) struct DrivenEngine {
     /// The engine.
     pub(super) engine: Engine,
     /// Its links.
-    ports: Vec<(LinkKey, LinkPort)>,
+    ports: BTreeMap<LinkKey, (LinkPort, Waker)>,
+    /// Those of them that have news.
+    ready: Arc<ReadyPorts>,
     /// Where each open circuit's events go, by its index.
     circuits: Vec<Option<Arc<CircuitNews>>>,
     /// The tasks that wait to read and to write each stream, by its index.
@@ -45,6 +50,36 @@ pub(super) struct DrivenEngine {
     deadline: Option<Instant>,
     /// The stack's counts.
     counts: Arc<EngineCounts>,
+}
+
+/// The ports that their links have woken. Only these are read, however many there are.
+#[derive(Default)]
+struct ReadyPorts {
+    /// Each at most once.
+    queue: SegQueue<Arc<PortWaker>>,
+    /// The engine's task.
+    task: AtomicWaker,
+}
+
+/// The waker of one port.
+struct PortWaker {
+    /// The engine's name of its link.
+    link: LinkKey,
+    /// Whether it is in the queue.
+    is_queued: AtomicBool,
+    /// The queue.
+    ready: Weak<ReadyPorts>,
+}
+
+impl Wake for PortWaker {
+    fn wake(self: Arc<Self>) {
+        if !self.is_queued.swap(true, Ordering::AcqRel)
+            && let Some(ready) = self.ready.upgrade()
+        {
+            ready.queue.push(self);
+            ready.task.wake();
+        }
+    }
 }
 
 /// Which task of a stream waits.
@@ -61,7 +96,8 @@ impl EngineDriver {
     pub(super) fn start(counts: Arc<EngineCounts>, memory_bytes_max: usize) -> Arc<EngineDriver> {
         let driver = Arc::new(EngineDriver(Mutex::new(DrivenEngine {
             engine: Engine::new(Backend::detect(), rand::random(), memory_bytes_max),
-            ports: Vec::new(),
+            ports: BTreeMap::new(),
+            ready: Arc::default(),
             circuits: Vec::new(),
             streams: Vec::new(),
             task: None,
@@ -78,29 +114,36 @@ impl EngineDriver {
         self.locked(|state, woken| {
             let returned = call(state);
             state.dispatch(woken);
-            let has_cells = state.ports.iter().any(|(link, _)| state.engine.has_cells(*link));
-            if has_cells || state.engine.next_deadline() != state.deadline {
+            if state.engine.has_links_to_poll() || state.engine.next_deadline() != state.deadline {
                 woken.extend(state.task.take());
             }
             returned
         })
     }
 
-    /// The engine's name of a link; `None` if the link takes no further engine.
+    /// Take a link on, until [`Self::detach`]; `None` if the link takes no further engine.
     pub(super) fn attach(
         &self,
         link: &Arc<SharedLink>,
         padding: (Duration, Duration),
     ) -> Option<LinkKey> {
         self.locked(|state, woken| {
-            if let Some((key, _)) = state.ports.iter().find(|(_, port)| port.is_of(link)) {
-                return Some(*key);
-            }
-            let (port, key) = (LinkPort::attach(link, padding)?, state.engine.add_link());
-            state.ports.push((key, port));
-            woken.extend(state.task.take());
-            Some(key)
+            let (port, link) = (LinkPort::attach(link, padding)?, state.engine.add_link());
+            let (is_queued, ready) = (AtomicBool::new(false), Arc::downgrade(&state.ready));
+            let waker = Waker::from(Arc::new(PortWaker { link, is_queued, ready }));
+            woken.push(waker.clone());
+            state.ports.insert(link, (port, waker));
+            Some(link)
         })
+    }
+
+    /// Give up a link that has no circuit any more, and the memory of its batches.
+    pub(super) fn detach(&self, link: LinkKey) {
+        let port = self.with(|state| {
+            state.engine.remove_link(link);
+            state.ports.remove(&link)
+        });
+        drop(port);
     }
 
     /// Wakers are woken after the lock: on a core that ends, a wake drops its task, whose streams
@@ -162,21 +205,39 @@ impl DrivenEngine {
 
     /// Give the engine what its links have brought, and the links what they have room for.
     fn exchange(&mut self, task: &Waker, now: Instant) {
-        let engine = &mut self.engine;
-        engine.handle_timeout(now);
-        self.ports.retain(|&(link, ref port)| {
-            let is_open = port.receive(task, |cells| engine.receive(link, cells, now));
-            if !is_open {
-                engine.remove_link(link);
-            }
-            is_open
-        });
-        for (link, port) in &self.ports {
-            while engine.has_cells(*link)
-                && port.send(|cells| engine.transmit(*link, cells, limits::BATCH_CELLS_MAX, now))
-            {
+        self.engine.handle_timeout(now);
+        self.ready.task.register(task);
+        // A port that is woken again meanwhile wakes the task, and waits for its next turn.
+        for _ in 0..self.ready.queue.len() {
+            let Some(woken) = self.ready.queue.pop() else { break };
+            woken.is_queued.swap(false, Ordering::AcqRel);
+            let link = woken.link;
+            let Some((port, waker)) = self.ports.get(&link) else { continue };
+            if port.receive(waker, |cells| self.engine.receive(link, cells, now)) {
+                self.send(link, now);
+            } else {
+                self.engine.remove_link(link);
+                self.ports.remove(&link);
             }
         }
+        while let Some(link) = self.engine.poll_link() {
+            self.send(link, now);
+        }
+    }
+
+    /// Give a link what it has room for. Its port is woken when it has room again.
+    fn send(&mut self, link: LinkKey, now: Instant) {
+        let (engine, Some((port, _))) = (&mut self.engine, self.ports.get(&link)) else { return };
+        while engine.has_cells(link)
+            && port.send(|cells| engine.transmit(link, cells, limits::BATCH_CELLS_MAX, now))
+        {
+        }
+    }
+
+    /// Free the buffers that the engine and its ports keep for later.
+    pub(super) fn trim(&mut self) {
+        self.engine.trim();
+        self.ports.values().for_each(|(port, _)| port.trim());
     }
 
     /// Pass the engine's events on.

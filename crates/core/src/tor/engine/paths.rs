@@ -29,6 +29,7 @@ use super::{EngineCounts, NativeError};
 use crate::limits;
 use crate::runtime::CoreRuntime;
 use crate::tor::config::ArtiSettings;
+use crate::tor::direct::DirectLinks;
 use crate::tor::guards::GuardKeeper;
 use crate::tor::load::Load;
 use crate::tor::stack::StackError;
@@ -44,6 +45,8 @@ pub(in crate::tor) struct StackPaths {
     pub(super) guards: Arc<GuardKeeper>,
     /// Its links.
     pub(super) links: Arc<ChanMgr<CoreRuntime>>,
+    /// Its direct links, in single onion mode.
+    pub(in crate::tor) direct: Option<Arc<DirectLinks>>,
     /// Its turns, and its counts by link.
     pub(super) load: Arc<Load>,
     /// The directory.
@@ -87,8 +90,10 @@ impl StackPaths {
         let mode = AsRef::<VanguardConfig>::as_ref(settings.config()).mode();
         let own = (mode == VanguardMode::Lite).then(|| vanguards.manage(&directory)).transpose()?;
         let subnets = settings.config().path_rules().subnet_config();
+        let direct = || Arc::new(DirectLinks::new(Arc::clone(&links), settings.reachable().into()));
         Ok(StackPaths {
             stack,
+            direct: settings.is_single_onion().then(direct),
             guards,
             links,
             load,

@@ -38,9 +38,14 @@ pub(super) fn hop(relay: &impl CircTarget, params: &NetParameters) -> Option<Hop
     Some(Hop { keys, handshake, link_specifiers, sendme_inc })
 }
 
-/// The flow control of a virtual hop, whose client has asked for congestion control or not.
-pub(super) fn parameters(params: &NetParameters, congestion_control: bool) -> Parameters {
-    let vegas = VegasParameters {
+/// The flow control of a virtual hop, whose client has asked for congestion control or not. A
+/// circuit that `is_direct` is about as long as one to an exit, and C tor gives it the same queues.
+pub(super) fn parameters(
+    params: &NetParameters,
+    congestion_control: bool,
+    is_direct: bool,
+) -> Parameters {
+    let mut vegas = VegasParameters {
         sendme_inc: params.cc_sendme_inc.get_u32(),
         cwnd_init: params.cc_cwnd_init.get_u32(),
         cwnd_min: params.cc_cwnd_min.get_u32(),
@@ -65,6 +70,13 @@ pub(super) fn parameters(params: &NetParameters, congestion_control: bool) -> Pa
         xoff_exit: params.cc_xoff_exit.get_u32(),
         xon_rate: params.cc_xon_rate.get_u32(),
     };
+    if is_direct {
+        vegas.sscap = params.cc_vegas_sscap_exit.get_u32();
+        vegas.alpha = params.cc_vegas_alpha_exit.get_u32();
+        vegas.beta = params.cc_vegas_beta_exit.get_u32();
+        vegas.gamma = params.cc_vegas_gamma_exit.get_u32();
+        vegas.delta = params.cc_vegas_delta_exit.get_u32();
+    }
     Parameters {
         fixed_window: params.circuit_window.get_u32(),
         vegas: (congestion_control && params.cc_alg.get() == VEGAS).then_some(vegas),

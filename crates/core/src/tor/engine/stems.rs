@@ -2,7 +2,8 @@
 //!
 //! A core keeps as many as clients have lately taken in twice the time of a build. A client that
 //! finds none has one built, and takes the first that is ready; a late stem goes to the next
-//! client. Nothing is built ahead while circuits are rationed (`tor::turns`).
+//! client. Nothing is built ahead while circuits are rationed (`tor::turns`), nor in single onion
+//! mode, where only a second attempt takes a stem.
 
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
@@ -138,6 +139,17 @@ impl CoreEngine {
         circuit.counted = Some(self.0.builder.paths.load.open_on(&circuit.link.channel));
         Ok(circuit)
     }
+
+    /// Build a circuit with a rendezvous point as its only hop; `None` unless the stack is in
+    /// single onion mode and the consensus lists the point. No address of the client's is used.
+    pub async fn direct_circuit_to(
+        &self,
+        netdir: &NetDir,
+        point: &impl CircTarget,
+    ) -> Option<Result<NativeCircuit, NativeError>> {
+        let relay = netdir.by_ids(point).filter(|_| self.0.builder.paths.direct.is_some())?;
+        Some(self.0.builder.direct(netdir, &relay).await)
+    }
 }
 
 impl StemPool {
@@ -169,7 +181,8 @@ impl StemPool {
         state.waiting.retain(|request| !request.answer.is_canceled());
         let coming = state.building.saturating_sub(state.waiting.len());
         let missing = state.demand.stems(time::now()).saturating_sub(state.ready.len() + coming);
-        if missing > 0 && !self.builder.paths.load.is_rationed() {
+        let paths = &self.builder.paths;
+        if missing > 0 && paths.direct.is_none() && !paths.load.is_rationed() {
             (0..missing).for_each(|_| self.launch(&mut state, None));
         }
     }
@@ -223,11 +236,7 @@ impl StemPool {
         while let Some(pool) = pool.upgrade() {
             pool.expire();
             pool.refill();
-            let memory_bytes_max = memory_share(&pool.builder.paths);
-            pool.builder.driver.with(|state| {
-                state.engine.set_memory_bytes_max(memory_bytes_max);
-                state.engine.trim();
-            });
+            pool.builder.trim(memory_share(&pool.builder.paths));
             drop(pool);
             runtime::sleep(Duration::from_millis(wait_ms)).await;
             wait_ms = (2 * wait_ms).min(limits::STEM_CHECK_MS.end);

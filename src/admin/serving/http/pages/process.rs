@@ -138,6 +138,11 @@ fn introductions_sign(series: &Series) -> Sign {
 /// The links to relays.
 pub(super) fn links(status: &ProcessStatus) -> Markup {
     html! {
+        @if status.single_onion {
+            h2 { "Single onion mode" }
+            p { (state(Tone::Warn, "The location of this machine is public.")) }
+            p { "Direct links to relays: " (count(status.direct_links)) }
+        }
         h2 { "Links to guards" }
         @if status.links.is_empty() {
             p .quiet { "None is open." }
