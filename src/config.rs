@@ -15,6 +15,7 @@
 
 pub mod address;
 pub mod builder;
+mod characters;
 pub mod checked;
 pub mod explain;
 #[cfg(feature = "cli")]

@@ -60,7 +60,7 @@ pub(crate) fn is_later(error: &io::Error) -> bool {
 /// # Errors
 /// What the system said, or as [`check`].
 pub(crate) fn read(path: &Path) -> io::Result<Vec<u8>> {
-    let text = std::fs::read(path)?;
+    let text = crate::base::bounded_file::read(path, crate::limits::STATE_FILE_BYTES_MAX)?;
     check_json(&text)?;
     Ok(text)
 }
@@ -89,7 +89,8 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
 
 /// [`check_json`] for a file. One that is missing or unreadable states no version.
 fn check_file(path: &Path) -> io::Result<()> {
-    std::fs::read(path).map_or(Ok(()), |text| check_json(&text))
+    crate::base::bounded_file::read(path, crate::limits::STATE_FILE_BYTES_MAX)
+        .map_or(Ok(()), |text| check_json(&text))
 }
 
 #[cfg(test)]

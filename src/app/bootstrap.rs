@@ -20,7 +20,7 @@ pub(super) struct Bootstrap {
 impl Bootstrap {
     /// Nothing is there yet.
     pub(super) fn new() -> Bootstrap {
-        let waiting_for = watch::channel(Some("starting".to_owned())).0;
+        let waiting_for = watch::channel(Some("waiting for the Tor directory".to_owned())).0;
         Bootstrap { waiting_for, trouble: Mutex::default() }
     }
 

@@ -25,9 +25,11 @@ use self::told::KnownDaemons;
 use super::order::Order;
 use super::roster::{Roster, ServiceShared, daemon_config};
 use crate::admin::status::DaemonStatus;
+use crate::base::bounded_file::read_text;
 use crate::config::{Config, Ctor};
 use crate::ctor::{self, Carried, DaemonReport, DaemonSettings, HiddenPort, HiddenService, daemon};
 use crate::limits;
+use crate::limits::CONFIG_FILE_BYTES_MAX;
 use crate::onion::status::GuestState;
 use crate::onion::{Guest, ManagedError, ManagedPoints, ManagedReader};
 use crate::plane::config::{BackendAddress, ListenConfig, OverLimit};
@@ -86,7 +88,7 @@ fn files(config: &Config) -> Result<(PathBuf, String), Vec<String>> {
     }
     let extra = match extra_torrc {
         None => String::new(),
-        Some(path) => std::fs::read_to_string(path).unwrap_or_else(|error| {
+        Some(path) => read_text(path, CONFIG_FILE_BYTES_MAX).unwrap_or_else(|error| {
             let path = path.display();
             errors.push(format!("ctor.extra_torrc: cannot read {path}: {error}; name a text file"));
             String::new()

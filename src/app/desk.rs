@@ -60,8 +60,8 @@ pub(super) struct Desk {
     onionbalance_socket: Option<PathBuf>,
     /// The program's log, if it lets others read it.
     log_book: Option<Arc<dyn LogBook>>,
-    /// Where the dashboard is.
-    dashboard: Option<SocketAddr>,
+    /// Where the dashboard is, and its further host names.
+    dashboard: Option<(SocketAddr, Vec<String>)>,
     /// Whether the process that this one takes over from still runs.
     beside_predecessor: AtomicBool,
     /// Tells that this process goes on after another one was to take over: the files of its sockets
@@ -77,7 +77,7 @@ impl Desk {
         state_dir: &Arc<StateDir>,
         sockets: (Option<PathBuf>, Option<PathBuf>),
         log_book: Option<Arc<dyn LogBook>>,
-        dashboard: Option<SocketAddr>,
+        dashboard: Option<(SocketAddr, Vec<String>)>,
     ) -> Arc<Desk> {
         let (admin_socket, onionbalance_socket) = sockets;
         Arc::new(Desk {

@@ -183,6 +183,7 @@ impl Launch {
             admin_socket: Some(config.admin_socket()),
             onionbalance_socket: config.onionbalance_socket(),
             dashboard: config.admin.listen,
+            dashboard_hosts: config.admin.hosts.clone(),
             state_dir: config.state_dir.clone(),
             services,
             key_files: sources(&config),

@@ -91,6 +91,8 @@ pub struct Options {
     pub log_book: Option<Arc<dyn LogBook>>,
     /// Where the dashboard, the HTTP API and the metrics are; `None` for nowhere.
     pub dashboard: Option<SocketAddr>,
+    /// Further host names that they answer to.
+    pub dashboard_hosts: Vec<String>,
     /// The cluster that this process is a node of, if it is enabled; and the services whose keys
     /// another node gives, also where they have come.
     pub cluster: (Cluster, Vec<FromCluster>),

@@ -200,8 +200,9 @@ pub(super) fn start_after(
     let state_path = state_dir.path().to_owned();
     let state_dir = Arc::new(state_dir);
     let sockets = (options.admin_socket, options.onionbalance_socket);
+    let dashboard = options.dashboard.map(|address| (address, options.dashboard_hosts));
     let control = ControlCore {
-        desk: Desk::new(&parts, &order, &state_dir, sockets, options.log_book, options.dashboard),
+        desk: Desk::new(&parts, &order, &state_dir, sockets, options.log_book, dashboard),
         parts: parts.clone(),
         cpu: options.plan.control,
         arti: options.arti,

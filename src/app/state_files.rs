@@ -11,8 +11,10 @@ use super::roster::revisions_file;
 use super::stored;
 use super::turbo::choice;
 use super::vault::address_file;
+use crate::base::bounded_file;
 use crate::config::Config;
 use crate::file_version;
+use crate::limits::STATE_FILE_BYTES_MAX;
 use crate::onion::revision::{RevisionError, Revisions};
 use crate::vault::OnionAddress;
 
@@ -50,7 +52,7 @@ impl FileProblems {
 
     /// arti does not start with a file of guards or vanguards that is no JSON.
     fn check_guards(&mut self, path: &Path) {
-        let Ok(text) = std::fs::read(path) else { return };
+        let Ok(text) = bounded_file::read(path, STATE_FILE_BYTES_MAX) else { return };
         if let Err(error) = serde_json::from_slice::<serde::de::IgnoredAny>(&text) {
             self.refusals.push(format!(
                 "the guards in {} are damaged ({error}); put a copy of the file back, or remove it \
@@ -75,7 +77,10 @@ impl FileProblems {
         }
         let path = address_file(&config.state_dir, name);
         let parse = |text: String| text.trim().parse::<OnionAddress>().map_err(io::Error::other);
-        self.note(&path, std::fs::read_to_string(&path).and_then(parse).map(drop));
+        self.note(
+            &path,
+            bounded_file::read_text(&path, STATE_FILE_BYTES_MAX).and_then(parse).map(drop),
+        );
         if config.vault.stored_periods > 0 {
             let path = stored::path(&config.state_dir, name);
             self.note(&path, stored::check(&path));

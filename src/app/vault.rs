@@ -27,8 +27,10 @@ use tokio::sync::watch;
 use super::changing::Changing;
 use super::roster::{Roster, ServiceShared};
 use super::stored;
+use crate::base::bounded_file::read_text;
 use crate::base::whole_file;
 use crate::config::{Config, Service};
+use crate::limits::LINE_FILE_BYTES_MAX;
 use crate::limits::UNLOCK_TRIES_A_MINUTE;
 use crate::vault::file::{self, sealed_address_file};
 use crate::vault::sealed::Passphrase;
@@ -162,7 +164,8 @@ fn remember(state_dir: &Path, service: &str, sealed: &Path, address: OnionAddres
     let text = format!("{address}\n");
     let beside = Some(sealed_address_file(sealed)).filter(|file| file.exists());
     let files = beside.into_iter().chain([address_file(state_dir, service)]);
-    let is_right = |file: &PathBuf| std::fs::read_to_string(file).is_ok_and(|said| said == text);
+    let is_right =
+        |file: &PathBuf| read_text(file, LINE_FILE_BYTES_MAX).is_ok_and(|said| said == text);
     for file in files.filter(|file| !is_right(file)) {
         if let Err(error) = whole_file::replace(&file, text.as_bytes()) {
             tracing::warn!("cannot write {}: {error}; a locked start needs it", file.display());
@@ -228,7 +231,7 @@ impl ClosedKeys<'_> {
         }
         let known = address_files(config, service)
             .into_iter()
-            .find_map(|path| std::fs::read_to_string(path).ok()?.trim().parse().ok());
+            .find_map(|path| read_text(&path, LINE_FILE_BYTES_MAX).ok()?.trim().parse().ok());
         let Some(address): Option<OnionAddress> = known else {
             return Err(format!(
                 "service {name:?}: its keys are sealed, and its address is not known: put the file \

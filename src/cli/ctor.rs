@@ -9,8 +9,10 @@ use super::args::{CtorArgs, CtorCommand, EXIT_CONFIG, EXIT_FAILED, GenerateArgs}
 use super::logging::{say, warn};
 use super::passphrase;
 use crate::app::launch::existing_keys;
+use crate::base::bounded_file::read_text;
 use crate::config::{Config, ConfigError, Service};
 use crate::generate::{GenerateError, GenerateRequest, generate};
+use crate::limits::CONFIG_FILE_BYTES_MAX;
 use crate::runtime::pinning;
 use crate::vault::unlock::Found;
 use crate::vault::{MasterKey, ServiceKeys};
@@ -41,7 +43,7 @@ fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<Str
         }
     };
     let extra = match &args.torrc_extra {
-        Some(file) => std::fs::read_to_string(file)
+        Some(file) => read_text(file, CONFIG_FILE_BYTES_MAX)
             .map_err(|error| failed(format!("cannot read {}: {error}", file.display())))?,
         None => String::new(),
     };

@@ -15,9 +15,11 @@ use anyhow::Context;
 use self::service_directory::{KEY_FILE, ServiceDirectory};
 use super::args::{EXIT_FAILED, KeyArgs, KeyCommand, OpeningArgs, PublishedBy};
 use super::passphrase;
+use crate::base::bounded_file::read_text;
 use crate::base::clock::rfc3339;
 use crate::base::secret;
 use crate::config::import::AUTHORIZED_CLIENTS;
+use crate::limits::LINE_FILE_BYTES_MAX;
 use crate::limits::{CREDENTIALS_FILE_BYTES_MAX, KEY_FILE_BYTES_MAX};
 use crate::vault::authorized_clients::AuthorizedClients;
 use crate::vault::config::Unlock;
@@ -259,7 +261,7 @@ fn create_sealed(
     address: OnionAddress,
 ) -> anyhow::Result<()> {
     let (beside, text) = (file::sealed_address_file(file), format!("{address}\n"));
-    if beside.exists() && std::fs::read_to_string(&beside).ok().as_ref() != Some(&text) {
+    if beside.exists() && read_text(&beside, LINE_FILE_BYTES_MAX).ok().as_ref() != Some(&text) {
         let beside = beside.display();
         anyhow::bail!(
             "{beside} is there, and is not of this key: remove it, or choose another name"

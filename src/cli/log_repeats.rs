@@ -15,6 +15,9 @@ use tracing_subscriber::layer::Context;
 
 use crate::base::repeats::{Causes, LeftOut};
 
+/// The beginning of warnings that count as equal.
+const NO_GUARD: &str = "Could not connect to guard";
+
 /// Tells a line that was left out, with the number.
 type Tell = fn(&str, LeftOut);
 
@@ -66,6 +69,10 @@ impl<S: Subscriber> Layer<S> for OneAMinute {
         }
         let mut text = LineText(format!("{}:", metadata.target()));
         event.record(&mut text);
+        // Without a network arti says this of dozens of guards, each with its name.
+        if let Some(at) = text.0.find(NO_GUARD) {
+            text.0.truncate(at + NO_GUARD.len());
+        }
         self.causes.say(&text.0, now).is_some()
     }
 }
@@ -113,6 +120,10 @@ mod tests {
                 tracing::warn!(target: "rustbalance", "the backend is down");
             }
             assert_eq!(so_far(), 9);
+            for guard in 0..30 {
+                tracing::warn!(target: "tor_guardmgr", "Could not connect to guard {guard}.");
+            }
+            assert_eq!(so_far(), 1, "one cause");
         });
     }
 }

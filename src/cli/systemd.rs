@@ -53,8 +53,12 @@ impl Notifier {
         }
     }
 
-    /// The configuration is about to be read again.
+    /// The configuration is about to be read again. During the start systemd is told nothing of
+    /// that: the end of a reload would be taken for the end of the start.
     pub(super) fn reloading(&self) {
+        if !self.ready {
+            return;
+        }
         match NotifyState::monotonic_usec_now() {
             Ok(now) => send(&[NotifyState::Reloading, now]),
             Err(error) => tracing::debug!("no monotonic clock: {error}"),
@@ -63,7 +67,9 @@ impl Notifier {
 
     /// It was read.
     pub(super) fn reloaded(&self) {
-        send(&[NotifyState::Ready]);
+        if self.ready {
+            send(&[NotifyState::Ready]);
+        }
     }
 
     /// A drain begins, which may take so long.

@@ -40,6 +40,7 @@ pub fn parse_backend(
     if let Some(name) = text.strip_prefix("handler:") {
         return match name {
             "" => Err(AddressError::Empty),
+            name if name.contains(char::is_control) => Err(AddressError::UnixNul),
             name => Ok(BackendAddress::Handler(name.to_owned())),
         };
     }
@@ -139,13 +140,13 @@ fn unix(text: &str, base: &Path) -> Result<BackendAddress, AddressError> {
     Ok(BackendAddress::Unix(path))
 }
 
-/// Refuse a path that does not fit a socket address.
+/// Refuse a path that does not fit a socket address, or a line of a generated file.
 pub(super) fn check_unix_path(path: &Path) -> Result<(), AddressError> {
     let bytes = path.as_os_str().len();
     if bytes > UNIX_SOCKET_PATH_BYTES_MAX {
         return Err(AddressError::UnixTooLong { bytes, bytes_max: UNIX_SOCKET_PATH_BYTES_MAX });
     }
-    match path.as_os_str().as_bytes().contains(&0) {
+    match path.to_string_lossy().contains(char::is_control) {
         true => Err(AddressError::UnixNul),
         false => Ok(()),
     }

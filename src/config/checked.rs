@@ -288,6 +288,8 @@ pub struct Admin {
     pub onionbalance_socket: Option<PathBuf>,
     /// Where the dashboard, the HTTP API and the metrics are; `None`: nowhere.
     pub listen: Option<SocketAddr>,
+    /// Further host names that they answer to, in lower case, at any port.
+    pub hosts: Vec<String>,
     /// Whether the dashboard is an onion service as well: then it is the last of the services.
     pub onion: bool,
 }
@@ -534,18 +536,11 @@ impl Config {
 
 /// Read a file that is small enough to be a configuration.
 pub(super) fn read_file(file: &Path) -> Result<String, ConfigError> {
-    use std::io::Read as _;
-
-    let failed = |source| ConfigError::Read { path: file.to_owned(), source };
-    let limit = u64::try_from(CONFIG_FILE_BYTES_MAX).expect("a megabyte fits 64 bits");
-    let mut text = String::new();
-    let opened = std::fs::File::open(file).map_err(failed)?;
-    opened.take(limit + 1).read_to_string(&mut text).map_err(failed)?;
-    if text.len() > CONFIG_FILE_BYTES_MAX {
-        let path = file.to_owned();
-        return Err(ConfigError::TooLarge { path, bytes_max: CONFIG_FILE_BYTES_MAX });
-    }
-    Ok(text)
+    let (path, bytes_max) = (file.to_owned(), CONFIG_FILE_BYTES_MAX);
+    crate::base::bounded_file::read_text(file, bytes_max).map_err(|source| match source.kind() {
+        std::io::ErrorKind::FileTooLarge => ConfigError::TooLarge { path, bytes_max },
+        _ => ConfigError::Read { path, source },
+    })
 }
 
 /// Check what was typed in `file`, where `problems` are already.

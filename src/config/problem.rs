@@ -3,6 +3,9 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use super::characters::printable;
+use crate::limits::PROBLEMS_PRINTED_MAX;
+
 /// One mistake in a configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
@@ -35,7 +38,7 @@ impl Problem {
     }
 }
 
-/// Why there is no configuration. `Display` is one line for each problem.
+/// Why there is no configuration. `Display` is one line for each of the first 50 problems.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
     /// The file cannot be read.
@@ -97,19 +100,24 @@ struct ProblemLines<'a> {
 
 impl fmt::Display for ProblemLines<'_> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, problem) in self.problems.iter().enumerate() {
+        let file = self.file.to_string_lossy();
+        let file = printable(&file);
+        for (index, problem) in self.problems.iter().take(PROBLEMS_PRINTED_MAX).enumerate() {
             if index > 0 {
                 formatter.write_str("\n")?;
             }
-            write!(formatter, "{}:", self.file.display())?;
+            write!(formatter, "{file}:")?;
             if let Some(line) = problem.line {
                 write!(formatter, "{line}:")?;
             }
             if !problem.key.is_empty() {
-                write!(formatter, " {}:", problem.key)?;
+                write!(formatter, " {}:", printable(&problem.key))?;
             }
-            write!(formatter, " {}; {}", problem.reason, problem.fix)?;
+            write!(formatter, " {}; {}", printable(&problem.reason), printable(&problem.fix))?;
         }
-        Ok(())
+        match self.problems.len().saturating_sub(PROBLEMS_PRINTED_MAX) {
+            0 => Ok(()),
+            more => write!(formatter, "\n{file}: and {more} more problems"),
+        }
     }
 }

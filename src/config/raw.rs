@@ -2,6 +2,7 @@
 
 use toml::de::DeTable;
 
+use super::characters::lookalike;
 use super::keys::RawConfig;
 use super::problem::Problem;
 use super::reader::{Document, TableReader};
@@ -11,14 +12,19 @@ use super::schema::RawTable as _;
 pub(super) fn read(text: &str) -> (RawConfig, Vec<Problem>) {
     let mut document = Document::new(text);
     let (parsed, errors) = DeTable::parse_recoverable(text);
-    for error in errors {
-        let at = error.span().map(|span| span.start);
-        let line = at.map(|byte| document.line(byte));
-        let key = at.and_then(|byte| key_near(text, byte));
-        let key = key.map_or_else(String::new, |key| format!(", at {key}"));
-        let reason = format!("this is not TOML ({}{key})", error.message().replace('\n', ", "));
-        let fix = "correct the line; see https://toml.io".to_owned();
-        document.problems.push(Problem { line, key: String::new(), reason, fix });
+    let line_of = |error: &toml::de::Error| error.span().map(|span| document.line(span.start));
+    let mut errors: Vec<_> = errors.into_iter().map(|error| (line_of(&error), error)).collect();
+    // One mistake causes several errors in its line.
+    errors.sort_by_key(|(line, _)| *line);
+    errors.dedup_by_key(|(line, _)| *line);
+    for (line, error) in errors {
+        let text = line.map_or("", |line| document.line_text(line));
+        let (reason, fix) = lookalike(without_comment(text)).unwrap_or_else(|| {
+            let key = key_of(text).map_or_else(String::new, |key| format!(", at {key}"));
+            let message = error.message().replace('\n', ", ");
+            (format!("this is not TOML ({message}{key})"), "correct the line; see https://toml.io")
+        });
+        document.problems.push(Problem { line, key: String::new(), reason, fix: fix.to_owned() });
     }
     if !document.problems.is_empty() {
         // What the parser guessed after an error would only bring wrong advice.
@@ -29,16 +35,17 @@ pub(super) fn read(text: &str) -> (RawConfig, Vec<Problem>) {
     (raw, document.problems)
 }
 
-/// The key, or the heading, of the line in which a byte of a text stands that is no TOML; never a
-/// value.
-fn key_near(text: &str, byte: usize) -> Option<&str> {
-    let (before, after) = text.split_at_checked(byte)?;
-    let begin = before.rfind('\n').map_or(0, |end| end + 1);
-    let end = after.find('\n').map_or(text.len(), |end| byte + end);
-    let line = text.get(begin..end)?.trim();
+/// A line up to its first `#`.
+fn without_comment(line: &str) -> &str {
+    line.split_once('#').map_or(line, |(before, _)| before)
+}
+
+/// The key, or the heading, of a line that is no TOML; never a value.
+fn key_of(line: &str) -> Option<&str> {
+    let line = line.trim();
     let key = match line.split_once('=') {
         Some((key, _)) => key.trim(),
-        None if line.starts_with('[') => line.split_once('#').map_or(line, |(key, _)| key).trim(),
+        None if line.starts_with('[') => without_comment(line).trim(),
         None => return None,
     };
     let of_a_key = |c: char| c.is_ascii_alphanumeric() || "_-.[]\"' ".contains(c);

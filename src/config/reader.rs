@@ -36,6 +36,8 @@ impl<T> At<T> {
 pub(super) struct Document<'i> {
     /// The file's contents.
     pub text: &'i str,
+    /// The byte at which each line begins.
+    line_starts: Vec<usize>,
     /// What is wrong, in the order found.
     pub problems: Vec<Problem>,
 }
@@ -43,13 +45,20 @@ pub(super) struct Document<'i> {
 impl<'i> Document<'i> {
     /// A document with no problems found yet.
     pub(super) fn new(text: &'i str) -> Document<'i> {
-        Document { text, problems: Vec::new() }
+        let after_breaks = text.match_indices('\n').map(|(at, _)| at + 1);
+        let line_starts = std::iter::once(0).chain(after_breaks).collect();
+        Document { text, line_starts, problems: Vec::new() }
     }
 
     /// The line, from 1, at a byte of the text.
     pub(super) fn line(&self, byte: usize) -> usize {
-        let before = self.text.as_bytes().get(..byte).unwrap_or(self.text.as_bytes());
-        before.iter().filter(|byte| **byte == b'\n').count() + 1
+        self.line_starts.partition_point(|start| *start <= byte)
+    }
+
+    /// The text of a line, counted from 1.
+    pub(super) fn line_text(&self, line: usize) -> &'i str {
+        let start = self.line_starts.get(line.wrapping_sub(1));
+        start.and_then(|start| self.text[*start..].lines().next()).unwrap_or_default()
     }
 
     /// Note a wrong type.

@@ -1,6 +1,7 @@
 //! Which texts are taken, which are refused with which errors, and whether the documents agree.
 
 mod documents;
+mod input;
 mod ports;
 mod pow;
 mod refused;

@@ -94,7 +94,8 @@ impl Control {
             UnixStream::connect(path).await.map_err(|error| failed("connect to", error))?;
         let lines = LineReader::new(BufReader::new(socket), limits::CTOR_LINE_BYTES_MAX);
         let mut control = Control { lines, intro_changed: false };
-        let bytes = std::fs::read(cookie).map(Zeroizing::new);
+        let bytes = crate::base::bounded_file::read(cookie, crate::limits::LINE_FILE_BYTES_MAX)
+            .map(Zeroizing::new);
         let bytes = bytes.ok().filter(|bytes| bytes.len() == COOKIE_BYTES);
         let bytes = bytes.ok_or_else(|| ControlError::Cookie { path: cookie.to_owned() })?;
         let mut login = Zeroizing::new(String::from("AUTHENTICATE "));

@@ -23,8 +23,10 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::control::{Control, ControlError};
 use super::process::Process;
 use super::torrc::{HiddenService, Torrc, TorrcError, ob_config};
+use crate::base::bounded_file::read_text;
 use crate::base::no_follow;
 use crate::limits;
+use crate::limits::LINE_FILE_BYTES_MAX;
 
 pub use crate::compat::ctor::*;
 
@@ -399,7 +401,7 @@ async fn ask(
 ) -> Result<(), ControlError> {
     let name = &one.name;
     // tor makes the keys, and with them the host name.
-    let hostname = std::fs::read_to_string(settings.service_dir(name).join("hostname"));
+    let hostname = read_text(&settings.service_dir(name).join("hostname"), LINE_FILE_BYTES_MAX);
     let hostname = hostname.unwrap_or_default();
     let address = hostname.trim().trim_end_matches(".onion");
     let is_address =

@@ -5,6 +5,15 @@ use super::{BACKEND_CONNECT_SECONDS_DEFAULT, INTRO_POINTS_DEFAULT, STREAMS_PER_C
 /// A configuration file.
 pub const CONFIG_FILE_BYTES_MAX: usize = 1 << 20;
 
+/// A file of the state directory. The largest are arti's guards, and the digests of descriptors.
+pub(crate) const STATE_FILE_BYTES_MAX: usize = 64 << 20;
+
+/// A file that holds one line, such as an onion address.
+pub(crate) const LINE_FILE_BYTES_MAX: usize = 4096;
+
+/// Problems of a configuration that are printed; the others are counted.
+pub(crate) const PROBLEMS_PRINTED_MAX: usize = 50;
+
 /// Lists and maps within each other in a YAML file: OnionBalance's has four.
 pub const YAML_DEPTH_MAX: usize = 16;
 

@@ -132,7 +132,7 @@ fn named(plane: &Plane) -> Vec<(Arc<Backend>, Duration)> {
 /// Look a backend's name up, for as long as this is polled.
 async fn look_up((backend, interval): (Arc<Backend>, Duration)) {
     if let Some(name) = backend.path().name() {
-        name.look_up(interval).await;
+        name.look_up(interval, || backend.has_refused() || backend.is_checked_down()).await;
     }
 }
 

@@ -1,8 +1,9 @@
 //! A host name of a backend, and the addresses that its last look-up gave.
 //!
 //! The system's resolver asks on a thread where it may block: when the plane gets the backend, and
-//! at every interval from then on. A client never causes a query: an observer of the queries would
-//! see when clients come. Streams get the addresses of the last look-up; a query that fails changes
+//! at every interval from then on, and sooner while the backend is down. No other client than one
+//! that finds it down causes a query: an observer would see when clients come.
+//! Streams get the addresses of the last look-up; a query that fails changes
 //! nothing.
 
 use std::io;
@@ -13,7 +14,26 @@ use std::time::Duration;
 use crate::limits;
 use crate::runtime::{self, net};
 
-/// See the module. The look-up writes it; a stream reads it when it begins.
+/// The shortest time from one look-up to the next.
+const SOONEST: Duration = Duration::from_secs(limits::RESOLVE_RETRY_SECONDS_MIN);
+
+/// Wait for `interval`; while a look-up `is_urgent` only for `retry`, which doubles then.
+async fn pause(interval: Duration, retry: &mut Duration, is_urgent: impl Fn() -> bool) {
+    let mut waited = Duration::ZERO;
+    while waited < interval {
+        let step = SOONEST.min(interval.saturating_sub(waited));
+        runtime::sleep(step).await;
+        waited += step;
+        if !is_urgent() {
+            *retry = SOONEST;
+        } else if waited >= *retry {
+            *retry = (2 * *retry).min(interval);
+            return;
+        }
+    }
+}
+
+/// A name with its addresses. The look-up writes it; a stream reads it when it begins.
 #[derive(Debug)]
 pub(super) struct Name {
     /// The name.
@@ -37,16 +57,15 @@ impl Name {
 
     /// Look it up now and after each interval, for as long as this is polled. While no address was
     /// found yet it is looked up sooner, after waits that double: at boot the resolver, or the
-    /// machine with that name, may be up a moment late.
-    pub(super) async fn look_up(&self, interval: Duration) {
+    /// machine with that name, may be up a moment late. The same while the backend `is_down`: a
+    /// container that starts anew has another address.
+    pub(super) async fn look_up(&self, interval: Duration, is_down: impl Fn() -> bool) {
         let mut failing = false;
-        let mut retry = Duration::from_secs(limits::RESOLVE_RETRY_SECONDS_MIN);
+        let mut retry = SOONEST;
         loop {
             let answer = net::look_up(self.host.clone(), self.port).await;
             self.note(answer, &mut failing);
-            let wait = if self.found().is_empty() { retry.min(interval) } else { interval };
-            retry = (2 * retry).min(interval);
-            runtime::sleep(wait).await;
+            pause(interval, &mut retry, || self.found().is_empty() || is_down()).await;
         }
     }
 
@@ -83,7 +102,16 @@ impl Name {
 mod tests {
     use std::io;
 
-    use super::Name;
+    use super::{Duration, Name, SOONEST, pause};
+
+    #[tokio::test]
+    async fn the_next_query_comes_early_only_while_the_backend_is_down() {
+        let (hour, mut retry) = (Duration::from_secs(3600), SOONEST);
+        let is_down = tokio::time::timeout(60 * SOONEST, pause(hour, &mut retry, || true));
+        assert!(is_down.await.is_ok() && retry == 2 * SOONEST);
+        let is_up = tokio::time::timeout(3 * SOONEST, pause(hour, &mut retry, || false));
+        assert!(is_up.await.is_err() && retry == SOONEST);
+    }
 
     #[test]
     fn a_query_that_fails_changes_nothing() {

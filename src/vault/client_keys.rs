@@ -8,7 +8,6 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, Read as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
@@ -182,7 +181,7 @@ pub(crate) fn is_file_name(name: &str) -> bool {
 
 /// The beginning of a regular file.
 fn read_small(path: &Path) -> io::Result<String> {
-    let file = std::fs::OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(path)?;
+    let file = crate::base::bounded_file::open(path)?;
     if !file.metadata()?.is_file() {
         return Err(io::Error::other("this is no regular file"));
     }

@@ -419,3 +419,26 @@ fn the_log_is_json_off_a_terminal_and_sighup_reads_level_and_backends_again() {
         assert!(answer.err.contains(words), "{log}: {}", answer.err);
     }
 }
+
+#[test]
+fn a_reload_during_the_start_does_not_tell_systemd_that_it_is_ready() {
+    let place = place("instances = 1");
+    let manager = std::os::unix::net::UnixDatagram::bind(place.path("notify")).expect("it is free");
+    let mut command = place.command(&["run", "--config", "rustbalance.toml"]);
+    command.env("NOTIFY_SOCKET", place.path("notify"));
+    let reading = std::thread::spawn(move || {
+        let (mut told, mut message) = (String::new(), [0; 4096]);
+        manager.set_read_timeout(Some(std::time::Duration::from_secs(60))).expect("it is open");
+        while !told.contains("STOPPING=1") {
+            let length = manager.recv(&mut message).expect("it tells of its end");
+            told += &String::from_utf8_lossy(&message[..length]);
+        }
+        told
+    });
+    let mut process = Process::spawn(&place, command);
+    process.signal(Signal::SIGHUP);
+    process.wait_for("it reloads", |process| process.read("err").contains("SIGHUP").then_some(()));
+    process.signal(Signal::SIGTERM);
+    let told = reading.join().expect("no panic");
+    assert!(told.contains("STATUS=") && !told.contains("READY=1"), "{told}");
+}

@@ -66,7 +66,7 @@ const MAY_READ_CLOCKS: &[&str] = &["src/onion/publisher/outside.rs"];
 
 /// Files that may open a file with options of their own: to read, or with `create_new`.
 const MAY_OPEN: &[&str] = &[
-    "src/vault/client_keys.rs",
+    "crates/core/src/base/bounded_file.rs",
     "crates/core/src/base/no_follow.rs",
     "src/vault/file.rs",
     "src/generate.rs",

@@ -3,6 +3,8 @@
 //! replaced as a whole or written without following links, and limits on repeated warnings.
 
 pub mod allowance;
+#[doc(hidden)]
+pub mod bounded_file;
 pub mod clock;
 pub mod counters;
 pub mod histogram;

@@ -83,6 +83,8 @@ struct Site {
     source: Arc<dyn StatusSource>,
     /// Where it listens: requests have to name this.
     address: SocketAddr,
+    /// Further names that requests may have.
+    hosts: Vec<String>,
     /// Opens everything.
     admin_token: Token,
     /// Opens the metrics.
@@ -105,6 +107,7 @@ impl Site {
         Site {
             source,
             address: SocketAddr::from(([127, 0, 0, 1], 0)),
+            hosts: Vec::new(),
             admin_token: Token::random(),
             metrics_token: Token::random(),
             logins: Logins::default(),
@@ -147,6 +150,17 @@ pub fn check(address: SocketAddr) -> Result<(), HttpError> {
 /// # Errors
 /// [`HttpError`], at the start.
 pub async fn serve(
+    place: (SocketAddr, &str),
+    state_dir: &Path,
+    source: Arc<dyn StatusSource>,
+    drains: impl Future<Output = ()>,
+) -> Result<(), HttpError> {
+    serve_as(Vec::new(), place, state_dir, source, drains).await
+}
+
+/// [`serve`], under these further host names.
+pub(crate) async fn serve_as(
+    hosts: Vec<String>,
     (address, socket): (SocketAddr, &str),
     state_dir: &Path,
     source: Arc<dyn StatusSource>,
@@ -156,7 +170,7 @@ pub async fn serve(
     let listener = TcpListener::bind(address).await.map_err(failed)?;
     // The system chooses the port where a test asks for port 0.
     let address = listener.local_addr().map_err(failed)?;
-    let site = Arc::new(Site::new(address, state_dir, source)?);
+    let site = Arc::new(Site { hosts, ..Site::new(address, state_dir, source)? });
     let network = HttpListener::Network(listener);
     let onion = listen_for_onion(&state_dir.join(socket))?;
     tracing::info!("the dashboard is at http://{address}/; `rustbalance admin token` opens it");

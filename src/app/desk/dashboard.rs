@@ -22,7 +22,9 @@ impl Desk {
         mut owner: watch::Receiver<bool>,
         replace: bool,
     ) {
-        let Some(address) = self.dashboard else { return std::future::pending().await };
+        let Some((address, hosts)) = self.dashboard.clone() else {
+            return std::future::pending().await;
+        };
         if owner.wait_for(|owner| *owner).await.is_err() {
             return std::future::pending().await;
         }
@@ -34,9 +36,8 @@ impl Desk {
                 let drains = async {
                     let _ = order.wait_for(|order| *order >= Order::Drain).await;
                 };
-                let ended =
-                    http::serve((address, DASHBOARD_SOCKET), self.state_dir.path(), source, drains)
-                        .await;
+                let (place, state_dir) = ((address, DASHBOARD_SOCKET), self.state_dir.path());
+                let ended = http::serve_as(hosts.clone(), place, state_dir, source, drains).await;
                 let error = ended.err().map(|error| error.to_string()).unwrap_or_default();
                 // Once the old process has ended, the same error is news.
                 let beside = replace && self.beside_predecessor.load(Ordering::Relaxed);

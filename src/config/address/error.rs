@@ -78,7 +78,7 @@ pub enum AddressError {
         /// What is allowed.
         bytes_max: usize,
     },
-    /// A unix socket with a zero byte in its name.
+    /// A unix socket or a handler with a control character in its name.
     UnixNul,
     /// A unix socket whose path is badly quoted.
     Quotes {
@@ -127,7 +127,9 @@ impl AddressError {
             AddressError::UnixTooLong { bytes, bytes_max } => {
                 format!("the socket's path has {bytes} bytes and the system takes {bytes_max}")
             }
-            AddressError::UnixNul => "the socket's path holds a zero byte".to_owned(),
+            AddressError::UnixNul => {
+                "it has a control character, such as a line break or a zero byte".to_owned()
+            }
             AddressError::Quotes { wrong } => wrong.to_string(),
         }
     }

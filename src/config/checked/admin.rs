@@ -37,10 +37,30 @@ pub(super) fn check_admin(raw: &RawAdmin, state_dir: &Path, checker: &mut Checke
     }
     Admin {
         listen: check_listen(&raw.listen().at, checker),
+        hosts: raw
+            .hosts
+            .iter()
+            .flat_map(|all| &all.value)
+            .map(|one| check_host(one, checker))
+            .collect(),
         onionbalance_socket: onionbalance_socket.map(|typed| PathBuf::from(&typed.value)),
         onion: raw.onion().value(),
         socket: PathBuf::from(socket),
     }
+}
+
+/// One of `admin.hosts`, in lower case.
+fn check_host(typed: &At<String>, checker: &mut Checker<'_>) -> String {
+    let name = typed.value.to_ascii_lowercase();
+    let of_a_name = |one: char| one.is_ascii_alphanumeric() || "-._".contains(one);
+    if name.is_empty() || !name.chars().all(of_a_name) {
+        let fix = "write a name without scheme and port, as in \"tor.example.org\"";
+        checker.problems.push(typed.problem("this is no host name", fix));
+    } else if name.ends_with(".onion") {
+        let reason = "an answer to this name would show that its onion service runs here";
+        checker.problems.push(typed.problem(reason, "use [admin] onion = true"));
+    }
+    name
 }
 
 /// `admin.listen`

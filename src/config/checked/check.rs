@@ -80,7 +80,9 @@ impl Checker<'_> {
     /// Whether a problem with this key, or with its contents, was found already: then there is no
     /// need to report that nothing good is there.
     pub(super) fn reported(&self, key: &str) -> bool {
-        self.problems.iter().any(|problem| problem.key.starts_with(key))
+        // Among so many, one more would not be printed; and the search would be quadratic.
+        self.problems.len() > crate::limits::PROBLEMS_PRINTED_MAX
+            || self.problems.iter().any(|problem| problem.key.starts_with(key))
     }
 
     /// An address to connect to or listen at, below the configuration file's directory where it is
@@ -106,6 +108,9 @@ impl Checker<'_> {
         if typed.value.is_empty() {
             let fix = "write a path or remove the key";
             self.problems.push(typed.problem("the path is empty", fix));
+        }
+        if typed.value.contains(char::is_control) {
+            self.problems.push(typed.problem("the path has a control character", "remove it"));
         }
         self.base.join(&typed.value)
     }

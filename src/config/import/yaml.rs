@@ -5,6 +5,7 @@
 
 use saphyr_parser::{Event, Parser, ScalarStyle, Span};
 
+use crate::config::characters::lookalike;
 use crate::config::problem::Problem;
 use crate::limits::YAML_DEPTH_MAX;
 
@@ -75,6 +76,15 @@ struct Tree {
 /// # Errors
 /// The first mistake.
 pub(super) fn read(text: &str) -> Result<YamlNode, Problem> {
+    // YAML takes them for parts of a key, and the key would be passed over as an unknown one.
+    for (at, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
+        let line = line.split_once('#').map_or(line, |(before, _)| before);
+        let value = line.split_once(':').map_or("", |(_, value)| value.trim_start_matches(' '));
+        let value = value.get(value.chars().next().map_or(0, char::len_utf8)..).unwrap_or_default();
+        if let Some((reason, fix)) = lookalike(&line[..line.len() - value.len()]) {
+            return Err(Problem::at(at + 1, "", reason, fix));
+        }
+    }
     let mut tree = Tree::default();
     for event in Parser::new_from_str(text) {
         let (event, span) = event.map_err(|error| {

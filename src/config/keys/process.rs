@@ -246,6 +246,11 @@ table! {
         listen: Text = text(""), Restart,
             |config| config.admin.listen.map(|address| address.to_string()).unwrap_or_default();
 
+        /// Further host names that browsers may ask for, as in `["tor.example.org"]` behind a
+        /// proxy. Requests with a bearer token, `/healthz` and `/readyz` need none.
+        hosts: Texts = written("[]"), Restart,
+            |config| Shown::Value(format!("{:?}", config.admin.hosts));
+
         /// `true`: the dashboard is an onion service as well, for Tor Browser, which reaches no
         /// loopback address. Its name is `dashboard`, and it has a key and an address of its own.
         onion: Switch = switch(false), Reload, |config| config.admin.onion;

@@ -12,7 +12,6 @@
 //! ```
 
 use std::fs::{File, TryLockError};
-use std::io::Read as _;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -161,10 +160,9 @@ impl StateDir {
             return Err(StateDirError::Open { path: path.to_owned(), mode });
         }
         let format = path.join("format");
-        let mut found = String::new();
-        match File::open(&format).and_then(|mut file| file.read_to_string(&mut found)) {
-            Ok(_) if found.trim().parse() == Ok(FORMAT) => check_writable(path, path),
-            Ok(_) => {
+        match super::bounded_file::read_text(&format, 4096) {
+            Ok(found) if found.trim().parse() == Ok(FORMAT) => check_writable(path, path),
+            Ok(found) => {
                 let found = found.trim().to_owned();
                 Err(StateDirError::Newer { path: path.to_owned(), found })
             }

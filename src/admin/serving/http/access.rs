@@ -141,16 +141,21 @@ impl Site {
     /// # Errors
     /// What it is answered with if not.
     pub(super) async fn may_see_metrics(&self, headers: &HeaderMap) -> Result<(), Refusal> {
-        let Some(shown) = bearer(headers) else {
+        if bearer(headers).is_none() {
             let key = self.cookie(headers);
             let login = key.and_then(|key| self.logins.use_csrf(&key, Instant::now()));
             return login.map(drop).ok_or_else(Refusal::unauthorized);
-        };
-        let opens = |token: Token| token.is(&self.metrics_token) | token.is(&self.admin_token);
-        match Token::parse(shown).is_some_and(opens) {
+        }
+        match self.has_token(headers) {
             true => Ok(()),
             false => Err(self.guesses.answer().await),
         }
+    }
+
+    /// Whether a request shows one of the two tokens.
+    pub(super) fn has_token(&self, headers: &HeaderMap) -> bool {
+        let opens = |token: Token| token.is(&self.metrics_token) | token.is(&self.admin_token);
+        bearer(headers).and_then(Token::parse).is_some_and(opens)
     }
 
     /// The key of the login that a browser shows.

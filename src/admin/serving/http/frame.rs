@@ -75,12 +75,20 @@ pub(super) async fn in_time(request: Request, next: Next) -> Response {
 /// Whether a request may go on.
 fn check(site: &Site, door: Entrance, request: &Request) -> Result<(), Refusal> {
     let headers = request.headers();
-    let host = host(request).filter(|host| site.is_ours(host, door));
+    // A page of another site, which DNS rebinding leads here, has no token, and learns little
+    // from a probe. But no client shall find out by one which onion services run here.
+    let is_probe = |host: &Authority| {
+        ["/healthz", "/readyz"].contains(&request.uri().path())
+            && door == Entrance::Network
+            && !host.host().to_ascii_lowercase().trim_end_matches('.').ends_with(".onion")
+    };
+    let host = host(request)
+        .filter(|host| site.is_ours(host, door) || is_probe(host) || site.has_token(headers));
     let Some(host) = host else {
         let port = site.address.port();
         let detail = format!(
-            "the dashboard has no such name: ask for 127.0.0.1:{port} or localhost:{port}, and \
-             give an ssh tunnel the same port on both sides"
+            "the dashboard has no such name: ask for 127.0.0.1:{port} or localhost:{port}, give an \
+             ssh tunnel the same port on both sides, or add the name to [admin] hosts"
         );
         return Err(Refusal::new(StatusCode::MISDIRECTED_REQUEST, detail));
     };
@@ -140,6 +148,6 @@ impl Site {
         let is_here = |ip: IpAddr| ip.is_loopback() || ip == here || here.is_unspecified();
         let named = ["localhost", LOCAL_NAME].contains(&name.as_str());
         let is_port = host.port_u16().unwrap_or(80) == self.address.port();
-        is_port && (named || name.parse().is_ok_and(is_here))
+        is_port && (named || name.parse().is_ok_and(is_here)) || self.hosts.contains(&name)
     }
 }

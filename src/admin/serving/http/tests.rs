@@ -210,7 +210,10 @@ fn while_served<T: Send + 'static>(asking: impl FnOnce(&Served) -> T + Send + 's
         let address = listener.local_addr().expect("it is bound");
         let source = Arc::new(Sample::default());
         let site = Site::new(address, directory.path(), Arc::clone(&source) as _);
-        let site = Arc::new(site.expect("the directory is ours"));
+        let site = Arc::new(Site {
+            hosts: vec!["proxy.example".to_owned()],
+            ..site.expect("the directory is ours")
+        });
         let served = Served {
             address,
             token: site.admin_token.text().to_string(),

@@ -4,7 +4,6 @@
 //! start with `[admin] listen`, for our own user alone (mode 0600), and stay until they are
 //! removed. `rustbalance admin token` prints them.
 
-use std::fs::File;
 use std::io::{self, Read as _};
 use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt as _;
@@ -104,7 +103,7 @@ impl Token {
     /// [`TokenError`].
     pub fn load(path: &Path) -> Result<Token, TokenError> {
         let failed = |source| TokenError::Io { action: "read", path: path.to_owned(), source };
-        let file = match File::open(path) {
+        let file = match crate::base::bounded_file::open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 return Err(TokenError::Missing { path: path.to_owned() });
             }

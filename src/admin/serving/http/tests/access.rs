@@ -154,8 +154,10 @@ fn a_name_that_is_not_ours_is_misdirected() {
             ("127.0.0.1".to_owned(), 421),
             ("127.0.0.1:1".to_owned(), 421),
             (String::new(), 421),
+            ("Proxy.example:8443".to_owned(), 200),
+            ("a.proxy.example".to_owned(), 421),
         ] {
-            let answered = served.ask_as("GET /healthz", &[&format!("Host: {name}")], "");
+            let answered = served.ask_as("GET /login", &[&format!("Host: {name}")], "");
             assert_eq!(answered.status, status, "{name}: {answered:?}");
         }
         let ours = format!("Host: 127.0.0.1:{port}");
@@ -163,6 +165,23 @@ fn a_name_that_is_not_ours_is_misdirected() {
         assert_eq!(served.ask_as("GET /healthz", &[&ours, "Host: a.example"], "").status, 421);
         let whole = format!("GET http://a.example:{port}/healthz");
         assert_eq!(served.ask_as(&whole, &[&ours], "").status, 421);
+    });
+}
+
+#[test]
+fn a_token_and_a_probe_pass_under_any_name() {
+    while_served(|served| {
+        let ask = |path, lines: &[&str]| served.ask_as(&format!("GET {path}"), lines, "").status;
+        let (host, right) =
+            ("Host: onion:9180", format!("Authorization: Bearer {}", served.metrics_token));
+        assert_eq!(ask("/metrics", &[host, &right]), 200);
+        assert_eq!(ask("/api/v1/status", &[host, &right]), 401);
+        assert_eq!(
+            ask("/metrics", &[host, &format!("Authorization: Bearer {}", "A".repeat(43))]),
+            421
+        );
+        assert_eq!((ask("/metrics", &[host]), ask("/healthz", &[host])), (421, 200));
+        assert_eq!(ask("/healthz", &["Host: example.ONION."]), 421);
     });
 }
 
