@@ -12,7 +12,7 @@ use crate::bench::{AGAIN, C_TOR, C_TORS};
 use crate::sample::{Sample, Summary, summary};
 use crate::subject::Kind;
 use crate::suites::{
-    bytes, clients, dashboards, far, hydra, memory, moves, nodes, plane, rendezvous, start,
+    bytes, clients, dashboards, far, hydra, memory, moves, nodes, plane, rendezvous, start, wire,
 };
 
 /// The file of bounds, from the root of the repository.
@@ -153,6 +153,16 @@ fn rules_of_moves() -> [Rule; 4] {
     ]
 }
 
+/// Single onion mode.
+fn rules_of_wire() -> [Rule; 1] {
+    let suite = wire::NAME;
+    [Rule {
+        name: "wire.lab",
+        suite,
+        measure: |all| to_c_tor(all, wire::NAME, wire::LAB, &Kind::SingleOnion, "cpu_ns_per_byte"),
+    }]
+}
+
 /// What is bounded, from the medians of the first subject and of the others together.
 type Compare = fn(f64, f64) -> f64;
 
@@ -206,7 +216,7 @@ fn rules_beside() -> [Beside; 10] {
 /// Each bound's name and suite, and what was measured of it, if something was.
 fn measured(samples: &[Sample]) -> Vec<(&'static str, &'static str, Option<f64>)> {
     let rules = rules_of_circuits().into_iter().chain(rules_of_tor()).chain(rules_of_far());
-    let rules = rules.chain(rules_of_plane()).chain(rules_of_moves());
+    let rules = rules.chain(rules_of_plane()).chain(rules_of_moves()).chain(rules_of_wire());
     let rules = rules.map(|rule| (rule.name, rule.suite, (rule.measure)(samples)));
     let beside = rules_beside().into_iter();
     let beside = beside.map(|rule| (rule.name, rule.of.0, rule.measure(samples)));

@@ -29,14 +29,14 @@ use self::site::Site;
 use self::subject::{Kind, Subject};
 use self::suites::{
     self as suite, bytes, clients, dashboards, far, flood, hydra, memory, moves, nodes, rendezvous,
-    scale, start, tuning,
+    scale, start, tuning, wire,
 };
 
 /// Compare RustBalance with C tor, and with C tor, OnionBalance and HAProxy together.
 ///
 /// Brings a private Tor network up on this machine, lets the subjects take turns, and writes raw
 /// data (JSON lines), a report and pictures to a new directory. Nothing touches the public Tor
-/// network. Without SUITE all suites run; with --quick all but the last seven.
+/// network. Without SUITE all suites run; with --quick all but the last eight.
 #[derive(Parser)]
 #[command(
     name = "bench/run",
@@ -109,6 +109,8 @@ enum Suite {
     Moves,
     /// The kernel's defaults beside what `rustbalance tune` sets, over a path of 100 ms; as root
     Tuning,
+    /// Single onion mode: CPU for a byte, and many users
+    Wire,
 }
 
 impl Suite {
@@ -129,6 +131,7 @@ impl Suite {
             Suite::Hydra => hydra::NAME,
             Suite::Moves => moves::NAME,
             Suite::Tuning => tuning::NAME,
+            Suite::Wire => wire::NAME,
         }
     }
 
@@ -148,6 +151,7 @@ impl Suite {
             Suite::Nodes | Suite::Hydra => nodes::steps(rounds),
             Suite::Moves => moves::steps(level, rounds),
             Suite::Tuning => tuning::steps(level),
+            Suite::Wire => wire::steps(rounds),
         }
     }
 }
@@ -209,6 +213,7 @@ fn run(arguments: &Arguments) -> Result<bool> {
                 Suite::Hydra,
                 Suite::Moves,
                 Suite::Tuning,
+                Suite::Wire,
             ];
             all.iter().copied().filter(|suite| !left_out.contains(suite)).collect()
         }
@@ -272,6 +277,7 @@ fn run_suites(
             Suite::Hydra => hydra::run(bench, rounds)?,
             Suite::Moves => moves::run(bench, rounds)?,
             Suite::Tuning => tuning::run(bench)?,
+            Suite::Wire => wire::run(bench, rounds)?,
             Suite::Bytes | Suite::Rendezvous | Suite::Flood | Suite::Scale => {}
         }
     }
@@ -304,7 +310,8 @@ fn run_suites(
             | Suite::Far
             | Suite::Plane
             | Suite::Dashboards
-            | Suite::Tuning => {}
+            | Suite::Tuning
+            | Suite::Wire => {}
         }
     }
     Ok(())

@@ -13,6 +13,9 @@ use crate::cost::Tree;
 use crate::inside::{self, Inside};
 use crate::site::Site;
 
+/// The table that switches single onion mode on.
+const SINGLE_ONION: &str = "[single_onion]\nenabled = true\nlocation_is_public = true\n";
+
 /// What can be compared. All with vanguards lite unless said otherwise.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -40,8 +43,12 @@ pub enum Kind {
     Standby,
     /// So many nodes of a cluster, with one instance each.
     Nodes(usize),
+    /// RustBalance with two instances in single onion mode.
+    SingleOnion,
     /// One C tor daemon with an onion service.
     CTor,
+    /// The same in single onion mode.
+    SingleOnionCTor,
     /// So many C tor daemons, OnionBalance with its own tor, and HAProxy between them and the
     /// backends: what people run today.
     Classic {
@@ -83,7 +90,8 @@ impl Kind {
             Kind::Hydra { mode } => format!("RustBalance, Hydra {mode}"),
             Kind::Standby => "RustBalance with a standby".to_owned(),
             Kind::Nodes(count) => format!("{count} nodes of a cluster"),
-            Kind::CTor => "C tor".to_owned(),
+            Kind::SingleOnion => Kind::rustbalance(2).name(),
+            Kind::CTor | Kind::SingleOnionCTor => "C tor".to_owned(),
             Kind::Classic { daemons } => format!("{daemons} C tor + OnionBalance + HAProxy"),
         }
     }
@@ -114,7 +122,11 @@ impl Kind {
                 start_rustbalance(self.name(), site, (3, 1), "lite", ("auto", lines))
             }
             Kind::Nodes(count) => start_nodes(self.name(), site, *count),
-            Kind::CTor => start_c_tor(self.name(), site),
+            Kind::SingleOnion => {
+                start_rustbalance(self.name(), site, (2, 1), "disabled", ("auto", SINGLE_ONION))
+            }
+            Kind::CTor => start_c_tor(self.name(), site, false),
+            Kind::SingleOnionCTor => start_c_tor(self.name(), site, true),
             Kind::Classic { daemons } => start_classic(self.name(), site, *daemons),
         }
     }
@@ -388,11 +400,12 @@ fn run_rustbalance(
 }
 
 /// Start a C tor daemon with an onion service.
-fn start_c_tor(name: String, site: &Site) -> Result<Subject> {
+fn start_c_tor(name: String, site: &Site, is_single_onion: bool) -> Result<Subject> {
+    let single_onion = "HiddenServiceSingleHopMode 1\nHiddenServiceNonAnonymousMode 1";
     let service = site.lab.onion_service(&OnionServiceSpec {
         ports: site.targets().to_vec(),
-        vanguards_lite: true,
-        extra: String::new(),
+        vanguards_lite: !is_single_onion,
+        extra: if is_single_onion { single_onion } else { "" }.to_owned(),
     })?;
     let tree = Tree { roots: vec![service.pid] };
     let onion = service.hostname.clone();

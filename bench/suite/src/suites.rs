@@ -14,3 +14,4 @@ pub mod rendezvous;
 pub mod scale;
 pub mod start;
 pub mod tuning;
+pub mod wire;

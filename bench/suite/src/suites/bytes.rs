@@ -46,16 +46,7 @@ pub fn run(bench: &mut Bench, subjects: &[Subject], rounds: usize) -> Result<()>
     for (down, streams) in cases(bench.level) {
         let bytes = megabytes * 1_000_000 / streams;
         bench.interleave(NAME, &case_name(down, streams), rounds, subjects, |site, subject| {
-            let (cost, inside) = transfer(site, subject, down, streams, bytes)?;
-            let total = (bytes * streams) as f64;
-            let mut values = Values::from([
-                ("cpu_ns_per_byte", cost.cpu_seconds * 1e9 / total),
-                ("machine_cpu_ns_per_byte", cost.machine_above(idle) * 1e9 / total),
-                ("mbps", total * 8.0 / cost.seconds / 1e6),
-                ("cores", cost.cpu_seconds / cost.seconds),
-            ]);
-            values.extend(inside);
-            Ok(values)
+            measure(site, subject, down, streams, bytes, idle)
         })?;
     }
     // Tracing slows everything, so this is a pass of its own whose times count nowhere.
@@ -71,6 +62,30 @@ pub fn run(bench: &mut Bench, subjects: &[Subject], rounds: usize) -> Result<()>
         let total = (bytes * streams) as f64 / 1e6;
         Ok(Values::from([("syscalls_per_megabyte", calls as f64 / total)]))
     })
+}
+
+/// The figures of one transfer of `bytes` on each stream; `idle` is [`Bench::idle`].
+///
+/// # Errors
+/// When a body does not arrive intact.
+pub fn measure(
+    site: &Site,
+    subject: &Subject,
+    down: bool,
+    streams: usize,
+    bytes: usize,
+    idle: f64,
+) -> Result<Values> {
+    let (cost, inside) = transfer(site, subject, down, streams, bytes)?;
+    let total = (bytes * streams) as f64;
+    let mut values = Values::from([
+        ("cpu_ns_per_byte", cost.cpu_seconds * 1e9 / total),
+        ("machine_cpu_ns_per_byte", cost.machine_above(idle) * 1e9 / total),
+        ("mbps", total * 8.0 / cost.seconds / 1e6),
+        ("cores", cost.cpu_seconds / cost.seconds),
+    ]);
+    values.extend(inside);
+    Ok(values)
 }
 
 /// Move as many bytes over each of several streams at once; what it cost, and what the subject says
