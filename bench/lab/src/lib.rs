@@ -44,6 +44,7 @@ use self::keeper::Keeper;
 pub use self::log::Log;
 use self::namespaces::Namespaces;
 pub use self::network::Relay;
+pub use self::parameters::consensus_params;
 pub use self::path::{Latency, NetworkPath};
 pub use self::peers::{Frontend, Haproxy, Nginx, OnionBalance};
 pub use self::service::{OnionService, OnionServiceSpec};

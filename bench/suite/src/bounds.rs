@@ -154,13 +154,25 @@ fn rules_of_moves() -> [Rule; 4] {
 }
 
 /// Single onion mode.
-fn rules_of_wire() -> [Rule; 1] {
+fn rules_of_wire() -> [Rule; 4] {
+    fn median(samples: &[Sample], case: &str, figure: &str) -> Option<f64> {
+        Some(summary(samples, wire::NAME, case, &wire::INSTANCES[1..], figure)?.median)
+    }
     let suite = wire::NAME;
-    [Rule {
-        name: "wire.lab",
-        suite,
-        measure: |all| to_c_tor(all, wire::NAME, wire::LAB, &Kind::SingleOnion, "cpu_ns_per_byte"),
-    }]
+    [
+        Rule {
+            name: "wire.lab",
+            suite,
+            measure: |all| to_c_tor(all, wire::NAME, wire::LAB, &Kind::SingleOnion, wire::BYTE),
+        },
+        Rule { name: "wire.floor", suite, measure: |all| median(all, wire::RATE, "times_floor") },
+        Rule { name: "wire.users", suite, measure: |all| median(all, wire::USERS, "memory_mb") },
+        Rule {
+            name: "wire.idle-link",
+            suite,
+            measure: |all| median(all, wire::LINKS, "memory_kb_per_link"),
+        },
+    ]
 }
 
 /// What is bounded, from the medians of the first subject and of the others together.
@@ -188,12 +200,14 @@ impl Beside {
     }
 }
 
-/// What dashboards may take from clients, what it may cost to be a node of a cluster, and what to
-/// look for floods.
-fn rules_beside() -> [Beside; 10] {
+/// What dashboards may take from clients, what it may cost to be a node of a cluster, what to
+/// look for floods, and what to have many instances or circuits.
+fn rules_beside() -> [Beside; 13] {
     let dashboards: (_, &[_]) = (dashboards::NAME, &dashboards::SUBJECTS);
     let nodes: (_, &[_]) = (nodes::NAME, &nodes::SUBJECTS);
     let hydra: (_, &[_]) = (hydra::NAME, &hydra::SUBJECTS);
+    let instances: (_, &[_]) = (wire::NAME, &wire::INSTANCES);
+    let open: (_, &[_]) = (wire::NAME, &wire::OPEN);
     let (byte, client) = ("data_core_ns_per_byte", "data_core_ms_per_client");
     let (cpu, memory) = ("cpu_percent_per_process", "memory_mb_per_process");
     let ratio: Compare = |first, others| first / others;
@@ -209,6 +223,9 @@ fn rules_beside() -> [Beside; 10] {
         ("hydra.rest", hydra, (nodes::REST, cpu), more),
         ("hydra.bytes", hydra, (nodes::BYTES, byte), ratio),
         ("hydra.clients", hydra, (nodes::CLIENTS, client), ratio),
+        ("wire.instances", instances, (wire::RATE, wire::BYTE), ratio),
+        ("wire.open-clients", open, (wire::OPEN_CLIENTS, wire::CLIENT), ratio),
+        ("wire.open-bytes", open, (wire::OPEN_BYTES, wire::BYTE), ratio),
     ]
     .map(|(name, of, what, compare)| Beside { name, of, what, compare })
 }

@@ -7,6 +7,7 @@
 mod bench;
 mod bounds;
 mod cost;
+mod far_end;
 mod inside;
 mod plane;
 mod plot;

@@ -14,7 +14,7 @@ use crate::inside::{self, Inside};
 use crate::site::Site;
 
 /// The table that switches single onion mode on.
-const SINGLE_ONION: &str = "[single_onion]\nenabled = true\nlocation_is_public = true\n";
+pub const SINGLE_ONION: &str = "[single_onion]\nenabled = true\nlocation_is_public = true\n";
 
 /// What can be compared. All with vanguards lite unless said otherwise.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -163,6 +163,17 @@ enum Again {
 }
 
 impl Subject {
+    /// Start RustBalance with a new key and these tables, which name its network.
+    ///
+    /// # Errors
+    /// When it ends before it is ready; with its log.
+    pub fn with_tables(name: &str, site: &Site, tables: &str) -> Result<Subject> {
+        let dir = new_directory(site, "rustbalance")?;
+        let config = dir.join("rustbalance.toml");
+        std::fs::write(&config, format!("state_dir = {:?}\n{tables}", dir.join("state")))?;
+        run_rustbalance(name.to_owned(), site, &site.rustbalance, &config, "auto")
+    }
+
     /// End it at once, as a crash would, and start it again.
     ///
     /// # Errors

@@ -1,0 +1,208 @@
+//! The generated directory (dir-spec) and the services' descriptors. Every relay serves all of it.
+//!
+//! The relays have `Relay=2-4`, so a circuit's layers are tor1's: the circuit engine has only the
+//! client's side of CGO.
+
+use std::collections::HashMap;
+use std::fmt::Write as _;
+use std::net::SocketAddrV4;
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Context as _, Result};
+use base64::Engine as _;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+use digest::Digest as _;
+use tor_checkable::Timebound as _;
+use tor_hscrypto::pk::{HsId, HsIdKey};
+use tor_hscrypto::time::TimePeriod;
+use tor_llcrypto::d::{Sha1, Sha256};
+use tor_llcrypto::pk::rsa::{KeyPair, RsaIdentity};
+use tor_netdoc::doc::hsdesc::HsDesc;
+use tor_proto::client::circuit::handshake::hs_ntor::HsNtorServiceInfo;
+
+use crate::certificates::Identity;
+
+const HOUR: Duration = Duration::from_secs(3600);
+/// Where the blinded key is in the certificate of a descriptor's signing key.
+const BLINDED_KEY_AT: usize = 44;
+
+/// A relay of the consensus.
+pub struct Relay {
+    pub identity: Identity,
+    pub address: SocketAddrV4,
+}
+
+/// An introduction point of a descriptor.
+pub struct Point {
+    pub auth_key: [u8; 32],
+    pub service: HsNtorServiceInfo,
+}
+
+/// All documents.
+pub struct Directory {
+    pub relays: Vec<Relay>,
+    valid_after: SystemTime,
+    authority: String,
+    certificate: String,
+    consensus: String,
+    /// By their digests, in base64.
+    microdescriptors: HashMap<String, String>,
+    /// The last that was uploaded for each blinded key, in base64.
+    descriptors: HashMap<String, String>,
+}
+
+impl Directory {
+    /// A consensus that is fresh for two hours at least. All relays have this `ntor_key`.
+    pub fn new(relays: Vec<Relay>, ntor_key: &[u8; 32], parameters: &str) -> Result<Directory> {
+        let mut rng = rand::rng();
+        let (identity, signing) = (KeyPair::generate(&mut rng)?, KeyPair::generate(&mut rng)?);
+        let (authority, signer) = (fingerprint(&identity), fingerprint(&signing));
+        let hours = SystemTime::UNIX_EPOCH.elapsed()?.as_secs() / HOUR.as_secs();
+        let valid_after = SystemTime::UNIX_EPOCH + HOUR * u32::try_from(hours)?;
+        let [after, fresh, until] = [0, 3, 9].map(|hours| date(valid_after + HOUR * hours));
+        let [previous, current] = [1, 2].map(|byte| STANDARD.encode([byte; 32]));
+        let mut consensus = format!(
+            "network-status-version 3 microdesc\nvote-status consensus\nconsensus-method 35\n\
+             valid-after {after}\nfresh-until {fresh}\nvalid-until {until}\nvoting-delay 300 300\n\
+             known-flags Exit Fast Guard HSDir Running Stable V2Dir Valid\nparams {parameters}\n\
+             shared-rand-previous-value 1 {previous}\nshared-rand-current-value 1 {current}\n\
+             dir-source far {authority} 127.0.0.1 127.0.0.1 1 1\ncontact none\n\
+             vote-digest {authority}\n"
+        );
+        let add = |relay| add_relay(relay, ntor_key, &mut consensus);
+        let microdescriptors = relays.iter().map(add).collect();
+        consensus.push_str("directory-footer\ndirectory-signature ");
+        let signature = pem("SIGNATURE", &signing.sign(&Sha256::digest(&consensus))?);
+        write!(consensus, "sha256 {authority} {signer}\n{signature}")?;
+        Ok(Directory {
+            relays,
+            valid_after,
+            authority,
+            certificate: certificate(&identity, &signing, valid_after)?,
+            consensus,
+            microdescriptors,
+            descriptors: HashMap::new(),
+        })
+    }
+
+    /// The `[arti]` tables of a service that knows this network and no other.
+    pub fn arti_tables(&self) -> String {
+        let cache = |Relay { identity, address }: &Relay| {
+            let rsa = RsaIdentity::from(identity.rsa_id).as_hex_upper();
+            let ed = STANDARD_NO_PAD.encode(identity.ed25519_id);
+            format!("{{ rsa_identity = {rsa:?}, ed_identity = {ed:?}, orports = [\"{address}\"] }}")
+        };
+        let caches: Vec<String> = self.relays.iter().take(3).map(cache).collect();
+        format!(
+            "[arti.tor_network]\nfallback_caches = [{}]\n[arti.tor_network.authorities]\n\
+             v3idents = [{:?}]\nuploads = []\ndownloads = []\n",
+            caches.join(", "),
+            self.authority
+        )
+    }
+
+    /// The answer to an HTTP request; `None` while the request is not whole.
+    pub fn answer(&mut self, request: &[u8]) -> Option<Vec<u8>> {
+        let (head, body) = str::from_utf8(request).ok()?.split_once("\r\n\r\n")?;
+        let length = |line: &str| {
+            line.to_ascii_lowercase().strip_prefix("content-length:")?.trim().parse::<usize>().ok()
+        };
+        if body.len() < head.lines().find_map(length).unwrap_or(0) {
+            return None;
+        }
+        let answer = match self.document(head.split(' ').nth(1)?, body) {
+            Some(text) => format!("HTTP/1.0 200 OK\r\n\r\n{text}"),
+            None => "HTTP/1.0 404 Not found\r\n\r\n".to_owned(),
+        };
+        Some(answer.into_bytes())
+    }
+
+    /// The introduction points that a service has published for the consensus's time period.
+    pub fn points(&self, onion: &str) -> Result<Vec<Point>> {
+        let id: HsId = onion.parse().context("this is no onion address")?;
+        let period = TimePeriod::new(24 * HOUR, self.valid_after, 12 * HOUR)?;
+        let (blinded, subcredential) = HsIdKey::try_from(id)?.compute_blinded_key(period)?;
+        let text = self.descriptors.get(&STANDARD_NO_PAD.encode(blinded.as_bytes()));
+        let text = text.context("the service has uploaded no descriptor")?;
+        let descriptor = HsDesc::parse_decrypt_validate(text, &blinded.id(), &subcredential, None)?
+            .dangerously_assume_timely();
+        let points = descriptor.intro_points().iter().map(|point| {
+            let (ntor_key, auth_key) = (point.svc_ntor_key().clone(), point.ipt_sid_key().clone());
+            Point {
+                auth_key: auth_key.to_bytes(),
+                service: HsNtorServiceInfo::new(ntor_key, auth_key, subcredential),
+            }
+        });
+        Ok(points.collect())
+    }
+
+    fn document(&mut self, path: &str, body: &str) -> Option<String> {
+        let path = path.trim_end_matches(".z");
+        if path.starts_with("/tor/status-vote/current/consensus-microdesc") {
+            Some(self.consensus.clone())
+        } else if path.starts_with("/tor/keys/") {
+            Some(self.certificate.clone())
+        } else if let Some(digests) = path.strip_prefix("/tor/micro/d/") {
+            digests.split('-').map(|one| self.microdescriptors.get(one).cloned()).collect()
+        } else if path == "/tor/hs/3/publish" {
+            let lines = body.lines().skip_while(|line| !line.starts_with('-')).skip(1);
+            let certificate: String = lines.take_while(|line| !line.starts_with('-')).collect();
+            let certificate = STANDARD.decode(certificate).ok()?;
+            let blinded = certificate.get(BLINDED_KEY_AT..BLINDED_KEY_AT + 32)?;
+            self.descriptors.insert(STANDARD_NO_PAD.encode(blinded), body.to_owned());
+            Some(String::new())
+        } else {
+            self.descriptors.get(path.strip_prefix("/tor/hs/3/")?).cloned()
+        }
+    }
+}
+
+/// Add a relay to a consensus; returns its microdescriptor, after its digest.
+fn add_relay(relay: &Relay, ntor_key: &[u8; 32], consensus: &mut String) -> (String, String) {
+    let Relay { identity, address } = relay;
+    let [ntor, ed25519] = [ntor_key, &identity.ed25519_id].map(|key| STANDARD_NO_PAD.encode(key));
+    let text = format!("onion-key\nntor-onion-key {ntor}\np accept 80,443\nid ed25519 {ed25519}\n");
+    let digest = STANDARD_NO_PAD.encode(Sha256::digest(&text));
+    let _ = write!(
+        consensus,
+        "r relay {} 2038-01-01 00:00:00 {} {} 0\nm {digest}\n\
+         s Exit Fast Guard HSDir Running Stable V2Dir Valid\n\
+         pr Cons=1-2 Desc=1-4 DirCache=2 FlowCtrl=1-2 HSDir=2 HSIntro=4-5 HSRend=1-2 Link=4-5 \
+         Microdesc=1-3 Relay=2-4\nw Bandwidth=10000\n",
+        STANDARD_NO_PAD.encode(identity.rsa_id),
+        address.ip(),
+        address.port(),
+    );
+    (digest, text)
+}
+
+/// An authority's certificate that holds for two days around `now`.
+fn certificate(identity: &KeyPair, signing: &KeyPair, now: SystemTime) -> Result<String> {
+    let public = |key: &KeyPair| pem("RSA PUBLIC KEY", &key.to_public_key().to_der());
+    let cross = signing.sign(identity.to_public_key().to_rsa_identity().as_bytes())?;
+    let text = format!(
+        "dir-key-certificate-version 3\nfingerprint {}\ndir-key-published {}\ndir-key-expires {}\n\
+         dir-identity-key\n{}dir-signing-key\n{}dir-key-crosscert\n{}dir-key-certification\n",
+        fingerprint(identity),
+        date(now - 24 * HOUR),
+        date(now + 24 * HOUR),
+        public(identity),
+        public(signing),
+        pem("ID SIGNATURE", &cross),
+    );
+    let signature = pem("SIGNATURE", &identity.sign(&Sha1::digest(&text))?);
+    Ok(text + &signature)
+}
+
+fn date(time: SystemTime) -> String {
+    humantime::format_rfc3339_seconds(time).to_string().replace('T', " ").replace('Z', "")
+}
+
+fn fingerprint(key: &KeyPair) -> String {
+    key.to_public_key().to_rsa_identity().as_hex_upper()
+}
+
+fn pem(label: &str, bytes: &[u8]) -> String {
+    let lines: Vec<String> = bytes.chunks(48).map(|line| STANDARD.encode(line)).collect();
+    format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", lines.join("\n"))
+}

@@ -1,0 +1,288 @@
+//! The loop of one thread over the relays' listeners and links.
+//!
+//! A turn reads several links. Cells for relays are handled one by one, and those for users in one
+//! batch, so that the digests of several circuits share the vector registers.
+
+use std::collections::{BTreeSet, HashMap, VecDeque};
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use mio::net::TcpListener;
+use mio::{Events, Interest, Poll, Token, Waker};
+use rand::seq::IteratorRandom as _;
+use rustbalance_circuit::cell::{self, BODY_AT, CELL_BYTES, COMMAND_AT, Cell, command};
+use slab::Slab;
+
+use crate::backend::Content;
+use crate::certificates::{Identity, Tls};
+use crate::directory::{Directory, Point, Relay};
+use crate::handshake::{self, OnionKey};
+use crate::link::{Link, fixed};
+use crate::relay::{Circuit, INTRODUCE2, Relays, Role};
+use crate::user::Users;
+
+const CREATED_FAST: u8 = 6;
+
+/// Users that wait for the service at one time; the next begins when one has ended.
+const WAITING_MAX: usize = 64;
+/// A command fails when no byte has arrived for so long.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// Bytes of one read.
+const READ_BYTES: usize = 64 * 1024;
+/// With so many bytes a turn reads no further link: a batch stays in the processor's cache.
+const BATCH_BYTES: usize = 192 * 1024;
+
+/// The tokens of the listeners come first, and those of the links follow.
+const WAKER: Token = Token(usize::MAX);
+
+/// Relays and clients.
+pub struct Network {
+    poll: Poll,
+    events: Events,
+    /// One for each relay of the directory.
+    listeners: Vec<TcpListener>,
+    tls: Tls,
+    onion_key: OnionKey,
+    directory: Directory,
+    links: Slab<Link>,
+    /// Links that may have bytes to read.
+    ready: VecDeque<usize>,
+    /// Links that may have bytes to write.
+    unsent: BTreeSet<usize>,
+    /// The link and circuit of each established introduction point, by its key.
+    points: HashMap<[u8; 32], (usize, u32)>,
+    pub users: Users,
+    /// Room for a read, and for a turn's cells.
+    room: Vec<u8>,
+    arrived: Vec<u8>,
+}
+
+impl Network {
+    /// Relays on addresses of loopback, in 250 subnets, with these consensus `parameters`.
+    pub fn new(count: usize, parameters: &str, content: Content) -> Result<Network> {
+        let (poll, onion_key) = (Poll::new()?, OnionKey::random());
+        let (mut listeners, mut relays) = (Vec::new(), Vec::new());
+        for (index, identity) in Identity::generate(count)?.into_iter().enumerate() {
+            let ip = Ipv4Addr::new(127, (1 + index % 250) as u8, (index / 250) as u8, 1);
+            let mut listener = TcpListener::bind((ip, 0).into())
+                .with_context(|| format!("relay {index} cannot listen"))?;
+            poll.registry().register(&mut listener, Token(index), Interest::READABLE)?;
+            let address = SocketAddrV4::new(ip, listener.local_addr()?.port());
+            relays.push(Relay { identity, address });
+            listeners.push(listener);
+        }
+        Ok(Network {
+            poll,
+            events: Events::with_capacity(256),
+            listeners,
+            tls: Tls::new()?,
+            directory: Directory::new(relays, &onion_key.public, parameters)?,
+            onion_key,
+            links: Slab::new(),
+            ready: VecDeque::new(),
+            unsent: BTreeSet::new(),
+            points: HashMap::new(),
+            users: Users::new(content),
+            room: vec![0; READ_BYTES],
+            arrived: Vec::new(),
+        })
+    }
+
+    /// What ends the wait of [`Network::turn`].
+    pub fn waker(&self) -> Result<Waker> {
+        Ok(Waker::new(self.poll.registry(), WAKER)?)
+    }
+
+    pub fn arti_tables(&self) -> String {
+        self.directory.arti_tables()
+    }
+
+    pub fn link_count(&self) -> usize {
+        self.links.len()
+    }
+
+    /// So many new users meet the service at the first `relays` relays in turn.
+    pub fn join(&mut self, onion: &str, users: usize, relays: usize) -> Result<()> {
+        ensure!((1..=self.listeners.len()).contains(&relays), "there are no {relays} relays");
+        let points = self.directory.points(onion)?;
+        self.each(0..users, |network, number| network.introduce(&points, number % relays))
+    }
+
+    /// Each of these users fetches so many bytes.
+    pub fn fetch(&mut self, users: Range<usize>, bytes: u64) -> Result<()> {
+        self.each(users, |network, number| network.users.fetch(number, bytes))
+    }
+
+    /// All but the first `keep` users close their circuits, in the next turn.
+    pub fn leave(&mut self, keep: usize) {
+        for (link, circuit) in self.users.leave(keep) {
+            self.links[link].circuits.remove(&circuit);
+        }
+    }
+
+    /// Write, wait for at most a second, and handle what has come.
+    pub fn turn(&mut self) -> Result<()> {
+        self.flush()?;
+        self.wait()?;
+        let (mut arrived, mut order) = (std::mem::take(&mut self.arrived), Vec::new());
+        arrived.clear();
+        for _ in 0..self.ready.len() {
+            let Some(key) = self.ready.pop_front() else { break };
+            let (Some(link), start) = (self.links.get_mut(key), arrived.len()) else { continue };
+            match link.receive(&mut self.room, &mut arrived) {
+                Ok(true) => self.ready.push_back(key),
+                Ok(false) => link.is_ready = false,
+                Err(error) => {
+                    arrived.truncate(start);
+                    self.close(key).context(error)?;
+                }
+            }
+            self.unsent.insert(key);
+            for (at, cell) in arrived.as_chunks().0.iter().enumerate().skip(start / CELL_BYTES) {
+                order.extend(self.handle(key, cell)?.map(|user| (user, at)));
+            }
+            if arrived.len() >= BATCH_BYTES {
+                break;
+            }
+        }
+        self.users.receive(arrived.as_chunks().0, &mut order)?;
+        self.arrived = arrived;
+        Ok(())
+    }
+
+    /// Begin something for each number, and turn until no user waits.
+    fn each(
+        &mut self,
+        mut numbers: Range<usize>,
+        begin: impl Fn(&mut Network, usize) -> Result<()>,
+    ) -> Result<()> {
+        let (mut bytes, mut since) = (self.users.checked_bytes, Instant::now());
+        loop {
+            let (introduced, downloads) = self.users.waiting();
+            if introduced + downloads == 0 && numbers.is_empty() {
+                return Ok(());
+            }
+            for number in numbers.by_ref().take(WAITING_MAX - introduced - downloads) {
+                begin(self, number)?;
+            }
+            self.turn()?;
+            if self.users.checked_bytes != bytes {
+                (bytes, since) = (self.users.checked_bytes, Instant::now());
+            }
+            ensure!(
+                since.elapsed() < SILENCE_MAX,
+                "{introduced} users wait for RENDEZVOUS1 and {downloads} for bytes, for \
+                 {SILENCE_MAX:?}; {} have joined",
+                self.users.count()
+            );
+        }
+    }
+
+    /// Send an INTRODUCE2 that names this relay, from one of the points that are established.
+    fn introduce(&mut self, points: &[Point], relay: usize) -> Result<()> {
+        let open = points.iter().filter_map(|one| Some((one, *self.points.get(&one.auth_key)?)));
+        let (point, (key, id)) = open.choose(&mut rand::rng()).context("no point is open")?;
+        let relay = &self.directory.relays[relay];
+        let body = self.users.introduce(point, relay, &self.onion_key.public)?;
+        let link = &mut self.links[key];
+        if let Some(Circuit::Relays(relays)) = link.circuits.get_mut(&id) {
+            relays.send(INTRODUCE2, 0, &body, &mut link.outgoing);
+        }
+        self.unsent.insert(key);
+        Ok(())
+    }
+
+    fn flush(&mut self) -> Result<()> {
+        for (key, cell) in self.users.outgoing.drain(..) {
+            self.links[key].outgoing.extend_from_slice(&cell);
+            self.unsent.insert(key);
+        }
+        while let Some(key) = self.unsent.pop_first() {
+            if let Some(Err(error)) = self.links.get_mut(key).map(Link::flush) {
+                self.close(key).context(error)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Accept new links, and note those that are ready.
+    fn wait(&mut self) -> Result<()> {
+        let timeout = Duration::from_secs(self.ready.is_empty().into());
+        match self.poll.poll(&mut self.events, Some(timeout)) {
+            Err(error) if error.kind() == ErrorKind::Interrupted => return Ok(()),
+            polled => polled?,
+        }
+        for Token(token) in self.events.iter().map(mio::event::Event::token) {
+            if let Some(key) = token.checked_sub(self.listeners.len()) {
+                let link = self.links.get_mut(key);
+                if link.is_some_and(|link| !std::mem::replace(&mut link.is_ready, true)) {
+                    self.ready.push_back(key);
+                }
+                continue;
+            }
+            loop {
+                let (mut socket, _) = match self.listeners[token].accept() {
+                    Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+                    accepted => accepted.context("a relay cannot accept a link")?,
+                };
+                let own = Token(self.listeners.len() + self.links.vacant_key());
+                let both = Interest::READABLE | Interest::WRITABLE;
+                self.poll.registry().register(&mut socket, own, both)?;
+                self.links.insert(Link::new(socket, &self.directory.relays[token], &self.tls)?);
+            }
+        }
+        Ok(())
+    }
+
+    /// Handle a cell, or return the user that it is for.
+    fn handle(&mut self, key: usize, cell: &Cell) -> Result<Option<usize>> {
+        let (link, id, body) = (&mut self.links[key], cell::circuit_id(cell), &cell[BODY_AT..]);
+        match (cell[COMMAND_AT], link.circuits.get_mut(&id)) {
+            (command::RELAY, Some(Circuit::User(user))) => return Ok(Some(*user)),
+            (other, Some(Circuit::User(user))) => {
+                anyhow::bail!("user {user}: the service ends the circuit, with the command {other}")
+            }
+            (command::RELAY | command::RELAY_EARLY, Some(Circuit::Relays(relays))) => {
+                let shared = (&self.onion_key, &mut self.directory);
+                match relays.receive(*cell, shared, &mut link.outgoing)? {
+                    Some(Role::IntroductionPoint { auth_key }) => {
+                        self.points.insert(auth_key, (key, id));
+                    }
+                    Some(Role::RendezvousPoint { cookie, handshake }) => {
+                        let layers = std::mem::take(&mut relays.layers);
+                        let user = self.users.join((cookie, &handshake), (key, id), layers)?;
+                        link.circuits.insert(id, Circuit::User(user));
+                    }
+                    None => {}
+                }
+            }
+            (create @ (command::CREATE_FAST | command::CREATE2), _) => {
+                let (created, (reply, layer)) = match create {
+                    command::CREATE2 => (command::CREATED2, self.onion_key.answer(body)?),
+                    _ => (CREATED_FAST, handshake::answer_fast(&body[..20])),
+                };
+                link.outgoing.extend_from_slice(&fixed(id, created, &reply));
+                link.circuits.insert(id, Circuit::Relays(Box::new(Relays::new(id, layer))));
+            }
+            (command::DESTROY, _) => {
+                link.circuits.remove(&id);
+                self.points.retain(|_, place| *place != (key, id));
+            }
+            // NETINFO, padding, and cells for users that have left.
+            _ => {}
+        }
+        Ok(None)
+    }
+
+    /// Forget a link that has ended; an error if it had a user.
+    fn close(&mut self, key: usize) -> Result<()> {
+        let link = self.links.remove(key);
+        self.points.retain(|_, place| place.0 != key);
+        let has_user = link.circuits.values().any(|one| matches!(one, Circuit::User(_)));
+        ensure!(!has_user, "a link with users has closed");
+        Ok(())
+    }
+}
