@@ -63,6 +63,8 @@ mod serve;
 mod single_onion;
 #[path = "end_to_end/systemd.rs"]
 mod systemd;
+#[path = "end_to_end/torrc.rs"]
+mod torrc;
 #[path = "end_to_end/turbo.rs"]
 mod turbo;
 #[path = "end_to_end/upgrade.rs"]

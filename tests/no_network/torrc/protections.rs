@@ -121,6 +121,21 @@ fn proof_of_work_has_tors_rate_and_burst() {
 }
 
 #[test]
+fn every_rate_and_burst_of_tors_proof_of_work_becomes_one_that_is_accepted() {
+    for (rate, burst) in [(0, 0), (1, 1), (250, i32::MAX), (i32::MAX, i32::MAX)] {
+        let place = place();
+        let lines = format!(
+            "HiddenServicePoWDefensesEnabled 1\nHiddenServicePoWQueueRate {rate}\n\
+             HiddenServicePoWQueueBurst {burst}\n"
+        );
+        let said = import(&place, format!("{SERVICE}{lines}"));
+        directory(&place, "etc");
+        let checked = follow(&place, &said.out);
+        assert_eq!(checked.code, 0, "{said:?}{checked:?}");
+    }
+}
+
+#[test]
 fn clients_are_named_where_tor_has_some_and_an_unreadable_list_is_an_error() {
     let place = place();
     let clients = || tables(&place, SERVICE)["service"][0].get("clients").cloned();

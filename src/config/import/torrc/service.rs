@@ -11,7 +11,8 @@ use crate::config::DASHBOARD_SERVICE;
 use crate::config::import::escape::{is_plain, shell_word};
 use crate::config::import::{AUTHORIZED_CLIENTS, client_files};
 use crate::limits::{
-    INTRO_DOS_MAX, INTRO_POINTS_DEFAULT, STREAMS_PER_CIRCUIT_DEFAULT, TORRC_PATH_BYTES_MAX,
+    INTRO_DOS_MAX, INTRO_POINTS_DEFAULT, POW_QUEUE_BURST_SECONDS, POW_QUEUE_RATE_MAX,
+    STREAMS_PER_CIRCUIT_DEFAULT, TORRC_PATH_BYTES_MAX,
 };
 
 /// The option that begins a service.
@@ -34,12 +35,6 @@ const INSTANCE: &str = "HiddenServiceOnionBalanceInstance";
 
 /// The largest number that tor takes.
 const NUMBER_MAX: u32 = INTRO_DOS_MAX;
-
-/// The largest `queue_rate` of `[service.pow]`.
-const QUEUE_RATE_MAX: u32 = 1_000_000;
-
-/// Its largest `queue_burst`.
-const QUEUE_BURST_MAX: u32 = QUEUE_RATE_MAX * 10;
 
 /// The options with one value, each with tor's range and default. [`CIRCUIT_ID`] is 1 for
 /// `haproxy`.
@@ -182,10 +177,10 @@ impl<'lines> TorrcSettings<'lines> {
     /// Rate and burst of `[service.pow]`. tor's rate of 0, no limit, becomes the largest.
     fn pow_queue(&self) -> (u32, u32) {
         let rate = match self.get(POW_RATE) {
-            0 => QUEUE_RATE_MAX,
-            rate => rate.min(QUEUE_RATE_MAX),
+            0 => POW_QUEUE_RATE_MAX,
+            rate => rate.min(POW_QUEUE_RATE_MAX),
         };
-        (rate, self.get(POW_BURST).clamp(rate, QUEUE_BURST_MAX))
+        (rate, self.get(POW_BURST).clamp(rate, POW_QUEUE_RATE_MAX * POW_QUEUE_BURST_SECONDS))
     }
 
     /// The line of `[[service]]` that stands for an option.
