@@ -13,6 +13,10 @@ pub(super) fn problems(config: &Config, service: &Service) -> Vec<String> {
     if let Some(directory) = &settings.clients_directory {
         problems.extend(read_directory(directory).err().map(|error| error.to_string()));
         let book = ClientBook::load(&ClientBook::path(&config.state_dir, &settings.name));
+        let kept = book.as_ref().ok().and_then(Option::as_ref);
+        problems.extend(
+            kept.and_then(|it| it.check_directory(directory).err()).map(|it| it.to_string()),
+        );
         problems.extend(book.err().map(|error| format!("{error}; put a copy back, or remove it")));
     }
     let keys = settings.remotes.iter().filter_map(|remote| remote.client_key.as_ref());

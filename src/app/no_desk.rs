@@ -31,7 +31,7 @@ impl Desk {
         _: &Arc<StateDir>,
         _: (Option<PathBuf>, Option<PathBuf>),
         _: Option<Arc<dyn LogBook>>,
-        _: Option<SocketAddr>,
+        _: Option<(SocketAddr, Vec<String>)>,
     ) -> Arc<Desk> {
         Arc::new(Desk)
     }

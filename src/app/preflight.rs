@@ -20,6 +20,7 @@ use super::state_files::FileProblems;
 use super::vault::{address_file, source};
 use crate::base::state_dir::{StateDir, StateDirError};
 use crate::config::{CircuitEngine, Config, Service};
+use crate::onion::service::clients::ClientBook;
 use crate::plane::config::{BackendAddress, PortConfig, PortTarget};
 use crate::plane::front::Front;
 use crate::plane::handler::Handlers;
@@ -288,7 +289,7 @@ pub fn existing_keys(
             errors.push(StartProblem { what: KEY, text, lasts });
         };
         let source = source(config, service);
-        if let Some(text) = private_service(service, source.path()) {
+        if let Some(text) = private_service(config, service, source.path()) {
             wrong(Lasts::Always, text);
             continue;
         }
@@ -338,9 +339,14 @@ pub fn existing_keys(
 }
 
 /// Why a service would become public without its operator's word, if it would.
-fn private_service(service: &Service, key: &Path) -> Option<String> {
+fn private_service(config: &Config, service: &Service, key: &Path) -> Option<String> {
     if service.is_declared_public || service.settings.clients_directory.is_some() {
         return None;
+    }
+    if ClientBook::path(&config.state_dir, &service.settings.name).exists() {
+        let text = "it had authorized clients, and RustBalance would serve everybody who knows the \
+                    address: in [service.clients], write `directory` again, or `public = true`";
+        return Some(text.to_owned());
     }
     let clients = AuthorizedClients::beside(key)?;
     Some(format!(

@@ -106,8 +106,12 @@ impl ServiceShared {
         let ServiceOptions { mut settings, ports, circuit_limits, keys } = options;
         let revisions = Revisions::load(&revisions_file(&common.state_dir, &settings.name))?;
         let onion = keys.onion_address().to_string();
-        settings.single_onion.take_if(|_| !common.is_single_onion);
-        super::single_onion::begin(&common.state_dir, &mut settings, &onion);
+        // The mode is that of the process, which has no vanguards in single onion mode.
+        let own = settings.single_onion.take();
+        settings.single_onion = common.is_single_onion.then(|| own.unwrap_or_default());
+        super::single_onion::begin(&common.state_dir, &settings, &onion).map_err(|source| {
+            RevisionError::Write { path: revisions_file(&common.state_dir, &settings.name), source }
+        })?;
         let plane = match replaces.last() {
             // What is known of backends and circuits, and what they hold, goes on. The caller gives
             // the plane the ports of this form, once nothing can fail any more.

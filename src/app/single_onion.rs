@@ -76,12 +76,13 @@ pub(super) fn refusal(state_dir: &Path, settings: &ServiceSettings, onion: &str)
     ))
 }
 
-/// Note that a service begins. Whatever has no right to single onion mode loses it here: a key may
-/// have come from another node, or from a program, since the configuration was checked.
-pub(super) fn begin(state_dir: &Path, settings: &mut ServiceSettings, onion: &str) {
+/// Note that a service begins.
+///
+/// # Errors
+/// Its [`refusal`]: a program may add a service that no configuration has had.
+pub(super) fn begin(state_dir: &Path, settings: &ServiceSettings, onion: &str) -> io::Result<()> {
     if let Some(text) = refusal(state_dir, settings, onion) {
-        tracing::error!("{text}; until then its circuits have three hops");
-        settings.single_onion = None;
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
     }
     let mode = match settings.single_onion {
         Some(_) => ServedMode::SingleOnion,
@@ -89,7 +90,7 @@ pub(super) fn begin(state_dir: &Path, settings: &mut ServiceSettings, onion: &st
     };
     let mut served = ServedAddresses::load(state_dir);
     if served.addresses.insert(onion.to_owned(), mode) == Some(mode) {
-        return;
+        return Ok(());
     }
     let text = serde_json::to_vec(&served).map_err(io::Error::from);
     if let Err(error) = text.and_then(|text| file_version::replace(&file(state_dir), &text)) {
@@ -97,6 +98,7 @@ pub(super) fn begin(state_dir: &Path, settings: &mut ServiceSettings, onion: &st
         // Without the record, the revision counters stand for an anonymous past.
         let _ = file_version::remove(&file(state_dir));
     }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -110,7 +112,7 @@ mod tests {
     #[test]
     fn an_address_that_was_anonymous_needs_its_confirmation_each_time_that_it_was() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let (state, mut anonymous) = (directory.path(), ServiceSettings::new("main"));
+        let (state, anonymous) = (directory.path(), ServiceSettings::new("main"));
         let single = |confirmed: &[&str]| {
             let confirmed = confirmed.iter().map(|one| one.parse().expect("it is one")).collect();
             let single_onion = Some(SingleOnion { confirmed });
@@ -118,13 +120,11 @@ mod tests {
         };
         assert_eq!(refusal(state, &single(&[]), ONION), None);
         for _ in 0..2 {
-            begin(state, &mut anonymous, ONION);
+            begin(state, &anonymous, ONION).expect("it always may");
             assert!(refusal(state, &single(&[]), ONION).is_some_and(|it| it.contains("\" was ")));
             assert_eq!(refusal(state, &single(&[]), "another.onion"), None);
-            let mut unconfirmed = single(&[]);
-            begin(state, &mut unconfirmed, ONION);
-            assert_eq!(unconfirmed.single_onion, None);
-            begin(state, &mut single(&[ONION]), ONION);
+            assert!(begin(state, &single(&[]), ONION).is_err());
+            begin(state, &single(&[ONION]), ONION).expect("it is confirmed");
             assert_eq!(refusal(state, &single(&[]), ONION), None);
         }
         std::fs::write(state.join("served.json"), "{").expect("there is room");
@@ -139,7 +139,7 @@ mod tests {
         let single_onion = Some(SingleOnion::default());
         let single = ServiceSettings { single_onion, ..ServiceSettings::new("main") };
         assert!(refusal(state, &single, ONION).is_some());
-        begin(state, &mut ServiceSettings::new("other"), "another.onion");
+        begin(state, &ServiceSettings::new("other"), "another.onion").expect("it always may");
         assert!(refusal(state, &single, ONION).is_some());
     }
 }

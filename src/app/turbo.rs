@@ -164,7 +164,7 @@ impl Turbo {
             self.daemons.want(now);
         }
         if before != now {
-            tracing::info!("instances that shall serve: {now} in place of {before}");
+            tracing::info!("Turbo: {before} -> {now} instances");
         }
     }
 

@@ -42,6 +42,15 @@ fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<Str
             config
         }
     };
+    if let Some(private) =
+        config.services.iter().find(|one| one.settings.clients_directory.is_some())
+    {
+        return Err(wrong(vec![format!(
+            "service {:?} has authorized clients, and OnionBalance would publish it to everybody; \
+             use `rustbalance run`, which can manage C tor daemons",
+            private.settings.name
+        )]));
+    }
     let extra = match &args.torrc_extra {
         Some(file) => read_text(file, CONFIG_FILE_BYTES_MAX)
             .map_err(|error| failed(format!("cannot read {}: {error}", file.display())))?,

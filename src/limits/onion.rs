@@ -244,3 +244,7 @@ pub(crate) const CLIENT_FILE_BYTES_MAX: usize = 1024;
 
 /// How long the introduction points that a removed client knows still answer the others.
 pub(crate) const CLIENT_GRACE_SECONDS: u64 = 12;
+
+/// How long a node without `[service.clients]` publishes for the clients of other nodes, after the
+/// last of them has named any.
+pub(crate) const OTHERS_CLIENTS_SECONDS: u64 = 3600;

@@ -66,3 +66,10 @@ const _: () = assert!(POW_CONGESTED_MS < POW_WAIT_MS_MAX);
 const _: () = assert!(POW_WAIT_MS_MAX < RENDEZVOUS_WAIT_MS_MAX);
 const _: () = assert!(POW_SEED_OVERLAP_SECONDS < POW_SEED_SECONDS);
 const _: () = assert!(POW_UPDATE_SECONDS + ACCESS_ROUND_INTERVAL_SECONDS < 30);
+
+/// Between two times that a flood makes the service replace its points. Clients fetch a descriptor
+/// about as often anyway, when its seed expires.
+pub(crate) const POW_RENEWAL_SECONDS_MIN: u64 = 2 * 3600;
+
+/// How long the replaced points still answer: new ones have to come up, and reach the HSDirs.
+pub(crate) const POW_RENEWAL_GRACE_SECONDS: u64 = 60;

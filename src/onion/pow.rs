@@ -22,6 +22,7 @@ mod control;
 mod effort;
 mod nonces;
 mod queue;
+mod renewal;
 mod seeds;
 #[cfg_attr(not(feature = "pow"), path = "pow/no_v1.rs")]
 mod v1;
@@ -169,6 +170,10 @@ impl PowDefence {
     pub(super) fn hand_out(&self, service: &Service, now: Instant) -> Option<Instant> {
         // The cookie is noted only now: a client may try again with it, and with a higher effort.
         let is_first = |(from, request): &QueuedClient| {
+            if service.may_be_shut_out(request.received, now) {
+                self.dropped.fetch_add(1, Relaxed);
+                return false;
+            }
             let is_first = service.cookies.insert(request.cookie.into(), now);
             if !is_first && let Some(seat) = service.seat(*from) {
                 seat.counters.note_replay_refused();

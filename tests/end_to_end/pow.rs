@@ -79,6 +79,7 @@ fn clients_that_solve_the_puzzle_are_served_in_a_flood_and_a_solution_works_once
     let onion = &service.onion;
     assert!(reaches(client, onion), "{}", service.log());
     assert_eq!((pow(&service, "suggested_effort"), pow(&service, "verified_total")), (0, 0));
+    let relays_before = service.service_status()["roulette"]["relays_today"].as_u64();
     let silent = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
     let nowhere = silent.local_addr().expect("it is bound");
 
@@ -109,6 +110,9 @@ fn clients_that_solve_the_puzzle_are_served_in_a_flood_and_a_solution_works_once
     assert_eq!(pow(&service, "invalid_total"), 0);
     drop(flood);
     wait_for(&service, "suggested_effort", |effort| effort == 0);
+    let relays = service.service_status()["roulette"]["relays_today"].as_u64();
+    assert!(relays > relays_before, "the points were replaced: {relays:?}");
+    assert_eq!(service.log().matches("so that clients fetch the puzzle").count(), 1);
 }
 
 #[test]

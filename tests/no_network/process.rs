@@ -442,3 +442,19 @@ fn a_reload_during_the_start_does_not_tell_systemd_that_it_is_ready() {
     let told = reading.join().expect("no panic");
     assert!(told.contains("STATUS=") && !told.contains("READY=1"), "{told}");
 }
+
+#[test]
+fn a_service_that_had_clients_becomes_public_only_by_the_operators_word() {
+    let place = place("instances = 1\n[service.clients]\ndirectory = \"clients\"");
+    drop(Process::start(&place));
+    let generated = place.rustbalance(&["ctor", "generate", "out", "--config", "rustbalance.toml"]);
+    assert!(generated.code == 78 && generated.err.contains("to everybody"), "{generated:?}");
+    let text = std::fs::read_to_string(place.path("rustbalance.toml")).expect("it was written");
+    let check = |line: &str| {
+        place.configure(&text.replace("directory = \"clients\"", line));
+        place.rustbalance(&["check", "--config", "rustbalance.toml"])
+    };
+    let lost = check("");
+    assert!(lost.code == 78 && lost.err.contains("it had authorized clients"), "{lost:?}");
+    assert_eq!(check("public = true").code, 0);
+}

@@ -149,7 +149,7 @@ impl Turbo {
                 }
             }
         }
-        tracing::info!("C tor daemons: {} in place of {}", now.len(), before.len());
+        tracing::info!("C tor daemons: {} -> {}", before.len(), now.len());
         Ok(())
     }
 }

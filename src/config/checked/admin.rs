@@ -15,6 +15,7 @@ use crate::plane::config::{BackendAddress, PortConfig, PortTarget};
 pub(super) fn check_admin(raw: &RawAdmin, state_dir: &Path, checker: &mut Checker<'_>) -> Admin {
     if let (None, Err(error)) =
         (&raw.socket, address::check_unix_path(&state_dir.join(ADMIN_SOCKET_DEFAULT)))
+        && !checker.reported("state_dir")
     {
         let fix = "use a shorter state_dir, or write a path for the socket";
         checker.problems.push(Problem::nowhere("admin.socket", error.reason(), fix));

@@ -120,6 +120,12 @@ fn what_holds_from_the_next_start_on_is_told_and_nothing_else() {
                 (explain(&now) != explain(&before)).then(|| restart::differences(&before, &now))
             });
             match key.effect {
+                // Neither of these two keys can change alone.
+                Effect::Restart if table.heading == "[single_onion]" => {
+                    let both = "[single_onion]\nenabled = true\nlocation_is_public = true";
+                    let found = restart::differences(&before, &good(&format!("{MINIMAL}{both}")));
+                    assert!(found.contains(&restart::name(table, key)), "{found:?}");
+                }
                 Effect::Restart if key.default.line != ExampleLine::Foreign => {
                     assert_eq!(found, Some(vec![restart::name(table, key)]));
                 }

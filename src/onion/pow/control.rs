@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use tor_hscrypto::pk::HsBlindId;
 
 use super::nonces::NonceFile;
+use super::renewal::PointRenewal;
 use super::seeds::{LiveSeed, Puzzle, SlotSeed};
 use super::{PowDefence, effort};
 use crate::base::repeats::Repeats;
@@ -36,6 +37,8 @@ pub(in crate::onion) struct PowControl {
     set_at: Option<Instant>,
     /// Files that could not be used, for the log.
     failures: Repeats,
+    /// When the points are replaced for a flood.
+    pub(in crate::onion) renewal: PointRenewal,
 }
 
 impl PowControl {
@@ -50,6 +53,7 @@ impl PowControl {
             updated_at: None,
             set_at: None,
             failures: Repeats::new(),
+            renewal: PointRenewal::default(),
         }
     }
 

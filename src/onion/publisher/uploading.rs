@@ -35,6 +35,7 @@ impl Publisher {
         now: Now,
         chance: &mut dyn CryptoRng,
     ) {
+        let readers = self.service.published_clients();
         match self.build_round(index, netdir, now, chance) {
             Ok(mut round) => {
                 if self.fence.is_some() {
@@ -42,6 +43,8 @@ impl Publisher {
                 }
                 self.warn_of_size(&round);
                 self.service.note_named(round.points());
+                // A removal during the build has left the points that were not named yet.
+                self.service.retire_points_for(readers.as_deref());
                 self.published.record(round.digests(), now.seconds());
                 self.verifier.note_published(now.instant, chance);
                 self.periods.note_begun(index, round, now.instant, chance);
@@ -84,8 +87,7 @@ impl Publisher {
         let params = netdir.params();
         let offer = self.service.offer(params);
         // After the points: those that have come up since a removal go with the list after it.
-        let clients = self.service.authorized_clients();
-        let clients = clients.map(|all| all.into_iter().map(|(_, key)| key).collect::<Vec<_>>());
+        let clients = self.service.published_clients();
         let settings = &self.service.settings;
         let number = |value: i32| usize::try_from(value).unwrap_or(1).max(1);
         let mut board = Board {

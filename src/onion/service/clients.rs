@@ -22,7 +22,10 @@ use serde::{Deserialize, Serialize};
 use super::Service;
 use crate::base::whole_file;
 use crate::file_version;
-use crate::limits::{AUTH_LINES_MULTIPLE, CLIENT_ENTRIES_MAX, CLIENT_GRACE_SECONDS, CLIENTS_MAX};
+use crate::limits::{
+    AUTH_LINES_MULTIPLE, CLIENT_ENTRIES_MAX, CLIENT_GRACE_SECONDS, CLIENTS_MAX,
+    OTHERS_CLIENTS_SECONDS,
+};
 use crate::vault::client_keys::{self, ClientEntries, ClientEntry, ClientKey, read_directory};
 
 /// What a service keeps of its clients.
@@ -53,6 +56,9 @@ pub(crate) enum ClientsError {
     /// The directory.
     #[error(transparent)]
     Directory(#[from] client_keys::ClientFileError),
+    /// The directory is gone.
+    #[error("{} had authorized clients, and is gone; put it back, or make it empty", .0.display())]
+    Missing(PathBuf),
     /// The book.
     #[error("cannot use {path}: {source}", path = .0.display(), source = .1)]
     Book(PathBuf, #[source] io::Error),
@@ -67,6 +73,8 @@ pub(crate) struct ServiceClients {
     has_changed: AtomicBool,
     /// When all circuits close.
     disconnect_at: Mutex<Option<Instant>>,
+    /// For a public service: the clients that other nodes have for it, and when one last said so.
+    of_others: Mutex<(ClientBook, Option<Instant>)>,
 }
 
 impl ClientBook {
@@ -83,6 +91,18 @@ impl ClientBook {
         match file_version::read(path).and_then(|text| Ok(serde_json::from_slice(&text)?)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             read => read.map(Some).map_err(|error| ClientsError::Book(path.to_owned(), error)),
+        }
+    }
+
+    /// Refuse a directory that had files and is gone, as a mount may be: its clients would count as
+    /// removed, and its files, when it is back, as new.
+    ///
+    /// # Errors
+    /// [`ClientsError::Missing`].
+    pub(crate) fn check_directory(&self, directory: &Path) -> Result<(), ClientsError> {
+        match self.files.is_empty() || directory.exists() {
+            true => Ok(()),
+            false => Err(ClientsError::Missing(directory.to_owned())),
         }
     }
 
@@ -113,7 +133,6 @@ impl ClientBook {
     }
 
     /// Take in another node's entries.
-    #[cfg(any(test, feature = "cluster"))]
     fn merge(&mut self, theirs: &ClientEntries) {
         for (name, entry) in theirs.iter().take(CLIENT_ENTRIES_MAX) {
             // A removal wins a tie.
@@ -184,6 +203,26 @@ impl Service {
         Some(book.0.clients().map(|(name, key)| (name.clone(), key)).collect())
     }
 
+    /// The keys that descriptors are built for; `None` for everybody. A node whose configuration
+    /// lacks the table goes by the other nodes: its descriptors have their points too.
+    pub(in crate::onion) fn published_clients(&self) -> Option<Vec<ClientKey>> {
+        let keys = |book: &ClientBook| book.clients().map(|(_, key)| key).collect();
+        if self.settings.clients_directory.is_some() {
+            return Some(keys(&self.clients.book().0));
+        }
+        let others = self.clients.of_others.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_recent = others.1?.elapsed() < Duration::from_secs(OTHERS_CLIENTS_SECONDS);
+        is_recent.then(|| keys(&others.0))
+    }
+
+    /// Replace the points, if descriptors for these `readers` have reached one that is none now.
+    pub(in crate::onion) fn retire_points_for(&self, readers: Option<&[ClientKey]>) {
+        let Some(now) = self.published_clients() else { return };
+        if readers.is_none_or(|readers| readers.iter().any(|key| !now.contains(key))) {
+            self.retire_points(Instant::now() + Duration::from_secs(CLIENT_GRACE_SECONDS));
+        }
+    }
+
     /// Read the book, which is kept in `state_dir`, and the directory. Blocks.
     ///
     /// # Errors
@@ -196,8 +235,11 @@ impl Service {
             // Another process of this machine may have written it.
             let kept = ClientBook::load(&path)?;
             let is_new = kept.is_none();
-            *book = kept.unwrap_or_default();
+            let known = std::mem::replace(book, kept.unwrap_or_default());
+            book.check_directory(directory)?;
             book.follow(read_directory(directory)?, is_new);
+            // A change that could not be written holds.
+            book.merge(&known.entries);
             Ok(())
         })
     }
@@ -225,8 +267,13 @@ impl Service {
     #[cfg(any(test, feature = "admin"))]
     pub(crate) fn remove_client(&self, name: &str, disconnects: bool) -> Result<(), ClientsError> {
         self.change_clients(|book| {
-            book.clients().find(|(other, _)| *other == name).ok_or(ClientsError::Unknown)?;
-            book.set(name, None, disconnects);
+            let found = book.clients().find(|(other, _)| *other == name);
+            let (_, key) = found.ok_or(ClientsError::Unknown)?;
+            // A copy of its file under another name would keep it in.
+            let same = book.clients().filter(|(_, other)| *other == key);
+            for name in same.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+                book.set(&name, None, disconnects);
+            }
             Ok(())
         })
     }
@@ -243,10 +290,32 @@ impl Service {
     /// [`ClientsError`].
     #[cfg(any(test, feature = "cluster"))]
     pub(crate) fn merge_clients(&self, theirs: &ClientEntries) -> Result<(), ClientsError> {
+        if self.settings.clients_directory.is_none() {
+            let before = self.published_clients();
+            let mut others = self.clients.of_others.lock().unwrap_or_else(PoisonError::into_inner);
+            others.0.merge(theirs);
+            others.0.trim();
+            others.1 = Some(Instant::now());
+            drop(others);
+            if self.published_clients() == before {
+                return Ok(());
+            }
+            self.clients.has_changed.store(true, Ordering::Relaxed);
+            self.points_changed.notify_one();
+            self.retire_points_for(before.as_deref());
+            return Err(ClientsError::Off);
+        }
         self.change_clients(|book| {
             book.merge(theirs);
             Ok(())
         })
+    }
+
+    /// Whether an introduction that has waited until `now` may be that of a removed client, whose
+    /// points have ended since it `arrived`.
+    pub(in crate::onion) fn may_be_shut_out(&self, arrived: Instant, now: Instant) -> bool {
+        self.settings.clients_directory.is_some()
+            && (arrived..=now).contains(&*self.grace_ends.borrow())
     }
 
     /// Close all circuits, if a removal has asked for that and its old points answer no more.
@@ -348,6 +417,41 @@ mod tests {
         second.read_clients(places[1].path()).expect("as a reload does");
         first.merge_clients(&entries(&second)).expect("there is room");
         assert!(names(&first).is_empty());
+    }
+
+    #[test]
+    fn a_removal_holds_against_a_copy_a_lost_mount_and_a_book_that_was_not_written() {
+        let place = tempfile::tempdir().expect("a temporary directory");
+        let (service, at) = (service(place.path()), |name: &str| place.path().join(name));
+        let key = generate().0;
+        for (name, key) in [("alice", generate().0), ("bob", key), ("bob-old", key)] {
+            service.add_client(name, key).expect("it is new");
+        }
+        let files = ["clients-main.json", "clients/bob.auth", "clients/bob-old.auth"];
+        let before = files.map(|name| std::fs::read(at(name)).expect("it was written"));
+        service.remove_client("bob", false).expect("it is there");
+        for (name, bytes) in files.iter().zip(before) {
+            std::fs::write(at(name), bytes).expect("as if no disk had taken the change");
+        }
+        service.read_clients(place.path()).expect("all files are right");
+        assert_eq!(names(&service), ["alice"]);
+        std::fs::remove_dir_all(at("clients")).expect("it is ours");
+        assert!(matches!(service.read_clients(place.path()), Err(ClientsError::Missing(_))));
+        assert_eq!(names(&service), ["alice"]);
+    }
+
+    #[test]
+    fn a_node_without_the_table_publishes_for_the_clients_of_the_others() {
+        let place = tempfile::tempdir().expect("a temporary directory");
+        let (private, key) = (service(place.path()), generate().0);
+        private.add_client("alice", key).expect("it is new");
+        let settings = ServiceSettings::for_tests("main");
+        let public = Instances::new(1, 1).seat(settings, Vec::new(), Arc::default());
+        assert_eq!(public.published_clients(), None);
+        let (theirs, retirements) = (private.client_entries().expect("some"), public.retirements());
+        assert!(public.merge_clients(&theirs).is_err() && public.merge_clients(&theirs).is_ok());
+        assert_eq!(public.published_clients(), Some(vec![key]));
+        assert!(retirements.has_changed().expect("it lives"), "everybody knows its points");
     }
 
     #[test]

@@ -108,12 +108,13 @@ impl Record {
 }
 
 /// A connection that is being made. Dropping it before its end counts as no answer.
-pub(super) struct Attempt(Option<Arc<CoreGroup>>, SocketAddr);
+pub(super) struct Attempt(Option<Arc<CoreGroup>>, Option<SocketAddr>);
 
 impl Attempt {
     /// It begins.
     pub(super) fn begin(group: Option<Arc<CoreGroup>>, peer: SocketAddr) -> Attempt {
-        Attempt(group, peer)
+        // A client has chosen the relay of a direct link: its failure says nothing about guards.
+        Attempt(group, Some(peer).filter(|_| !super::link_owner::opens_direct()))
     }
 
     /// It has ended.

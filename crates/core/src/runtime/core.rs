@@ -132,7 +132,7 @@ impl Drop for LinkRecord {
         if let Some(guard) = first_hop.guard().filter(|_| !self.is_direct) {
             self.guards.note_closed(guard, now);
             self.guards.ends(self.stack, |ends| ends.closed_at = Some(now));
-        } else if first_hop.relay.is_none() {
+        } else if first_hop.relay.is_none() && !self.is_direct {
             // Its handshake has failed.
             self.guards.ends(self.stack, |ends| ends.note_failed(self.peer, now));
         }
@@ -414,10 +414,10 @@ impl CoreGroup {
         self.attempts.now()
     }
 
-    /// A connection of the calling core to a relay has this result.
-    pub(super) fn note_attempt(&self, peer: std::net::SocketAddr, outcome: ConnectOutcome) {
+    /// A connection of the calling core to a relay has this result. `peer`: if it may be a guard.
+    pub(super) fn note_attempt(&self, peer: Option<std::net::SocketAddr>, outcome: ConnectOutcome) {
         self.attempts.note(outcome);
-        if outcome != ConnectOutcome::Connected {
+        if let Some(peer) = peer.filter(|_| outcome != ConnectOutcome::Connected) {
             let stack = self.stack_of(current_core());
             self.guards.ends(stack, |ends| ends.note_failed(peer, time::now()));
         }

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use nix::sys::resource::{Resource, getrlimit};
 use tor_chanmgr::{ChanMgr, ChanProvenance, ChannelUsage};
 use tor_circmgr::build::exit_circparams_from_netparams;
 use tor_linkspec::OwnedChanTarget;
@@ -36,6 +37,8 @@ pub(super) struct DirectLinks {
     manager: Arc<ChanMgr<CoreRuntime>>,
     /// Addresses that may be dialled.
     reachable: Vec<AddrPortPattern>,
+    /// How many there may be: backends and state files need descriptors too.
+    most: usize,
     /// Those that were opened here. Locked for a new link, never for a client of an open one.
     open: Mutex<Vec<Weak<Channel>>>,
 }
@@ -46,7 +49,9 @@ impl DirectLinks {
         manager: Arc<ChanMgr<CoreRuntime>>,
         reachable: Vec<AddrPortPattern>,
     ) -> DirectLinks {
-        DirectLinks { manager, reachable, open: Mutex::default() }
+        let files = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft);
+        let most = usize::try_from(files / 4).unwrap_or(usize::MAX).min(limits::DIRECT_LINKS_MAX);
+        DirectLinks { manager, reachable, most, open: Mutex::default() }
     }
 
     /// The link to a relay, at an address that the consensus lists; `None` if none opens, or if
@@ -68,10 +73,14 @@ impl DirectLinks {
     /// Count a new link, and close the one that is idle for longest if there are too many.
     fn admit(&self, channel: &Arc<Channel>) -> bool {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        if open.len() >= limits::DIRECT_LINKS_MAX {
+        // arti calls a link new for every caller that has waited for it.
+        if open.iter().rev().any(|one| std::ptr::eq(one.as_ptr(), Arc::as_ptr(channel))) {
+            return true;
+        }
+        if open.len() >= self.most {
             open.retain(|one| one.upgrade().is_some_and(|one| !one.is_closing()));
         }
-        if open.len() >= limits::DIRECT_LINKS_MAX {
+        if open.len() >= self.most {
             let idle =
                 |(at, one): (_, &Weak<Channel>)| Some((one.upgrade()?.duration_unused()?, at));
             let Some((_, at)) = open.iter().enumerate().filter_map(idle).max() else {
