@@ -112,7 +112,7 @@ pub enum CliCommand {
     /// Check a configuration and its keys; start and write nothing
     #[command(long_about = check::LONG)]
     Check(CheckArgs),
-    /// Look for what would go wrong on this machine
+    /// Check this machine for problems
     #[command(long_about = doctor::LONG)]
     Doctor(DoctorArgs),
     /// Tune this machine: plan, apply, verify, roll back
@@ -120,35 +120,35 @@ pub enum CliCommand {
     Tune(TuneArgs),
     /// Make, import or show a master key
     Key(KeyArgs),
-    /// Print what another program's configuration is in ours
+    /// Convert a torrc, or another program's configuration
     #[command(long_about = import::LONG)]
     Import(ImportArgs),
-    /// Ask the running service how it is
+    /// Show the status of the running service
     Status(StatusArgs),
     /// Show the published descriptors, and what the HSDirs hold
     Descriptor(DescriptorArgs),
-    /// Show the backends, take one out, put it back
+    /// List, drain, disable or enable backends
     Backend(BackendArgs),
     /// Ban a client's circuit, prefer it, close it
     Circuit(CircuitArgs),
     /// Turn Turbo on or off, or set the number of instances
     Turbo(TurboArgs),
-    /// Replace an instance that is flooded by one that stands by
+    /// Replace a flooded instance with a standby
     Hydra(HydraArgs),
-    /// Lock sealed keys, open them, remove them
+    /// Lock, unlock or wipe sealed keys
     Vault(VaultArgs),
-    /// Serve one address with several machines: found a cluster, enter it, leave it
+    /// Serve one address with several machines: create, join or leave a cluster
     #[command(long_about = cluster::LONG)]
     Cluster(ClusterArgs),
     /// Watch instances, backends and links live
     #[cfg(feature = "top")]
     #[command(long_about = top::LONG)]
     Top(TopArgs),
-    /// Show what has happened: the newest lines of the log
+    /// Show the newest lines of the log
     Events(EventsArgs),
     /// Show or change the log's level
     Log(LogArgs),
-    /// Print what opens the dashboard and the API
+    /// Print the token for the dashboard and the API
     Admin(AdminArgs),
     /// Write the classic stack: C tor daemons, OnionBalance, HAProxy
     Ctor(CtorArgs),

@@ -19,12 +19,6 @@ use crate::admin::status::{
 use crate::admin::{ClusterGrant, ClusterOrder, SecretText, client};
 use crate::limits::CLUSTER_TICKET_BYTES_MAX;
 
-/// What `tests/long/moves.rs` has measured; `docs/performance.md` has the runs.
-const COST_OF_MOVES: &str = "\
-    On a test network, 200 moves of all introduction points, five minutes apart, failed 1 of\n\
-    10,092 requests, and 1 other took over 5 s. C tor's client asked 1.1 HSDirs for a move; it\n\
-    may ask six in 15 minutes.\n";
-
 /// Run it.
 pub fn run(args: &ClusterArgs) -> ExitCode {
     match &args.command {
@@ -105,7 +99,7 @@ fn roulette(command: RouletteCommand, target: &Target) -> ExitCode {
         RouletteCommand::Status => {
             return show(target, client::status, |status| {
                 let first = status.services.first();
-                Ok(first.map_or_else(String::new, |one| drawn(&one.roulette) + COST_OF_MOVES))
+                Ok(first.map_or_else(String::new, |one| drawn(&one.roulette)))
             });
         }
     };

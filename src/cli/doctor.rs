@@ -148,8 +148,13 @@ fn unsealed(config: &Config, service: &Service) -> Finding {
 
 /// A problem that would keep `run` from its start. A service that runs keeps another from it.
 fn problem(found: &StartProblem) -> Finding {
-    let grade = if found.lasts == Lasts::Running { Grade::Warn } else { Grade::Fail };
-    finding(grade, found.what, found.text.clone())
+    match found.lasts {
+        Lasts::Running => {
+            let text = "the service is running; `rustbalance status` shows its state";
+            finding(Grade::Warn, found.what, text)
+        }
+        _ => finding(Grade::Fail, found.what, found.text.clone()),
+    }
 }
 
 /// How many guards the choice of stacks exposes the machine to.

@@ -188,7 +188,7 @@ fn instances(service: &ServiceStatus) -> Rows {
         "introductions",
         "rendezvous",
         "open",
-        "streams",
+        "total streams",
         "in",
         "out",
         "handed off",

@@ -170,7 +170,7 @@ impl Wait {
         let now_wanted = wanted(&self.last);
         if now_wanted != self.wanted {
             return Some(Err(format!(
-                "another order came meanwhile: {now_wanted} shall serve now"
+                "another command has set the number of instances to {now_wanted} meanwhile"
             )));
         }
         if self.last.settled {
@@ -224,7 +224,7 @@ mod tests {
         let late = late.expect("it ends").expect_err("it is not so");
         assert!(late.contains("3 serve now, 4 shall"), "{late}");
         let other = wait.apply(Ok(turbo(2, 2)), begun).expect("it ends").expect_err("not ours");
-        assert!(other.contains("another order"), "{other}");
+        assert!(other.contains("another command"), "{other}");
     }
 
     #[test]

@@ -31,26 +31,26 @@ pub enum BackendCommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Give it no new stream; open ones go on
+    /// Send no new streams to a backend; open streams continue
     Drain(BackendOrderArgs),
-    /// Give it no new stream, and do not check it
+    /// Send no new streams to a backend, and stop its health checks
     Maintenance(BackendOrderArgs),
-    /// Give it streams again
+    /// Send streams to a backend again
     Ready(BackendOrderArgs),
 }
 
 /// Which backend is meant.
 #[derive(Debug, Args)]
 pub struct BackendOrderArgs {
-    /// Its address, as `rustbalance backend list` shows it
+    /// The backend's address, as `rustbalance backend list` shows it
     #[arg(value_name = "ADDRESS")]
     pub address: String,
 
-    /// Of this service alone
+    /// Only for this service
     #[arg(long, value_name = "NAME")]
     pub service: Option<String>,
 
-    /// Of this virtual port alone
+    /// Only for this virtual port
     #[arg(long, value_name = "PORT")]
     pub port: Option<u16>,
 

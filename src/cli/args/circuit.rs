@@ -24,11 +24,11 @@ pub struct CircuitArgs {
 /// What to do with circuits.
 #[derive(Debug, Subcommand)]
 pub enum CircuitCommand {
-    /// Give it the backends of the lane `banned`, or refuse its streams where there are none
+    /// Send a circuit's streams to the lane `banned`, or refuse them if it has no backend
     Ban(VerdictArgs),
-    /// Give it the backends of the lane `preferred`
+    /// Send a circuit's streams to the lane `preferred`
     Prefer(VerdictArgs),
-    /// Take back what was said of it
+    /// Remove a circuit's ban or preference
     Forget {
         /// INSTANCE/NUMBER, or the circuit's address in a PROXY header
         #[arg(value_name = "ID")]
@@ -38,7 +38,7 @@ pub enum CircuitCommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Close it, with all its streams
+    /// Close a circuit, with all its streams
     Close {
         /// INSTANCE/NUMBER, or the circuit's address in a PROXY header
         #[arg(value_name = "ID")]
@@ -57,7 +57,7 @@ pub struct VerdictArgs {
     #[arg(value_name = "ID")]
     pub circuit: CircuitId,
 
-    /// For how long
+    /// How long the ban or preference lasts
     #[arg(
         long = "for",
         value_name = "SECONDS",

@@ -19,7 +19,7 @@ pub const LONG: &str = "Several machines serve one onion address, and any of the
 /// What a node gets of the services' keys.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum Grant {
-    /// Nothing: it has them already
+    /// No keys: the node has them already
     None,
     /// Credentials, which renew themselves: a thief of the node can publish for 30 days at most
     Credentials,
@@ -30,13 +30,13 @@ pub enum Grant {
 /// What to do with Roulette.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum RouletteCommand {
-    /// The descriptors name all nodes
+    /// Publish all nodes
     Off,
-    /// They name other nodes after each epoch (`epoch_s` in [cluster.roulette])
+    /// Publish other nodes after each epoch (`epoch_s` in [cluster.roulette])
     Calm,
-    /// They do so every five minutes, which is as often as clients can follow
+    /// Publish other nodes every five minutes, which is as fast as clients can follow
     Panic,
-    /// Show which nodes are named, and until when
+    /// Show which nodes are published, and until when
     Status,
 }
 
@@ -114,7 +114,7 @@ pub struct ClusterArgs {
 /// What to do.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Found a cluster, with this node alone
+    /// Create a cluster with this node as its only member
     ///
     /// A node that has lost more than half of the others looks for them, and goes on without them
     /// after some minutes (`refound_after_s`). With --refound it does so at once.
@@ -129,13 +129,13 @@ pub enum ClusterCommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Print what tells this node from others, for `ticket --for`
+    /// Print this node's public identity key, for `ticket --for`
     Identity {
         /// Which running service is meant.
         #[command(flatten)]
         target: Target,
     },
-    /// Print a ticket that lets another node in, once
+    /// Print a single-use ticket with which another node can join
     ///
     /// It has addresses and public keys of the nodes, and no key of a service. Keys that it grants
     /// go from this node to the one that it is for, and only while this node runs.
@@ -144,7 +144,7 @@ pub enum ClusterCommand {
         #[arg(long = "for", value_name = "IDENTITY", value_parser = identity)]
         holder: Option<String>,
 
-        /// How long it is good for, an hour at most
+        /// How long the ticket is valid, an hour at most
         #[arg(long, value_name = "TIME", default_value = "10m", value_parser = lifetime)]
         ttl: Duration,
 
@@ -162,7 +162,7 @@ pub enum ClusterCommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Enter the cluster of a ticket
+    /// Join a cluster with a ticket
     ///
     /// With a ticket that grants keys, a node that is in the cluster already gets new ones.
     Join {
@@ -178,17 +178,17 @@ pub enum ClusterCommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Take this node out: another one publishes first, and it needs a new ticket to come back
+    /// Leave the cluster, after another node has taken over; rejoining needs a new ticket
     Leave {
         /// Which running service is meant.
         #[command(flatten)]
         target: Target,
     },
-    /// Take another node out: it needs a ticket to come back
+    /// Remove another node; rejoining needs a new ticket
     ///
     /// It keeps the keys that it has. A machine that was stolen publishes with them on its own.
     Evict {
-        /// Its name, or the number of its member where two have one name
+        /// The node's name, or its member number if two nodes have the same name
         #[arg(value_name = "NODE")]
         node: String,
 
@@ -196,12 +196,12 @@ pub enum ClusterCommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Have a node that stands by named in the descriptors in another one's place
+    /// Replace a published node with a standby
     ///
     /// [cluster.hydra] standby says how many stand by. No open stream is cut; clients whose
     /// descriptor names the node still come to it.
     Swap {
-        /// Its name, or the number of its member where two have one name
+        /// The node's name, or its member number if two nodes have the same name
         #[arg(value_name = "NODE")]
         node: String,
 
@@ -209,7 +209,7 @@ pub enum ClusterCommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Have the descriptors name other nodes every few minutes, drawn by chance, or all again
+    /// Publish a random subset of the nodes, and another one every few minutes
     ///
     /// An attacker who fetches the new descriptor can follow. Each draw is an upload to every
     /// HSDir, and more relays see the service over time.

@@ -16,11 +16,11 @@ use crate::limits;
         service, text. With --follow it goes on until it is interrupted, also over a restart or an \
         upgrade of the service: the numbers begin anew then.")]
 pub struct EventsArgs {
-    /// Go on with what happens from now on
+    /// Keep printing new events
     #[arg(long, short)]
     pub follow: bool,
 
-    /// Begin with so many events, in place of all that are kept
+    /// Print only this many of the past events
     #[arg(
         long,
         value_name = "N",

@@ -35,7 +35,7 @@ pub enum HydraCommand {
         #[command(flatten)]
         target: Target,
     },
-    /// Have a standby take the place of an instance in the descriptors
+    /// Replace a published instance with a standby
     Swap(SwapArgs),
 }
 
@@ -46,7 +46,7 @@ pub struct SwapArgs {
     #[arg(value_name = "INSTANCE")]
     pub instance: u16,
 
-    /// Only at the service of this name
+    /// Only for this service
     #[arg(long, value_name = "NAME")]
     pub service: Option<String>,
 

@@ -21,11 +21,11 @@ pub(super) const LONG: &str = "Watch instances, backends and links live, with ra
         While the service restarts, top waits for it. Colours are left out where NO_COLOR is set \
         or the terminal has none.")]
 pub struct TopArgs {
-    /// Print one picture as text, with every row, and end
+    /// Print one screen as text, with every row, and exit
     #[arg(long)]
     pub once: bool,
 
-    /// Between two looks
+    /// The refresh interval
     #[arg(
         long,
         value_name = "SECONDS",

@@ -36,7 +36,7 @@ pub enum TurboCommand {
     Off(TurboChange),
     /// Turn Turbo on with this number of instances
     Set {
-        /// How many; more than there are cores share them
+        /// The number of instances; beyond the number of cores, instances share cores
         #[arg(
             value_name = "N",
             value_parser = clap::value_parser!(u16).range(1..=i64::from(limits::INSTANCES_MAX))
@@ -47,9 +47,9 @@ pub enum TurboCommand {
         #[command(flatten)]
         change: TurboChange,
     },
-    /// Forget what was chosen here: the configuration holds again
+    /// Return to the number of instances in the configuration file
     Reset(TurboChange),
-    /// Show how many instances shall serve, who said so, and how many do
+    /// Show the wanted and the running instances, and where the wanted number was set
     Status {
         /// Print JSON
         #[arg(long)]
@@ -64,7 +64,7 @@ pub enum TurboCommand {
 /// How a change is answered.
 #[derive(Debug, Args)]
 pub struct TurboChange {
-    /// Do not wait until it is so
+    /// Do not wait for the change to complete
     #[arg(long)]
     pub no_wait: bool,
 

@@ -29,7 +29,7 @@ fn cluster_flag() -> Arg {
 /// What to do.
 #[derive(Debug, Subcommand)]
 pub enum VaultCommand {
-    /// Show what there is of each service's keys, and for how long
+    /// Show the state of each service's keys, and when they expire
     Status {
         /// Print JSON
         #[arg(long)]
@@ -42,7 +42,7 @@ pub enum VaultCommand {
     /// Wipe sealed keys from memory
     #[command(arg(cluster_flag()))]
     Lock {
-        /// Also what is left of them for time periods that have begun: publish nothing any more
+        /// Also wipe the credentials of the current time periods: publishing stops
         #[arg(long)]
         all: bool,
 

@@ -303,13 +303,14 @@ fn rings_possible(made: usize, cores: usize, why: &str) -> Finding {
     finding(Grade::Warn, "rings", format!("{lacking} run on epoll -> {why}"))
 }
 
-/// Locked memory, which a later version keeps keys in.
+/// Locked memory, which keeps open keys out of swap.
 fn locked_memory(soft: u64) -> Finding {
-    let advice = "this version does not lock memory -> use encrypted swap, or none";
-    match soft < tune::wanted("LimitMEMLOCK") {
-        true => finding(Grade::Warn, "locked memory", format!("at most {soft} bytes; {advice}")),
-        false => finding(Grade::Ok, "locked memory", format!("there is room; {advice}")),
+    if soft >= tune::wanted("LimitMEMLOCK") {
+        return finding(Grade::Ok, "locked memory", "there is room for keys and io_uring");
     }
+    let text =
+        format!("at most {soft} bytes for keys and io_uring -> raise LimitMEMLOCK= or `ulimit -l`");
+    finding(Grade::Warn, "locked memory", text)
 }
 
 /// What `tune` would change, a text for each setting. Names the one command that does all of it.

@@ -260,10 +260,7 @@ fn bounded(value: &Value, most: Option<u64>) -> Value {
 fn unreadable(error: &io::Error, setting: &Setting) -> String {
     match error.kind() {
         io::ErrorKind::NotFound => {
-            format!(
-                "not there; Linux has it from {} on, where hardware and build do",
-                setting.since
-            )
+            format!("not available on this machine (needs Linux {} or later)", setting.since)
         }
         _ => format!("cannot be read: {error}"),
     }

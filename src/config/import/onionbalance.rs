@@ -182,7 +182,7 @@ impl Reader<'_> {
     /// The entries of a map; each unknown key gets a warning.
     fn map<'n>(&mut self, node: &'n YamlNode, key: &str, known: &[&str]) -> Option<&'n [MapEntry]> {
         let YamlValue::Map(entries) = &node.value else {
-            let reason = format!("there is {} and no map", node.value.kind());
+            let reason = format!("expected a map, found {}", node.value.kind());
             let fix = format!("write the keys {}", known.join(", "));
             self.problems.push(Problem::at(node.line, key, reason, fix));
             return None;
@@ -236,7 +236,10 @@ impl Reader<'_> {
         match &entry.value.value {
             YamlValue::List(list) if !list.is_empty() => list,
             other => {
-                let reason = format!("there is {} and no list with an element", other.kind());
+                let reason = match other {
+                    YamlValue::List(_) | YamlValue::Null => format!("`{name}` is empty"),
+                    other => format!("expected a list, found {}", other.kind()),
+                };
                 let fix = "write a line for each, with a dash in front";
                 self.problems.push(Problem::at(entry.line, &key, reason, fix));
                 &[]

@@ -138,12 +138,12 @@ fn what_is_wrong_is_told_with_line_key_and_what_to_do() {
             assert!(line.starts_with(beginning) && line.contains("; "), "{line}");
         }
     };
-    starts("", &["1: there is nothing and no map; write the keys services, "]);
+    starts("", &["1: expected a map, found nothing; write the keys services, "]);
     starts("a: b: c\n", &["1: this is not YAML ("]);
-    starts("- a\n", &["1: there is a list and no map; "]);
+    starts("- a\n", &["1: expected a map, found a list; "]);
     starts("x: 1\n", &["1: services: it is missing; was this file made for OnionBalance"]);
-    starts("services:\n", &["1: services: there is nothing and no list with an element; "]);
-    starts("services: []\n", &["1: services: there is a list and no list with an element; "]);
+    starts("services:\n", &["1: services: `services` is empty; "]);
+    starts("services: []\n", &["1: services: `services` is empty; "]);
     starts("services:\n- {}\n", &["2: services[0].instances: it is", "2: services[0].key: it is"]);
     starts(
         "services:\n- key: [a]\n  instances:\n  - address: x.onion\n  - name: y\n",

@@ -154,7 +154,7 @@ fn verification(found: &VerificationStatus, now: SystemTime) -> Markup {
                     @if found.unreachable > 0 { ", " (found.unreachable) " did not answer" }
                     "."
                 }
-                None => "The HSDirs were not asked back yet.",
+                None => "Not verified yet.",
             }
         }
     }

@@ -313,7 +313,7 @@ fn backend(service: &ServiceStatus, one: &BackendStatus, csrf: &str) -> Markup {
     let wrong = one.check.as_ref().filter(|check| *check != "ok");
     html! {
         tr data-key={ (one.virtual_port) " " (one.address) } {
-            th scope="row" {
+            th .address scope="row" {
                 span .quiet { (one.virtual_port) " → " }
                 span .address { (cut(&one.address)) }
             }

@@ -67,7 +67,7 @@ fn switch(turbo: &TurboStatus, csrf: &str) -> Markup {
             @if turbo.chosen_by == ChosenBy::Operator {
                 form #turbo-reset method="post" action="/actions/turbo/reset" {
                     (token(csrf))
-                    button .plain { "Back to the configuration" }
+                    button { "Reset to the configured number" }
                 }
             }
         }
