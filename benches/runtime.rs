@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 use criterion::{BenchmarkGroup, Criterion, Throughput, criterion_group, criterion_main};
 use futures::StreamExt as _;
 use futures::channel::{mpsc, oneshot};
-use rustbalance::runtime::driver::Io;
-use rustbalance::runtime::net::{Stream, connect_tcp};
-use rustbalance::runtime::{self, Driver, ring};
+use rustbalance_runtime::driver::Io;
+use rustbalance_runtime::net::{Stream, connect_tcp};
+use rustbalance_runtime::{self as runtime, Driver, ring};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 /// The measurements of a benchmark group.

@@ -21,10 +21,10 @@ use anyhow::{Context as _, Result, bail};
 use axum::Router;
 use axum::extract::ConnectInfo;
 use axum::routing::get;
-use rustbalance::app::{Launch, Running, install_crypto};
-use rustbalance::config::builder::{ConfigBuilder, PortBuilder, ServiceBuilder};
-use rustbalance::plane::config::{BackendAddress, PortConfig, PortTarget};
-use rustbalance::plane::handler::{Handlers, OnionListener, OnionPeer};
+use rustbalance::{
+    BackendAddress, ConfigBuilder, Handlers, Launch, OnionListener, OnionPeer, PortBuilder,
+    PortConfig, PortTarget, Running, ServiceBuilder, install_crypto,
+};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 #[global_allocator]

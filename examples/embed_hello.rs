@@ -6,9 +6,9 @@
 //! ```
 
 use axum::{Router, routing::get};
-use rustbalance::app::{Launch, install_crypto};
-use rustbalance::config::builder::{ConfigBuilder, PortBuilder, ServiceBuilder};
-use rustbalance::plane::handler::{Handlers, OnionListener};
+use rustbalance::{
+    ConfigBuilder, Handlers, Launch, OnionListener, PortBuilder, ServiceBuilder, install_crypto,
+};
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {

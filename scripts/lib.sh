@@ -14,9 +14,9 @@ readonly PACKAGES_OF_PEERS=(haproxy onionbalance age gdb libnginx-mod-stream fak
 # They look at scripts and packages, and at examples for containers by schemas from PyPI.
 readonly PACKAGES_OF_CHECKS=(shellcheck lintian python3-venv)
 readonly PACKAGES_TO_RELEASE=(binutils dpkg-dev jq)
-# prometheus: for promtool, and 100 MB large. nftables keeps nodes apart. The last three drive the
-# dashboard in a browser.
-readonly PACKAGES_OF_LONG_TESTS=(valgrind prometheus nftables chromium nodejs npm)
+readonly PACKAGES_OF_BROWSER=(chromium nodejs npm)
+# prometheus: for promtool, and 100 MB large. nftables keeps nodes apart.
+readonly PACKAGES_OF_LONG_TESTS=(valgrind prometheus nftables)
 readonly NEXTEST_VERSION=0.9.143
 
 # Debian keeps nginx and haproxy here, and not in everybody's PATH.
@@ -277,6 +277,16 @@ install_packages() {
     $as_root apt-get update &&
         $as_root env DEBIAN_FRONTEND=noninteractive apt-get --option DPkg::Lock::Timeout=120 \
             install --yes --no-install-recommends "$@"
+}
+
+# Installs what tests/browser needs. Its Playwright is one that runs on Debian 12's Node.js 18.
+ensure_browser() {
+    local folder=$REPO/tests/browser log
+    ensure_packages "${PACKAGES_OF_BROWSER[@]}" || return
+    if [[ $folder/node_modules/.package-lock.json -nt $folder/package-lock.json ]]; then return 0; fi
+    log=$(mktemp --tmpdir rustbalance-npm.XXXXXX)
+    run_step "npm ci" 10 "$log" npm ci --prefix "$folder" --ignore-scripts --no-audit --no-fund &&
+        rm --force "$log"
 }
 
 # --- The Rust toolchain -------------------------------------------------------------------------

@@ -1,45 +1,98 @@
-//! RustBalance: one onion address on every core of a machine, and then on many machines.
+//! One onion address on every core of a machine, and then on many machines, inside your program.
 //!
-//! ```text
-//!   main -> cli -> app -> every area          config -> base, limits, plane::config, onion::config
-//!   onion -> tor, vault, runtime, base        admin  -> base, <area>::status
-//!   ctor, tor, plane -> runtime, base         vault, runtime -> base
+//! Build a [`Config`], give it to [`Launch`], and keep the [`Running`] that comes back. The service
+//! runs on threads of its own, so the program needs no particular runtime.
+//!
+//! ```no_run
+//! use rustbalance::{ConfigBuilder, Handlers, Launch, PortBuilder, ServiceBuilder};
+//! use tokio::io::AsyncWriteExt as _;
+//!
+//! # async fn serve() -> Result<(), Box<dyn std::error::Error>> {
+//! rustbalance::install_crypto();
+//!
+//! // Port 80 goes to this program, port 22 to a socket.
+//! let service = ServiceBuilder::new("main")
+//!     .port(PortBuilder::new(80).handler("app"))
+//!     .port(PortBuilder::new(22).backend("127.0.0.1:22"));
+//! let config = ConfigBuilder::new("state").service(service).build()?;
+//! let mut handlers = Handlers::default();
+//! let mut inbox = handlers.add("app", 256);
+//!
+//! let running = Launch::new(config).handlers(handlers).start(|notice| eprintln!("{notice:?}"))?;
+//! if running.ready().await {
+//!     println!("{}", running.onions()[0]);
+//! }
+//! while let Some(mut stream) = inbox.next().await {
+//!     // Streams with the same circuit come from the same client.
+//!     let greeting = format!("Hello, circuit {}\n", stream.circuit_id());
+//!     tokio::spawn(async move { stream.write_all(greeting.as_bytes()).await });
+//! }
+//! # Ok(())
+//! # }
 //! ```
 //!
-//! Where to look:
-//!
-//! | to learn about | read |
+//! | to | use |
 //! |---|---|
-//! | what happens at a start, and which thread does what | [`app`] |
-//! | introduction points, rendezvous, the merged descriptor | [`onion`] |
-//! | links, guards, circuits, the directory | [`tor`] |
-//! | executors, pinned threads, queues between cores | [`runtime`] |
-//! | streams to backends | [`plane`] |
-//! | C tor daemons | [`ctor`] |
-//! | the classic stack, written down | [`generate`] |
-//! | the master key | [`vault`] |
-//! | every bound | [`limits`] |
+//! | configure | [`ConfigBuilder`], or [`Config::load`] for the binary's file |
+//! | start | [`Launch`]; it reports [`Notice`]s, or fails with a [`LaunchError`] |
+//! | take streams | [`Handlers`], [`Inbox`], [`HandlerStream`]; for axum, `OnionListener` |
+//! | change services and ports | [`Running::apply`], [`Running::set_ports`] |
+//! | slow down or close a client | [`Running::set_verdict`], [`Running::close_circuit`] |
+//! | change the number of instances | [`Running::turbo`] |
+//! | watch | [`Running::progress`], [`Running::status`] |
+//! | end | [`Running::drain`] or [`Running::stop`], then [`Running::join`] |
 //!
-//! Embedding: make a [`config::Config`] from a file, or with values of the program's own, and start
-//! it with [`app::Launch`]. Backends may be [`plane::handler`]s. The library sets no allocator,
-//! signal handler, logger or panic hook; the program installs the process's rustls provider
-//! (`rustls::crypto::ring::default_provider().install_default()`). `examples/embed_axum.rs` shows
-//! all of it.
+//! # What the program has to do
+//!
+//! The library sets nothing that belongs to the whole process: no allocator, signal handler,
+//! logger, panic hook, rustls provider or dumpable flag.
+//!
+//! * Call [`install_crypto`], unless the program installs a rustls provider itself.
+//! * Turn core dumps off: the process holds keys.
+//! * Poll [`Running::hung_cores`]: the library does not end the process when a core hangs.
+//! * Install a `tracing` subscriber to get the log.
+//!
+//! # Features
+//!
+//! | feature | adds | default |
+//! |---|---|---|
+//! | `axum` | `OnionListener` and `OnionPeer` | no |
+//! | `admin` | admin socket, dashboard, API, metrics | with `cli` |
+//! | `sealed`, `cluster` | sealed keys; clusters | yes |
+//! | `pow` | proof of work, with crates under LGPL-3.0 | yes |
+//! | `cli`, `top` | the binary | yes |
+//!
+//! The crates named `rustbalance-*` are this library's parts, and their interfaces may change in
+//! any release.
 
-pub mod admin;
-pub mod app;
-#[cfg(feature = "cli")]
-pub mod cli;
-#[cfg(feature = "cluster")]
-pub mod cluster;
 mod compat;
-pub mod config;
-pub mod ctor;
-mod file_version;
-pub mod generate;
-pub mod limits;
-pub mod onion;
-pub mod plane;
-pub mod vault;
 
-pub use rustbalance_core::{base, runtime, tor};
+#[doc(inline)]
+pub use rustbalance_admin::status::{ProcessStatus, ServiceState, ServiceStatus, TurboStatus};
+#[doc(inline)]
+pub use rustbalance_admin::{TurboCommand, TurboRefused};
+#[doc(inline)]
+pub use rustbalance_config::builder::{ConfigBuilder, PortBuilder, ServiceBuilder};
+#[doc(inline)]
+pub use rustbalance_config::{Config, ConfigError};
+#[doc(inline)]
+pub use rustbalance_node::{
+    Changes, Launch, LaunchError, Notice, Progress, Running, UnknownService, VaultError,
+    install_crypto,
+};
+#[doc(inline)]
+pub use rustbalance_proxy::config::{BackendAddress, PortConfig, PortTarget, Verdict};
+#[doc(inline)]
+pub use rustbalance_proxy::handler::{HandlerStream, Handlers, Inbox};
+#[cfg(feature = "axum")]
+#[doc(inline)]
+pub use rustbalance_proxy::handler::{OnionListener, OnionPeer};
+#[doc(inline)]
+pub use rustbalance_types::log_book::{Entries, Entry, LevelRefused, LogBook};
+#[doc(inline)]
+pub use rustbalance_types::stream::CircuitId;
+#[doc(inline)]
+pub use rustbalance_vault::sealed::Passphrase;
+
+#[doc(hidden)]
+pub use self::compat::*;

@@ -1,14 +1,18 @@
 //! The `rustbalance` binary: the allocator, the C library's name service, and the command line.
 
+#![expect(
+    unsafe_code,
+    reason = "a function that runs before the allocator's; glibc's name service"
+)]
+
 #[cfg(target_env = "gnu")]
 #[path = "main/name_service.rs"]
 mod name_service;
 
 use std::process::ExitCode;
 
-/// Of every thread of the process.
 #[global_allocator]
-static ALLOCATOR: rustbalance::cli::Allocator = rustbalance::cli::Allocator;
+static ALLOCATOR: rustbalance_cli::Allocator = rustbalance_cli::Allocator;
 
 /// Runs before mimalloc's own constructor (priority 101), which takes the first memory: a huge page
 /// that is there by then would stay.
@@ -20,9 +24,8 @@ static ALLOCATOR: rustbalance::cli::Allocator = rustbalance::cli::Allocator;
 #[unsafe(link_section = ".init_array.00090")]
 static FIRST: extern "C" fn() = refuse_huge_pages;
 
-/// See [`FIRST`].
 extern "C" fn refuse_huge_pages() {
-    rustbalance::cli::refuse_huge_pages();
+    rustbalance_cli::refuse_huge_pages();
 }
 
 fn main() -> ExitCode {
@@ -30,5 +33,5 @@ fn main() -> ExitCode {
     if cfg!(target_feature = "crt-static") {
         name_service::use_built_in_sources();
     }
-    rustbalance::cli::main()
+    rustbalance_cli::main()
 }

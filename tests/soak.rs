@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use rand::rngs::SmallRng;
 use rand::{Rng as _, RngExt as _, SeedableRng as _};
-use rustbalance::runtime::driver::{Driver, Io};
-use rustbalance::runtime::net::{ReadHalf, Stream, WriteHalf, connect_tcp};
-use rustbalance::runtime::{ring, sleep, spawn};
+use rustbalance_runtime::driver::{Driver, Io};
+use rustbalance_runtime::net::{ReadHalf, Stream, WriteHalf, connect_tcp};
+use rustbalance_runtime::{ring, sleep, spawn};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 /// Connections at the same time; each has two descriptors here.
@@ -265,7 +265,7 @@ async fn one(address: SocketAddr, seed: u64) {
     if random.random_range(0..2) == 0 {
         let _ = write.write(&[9; 50_000]).await;
         let patience = Duration::from_millis(random.random_range(0..3));
-        let _ = rustbalance::runtime::timeout(patience, read.read(&mut [0; 100])).await;
+        let _ = rustbalance_runtime::timeout(patience, read.read(&mut [0; 100])).await;
     }
 }
 

@@ -1,11 +1,11 @@
-//! The style and the layers of this repository, as tests, so that neither can rot.
+//! The rules of style that neither the compiler nor clippy checks.
 //!
 //! Each checker reads a tree of files and returns its findings as sentences; every sentence says
 //! what to write instead. Each rule has two tests: one holds the repository to the rule, the other
 //! shows the checker a small bad example, so that no checker can fall silent. Only the standard
 //! library is used, and nothing is built or run.
 //!
-//! `docs/architecture.md` explains the layers, `CONTRIBUTING.md` the style.
+//! `CONTRIBUTING.md` explains the rules.
 
 #[path = "tidy/changes.rs"]
 mod changes;
@@ -15,12 +15,6 @@ mod circles;
 mod documents;
 #[path = "tidy/errors.rs"]
 mod errors;
-#[path = "tidy/fences.rs"]
-mod fences;
-#[path = "tidy/functions.rs"]
-mod functions;
-#[path = "tidy/layers.rs"]
-mod layers;
 #[path = "tidy/logs.rs"]
 mod logs;
 #[path = "tidy/mask.rs"]
@@ -35,8 +29,6 @@ mod scripts;
 mod shape;
 #[path = "tidy/tree.rs"]
 mod tree;
-#[path = "tidy/unsafety.rs"]
-mod unsafety;
 #[path = "tidy/words.rs"]
 mod words;
 
@@ -51,18 +43,8 @@ fn expect_none(rule: &str, findings: Findings) {
 }
 
 #[test]
-fn areas_import_only_what_the_layer_table_allows() {
-    expect_none("layers", layers::check(&Tree::of_this_repository()));
-}
-
-#[test]
-fn modules_of_an_area_import_each_other_without_a_circle() {
+fn modules_of_a_crate_import_each_other_without_a_circle() {
     expect_none("circles", circles::check(&Tree::of_this_repository()));
-}
-
-#[test]
-fn external_crates_stay_behind_their_fences() {
-    expect_none("fences", fences::check(&Tree::of_this_repository()));
 }
 
 #[test]
@@ -71,18 +53,13 @@ fn a_name_of_a_type_has_one_meaning() {
 }
 
 #[test]
-fn errors_below_app_are_types() {
+fn errors_below_control_are_types() {
     expect_none("errors", errors::check(&Tree::of_this_repository()));
 }
 
 #[test]
 fn files_have_a_doc_and_are_of_a_size_to_read() {
     expect_none("shape", shape::check(&Tree::of_this_repository()));
-}
-
-#[test]
-fn functions_are_of_a_size_to_read() {
-    expect_none("functions", functions::check(&Tree::of_this_repository()));
 }
 
 #[test]
@@ -93,11 +70,6 @@ fn banned_words_have_a_replacement() {
 #[test]
 fn log_lines_at_info_and_above_name_nobody() {
     expect_none("logs", logs::check(&Tree::of_this_repository()));
-}
-
-#[test]
-fn unsafe_code_stands_only_where_it_is_allowed() {
-    expect_none("unsafe", unsafety::check(&Tree::of_this_repository()));
 }
 
 #[test]
@@ -120,7 +92,7 @@ fn scripts_stop_at_the_first_error_and_can_be_run() {
 fn the_walk_finds_the_repository() {
     let tree = Tree::of_this_repository();
     for path in
-        ["src/lib.rs", "crates/core/src/limits.rs", "tests/tidy.rs", "README.md", "Cargo.toml"]
+        ["src/lib.rs", "crates/onion/src/limits.rs", "tests/tidy.rs", "README.md", "Cargo.toml"]
     {
         assert!(tree.get(path).is_some(), "{path} was not found");
     }

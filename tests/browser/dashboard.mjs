@@ -8,12 +8,12 @@
 //   RUSTBALANCE_CONTROL      optional: a file that gets a line when a step begins, so that a failure
 //                            of a client that fetches meanwhile can be told from its time
 //   RUSTBALANCE_SCREENSHOTS  optional: a directory for screenshots
-//   CHROMIUM                 optional: the browser, /usr/bin/chromium by default
+//   CHROMIUM                 optional: the browser's path; by default `chromium` in PATH
 //
 // The process has to run arti instances (their number is changed between 1 and 2) and one backend
 // or more: the last one is drained and put back. Exit code 0: every step has passed.
 
-import { appendFileSync, mkdirSync } from "node:fs";
+import { appendFileSync, existsSync, mkdirSync } from "node:fs";
 import { join } from "node:path";
 import axe from "axe-core";
 import { chromium } from "playwright-core";
@@ -22,7 +22,7 @@ const url = new URL(needed("RUSTBALANCE_URL"));
 const token = needed("RUSTBALANCE_TOKEN");
 const { RUSTBALANCE_CONTROL: control, RUSTBALANCE_SCREENSHOTS: pictures } = process.env;
 
-/** Until the descriptor names another number of instances. */
+/** Until the descriptor has another number of instances. */
 const TURBO_MS_MAX = 90_000;
 
 /** Until anything else that the page shall show. */
@@ -62,11 +62,11 @@ function check(holds, message) {
   if (!holds) throw new Error(message);
 }
 
-/** Wait until `look` returns something true, and return it. */
-async function until(what, look, wait = PAGE_MS_MAX) {
+/** Wait until `poll` returns something true, and return it. */
+async function until(what, poll, wait = PAGE_MS_MAX) {
   const end = Date.now() + wait;
   for (;;) {
-    const found = await look();
+    const found = await poll();
     if (found) return found;
     if (Date.now() > end) throw new Error(`${what}: not after ${wait / 1000} s`);
     await new Promise((resolve) => setTimeout(resolve, 200));
@@ -110,19 +110,22 @@ async function send(button) {
   await Promise.all([page.waitForEvent("load"), button.click()]);
 }
 
-async function apply() {
+const ONE = "Turbo is on, with one instance.";
+const TWO = "Turbo is on, with 2 instances.";
+
+/** Send the Turbo form; the next page has to show this notice. */
+async function apply(expected) {
   await send(page.locator("#turbo-apply"));
-  await page.waitForSelector("#turbo-form");
-  const refused = page.locator("#notice.bad");
-  check(await refused.count() === 0, `it was refused: ${await refused.allInnerTexts()}`);
+  const notice = await page.locator("#notice").innerText();
+  check(notice === expected, `the notice is "${notice}", not "${expected}"`);
 }
 
-/** Give the last backend an order and wait for its state. */
-async function orderBackend(order, state, isLive) {
+/** Give the last backend a command and wait for its state. */
+async function commandBackend(command, state, isLive) {
   const row = page.locator(".backends tbody tr").last();
   check(await row.count() === 1, "the service has no backend");
-  await send(row.locator(`button[value=${order}]`));
-  if (order !== "ready") {
+  await send(row.locator(`button[value=${command}]`));
+  if (command !== "ready") {
     await page.waitForSelector("#confirm");
     await picture(isLive ? "confirm" : "plain-confirm");
     await send(page.locator("#confirm button"));
@@ -165,7 +168,6 @@ async function slide(key, expected) {
   await page.keyboard.press(key);
   const number = await page.inputValue("#turbo-instances");
   check(number === expected, `the slider shows ${expected}, the number beside it ${number}`);
-  await apply();
 }
 
 /** No serious fault for people who use a screen reader, a keyboard, or need contrast. */
@@ -208,21 +210,23 @@ async function withScript(browser) {
   });
   await step("Turbo goes off", async () => {
     await page.uncheck("#turbo-enabled");
-    await apply();
+    await apply("Turbo is off: one instance serves.");
     await aggregating(1, true);
   });
   await step("Turbo goes on with one instance", async () => {
     await page.check("#turbo-enabled");
     await page.fill("#turbo-instances", "1");
-    await apply();
+    await apply(ONE);
     await aggregating(1, true);
   });
   await step("the slider goes from 1 to 2", async () => {
     await slide("ArrowRight", "2");
+    await apply(TWO);
     await aggregating(2, true);
   });
   await step("the slider goes back to 1", async () => {
     await slide("ArrowLeft", "1");
+    await apply(ONE);
     await aggregating(1, true);
   });
   await step("the configuration's number comes back", async () => {
@@ -233,20 +237,20 @@ async function withScript(browser) {
   });
   await step("a backend is drained, after a question, and put back", async () => {
     await live();
-    await orderBackend("drain", "draining", true);
-    await orderBackend("ready", "up", true);
+    await commandBackend("drain", "draining", true);
+    await commandBackend("ready", "up", true);
   });
-  await looks(browser, context);
+  await layouts(browser, context);
   await step("after logging out, nothing is shown", () => logOut(context));
   await context.close();
 }
 
-/** Screenshots at three widths, light and dark, and axe on each. */
-async function looks(browser, loggedIn) {
+/** Screenshots and axe at three widths; the dark scheme changes only colours, and needs one. */
+async function layouts(browser, loggedIn) {
   const main = page;
   const storageState = await loggedIn.storageState();
   for (const colorScheme of ["light", "dark"]) {
-    for (const width of [1440, 768, 360]) {
+    for (const width of colorScheme === "light" ? [1440, 768, 360] : [1440]) {
       const viewport = { width, height: 900 };
       const context = await open(browser, { viewport, colorScheme, storageState });
       await step(`the dashboard is accessible at ${width} px, ${colorScheme}`, async () => {
@@ -276,36 +280,52 @@ async function withoutScript(browser) {
     await page.fill("#token", token);
     await send(page.locator("#login button"));
     await page.waitForSelector("#turbo-form");
-    check(!await page.isVisible("#turbo-slider"), "a slider without a script shows no number");
+    check(await page.isVisible("#turbo-slider"), "there is no slider");
+    check(await page.isVisible("#turbo-form .scale"), "the slider has no scale");
     await picture("plain-dashboard");
   });
-  for (const number of ["1", "2", "1"]) {
-    await step(`without JavaScript: ${number} of ${number} instances`, async () => {
-      await page.goto(url.href);
-      await page.check("#turbo-enabled");
-      await page.fill("#turbo-instances", number);
-      await apply();
-      await aggregating(number, false);
-    });
-  }
+  await step("without JavaScript: only the page without fields reloads itself", async () => {
+    const refresh = page.locator("meta[http-equiv=refresh]");
+    check(await refresh.count() === 0, "a reload would discard what was typed");
+    await send(page.locator("#connection a[href='/watch']"));
+    check(await refresh.count() === 1, "/watch does not reload itself");
+    check(await page.locator("input:visible").count() === 0, "/watch shows a field");
+    check((await statusLine()).includes("Aggregating"), "/watch has no status line");
+    await send(page.locator("#connection a[href='/']"));
+  });
+  // The steps with JavaScript have waited for the descriptors; here the notice is the proof.
+  await step("without JavaScript: the slider goes to 2", async () => {
+    await page.check("#turbo-enabled");
+    await page.focus("#turbo-slider");
+    await page.keyboard.press("Home");
+    await page.keyboard.press("ArrowRight");
+    await apply(TWO);
+    check(await page.inputValue("#turbo-instances") === "2", "the number is not the slider's");
+  });
+  await step("without JavaScript: 1 is typed", async () => {
+    await page.fill("#turbo-instances", "1");
+    await apply(ONE);
+    check(await page.inputValue("#turbo-slider") === "1", "the slider is not at the number");
+  });
   await step("without JavaScript: Turbo goes off, and back to the configuration", async () => {
     await page.uncheck("#turbo-enabled");
-    await apply();
+    await apply("Turbo is off: one instance serves.");
     await aggregating(1, false);
     await send(page.locator("#turbo-reset button"));
     await page.waitForSelector("#turbo-form");
   });
   await step("without JavaScript: a backend is drained and put back", async () => {
-    await orderBackend("drain", "draining", false);
-    await orderBackend("ready", "up", false);
+    await commandBackend("drain", "draining", false);
+    await commandBackend("ready", "up", false);
   });
   await step("without JavaScript: log out", () => logOut(context));
   await context.close();
 }
 
 const browser = await chromium.launch({
-  executablePath: process.env.CHROMIUM ?? "/usr/bin/chromium",
-  args: ["--no-sandbox", "--disable-gpu", "--disable-quic", "--disable-background-networking",
+  executablePath: process.env.CHROMIUM ??
+    process.env.PATH.split(":").map((folder) => join(folder, "chromium")).find(existsSync),
+  args: ["--disable-gpu", "--disable-quic", "--disable-background-networking",
     "--disable-component-update", "--disable-sync", "--no-first-run"],
 });
 await withScript(browser);

@@ -257,5 +257,5 @@ fn another_onion_service_is_a_backend_and_stands_in_no_log() {
     assert!(worked, "{said}");
     client.fetch_fresh(&service.onion, 80, "/who").expect_err("it is taken out");
     let log = service.log();
-    assert!(log.contains("the operator says") && !log.contains(&far.hostname), "{log}");
+    assert!(log.contains("backend command: ") && !log.contains(&far.hostname), "{log}");
 }

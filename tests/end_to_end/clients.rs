@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use rustbalance_lab::client::fresh_user;
 use rustbalance_lab::{Client, Lab, wait_until};
+use support::nodes::{Node, agreed};
 
 use crate::service::{Service, Spec, echo, reaches, state_dir};
-use support::nodes::{Node, agreed};
 
 /// The table that makes a service private.
 const PRIVATE: &str = "[service.clients]\ndirectory = \"clients\"";
@@ -56,7 +56,7 @@ fn a_removed_client_is_shut_out_with_the_descriptor_that_it_holds() {
     assert!(!reaches(&stranger.clone().with_timeout(Duration::from_secs(10)), onion));
     let verified = || {
         let socket = state_dir(&service).join("admin.sock");
-        let all = rustbalance::admin::client::verify(&socket, None).ok()?;
+        let all = rustbalance_admin::client::verify(&socket, None).ok()?;
         let held = all.first()?.verification.clone().filter(|it| it.is_good())?;
         Some(held.hsdirs.iter().all(|one| one.intro_points > 0))
     };

@@ -77,7 +77,7 @@ fn refuses_an_upgrade_without_keys(node: &Node) {
     wait_until("the new process is told", 60, || {
         node.service
             .log()
-            .contains("has no keys, and the process that runs may serve it")
+            .contains("has no keys, and the running process may serve it")
             .then_some(())
     })
     .unwrap_or_else(|error| panic!("{error}\n{}", node.service.log()));

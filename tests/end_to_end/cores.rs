@@ -4,11 +4,12 @@ use std::io::{Read as _, Write as _};
 use std::process::{Child, Command, Stdio};
 use std::time::Instant;
 
-use crate::service::{Service, Spec, echo};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rustbalance_lab::client::{Client, fresh_user};
 use rustbalance_lab::{measure, wait_until};
+
+use crate::service::{Service, Spec, echo};
 
 /// Send so much to an echo and read it back.
 fn there_and_back(client: &Client, onion: &str, bytes: usize) {

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read as _, Write as _};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustbalance_lab::client::{fresh_user, sha256};
 use rustbalance_lab::wait_until;
@@ -13,6 +13,8 @@ use crate::service::{Service, Spec, echo};
 
 /// Exchanges of the visit whose cells are compared: more than any other circuit has.
 const ROUNDS: usize = 12;
+/// An upload that is larger than the buffers of all sockets on its way and back.
+const UPLOAD_BYTES_MAX: usize = 48_000_000;
 
 /// A service that sends back what it gets, on this engine.
 fn echoing(engine: &str, vanguards: &'static str, lines: &str) -> Service {
@@ -44,7 +46,7 @@ fn violations(service: &Service) -> BTreeMap<String, u64> {
 /// same size.
 fn cells_of_a_visit(engine: &str, vanguards: &'static str) -> String {
     let log = "[log]\nformat = \"json\"\n\
-        level = \"warn,rustbalance_core::runtime::rtcompat::creates=trace\"";
+        level = \"warn,rustbalance_runtime::rtcompat::creates=trace\"";
     let service = echoing(engine, vanguards, log);
     let stream = crate::lab().1.stream(&service.onion, 80, &fresh_user());
     let mut stream = stream.expect("the service can be reached");
@@ -102,19 +104,32 @@ fn an_arti_client_uploads_and_downloads_with_both_kinds_of_flow_control() {
     }
 }
 
-/// Proves that XOFF and XON work with C tor's client in both directions: it sends until everything
-/// on the way is full, and reads only then.
+/// Proves that flow control works with C tor's client in both directions: its application sends
+/// until everything on the way is full, and reads only then. C tor reads from its application for
+/// as long as that keeps up, so only the service's count shows that the upload was stopped.
 #[test]
 fn a_c_tor_client_that_reads_late_is_stopped_and_loses_nothing() {
     let service = echoing("native", "lite", "");
     let stream = crate::lab().1.stream(&service.onion, 80, &fresh_user());
     let mut stream = stream.expect("the service can be reached");
     stream.set_timeout(Duration::from_secs(2)).expect("it is a socket");
-    let (block, mut sent) = (random(65_521), 0);
-    while let Ok(length) = stream.write(&block[sent % block.len()..]) {
+    let taken = || service.status()["network"]["bytes_in_total"].as_u64().expect("it is a count");
+    let (block, before, mut sent) = (random(65_521), taken(), 0);
+    while sent < UPLOAD_BYTES_MAX
+        && let Ok(length) = stream.write(&block[sent % block.len()..])
+    {
         sent += length;
-        assert!(sent < 200_000_000, "nothing stops the client");
     }
+    let mut moved = (taken(), Instant::now());
+    let taken = wait_until("the upload stands still", 120, || {
+        if taken() > moved.0 + 50_000 {
+            moved = (taken(), Instant::now());
+        }
+        (moved.1.elapsed() > Duration::from_secs(1)).then(|| taken() - before)
+    });
+    let taken = taken.unwrap_or_else(|error| panic!("{error}\n{:#}", service.status()));
+    println!("the service has taken {taken} of {sent} bytes");
+    assert!(taken < sent as u64, "nothing stops the client");
     let mut back = vec![0; sent];
     stream.set_timeout(Duration::from_secs(60)).expect("it is a socket");
     stream.read_exact(&mut back).unwrap_or_else(|error| panic!("{error}\n{:#}", service.status()));

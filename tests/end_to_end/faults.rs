@@ -6,11 +6,12 @@ use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::losses::fetch_with_older_descriptor;
-use crate::service::{Service, Spec, echo, sum_of_instances};
 use nix::sys::signal::Signal;
 use rustbalance_lab::client::{fresh_user, random_file};
 use rustbalance_lab::{backend, wait_until};
+
+use crate::losses::fetch_with_older_descriptor;
+use crate::service::{Service, Spec, echo, sum_of_instances};
 
 #[test]
 fn a_backend_that_dies_in_mid_stream_ends_the_stream_and_nothing_else() {
@@ -166,7 +167,7 @@ fn a_slow_clock_is_warned_of_and_the_service_is_published() {
     });
     let skew = service.try_status().and_then(|status| status["clock_skew_ms"].as_i64());
     assert!(skew.is_some_and(|skew| skew > 590_000), "{skew:?}");
-    assert!(service.log().contains("s slow: set it"), "{}", service.log());
+    assert!(service.log().contains("s slow; set it"), "{}", service.log());
 }
 
 #[test]

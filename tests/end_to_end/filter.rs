@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use std::process::Command;
 
 use nix::sys::signal::{Signal, kill};
-use rustbalance::runtime::{IoChoice, driver};
 use rustbalance_lab::measure::has_ended;
 use rustbalance_lab::wait_until;
+use rustbalance_runtime::{IoChoice, driver};
 use seccompiler::{BpfProgram, TargetArch};
 
 use crate::losses::fetch_with_older_descriptor;

@@ -6,9 +6,9 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
-use rustbalance::onion::point_text;
 use rustbalance_lab::client::{Stream, fresh_user};
 use rustbalance_lab::{Client, Lab, wait_until};
+use rustbalance_onion::external::point_text;
 use serde_json::Value;
 
 use crate::introducer::{Introducer, Meeting};
@@ -86,7 +86,7 @@ fn tells_who_knows_what_was_not_published(
     let pace = Duration::from_secs(5);
     let spy = Introducer::at(lab, client, &service.onion, points, pace);
     wait_until("the operator is told", 60, || {
-        service.log().contains("an introduction point that no descriptor has named").then_some(())
+        service.log().contains("an introduction point that was never published").then_some(())
     })
     .unwrap_or_else(|error| panic!("{error}: {} ({})", spy.sent(), spy.failure()));
     let instances = service.service_status()["instances"].as_array().expect("a list").clone();

@@ -7,13 +7,6 @@ use std::time::{Duration, Instant};
 use rustbalance_lab::client::fresh_user;
 use rustbalance_lab::wait_until;
 use serde_json::Value;
-use tor_cell::relaycell::hs::pow::ProofOfWork;
-use tor_cell::relaycell::hs::pow::v1::ProofOfWorkV1;
-use tor_checkable::Timebound as _;
-use tor_hscrypto::pk::HsBlindId;
-use tor_hscrypto::pow::v1::{Instance, SolverInput};
-use tor_netdoc::doc::hsdesc::HsDesc;
-use tor_netdoc::doc::hsdesc::pow::PowParams;
 
 use crate::arti_client::ArtiClient;
 use crate::introducer::{Introducer, Meeting};
@@ -50,16 +43,6 @@ fn revisions(service: &Service) -> BTreeMap<u64, bool> {
     all.map(|one| (revision(one), one["hsdirs_ok"] == one["hsdirs_total"])).collect()
 }
 
-/// A solution of a descriptor's puzzle, with effort 1.
-fn solve(descriptor: &HsDesc, blinded: HsBlindId) -> ProofOfWork {
-    let [PowParams::V1(params)] = descriptor.pow_params() else { panic!("it has one puzzle") };
-    let instance = Instance::new(blinded, params.seed().clone().dangerously_assume_timely());
-    let solved = SolverInput::new(instance, 1.into()).solve(&mut rand::rng()).run();
-    let solved = solved.expect("the solver runs");
-    let (nonce, bytes) = (solved.nonce().clone(), solved.proof_to_bytes());
-    ProofOfWork::V1(ProofOfWorkV1::new(nonce, solved.effort(), solved.seed_head(), bytes))
-}
-
 /// How many requests succeed; prints their times.
 fn served(who: &str, request: impl Fn() -> bool) -> u64 {
     let timed = |_| {
@@ -83,7 +66,7 @@ fn clients_that_solve_the_puzzle_are_served_in_a_flood_and_a_solution_works_once
     let silent = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
     let nowhere = silent.local_addr().expect("it is bound");
 
-    let replays = Introducer::start(lab, client, onion, Meeting::Solved(nowhere, solve), PACE);
+    let replays = Introducer::start(lab, client, onion, Meeting::Replayed(nowhere), PACE);
     wait_for(&service, "replayed_total", |replayed| replayed >= 12);
     drop(replays);
     assert_eq!((pow(&service, "verified_total"), pow(&service, "invalid_total")), (1, 0));

@@ -130,7 +130,7 @@ fn a_sealed_key_is_locked_opened_and_handed_over() {
     let running = serving(&service).expect("it answers");
     kill(process(running), Signal::SIGUSR2).expect("it runs");
     wait_until("the new process refuses", 20, || {
-        service.log().contains("has locked its keys").then_some(())
+        service.log().contains("keys of the running process are locked").then_some(())
     })
     .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
     fetch().expect("the old one serves on");

@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 
-use crate::service::{Service, Spec, echo, sum_of_instances};
 use rustbalance_lab::client::{fresh_user, random_file, sha256};
 use rustbalance_lab::{Lab, measure, wait_until};
 use serde_json::Value;
+
+use crate::service::{Service, Spec, echo, sum_of_instances};
 
 /// An nginx with files of these sizes, named by their size; the hashes, in order.
 fn nginx(lab: &Lab, root: &std::path::Path, sizes: &[usize]) -> (String, String, Vec<String>) {

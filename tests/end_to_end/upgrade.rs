@@ -46,7 +46,7 @@ fn a_new_process_that_dies_leaves_the_old_one_serving() {
             .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
         let _ = kill(process(new), signal);
         wait_until("the old process goes on", 60, || {
-            let goes_on = service.log().matches("this one goes on").count() == times;
+            let goes_on = service.log().matches("this process continues").count() == times;
             (goes_on && serving(&service) == Some(old)).then_some(())
         })
         .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));

@@ -8,11 +8,11 @@ use std::process::Command;
 use nix::sys::signal::Signal;
 use rustbalance_lab::Lab;
 use serde_json::Value;
+use support::nodes::{Node, agreed};
 
 use crate::sealed::{PASSPHRASE, vault, with_passphrase};
 use crate::secrets::files;
 use crate::service::{Service, Spec, state_dir};
-use support::nodes::{Node, agreed};
 
 /// Three nodes after one unlock on the first, which has granted the others this; the directory of
 /// the sealed key; and the secret bytes of the key.

@@ -8,16 +8,14 @@ use std::time::{Duration, Instant};
 
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::Signal;
+use partition::{between, cut, one_side_publishes, uploads};
 use rustbalance_lab::{Lab, LabOptions, Size, wait_until};
 use serde_json::Value;
-
-use partition::{between, cut, one_side_publishes, uploads};
 use support::disk::SmallDisk;
 use support::far::far;
 use support::introducer::{Introducer, Meeting};
-use support::nodes;
 use support::nodes::{
-    Keys, Node, agreed, cluster, cluster_by, cluster_with, fetch, named, publisher_of, taken,
+    self, Keys, Node, agreed, cluster, cluster_by, cluster_with, fetch, named, publisher_of, taken,
 };
 use support::service::{Service, Spec};
 use support::upgrading::{GIVEN_UP, LoggedClient, replace, under_requests};

@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
-use rustbalance::base::stream::CircuitId;
 use rustbalance_lab::measure::has_ended;
 use rustbalance_lab::{Client, Lab, OnionService, OnionServiceSpec, Size, backend, wait_until};
+use rustbalance_types::stream::CircuitId;
 use support::arti_client::ArtiClient;
 use support::service::{Service, Spec, ctor_table};
 use support::{daemon, upgrading};
@@ -157,7 +157,7 @@ fn upgrade_under_requests(
     assert!(fetched > 5 && failed.len() * 4 <= fetched, "{failed:?}\n{}", service.log());
     let log = service.log();
     let since = log.split_once("a new process starts").expect("the old one says so").1;
-    assert!(!since.contains("starting anew"), "the two processes fight for the daemons\n{since}");
+    assert!(!since.contains("restarting it"), "the two processes fight for the daemons\n{since}");
     let now = daemon::processes(service);
     assert!(now.len() == 2 && now.iter().all(|one| !before.contains(one)), "{before:?} {now:?}");
     let last = upgrading::serving(service).expect("it answers");

@@ -1,21 +1,13 @@
-//! The dashboard in a real browser, with JavaScript and without, while a client fetches: no step
-//! fails, and no request does. And the API, asked for what its description allows and for much that
-//! it does not.
+//! The metrics and the API against other programs: Grafana's model of dashboards, nginx's log, and
+//! schemathesis, which sends what the API's description allows and much that it does not.
 
 use std::path::Path;
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use rustbalance_lab::client::fresh_user;
 use rustbalance_lab::{Lab, Size, free_port};
-
 use support::python;
-use support::recovery::Fetched;
 use support::service::{Service, Spec, state_dir, sum_of_instances};
-
-/// How long a request may take.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Run a program to its end; what it wrote.
 fn run(command: &mut Command) -> String {
@@ -119,40 +111,4 @@ fn schemathesis_finds_the_api_as_it_is_described() {
     command.arg(format!("http://127.0.0.1:{port}/api/v1/openapi.json"));
     eprintln!("{}", run(command.current_dir(state_dir(&service))));
     assert_eq!(service.service_status()["state"], "ready", "{}", service.log());
-}
-
-#[test]
-fn a_browser_steers_the_service_and_clients_notice_nothing() {
-    let browser = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/browser");
-    run(Command::new("npm").args(["ci", "--no-audit", "--no-fund"]).current_dir(&browser));
-    let lab = Lab::shared(Size::Full).expect("a lab can be had");
-    let client = lab.client("dashboard").expect("a client starts");
-    let root = tempfile::tempdir().expect("a temporary directory can be made");
-    std::fs::write(root.path().join("index.html"), "Hello").expect("it is ours");
-    let nginx = lab.nginx(root.path()).expect("nginx starts");
-    let port = free_port().expect("the system has ports");
-    let spec = Spec {
-        instances: 1,
-        backends: vec![nginx.address.to_string(), format!("unix:{}", nginx.socket.display())],
-        turbo_lines: format!("[admin]\nlisten = \"127.0.0.1:{port}\""),
-        ..Spec::default()
-    };
-    let service = Service::start(&lab, &spec);
-    let token = std::fs::read_to_string(state_dir(&service).join("admin.token"));
-    let over = AtomicBool::new(false);
-    let (steps, fetched) = std::thread::scope(|scope| {
-        let fetch = scope.spawn(|| Fetched::until(&over, &client, &service.onion, PATIENCE));
-        let mut steps = Command::new("node");
-        steps
-            .arg("dashboard.mjs")
-            .current_dir(&browser)
-            .env("RUSTBALANCE_URL", format!("http://127.0.0.1:{port}"))
-            .env("RUSTBALANCE_TOKEN", token.expect("it was made at the start").trim());
-        let steps = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| run(&mut steps)));
-        over.store(true, Ordering::Relaxed);
-        let fetched = fetch.join().expect("the client does not panic");
-        (steps.unwrap_or_else(|cause| std::panic::resume_unwind(cause)), fetched)
-    });
-    eprintln!("{steps}");
-    assert!(fetched.count >= 10 && fetched.failed.is_empty(), "{fetched:#?}\n{}", service.log());
 }

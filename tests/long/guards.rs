@@ -7,8 +7,8 @@
 use std::time::{Duration, Instant};
 
 use rustbalance_lab::{Client, Lab, LabOptions, Size, measure, wait_until};
-use support::service::{Service, Spec};
-use support::{service, upgrading};
+use support::service::{self, Service, Spec};
+use support::upgrading;
 
 /// Fetch from fresh circuits at `rate` a second for `seconds`: how many came, and what failed.
 fn load(clients: &[Client], onions: &[&str], rate: u32, seconds: u64) -> (usize, Vec<String>) {

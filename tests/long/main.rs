@@ -16,6 +16,7 @@ mod offline;
 mod onionbalance;
 mod packages;
 mod peers;
+mod pow;
 mod relays;
 mod remotes;
 mod rotation;

@@ -27,7 +27,7 @@ fn revisions(service: &Service) -> Vec<u64> {
 fn wait_until_good(service: &Service) {
     let socket = state_dir(service).join("admin.sock");
     wait_until("every HSDir holds the newest", 240, || {
-        let found = rustbalance::admin::client::verify(&socket, None).ok()?;
+        let found = rustbalance_admin::client::verify(&socket, None).ok()?;
         (!found.is_empty() && found.iter().all(|one| one.is_good())).then_some(())
     })
     .unwrap_or_else(|error| panic!("{error}\n{:#}\n{}", service.service_status(), service.log()));
@@ -72,7 +72,11 @@ fn counters_of_the_earlier_rustbalance_are_exceeded() {
     wait_until_good(&service);
     let ours = revisions(&service);
     assert!(ours.iter().any(|counter| *counter > u64::from(u32::MAX)), "{ours:?} after {theirs:?}");
-    assert!(service.log().contains("the next one is above it"), "{}", service.log());
+    assert!(
+        service.log().contains("the next descriptor gets a higher counter"),
+        "{}",
+        service.log()
+    );
     fetch_anew(&client, &service.onion, "/");
 }
 

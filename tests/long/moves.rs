@@ -6,11 +6,10 @@ use std::fmt::Write as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use rustbalance::admin::SwapRequest;
-use rustbalance::admin::client::{AskError, swap};
+use rustbalance_admin::SwapRequest;
+use rustbalance_admin::client::{AskError, swap};
 use rustbalance_lab::{Client, Lab, LabOptions, Size, wait_until};
 use serde_json::Value;
-
 use support::arti_client::{ArtiClient, new_user};
 use support::introducer::{Introducer, Meeting};
 use support::nodes::{Keys, NAMES, cluster_with, named, publisher_of};

@@ -11,11 +11,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-use rustbalance::admin::status::{HeldStatus, VerifiedStatus};
+use rustbalance_admin::status::{HeldStatus, VerifiedStatus};
 use rustbalance_lab::client::{random_file, sha256};
 use rustbalance_lab::{Client, Frontend, Lab, LabOptions, OnionService, Size, wait_until};
 use serde_json::Value;
-
 use support::drop_in::{DropIn, told};
 
 /// Each program's starts that are timed: addresses of their own, since the descriptors of one
@@ -166,7 +165,7 @@ fn counters(frontend: &Frontend) -> BTreeMap<u64, u64> {
 /// have a counter above the last one of OnionBalance's.
 fn check_hsdirs(drop_in: &DropIn, theirs: &BTreeMap<u64, u64>) {
     let found = wait_until("every HSDir holds our newest descriptor", SECONDS_MAX, || {
-        let found = rustbalance::admin::client::verify(&drop_in.admin_socket(), None).ok()?;
+        let found = rustbalance_admin::client::verify(&drop_in.admin_socket(), None).ok()?;
         found.iter().all(VerifiedStatus::is_good).then_some(found)
     })
     .unwrap_or_else(|error| panic!("{error}\n{:#?}\n{}", drop_in.status(), drop_in.log()));

@@ -9,9 +9,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
 
-use rustbalance_lab::{Lab, Size, wait_until};
-
 use image::Image;
+use rustbalance_lab::{Lab, Size, wait_until};
 
 /// The time of every file in the packages: 2026-01-01.
 const EPOCH: &str = "1767225600";

@@ -8,13 +8,12 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use rustbalance_lab::{Lab, OnionService, OnionServiceSpec, Size, wait_until};
 use serde_json::Value;
-use support::arti_client;
-use support::arti_client::ArtiClient;
+use support::arti_client::{self, ArtiClient};
 use support::named::named;
 use support::service::{Service, Spec, state_dir};
 
 /// Seconds between two looks at a remote instance's points in these tests.
-const LOOK_SECONDS: u64 = 5;
+const POLL_SECONDS: u64 = 5;
 
 /// An nginx whose page says `text`; where it listens.
 fn page(lab: &Lab, root: &Path, text: &str) -> String {
@@ -89,7 +88,7 @@ fn remote_instances_serve_one_address_leave_when_they_die_and_come_back_with_new
     let tables = remotes(&[("first", &first), ("second", &second)]);
     let with_remotes = Spec {
         service_lines: format!(
-            "remote_interval_min_s = {LOOK_SECONDS}\nremote_interval_max_s = 20\n{tables}"
+            "remote_interval_min_s = {POLL_SECONDS}\nremote_interval_max_s = 20\n{tables}"
         ),
         ..spec
     };

@@ -1,7 +1,7 @@
-//! Two hours under mixed load: fresh circuits, bodies on circuits that are kept, uploads, clients
-//! that leave in the middle, clients that ask for a port that is not served. Every body arrives as
-//! it was sent, and memory, descriptors and tasks end where they were. `RUSTBALANCE_SOAK_MINUTES`
-//! sets another length.
+//! Two hours under mixed load, far from the relays: fresh circuits, bodies on circuits that are
+//! kept, uploads, clients that leave in the middle, clients that ask for a port that is not served.
+//! Every body arrives as it was sent, and memory, descriptors and tasks end where they were.
+//! `RUSTBALANCE_SOAK_MINUTES` sets another length.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
@@ -9,12 +9,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use rustbalance_lab::client::{fresh_user, random_file, sha256};
-use rustbalance_lab::{Client, Lab, Relay, Size, backend, measure, wait_until};
+use rustbalance_lab::{Client, Lab, Latency, Relay, Size, backend, measure, wait_until};
 use support::over::OverAtLast;
 use support::service::{Service, Spec, sum_of_instances};
 
 /// How long, unless the environment says otherwise.
 const MINUTES: u64 = 120;
+/// Between the service and the relays, each way.
+const LATENCY: Latency = Latency::ms(75, 25);
 /// A body that is fetched on a circuit that is kept.
 const BODY_BYTES: usize = 1_000_000;
 /// A body that is sent.
@@ -211,12 +213,15 @@ fn memory_descriptors_and_tasks_stay_as_they_are_under_mixed_load() {
     let page = random_file(root.path(), "page", 1024).expect("it can be written");
     let body = random_file(root.path(), "body", BODY_BYTES).expect("it can be written");
     let nginx = lab.nginx(root.path()).expect("nginx starts");
-    let service_lines =
-        format!("[[service.port]]\nvirtual = 81\nbackends = [\"{}\"]\n", hashing_backend());
-    let backends = vec![nginx.address.to_string()];
+    let (backends, hashing) = (vec![nginx.address.to_string()], hashing_backend());
+    let service_lines = format!("[[service.port]]\nvirtual = 81\nbackends = [{hashing:?}]\n");
+    let (far_lab, far) = lab.far(LATENCY).expect("a network namespace can be made");
+    for backend in [&backends[0], &hashing] {
+        far.reach(backend.parse().expect("it is an address")).expect("the address is free");
+    }
     let top_lines = format!("log.level = {LOG_LEVEL:?}");
     let spec = Spec { backends, service_lines, top_lines, ..Spec::default() };
-    let service = Service::start(&lab, &spec);
+    let service = Service::start(&far_lab, &spec);
     let (counts, over) = (Counts::default(), AtomicBool::new(false));
     let mut samples = Vec::new();
     std::thread::scope(|scope| {

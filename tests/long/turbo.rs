@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use rustbalance_lab::client::{fresh_user, random_file, sha256};
 use rustbalance_lab::{Client, Lab, Size, measure, wait_until};
-
 use support::instances::{data_threads, order, serves_with, turbo};
 use support::recovery::Fetched;
 use support::service::{Service, Spec, sum_of_instances};

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use rustbalance_lab::client::{IMPATIENT, fresh_user};
 use rustbalance_lab::{Lab, Size, wait_until};
-
 use support::introducer::{Introducer, Meeting};
 use support::service::{Service, Spec, echo, reaches, sum_of_instances};
 use support::upgrading;
@@ -60,6 +59,11 @@ fn the_circuits_of_an_upgrade_go_to_clients_that_still_wait() {
     });
     let new = new.unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
     lab.keep(new.try_into().expect("pids are small")).expect("it runs");
+    // Until it drains, the old process keeps the larger part of the guards' allowance.
+    let logged = |text| wait_until(text, 90, || service.log().contains(text).then_some(()));
+    logged("took over").expect("its uploads end");
+    service.signal(Signal::SIGTERM);
+    logged("the old process takes no new clients").expect("it was told to drain");
     let client = |name| lab.client_with(name, IMPATIENT).expect("a client starts");
     let clients = ["a", "b", "c"].map(client).map(|one| one.with_timeout(Duration::from_secs(30)));
     let (served, begun) = (AtomicU64::new(0), Instant::now());

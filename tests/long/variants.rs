@@ -31,7 +31,7 @@ fn verified(service: &Service) -> Value {
         if !complete {
             return None;
         }
-        let found = rustbalance::admin::client::verify(&socket, None).expect("it answers");
+        let found = rustbalance_admin::client::verify(&socket, None).expect("it answers");
         // An HSDir that has the descriptor of a round begun meanwhile is "newest" as well.
         let hsdirs = &found[0].verification.as_ref()?.hsdirs;
         let is_of_one_round = hsdirs.iter().all(|one| one.revision == Some(one.expected_revision));

@@ -223,7 +223,7 @@ fn an_admin_socket_that_cannot_be_made_is_refused_before_anything_is_written() {
         run_refuses(&place, words);
     };
     refused(&place.path("no-such-directory/admin.sock"), &["admin socket", "no-such-directory"]);
-    refused(&place.path("master.key"), &["master.key", "no socket", "[admin] socket"]);
+    refused(&place.path("master.key"), &["master.key", "not a socket", "[admin] socket"]);
     refused(
         &place.path(&"a".repeat(120)),
         &["rustbalance.toml:9:", "admin.socket", "shorter path"],
@@ -277,7 +277,7 @@ fn a_key_that_cannot_be_read_is_refused() {
             std::fs::remove_file(key).expect("it is ours");
             std::fs::create_dir(key).expect("it is not there");
         },
-        &["this is no regular file", "give the path of a key file"],
+        &["this is not a regular file", "give the path of a key file"],
     );
     if nix::unistd::geteuid().is_root() {
         // Root can read everything, and still refuses a key that another user may change.

@@ -61,7 +61,7 @@ fn events_are_those_of_the_log_and_are_followed_into_the_next_process() {
     wait("it says that it waits", &|| read("notes").contains("waiting for it"));
     let _next = Process::start(&place);
     wait("the first event of the next process", &|| firsts() == 2);
-    assert!(read("notes").contains("another process answers now"), "{}", read("notes"));
+    assert!(read("notes").contains("the service has restarted"), "{}", read("notes"));
     assert!(follower.try_wait().expect("it is our child").is_none(), "it goes on");
     follower.kill().expect("it runs");
     follower.wait().expect("it is our child");

@@ -352,7 +352,7 @@ fn a_file_of_somebody_else_in_place_of_the_socket_is_left_alone() {
     std::fs::write(place.path("state/admin.sock"), "not a socket").expect("it is ours");
     let run = place.rustbalance(&["run", "--config", "rustbalance.toml"]);
     assert!([1, 78].contains(&run.code), "{}", run.err);
-    assert!(run.err.contains("admin.sock is there and is no socket"), "{}", run.err);
+    assert!(run.err.contains("admin.sock exists and is not a socket"), "{}", run.err);
     let text = std::fs::read_to_string(place.path("state/admin.sock")).expect("it is still there");
     assert_eq!(text, "not a socket");
 }

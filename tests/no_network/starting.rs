@@ -17,8 +17,8 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-use rustbalance::runtime::ring;
 use rustbalance_lab::wait_until;
+use rustbalance_runtime::ring;
 use serde_json::Value;
 use support::program::{Answer, NO_NETWORK, Place};
 use support::running::Process;
@@ -224,7 +224,15 @@ fn a_core_that_hangs_for_good_ends_the_process_with_1() {
     let ended = ended.unwrap_or_else(|error| panic!("{error}\n{}", process.read("err")));
     assert_eq!(ended.code(), Some(1), "{}", process.read("err"));
     let err = process.read("err");
-    assert!(err.contains("not alive for 60 s: data-1; the process ends"), "{err}");
+    assert!(err.contains("not alive for 60 s: data-1; the process exits"), "{err}");
+}
+
+#[test]
+fn a_panic_of_the_control_core_is_an_end_with_an_error() {
+    let place = place("hello = true", "[turbo]\ninstances = 2");
+    let ended = answer(place.command(&RUN).env("RUSTBALANCE_FAULT", "control-died"));
+    assert_eq!(ended.code, 1, "{}", ended.err);
+    assert!(ended.err.contains("the control core panicked"), "{}", ended.err);
 }
 
 /// A free address of loopback.

@@ -12,7 +12,8 @@ use arti_client::{DataStream, IsolationToken, StreamPrefs, TorClient, TorClientC
 use rustbalance_lab::Lab;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
-use tor_config::{ConfigurationSource, ConfigurationSources, sources::MustRead};
+use tor_config::sources::MustRead;
+use tor_config::{ConfigurationSource, ConfigurationSources};
 use tor_rtcompat::PreferredRuntime;
 
 /// A user who shares no circuit with earlier users.

@@ -11,7 +11,7 @@ use nix::unistd::Pid;
 use rustbalance_lab::{Frontend, Lab, Log};
 use serde_json::Value;
 
-/// See the module. Ended with SIGKILL when dropped.
+/// The process in OnionBalance's place. Ended with SIGKILL when dropped.
 pub struct DropIn {
     /// Its process.
     child: Child,
@@ -55,7 +55,7 @@ impl DropIn {
 
     /// Its status, once it answers.
     pub fn status(&self) -> Option<Value> {
-        serde_json::to_value(rustbalance::admin::client::status(&self.admin_socket()).ok()?).ok()
+        serde_json::to_value(rustbalance_admin::client::status(&self.admin_socket()).ok()?).ok()
     }
 
     /// Send a signal.

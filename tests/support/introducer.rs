@@ -11,24 +11,27 @@ use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime};
 
 use rand::seq::IndexedRandom as _;
-use rustbalance::onion::config::OnionAddress;
-use rustbalance::onion::foreign::ForeignKeys;
-use rustbalance::runtime::{self, CoreGroup, CoreId, Driver};
-use rustbalance::tor::stack::CircuitPool;
-use rustbalance::tor::{ArtiSettings, GuardPlan, TorStack};
 use rustbalance_lab::{Client, Lab};
+use rustbalance_onion::config::OnionAddress;
+use rustbalance_onion::external::foreign::ForeignKeys;
+use rustbalance_runtime::{self as runtime, CoreGroup, CoreId, Driver};
+use rustbalance_tor::stack::CircuitPool;
+use rustbalance_tor::{ArtiSettings, GuardPlan, TorStack};
 use tor_bytes::Writeable as _;
 use tor_cell::relaycell::hs::AuthKeyType;
 use tor_cell::relaycell::hs::intro_payload::{IntroduceHandshakePayload, OnionKey};
 use tor_cell::relaycell::hs::pow::ProofOfWork;
+use tor_cell::relaycell::hs::pow::v1::ProofOfWorkV1;
 use tor_cell::relaycell::msg::{AnyRelayMsg, Body as _, EstablishRendezvous, Introduce1};
 use tor_checkable::Timebound as _;
 use tor_circmgr::ClientOnionServiceDataTunnel;
 use tor_hscrypto::pk::{HsBlindId, HsId, HsIdKey};
+use tor_hscrypto::pow::v1::{Instance, SolverInput};
 use tor_hscrypto::{RendCookie, Subcredential};
 use tor_linkspec::{CircTarget as _, EncodedLinkSpec, OwnedChanTarget, OwnedCircTarget};
 use tor_llcrypto::pk::curve25519;
 use tor_netdir::{NetDir, Timeliness};
+use tor_netdoc::doc::hsdesc::pow::PowParams;
 use tor_netdoc::doc::hsdesc::{HsDesc, IntroPointDesc};
 use tor_proto::client::circuit::handshake::hs_ntor::{HsNtorClientState, HsNtorServiceInfo};
 use tor_proto::{MetaCellDisposition, MsgHandler};
@@ -42,9 +45,10 @@ pub enum Meeting {
     Silent,
     /// An address without a relay: its listener sends nothing.
     Nowhere(SocketAddr),
-    /// As `Nowhere`. Every introduction has the same solution of the descriptor's puzzle, which
-    /// this function finds.
-    Solved(SocketAddr, fn(&HsDesc, HsBlindId) -> ProofOfWork),
+    /// As `Nowhere`. Every introduction has the same solution of the descriptor's puzzle.
+    Replayed(SocketAddr),
+    /// As `Nowhere`. Every introduction has a solution of its own.
+    Solved(SocketAddr),
     /// None: the introductions cannot be decrypted. All of them go to one introduction point.
     Nonsense,
 }
@@ -148,8 +152,10 @@ struct Tools {
     subcredential: Subcredential,
     /// The rendezvous point to name.
     meeting: Meeting,
-    /// The solution in every introduction.
-    proof: Option<ProofOfWork>,
+    /// The descriptor's puzzle, where introductions have solutions.
+    puzzle: Option<Instance>,
+    /// The solution of [`Meeting::Replayed`].
+    replayed: Option<ProofOfWork>,
 }
 
 /// The introducer's thread.
@@ -178,14 +184,14 @@ async fn run(
     let points = if known.is_empty() { named } else { known };
     drop(netdir);
     say("it has read the descriptor");
-    let proof = match meeting {
-        Meeting::Solved(_, solve) => {
-            let read = HsDesc::parse_decrypt_validate(descriptor, &blinded, &subcredential, None);
-            Some(solve(&read.expect("it was read").dangerously_assume_timely(), blinded))
-        }
-        _ => None,
-    };
-    let tools = Tools { pool, points, subcredential, meeting, proof };
+    let puzzle = matches!(meeting, Meeting::Replayed(_) | Meeting::Solved(_)).then(|| {
+        let read = HsDesc::parse_decrypt_validate(descriptor, &blinded, &subcredential, None);
+        let read = read.expect("it was read").dangerously_assume_timely();
+        let [PowParams::V1(params)] = read.pow_params() else { panic!("it has one puzzle") };
+        Instance::new(blinded, params.seed().clone().dangerously_assume_timely())
+    });
+    let replayed = puzzle.clone().filter(|_| matches!(meeting, Meeting::Replayed(_))).map(solve);
+    let tools = Tools { pool, points, subcredential, meeting, puzzle, replayed };
     let worker = || async {
         let mut kept = Vec::new();
         while !over.load(Ordering::Relaxed) {
@@ -227,6 +233,14 @@ fn read(
     of_period.expect("it is a descriptor of a live period, or of one beside")
 }
 
+/// A solution at the least effort.
+fn solve(puzzle: Instance) -> ProofOfWork {
+    let solved = SolverInput::new(puzzle, 1.into()).solve(&mut rand::rng()).run();
+    let solved = solved.expect("the solver runs");
+    let (nonce, bytes) = (solved.nonce().clone(), solved.proof_to_bytes());
+    ProofOfWork::V1(ProofOfWorkV1::new(nonce, solved.effort(), solved.seed_head(), bytes))
+}
+
 /// Reports that messages have arrived, and takes all of them.
 struct Arrivals(tokio::sync::mpsc::Sender<()>);
 
@@ -264,7 +278,7 @@ async fn introduce(tools: &Tools) -> Result<Option<ClientOnionServiceDataTunnel>
             arrivals.recv().await.ok_or("no RENDEZVOUS_ESTABLISHED")?;
             (Some((tunnel, arrivals)), specs, key)
         }
-        Meeting::Nowhere(address) | Meeting::Solved(address, _) => {
+        Meeting::Nowhere(address) | Meeting::Replayed(address) | Meeting::Solved(address) => {
             let (specs, key) = nowhere(address);
             (None, specs, key)
         }
@@ -287,7 +301,8 @@ async fn introduce(tools: &Tools) -> Result<Option<ClientOnionServiceDataTunnel>
     // Without the service's own value nothing of it can be read.
     let subcredential =
         if makes_sense { tools.subcredential } else { Subcredential::from([0; 32]) };
-    let message = introduce1(point, subcredential, (cookie, specs, key), tools.proof.clone());
+    let proof = tools.replayed.clone().or_else(|| tools.puzzle.clone().map(solve));
+    let message = introduce1(point, subcredential, (cookie, specs, key), proof);
     let (handler, mut arrivals) = Arrivals::new();
     let last = tunnel.last_hop().map_err(|e| text(&e))?;
     tunnel.start_conversation(Some(message.into()), handler, last).await.map_err(|e| text(&e))?;

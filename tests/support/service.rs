@@ -32,7 +32,7 @@ pub struct Spec {
     pub top_lines: String,
     /// The process's group, by which a packet filter knows it.
     pub group: Option<u32>,
-    /// A planned fault (see `app::fault`), whenever it is started.
+    /// A planned fault (see `control::fault`), whenever it is started.
     pub fault: Option<String>,
 }
 
@@ -197,13 +197,13 @@ impl Service {
     /// Its status document, once it answers.
     pub fn try_status(&self) -> Option<Value> {
         let socket = state_dir(self).join("admin.sock");
-        serde_json::to_value(rustbalance::admin::client::status(&socket).ok()?).ok()
+        serde_json::to_value(rustbalance_admin::client::status(&socket).ok()?).ok()
     }
 
     /// Its status document.
     pub fn status(&self) -> Value {
         let socket = state_dir(self).join("admin.sock");
-        let status = rustbalance::admin::client::status(&socket).expect("it answers");
+        let status = rustbalance_admin::client::status(&socket).expect("it answers");
         serde_json::to_value(status).expect("a status is JSON")
     }
 
@@ -295,7 +295,7 @@ pub fn held(service: &Service) -> BTreeSet<u64> {
 /// The same, each with its name if it is another node.
 pub fn held_with_names(service: &Service) -> BTreeMap<u64, Option<String>> {
     let socket = state_dir(service).join("admin.sock");
-    let found = rustbalance::admin::client::verify(&socket, None).expect("it asks the HSDirs");
+    let found = rustbalance_admin::client::verify(&socket, None).expect("it asks the HSDirs");
     let found = serde_json::to_value(found).expect("it is JSON");
     let hsdirs = found[0]["verification"]["hsdirs"].as_array().cloned().unwrap_or_default();
     let shares = hsdirs.iter().filter_map(|one| one["points"].as_array());

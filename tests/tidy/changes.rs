@@ -1,11 +1,11 @@
-//! The table of `docs/architecture.md` that says which files a change touches: they exist, and they
+//! The table of `CONTRIBUTING.md` that says which files a change touches: they exist, and they
 //! are few.
 
 use crate::Findings;
 use crate::tree::Tree;
 
 /// Where the table stands, and under which heading.
-const DOCUMENT: &str = "docs/architecture.md";
+const DOCUMENT: &str = "CONTRIBUTING.md";
 const HEADING: &str = "## Where a change goes";
 
 /// Files that a change may touch. A change that needs more is a reason to move a boundary.
@@ -18,7 +18,7 @@ const CHANGES: &[&str] = &[
     "the circuit engine",
     "another way of balancing",
     "an encrypted key",
-    "the right to publish",
+    "the publish permit",
     "proof of work",
     "a status field",
     "a configuration key",
@@ -70,7 +70,7 @@ mod tests {
         let rows: String = CHANGES.iter().map(row).collect();
         let head = "# A\n## Where a change goes\n| to change | touch |\n|---|---|\n";
         let document = format!("{head}{rows}");
-        check(&Tree::of(&[("docs/architecture.md", &document), ("src/a.rs", "")])).len()
+        check(&Tree::of(&[("CONTRIBUTING.md", &document), ("src/a.rs", "")])).len()
     }
 
     #[test]
@@ -79,7 +79,7 @@ mod tests {
         assert_eq!(findings("`src/b.rs`"), CHANGES.len());
         assert_eq!(findings("many"), CHANGES.len());
         assert_eq!(findings("`src/a.rs`, `src/a.rs`, `src/a.rs`, `src/a.rs`"), CHANGES.len());
-        let none = Tree::of(&[("docs/architecture.md", "# A\n")]);
+        let none = Tree::of(&[("CONTRIBUTING.md", "# A\n")]);
         assert_eq!(check(&none).len(), CHANGES.len());
     }
 }

@@ -1,5 +1,5 @@
-//! Errors below `app` are types that name the situation, not mere texts: the caller can tell what
-//! happened, and the text stands in one place.
+//! Errors below `control` are types that name the situation, not mere texts: the caller can tell
+//! what happened, and the text stands in one place.
 
 use crate::Findings;
 use crate::mask::find_words;
@@ -7,7 +7,7 @@ use crate::tree::{File, Tree};
 use crate::words::is_test;
 
 /// Beginnings of the paths where a text is enough: errors end here, as sentences for the operator.
-const MAY_BE_TEXTS: &[&str] = &["src/main.rs", "src/cli.rs", "src/cli/", "src/app.rs", "src/app/"];
+const MAY_BE_TEXTS: &[&str] = &["src/", "crates/cli/", "crates/node/", "crates/control/"];
 
 /// Error types that are mere texts, without blanks.
 const TEXTS: &[&str] = &["String", "Vec<String>", "&str", "&'staticstr"];
@@ -78,7 +78,7 @@ mod tests {
             "fn f() -> Result<(), &'static str> {}",
             "type R = Option<Result<A, String>>;",
         ] {
-            assert_eq!(findings("src/plane/a.rs", text), 1, "{text}");
+            assert_eq!(findings("crates/proxy/src/a.rs", text), 1, "{text}");
         }
     }
 
@@ -91,10 +91,10 @@ mod tests {
             "// Result<(), String>\nlet a = \"Result<(), String>\";",
             "mod tests { fn f() -> Result<(), String> {} }",
         ] {
-            assert_eq!(findings("src/plane/a.rs", text), 0, "{text}");
+            assert_eq!(findings("crates/proxy/src/a.rs", text), 0, "{text}");
         }
         let text = "fn f() -> Result<(), String> {}";
-        assert_eq!(findings("src/app/start.rs", text), 0);
+        assert_eq!(findings("crates/node/src/start.rs", text), 0);
         assert_eq!(findings("src/vault/tests/guards.rs", text), 0);
     }
 }

@@ -24,7 +24,8 @@ const ONE_CONCEPT: &[&str] = &[
 ];
 
 /// Parts of the paths of files that only tests have, or that stand in for a feature that is off.
-const NOT_COUNTED: &[&str] = &["/tests", "/simulation.rs", "/worlds.rs", "/no_"];
+/// The circuit engine's names are its own: one driver alone uses them.
+const NOT_COUNTED: &[&str] = &["crates/circuit/", "/tests", "/simulation.rs", "/worlds.rs", "/no_"];
 
 /// Names that several types have.
 pub fn check(tree: &Tree) -> Findings {

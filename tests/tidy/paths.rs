@@ -1,12 +1,13 @@
 //! The paths that a file names: `crate::`, `self::` and `super::` resolved to full ones, groups in
 //! braces unfolded.
 //!
-//! `use crate::{limits, tor::stack::Stack}` names `limits` and `tor::stack::Stack`.
+//! In the crate `tor`, `use crate::{limits, stack::Stack}` names `tor::limits` and
+//! `tor::stack::Stack`.
 
 use crate::mask::is_word;
-use crate::tree::{File, SOURCES};
+use crate::tree::File;
 
-/// A path from the root of the crate and where it is named.
+/// A path, from the name of its crate on, and where it is named.
 #[derive(Debug, PartialEq)]
 pub struct Named {
     /// `["tor", "stack", "Stack"]`.
@@ -15,20 +16,16 @@ pub struct Named {
     pub at: usize,
 }
 
-/// The module that a file is: `["tor", "stack"]` for `crates/core/src/tor/stack.rs`, nothing for
-/// `src/lib.rs`.
+/// The module that a file is, with its crate first: `["tor", "stack"]` for
+/// `crates/tor/src/stack.rs`.
 pub fn module_of(path: &str) -> Vec<String> {
-    let inner = SOURCES.iter().find_map(|source| path.strip_prefix(source)).unwrap_or(path);
-    let inner = inner.strip_suffix(".rs").unwrap_or(inner);
-    if inner == "lib" || inner == "main" {
-        return Vec::new();
-    }
+    let inner = path.trim_start_matches("crates/").replace("/src/", "/");
+    let inner = inner.trim_end_matches(".rs").trim_end_matches("/lib");
     inner.split('/').map(str::to_owned).collect()
 }
 
-/// Every path of our own crate that the file names, with `roots` as further names of the crate
-/// (`rustbalance`, for the binary).
-pub fn named(file: &File, roots: &[&str]) -> Vec<Named> {
+/// Every path of its own crate that the file names.
+pub fn named(file: &File) -> Vec<Named> {
     let code = file.code.as_str();
     let bytes = code.as_bytes();
     let module = module_of(&file.path);
@@ -44,8 +41,7 @@ pub fn named(file: &File, roots: &[&str]) -> Vec<Named> {
             && code[skip_space(code, end)..].starts_with("::");
         let depth = modules.iter().filter(|(from, to)| (*from..*to).contains(&at)).count();
         let base = match word {
-            "crate" => Some(Vec::new()),
-            root if roots.contains(&root) => Some(Vec::new()),
+            "crate" => Some(module[..1].to_vec()),
             "super" | "self" => own_module(&module, depth),
             _ => None,
         };
@@ -164,20 +160,20 @@ mod tests {
     fn names(path: &str, text: &str) -> Vec<String> {
         let tree = Tree::of(&[(path, text)]);
         let file = tree.get(path).expect("it was just put there");
-        named(file, &["rustbalance"]).iter().map(|named| named.path.join("::")).collect()
+        named(file).iter().map(|named| named.path.join("::")).collect()
     }
 
     #[test]
     fn groups_are_unfolded() {
-        let found = names("src/onion/a.rs", "use crate::{limits, tor::{stack::Stack, self}};");
-        assert_eq!(found, ["limits", "tor::stack::Stack", "tor"]);
+        let found = names("crates/tor/src/a.rs", "use crate::{limits, stack::{Stack, self}};");
+        assert_eq!(found, ["tor::limits", "tor::stack::Stack", "tor::stack"]);
     }
 
     #[test]
     fn super_and_self_are_resolved_also_from_inline_modules() {
-        let path = "src/onion/publisher/round.rs";
-        let found = names(path, "use super::super::x::Y; fn f() { super::super::super::tor::g() }");
-        assert_eq!(found, ["onion::x::Y", "tor::g"]);
+        let path = "crates/onion/src/publisher/round.rs";
+        let found = names(path, "use super::super::x::Y; fn f() { super::g() }");
+        assert_eq!(found, ["onion::x::Y", "onion::publisher::g"]);
         let found = names(path, "mod tests { use super::super::Pacing; use super::own; }");
         assert_eq!(found, ["onion::publisher::Pacing", "onion::publisher::round::own"]);
         assert_eq!(
@@ -187,10 +183,8 @@ mod tests {
     }
 
     #[test]
-    fn the_binary_names_the_library() {
-        assert_eq!(names("src/main.rs", "fn main() { rustbalance::cli::main() }"), ["cli::main"]);
-        assert_eq!(module_of("src/lib.rs"), Vec::<String>::new());
-        assert_eq!(module_of("src/onion/session.rs"), ["onion", "session"]);
-        assert_eq!(module_of("crates/core/src/tor/stack.rs"), ["tor", "stack"]);
+    fn a_file_is_a_module_of_its_crate() {
+        assert_eq!(module_of("crates/tor/src/lib.rs"), ["tor"]);
+        assert_eq!(module_of("crates/tor/src/stack/managers.rs"), ["tor", "stack", "managers"]);
     }
 }

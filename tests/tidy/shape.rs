@@ -1,4 +1,4 @@
-//! The shape of a source file: a doc first, 600 lines and 100 columns at the most, no `mod.rs`.
+//! The shape of a source file: a doc first, 600 lines and 100 columns at the most.
 
 use crate::Findings;
 use crate::tree::Tree;
@@ -28,9 +28,6 @@ fn check_files(tree: &Tree) -> Findings {
     let mut findings = Vec::new();
     for file in tree.rust() {
         let path = &file.path;
-        if path.ends_with("/mod.rs") {
-            findings.push(format!("{path}: name it after its folder, `foo.rs` beside `foo/`"));
-        }
         if !file.text.starts_with("//!") {
             findings.push(format!(
                 "{path}:1: begin with `//!`: what it is, who calls it, what it never does"
@@ -72,7 +69,6 @@ mod tests {
 
     #[test]
     fn each_wrong_shape_is_found() {
-        assert_eq!(findings("src/a/mod.rs", "//! A.\n"), 1);
         assert_eq!(findings("src/a.rs", "use std::fs;\n"), 1);
         assert_eq!(findings("src/a.rs", &format!("//! A.\n{}", "//\n".repeat(600))), 1);
         assert_eq!(findings("src/a.rs", &format!("//! {}\n", "ä".repeat(97))), 1);

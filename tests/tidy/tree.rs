@@ -10,8 +10,8 @@ use crate::mask;
 /// Folders that hold no text of ours.
 const SKIPPED_FOLDERS: &[&str] = &["target", ".git", "corpus", "node_modules"];
 
-/// Folders whose files are the program: `crates/core` has the areas below all others.
-pub const SOURCES: &[&str] = &["src/", "crates/core/src/"];
+/// Folders whose files are the program.
+pub const SOURCES: &[&str] = &["src/", "crates/"];
 
 /// Endings of files that are read.
 const TEXT_ENDINGS: &[&str] = &["rs", "md", "toml", "sh", "yml", "yaml", "svg", "service", "conf"];
@@ -79,7 +79,8 @@ impl Tree {
 
     /// The Rust files of the libraries and the binary.
     pub fn source(&self) -> impl Iterator<Item = &File> {
-        self.rust().filter(|file| SOURCES.iter().any(|source| file.path.starts_with(source)))
+        let is_source = |path: &str| SOURCES.iter().any(|source| path.starts_with(source));
+        self.rust().filter(move |file| is_source(&file.path) && file.path.contains("src/"))
     }
 
     /// The Markdown files.

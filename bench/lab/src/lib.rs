@@ -16,6 +16,7 @@
 mod backend;
 pub mod client;
 pub mod control;
+mod corpus;
 mod far;
 mod keeper;
 mod log;
@@ -39,6 +40,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::backend::backend;
 pub use self::client::{Client, Response};
+pub use self::corpus::replay_corpus;
 pub use self::far::Far;
 use self::keeper::Keeper;
 pub use self::log::Log;
@@ -313,4 +315,9 @@ pub(crate) fn set_private(dir: &Path) -> Result<()> {
     use std::os::unix::fs::PermissionsExt as _;
     std::fs::set_permissions(dir, std::fs::Permissions::from_mode(0o700))
         .with_context(|| format!("cannot protect {}", dir.display()))
+}
+
+/// The root of the repository, for tests that read its files.
+pub fn repository() -> &'static std::path::Path {
+    std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
 }

@@ -12,14 +12,13 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow};
+use arguments::Arguments;
 use clap::Parser as _;
 use clap::error::ErrorKind;
+use csv::Csv;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use rustbalance_load::{Error, Observer, Plan, PlanError, Progress, Report, Sample, run_until};
 use tokio::signal::unix::{SignalKind, signal};
-
-use arguments::Arguments;
-use csv::Csv;
 
 /// Exit codes, after `sysexits.h`.
 const EX_FAILED: u8 = 1;

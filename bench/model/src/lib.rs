@@ -1,10 +1,10 @@
-//! The protocols between threads of `rustbalance::runtime`, in every order of steps that the memory
+//! The protocols between threads of `rustbalance_runtime`, in every order of steps that the memory
 //! model allows. The tested files are the library's own; loom replaces the standard library's
 //! atomics. This crate has tests only.
 
 #![cfg(test)]
 
-#[path = "../../../crates/core/src/runtime/park.rs"]
+#[path = "../../../crates/runtime/src/park.rs"]
 mod park;
 
 use loom::sync::Arc;

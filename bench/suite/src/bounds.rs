@@ -256,15 +256,14 @@ fn noise(samples: &[Sample]) -> Vec<f64> {
 }
 
 /// CPU for a byte with one stack, and the memory of a client's circuit.
-fn rules_of_circuits() -> [Rule; 5] {
+fn rules_of_circuits() -> [Rule; 6] {
     fn byte(samples: &[Sample], down: bool, streams: usize) -> Option<f64> {
         let case = bytes::case_name(down, streams);
         to_c_tor(samples, bytes::NAME, &case, &Kind::rustbalance(2), "cpu_ns_per_byte")
     }
-    fn circuit(samples: &[Sample]) -> Option<f64> {
+    fn circuit(samples: &[Sample], figure: &str) -> Option<f64> {
         let (case, subject) =
             (samples.iter().find(|one| one.suite == clients::NAME)?, Kind::rustbalance(1));
-        let figure = "memory_kb_per_circuit";
         Some(summary(samples, clients::NAME, &case.case, &[&subject.name()], figure)?.median)
     }
     let suite = bytes::NAME;
@@ -273,7 +272,16 @@ fn rules_of_circuits() -> [Rule; 5] {
         Rule { name: "bytes.many", suite, measure: |samples| byte(samples, true, 16) },
         Rule { name: "bytes.one", suite, measure: |samples| byte(samples, true, 1) },
         Rule { name: "bytes.up", suite, measure: |samples| byte(samples, false, 4) },
-        Rule { name: "clients.memory", suite: clients::NAME, measure: circuit },
+        Rule {
+            name: "clients.memory",
+            suite: clients::NAME,
+            measure: |samples| circuit(samples, "memory_kb_per_circuit"),
+        },
+        Rule {
+            name: "clients.memory-open",
+            suite: clients::NAME,
+            measure: |samples| circuit(samples, "memory_kb_per_open_circuit"),
+        },
     ]
 }
 

@@ -147,7 +147,7 @@ fn memory_answer(run: Run<'_>) -> String {
 }
 
 /// Figures that are compared, whether less of them is better, and what they are called.
-const COMPARED: [(&str, bool, &str); 14] = [
+const COMPARED: [(&str, bool, &str); 15] = [
     ("cpu_ns_per_byte", true, "CPU for a byte"),
     ("mbps", false, "throughput while the machine is shared"),
     ("syscalls_per_megabyte", true, "system calls for a megabyte"),
@@ -156,6 +156,7 @@ const COMPARED: [(&str, bool, &str); 14] = [
     ("served_ms_p50", true, "time until served, median"),
     ("served_ms_p99", true, "time until served, 99th percentile"),
     ("memory_kb_per_circuit", true, "memory for a circuit"),
+    ("memory_kb_per_open_circuit", true, "memory for a circuit with a stream"),
     ("cpu_ms_per_request", true, "CPU for a request on a held circuit"),
     ("memory_mb_after_work", true, "memory after work"),
     ("seconds_to_served", true, "start to first served request"),

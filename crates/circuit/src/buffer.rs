@@ -1,6 +1,6 @@
 //! Queues of plaintext. A queue has memory only while it has bytes, and wipes bytes as they leave.
 
-use crate::limits;
+use crate::{copy, limits};
 
 /// Bytes, first in and first out.
 #[derive(Default)]
@@ -65,14 +65,20 @@ impl Buffer {
         self.consume(self.waiting().len(), memory);
     }
 
-    /// Move the waiting bytes to a vector with room for `more`. A vector never grows by itself,
-    /// which would leave a copy behind.
+    /// Move the waiting bytes to the start of this vector or of another, with room for `more`. A
+    /// vector never grows by itself, which would leave a copy behind.
     fn grow(&mut self, more: usize, memory: &mut Memory) {
         let waiting = self.waiting().len();
+        if waiting <= self.start && waiting + more <= self.capacity() {
+            let (free, used) = self.bytes.split_at_mut(std::mem::take(&mut self.start));
+            copy::fill(free, used);
+            wipe(used);
+            return self.bytes.truncate(waiting);
+        }
         // A small vector grows fourfold, which saves copies; a large one doubles.
         let spare = if waiting < limits::SMALL_BUFFER_BYTES { waiting } else { waiting / 2 };
         let mut bytes = memory.take(waiting + spare + more);
-        bytes.extend_from_slice(self.waiting());
+        copy::append(&mut bytes, self.waiting());
         self.clear(memory);
         self.bytes = bytes;
     }

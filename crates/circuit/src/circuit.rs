@@ -30,8 +30,7 @@ pub(crate) struct Circuit {
     /// Its ID on that link.
     pub(crate) id: u32,
     /// The relays that have answered, the guard first.
-    #[expect(clippy::vec_box, reason = "a vector that grows would leave a copy of the keys")]
-    pub(crate) layers: Vec<Box<RelayLayer>>,
+    pub(crate) layers: Vec<RelayLayer>,
     /// The handshake with the next relay, and the consensus's `cc_sendme_inc`.
     pub(crate) extending: Option<(Box<Handshake>, u8)>,
     /// Its client.
@@ -77,6 +76,8 @@ pub(crate) struct Client {
     pub(crate) streams: u32,
     /// A BEGIN beyond so many is refused.
     pub(crate) streams_max: u32,
+    /// Streams that are overfull. While there is one, the circuit's SENDMEs wait.
+    overfull: u32,
     /// Streams that wait for room in the window or the queue.
     pub(crate) writers: VecDeque<StreamKey>,
     /// Whether the engine has a timer for them.
@@ -123,6 +124,7 @@ impl Client {
             sweep_at: 0,
             streams: 0,
             streams_max,
+            overfull: 0,
             writers: VecDeque::new(),
             has_timer: false,
         }
@@ -133,9 +135,10 @@ impl Client {
         self.queue.waiting().len() / CELL_BYTES
     }
 
-    /// DATA cells that window and queue have room for.
-    pub(crate) fn room(&self) -> usize {
-        self.window.room().min(limits::QUEUED_DATA_CELLS_MAX.saturating_sub(self.queued_cells()))
+    /// DATA cells that window, pacing and queue have room for.
+    pub(crate) fn room(&self, now: Instant) -> usize {
+        let in_queue = limits::QUEUED_DATA_CELLS_MAX.saturating_sub(self.queued_cells());
+        self.window.paced_room(now).min(in_queue)
     }
 
     /// The memory of its queue and its table of streams.
@@ -149,8 +152,30 @@ impl Client {
         self.tail = (0, 0);
     }
 
-    /// Queue the SENDMEs, XON or XOFF that a stream owes.
+    /// Queue the SENDMEs that the circuit owes, unless they have to wait.
+    pub(crate) fn queue_sendmes(&mut self, memory: &mut Memory) {
+        while self.overfull == 0
+            && let Some(tag) = self.window.take_owed()
+        {
+            let mut data = [0; 23];
+            data[..3].copy_from_slice(&[1, 0, 20]);
+            data[3..].copy_from_slice(&tag);
+            let sendme = Message { command: command::SENDME, stream: 0, data: &data };
+            self.queue_message(&sendme, memory);
+        }
+    }
+
+    /// Let a stream hold the circuit's SENDMEs back while it is overfull, and no longer.
+    pub(crate) fn note_unread(&mut self, stream: &mut Stream, memory: &mut Memory) {
+        let holds = stream.is_overfull();
+        let held = std::mem::replace(&mut stream.holds_sendmes, holds);
+        self.overfull = self.overfull + u32::from(holds) - u32::from(held);
+        self.queue_sendmes(memory);
+    }
+
+    /// Queue the SENDMEs, XON or XOFF that are due for what a stream has unread.
     pub(crate) fn queue_signals(&mut self, stream: &mut Stream, memory: &mut Memory) {
+        self.note_unread(stream, memory);
         while let Some((command, data)) = stream.next_signal() {
             self.queue_message(&Message { command, stream: stream.id, data }, memory);
         }
@@ -200,8 +225,10 @@ impl Client {
         if count == queued.len() {
             self.tail = (0, 0);
         }
-        queued[..count].iter_mut().for_each(|cell| message::pad(DATA_AT, cell, rng));
-        batch.extend_from_slice(&queued[..count]);
+        for cell in &mut queued[..count] {
+            message::pad(DATA_AT, cell, rng);
+            batch.extend_from_slice(std::slice::from_ref(cell));
+        }
         self.queue.consume(count * CELL_BYTES, memory);
     }
 

@@ -3,6 +3,7 @@
 //! Only DATA counts. After each `increment` cells the receiver sends the tag of the last of them,
 //! which proves that it has read them.
 
+mod pacing;
 mod vegas;
 
 use std::collections::VecDeque;
@@ -10,9 +11,11 @@ use std::time::Instant;
 
 use subtle::ConstantTimeEq as _;
 
+use self::pacing::Pacer;
 use self::vegas::{Signals, Vegas};
 use crate::crypto::Tag;
 use crate::event::CloseCause;
+use crate::limits;
 use crate::parameters::{Parameters, VegasParameters};
 
 /// Cells for each SENDME without congestion control.
@@ -22,6 +25,8 @@ const FIXED_INCREMENT: u32 = 100;
 pub(crate) struct Window {
     /// What decides the window; `None` for a fixed one.
     vegas: Option<Vegas>,
+    /// Spaces the cells of a large window.
+    pacer: Pacer,
     /// The fixed window.
     fixed: u32,
     /// Cells for each SENDME.
@@ -34,6 +39,8 @@ pub(crate) struct Window {
     expected: VecDeque<(Tag, Instant)>,
     /// Cells that were received since our last SENDME.
     received: u32,
+    /// The tags of the SENDMEs that we owe.
+    owed: VecDeque<Tag>,
     /// Whether the last write has found the window too small. A batch has several SENDMEs before
     /// the next write, and they shall not make the window look unused.
     pub(crate) is_limiting: bool,
@@ -41,15 +48,17 @@ pub(crate) struct Window {
 
 impl Window {
     /// Before the first cell.
-    pub(crate) fn new(parameters: &Parameters) -> Window {
+    pub(crate) fn new(parameters: &Parameters, now: Instant) -> Window {
         Window {
             vegas: parameters.vegas.map(Vegas::new),
+            pacer: Pacer::new(now),
             fixed: parameters.fixed_window,
             increment: parameters.vegas.map_or(FIXED_INCREMENT, |vegas| vegas.sendme_inc.max(1)),
             queued: 0,
             in_flight: 0,
             expected: VecDeque::new(),
             received: 0,
+            owed: VecDeque::new(),
             is_limiting: false,
         }
     }
@@ -63,6 +72,21 @@ impl Window {
     pub(crate) fn room(&self) -> usize {
         let window = self.vegas.as_ref().map_or(self.fixed, Vegas::window);
         window.saturating_sub(self.in_flight + self.queued) as usize
+    }
+
+    /// As many of them as pacing allows.
+    pub(crate) fn paced_room(&self, now: Instant) -> usize {
+        self.room().min(self.pacer.room(now) as usize)
+    }
+
+    /// When pacing allows enough cells to wake a writer, if that is after `now`.
+    pub(crate) fn paced_until(&self, now: Instant) -> Option<Instant> {
+        self.pacer.waits_until(now)
+    }
+
+    /// So many cells were queued.
+    pub(crate) fn note_paced(&mut self, cells: usize, now: Instant) {
+        self.pacer.spend(cells as u32, now);
     }
 
     /// A cell waits for the link.
@@ -96,6 +120,7 @@ impl Window {
                 used: if self.is_limiting { vegas.window() } else { self.in_flight },
                 is_blocked,
             });
+            self.pacer.set_rate(vegas.window(), vegas.least_round_trip_us());
         }
         self.in_flight -= self.increment;
         Ok(())
@@ -104,15 +129,23 @@ impl Window {
     /// Free the room for the tags of a window that is no longer in use.
     pub(crate) fn trim(&mut self) {
         self.expected.shrink_to_fit();
+        self.owed.shrink_to_fit();
     }
 
-    /// A cell has come; whether a SENDME with its tag is due.
-    pub(crate) fn note_received(&mut self) -> bool {
+    /// A cell with this tag has come.
+    pub(crate) fn note_received(&mut self, tag: &Tag) -> Result<(), CloseCause> {
         self.received += 1;
-        let is_due = self.received == self.increment;
-        if is_due {
+        let unacknowledged = self.owed.len() as u32 * self.increment + self.received;
+        if self.received == self.increment {
             self.received = 0;
+            self.owed.push_back(*tag);
         }
-        is_due
+        let is_within = unacknowledged <= u32::from(limits::IN_FLIGHT_CELLS_MAX);
+        is_within.then_some(()).ok_or(CloseCause::Window)
+    }
+
+    /// The tag for the next SENDME that we owe.
+    pub(crate) fn take_owed(&mut self) -> Option<Tag> {
+        self.owed.pop_front()
     }
 }

@@ -94,7 +94,7 @@ enum Timer {
 struct Batch {
     /// Inward: the circuit of each cell, and the cell's place as it came.
     order: Vec<(CircuitKey, usize)>,
-    /// Inward: the cells, circuit after circuit.
+    /// Inward: the cells, circuit after circuit. Outward: those of several links.
     cells: Vec<Cell>,
     /// The cells of each circuit for its virtual hop.
     runs: Vec<Run>,
@@ -212,21 +212,14 @@ impl Engine {
             }
         }
         let streams = circuit.client.map(|client| client.close(&mut self.memory));
-        for stream in streams.into_iter().flatten() {
-            self.note_end(stream, StreamError::Closed(cause));
+        for key in streams.into_iter().flatten() {
+            let Some(stream) = self.streams.get_mut(key.0) else { continue };
+            note_end(key, stream, StreamError::Closed(cause), &mut self.events);
             if !cause.is_remote() {
-                self.discard_unread(stream, cause);
+                self.discard_unread(key, cause);
             }
         }
         self.events.push_back(Event::Closed(key, cause));
-    }
-
-    /// Nothing more comes on a stream, and nothing can be sent.
-    fn note_end(&mut self, key: StreamKey, end: StreamError) {
-        let Some(stream) = self.streams.get_mut(key.0) else { return };
-        stream.end = Some(end);
-        wake_reader(key, stream, &mut self.events);
-        wake_writer(key, stream, &mut self.events);
     }
 
     /// Drop what a stream has received; its reader gets an error in its place.
@@ -268,6 +261,28 @@ impl Engine {
 /// The client of a circuit that is open and has one.
 fn client(circuits: &mut Table<Circuit>, key: CircuitKey) -> Option<&mut Client> {
     circuits.get_mut(key.0)?.client.as_deref_mut()
+}
+
+/// Set the timer of a circuit whose writers wait for pacing.
+fn wait_for_pacing(
+    key: CircuitKey,
+    client: &mut Client,
+    timers: &mut BTreeSet<(Instant, Timer)>,
+    now: Instant,
+) {
+    if !client.writers.is_empty()
+        && let Some(at) = client.window.paced_until(now)
+        && !std::mem::replace(&mut client.has_timer, true)
+    {
+        timers.insert((at, Timer::Turn(key)));
+    }
+}
+
+/// Nothing more comes on a stream, and nothing can be sent.
+fn note_end(key: StreamKey, stream: &mut Stream, end: StreamError, events: &mut VecDeque<Event>) {
+    stream.end = Some(end);
+    wake_reader(key, stream, events);
+    wake_writer(key, stream, events);
 }
 
 /// Tell the caller to read again, if a read has had to wait.

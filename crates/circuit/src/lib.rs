@@ -12,12 +12,13 @@
 //!
 //! An [`Engine`] builds circuits along the relays that its caller has chosen, joins each with a
 //! client, and carries the client's streams. A client or relay that breaks the protocol closes its
-//! own circuit, with a [`CloseCause`]. `rustbalance_core::engine` is the driver.
+//! own circuit, with a [`CloseCause`]. `rustbalance_tor::engine` is the driver.
 
 mod buffer;
 pub mod cell;
 mod circuit;
 mod congestion;
+pub mod copy;
 pub mod crypto;
 mod engine;
 mod event;

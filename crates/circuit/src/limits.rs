@@ -3,15 +3,35 @@
 /// Cells that a circuit gives to a batch in one turn, at least: with fewer the vector code idles.
 pub const QUANTUM_CELLS_MIN: usize = 8;
 
-/// Cells that wait for the link on one circuit before its streams have to wait.
-pub const QUEUED_DATA_CELLS_MAX: usize = 128;
+/// Cells that wait for the link on one circuit before its streams have to wait: 64 KiB.
+pub const QUEUED_DATA_CELLS_MAX: usize = 127;
+
+/// Streams that wait for that queue are woken when it has no more cells than this: so a stream
+/// writes seldom and much, and few cells move within the queue.
+pub const QUEUED_DATA_CELLS_LOW: usize = 16;
+
+/// DATA cells that a circuit with congestion control sends at once: half of what a relay queues
+/// for it. Further ones are paced.
+pub const BURST_CELLS_MAX: u32 = 500;
+
+/// The writers of a paced circuit are woken when it may send so many.
+pub(crate) const PACED_CELLS_MIN: u32 = 32;
+
+/// Links whose batches are encrypted together: as many as the vector code has slots for circuits.
+pub const LINKS_TOGETHER_MAX: usize = 4;
 
 /// Cells that wait on one circuit, with all answers to its client. A client that asks for more
 /// while the link takes none loses the circuit.
 pub const QUEUED_CELLS_MAX: usize = 4096;
 
-/// DATA cells that a client may still send on a stream after our XOFF or END: more than a
-/// congestion window at 30 Mbit/s over a round trip of a second. The next closes the circuit.
+/// Unread bytes of a stream beyond those that have caused its XOFF. With more, the circuit's
+/// SENDMEs wait. An XOFF alone does not stop C tor: it still sends all that it has read from its
+/// application, which may be a whole upload.
+pub const AFTER_XOFF_BYTES_MAX: usize = 1024 * 1024;
+
+/// DATA cells that a client may still send while its SENDMEs wait, or on a stream after our END:
+/// more than a congestion window at 30 Mbit/s over a round trip of a second. One more closes the
+/// circuit.
 pub const IN_FLIGHT_CELLS_MAX: u16 = 8192;
 
 /// For this long after our END, cells for a stream are dropped. A later one closes the circuit.
@@ -40,5 +60,6 @@ pub const MEMORY_LOW_PERCENT: usize = 90;
 /// A circuit ID is not used again for this long after a DESTROY, and its cells are dropped.
 pub const ID_HELD_SECONDS: u64 = 60;
 
-const _: () = assert!(QUANTUM_CELLS_MIN <= QUEUED_DATA_CELLS_MAX);
+const _: () = assert!(QUANTUM_CELLS_MIN <= QUEUED_DATA_CELLS_LOW);
+const _: () = assert!(QUEUED_DATA_CELLS_LOW < QUEUED_DATA_CELLS_MAX);
 const _: () = assert!(QUEUED_DATA_CELLS_MAX < QUEUED_CELLS_MAX);

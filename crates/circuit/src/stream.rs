@@ -34,6 +34,8 @@ pub(crate) struct Stream {
     pub(crate) end: Option<StreamError>,
     /// Whether our CONNECTED is queued. C tor drops a SENDME or XOFF that comes before it.
     pub(crate) is_accepted: bool,
+    /// Whether its circuit counts it among the streams that are [`Stream::is_overfull`].
+    pub(crate) holds_sendmes: bool,
     /// Whether a read has had to wait.
     pub(crate) reader_waits: bool,
     /// Whether a write has had to wait.
@@ -64,8 +66,8 @@ pub(crate) enum Flow {
 pub(crate) struct XonXoff {
     /// We send XOFF above so many unread bytes.
     unread_bytes_max: usize,
-    /// Cells that have come since our XOFF was due; `None` while the client may send.
-    since_xoff: Option<u16>,
+    /// Whether the client has to stop: from that many unread bytes until none.
+    wants_xoff: bool,
     /// Whether we have sent XOFF last.
     has_sent_xoff: bool,
     /// Whether the client has sent XOFF last.
@@ -116,6 +118,7 @@ impl Stream {
             flow,
             end: None,
             is_accepted: false,
+            holds_sendmes: false,
             reader_waits: false,
             writer_waits: false,
             is_queued: false,
@@ -124,12 +127,18 @@ impl Stream {
         }
     }
 
+    /// Whether the client sends on although it should have stopped.
+    pub(crate) fn is_overfull(&self) -> bool {
+        let Flow::XonXoff(flow) = &self.flow else { return false };
+        let bytes_max = flow.unread_bytes_max + limits::AFTER_XOFF_BYTES_MAX;
+        self.end.is_none() && self.unread.waiting().len() > bytes_max
+    }
+
     /// The message that we owe the client for what is unread now: command and data.
     pub(crate) fn next_signal(&mut self) -> Option<(u8, &'static [u8])> {
         let unread = self.unread.waiting().len();
         if let Flow::XonXoff(flow) = &mut self.flow {
-            let reached = (unread > flow.unread_bytes_max).then_some(0);
-            flow.since_xoff = flow.since_xoff.or(reached).filter(|_| unread > 0);
+            flow.wants_xoff = unread > if flow.wants_xoff { 0 } else { flow.unread_bytes_max };
         }
         match &mut self.flow {
             _ if self.end.is_some() || !self.is_accepted => None,
@@ -139,7 +148,7 @@ impl Stream {
                 *deliver += if is_due { INCREMENT_CELLS } else { 0 };
                 is_due.then_some((command::SENDME, &[]))
             }
-            Flow::XonXoff(flow) if flow.has_sent_xoff == flow.since_xoff.is_some() => None,
+            Flow::XonXoff(flow) if flow.has_sent_xoff == flow.wants_xoff => None,
             Flow::XonXoff(flow) => {
                 flow.has_sent_xoff = !flow.has_sent_xoff;
                 // Version 0, and no limit on the rate.
@@ -153,13 +162,8 @@ impl Stream {
 impl Flow {
     /// A DATA cell has come.
     pub(crate) fn note_received(&mut self) -> Result<(), CloseCause> {
-        match self {
-            Flow::Windows { deliver: 0, .. }
-            | Flow::XonXoff(XonXoff { since_xoff: Some(limits::IN_FLIGHT_CELLS_MAX), .. }) => {
-                return Err(CloseCause::Window);
-            }
-            Flow::Windows { deliver, .. } => *deliver -= 1,
-            Flow::XonXoff(flow) => flow.since_xoff = flow.since_xoff.map(|cells| cells + 1),
+        if let Flow::Windows { deliver, .. } = self {
+            *deliver = deliver.checked_sub(1).ok_or(CloseCause::Window)?;
         }
         Ok(())
     }
@@ -175,7 +179,8 @@ impl Flow {
     /// A SENDME, XON or XOFF has come for this stream.
     pub(crate) fn signal(
         &mut self,
-        (command, data): (u8, &[u8]),
+        command: u8,
+        data: &[u8],
         vegas: Option<&VegasParameters>,
         now: Instant,
     ) -> Result<(), CloseCause> {

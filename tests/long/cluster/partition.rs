@@ -4,9 +4,8 @@ use std::io::Write as _;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
-use rustbalance::limits::CLUSTER_LEASE_MS;
+use rustbalance_cluster::limits::CLUSTER_LEASE_MS;
 use rustbalance_lab::wait_until;
-
 use support::nodes::{Node, taken};
 
 /// From a cut until a publisher without a majority has counted its last upload: its lease, and as

@@ -61,7 +61,7 @@ fn the_examples_have_a_right_configuration_and_stop_later_than_it_drains() {
         let dir = tempfile::tempdir().expect("a temporary directory can be made");
         let path = dir.path().join("rustbalance.toml");
         std::fs::write(&path, block(&example, key)).expect("it is writable");
-        let config = rustbalance::config::Config::load(&path);
+        let config = rustbalance_config::Config::load(&path);
         let config = config.unwrap_or_else(|error| panic!("{name}: {error}"));
         let (_, seconds) = example.split_once(patience).expect("it has one");
         let seconds: String = seconds.chars().take_while(char::is_ascii_digit).collect();

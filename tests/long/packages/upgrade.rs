@@ -4,9 +4,9 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use rustbalance_lab::{Lab, Size, wait_until};
+use support::machine::Machine;
 
 use super::made;
-use support::machine::Machine;
 
 /// C tor's log line when it gives a request up by itself: at the start of a time period it may look
 /// for a point in a descriptor that no longer has it. `docs/operating.md` has the rest.

@@ -1,6 +1,7 @@
 //! The binary opens the files that releases have written, and refuses those of later versions.
 //! `stored/README.md` says how the files were made. What a process does not show of them (counters,
-//! digests, members) is asserted in `src/onion/released.rs` and `src/cluster/released.rs`.
+//! digests, members) is asserted in `crates/onion/src/publish/released.rs` and
+//! `crates/cluster/src/released.rs`.
 
 use std::collections::BTreeMap;
 use std::fs::Permissions;

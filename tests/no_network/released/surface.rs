@@ -19,8 +19,8 @@ mod process;
 
 use std::path::Path;
 
-use rustbalance::admin::status::{EventStatus, ProcessStatus, PublishedStatus, VerifiedStatus};
-use rustbalance::admin::{StatusSource, metrics};
+use rustbalance_admin::status::{EventStatus, ProcessStatus, PublishedStatus, VerifiedStatus};
+use rustbalance_admin::{StatusSource, metrics};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -173,7 +173,7 @@ fn commands_and_flags_are_taken() {
             return Some(String::from_utf8_lossy(&helped.stderr).into_owned());
         }
         let is_help = words.iter().any(|word| ["-h", "--help", "-V", "--version"].contains(word));
-        let parse = || rustbalance::cli::args::parse(["rustbalance"].iter().chain(&words));
+        let parse = || rustbalance_cli::args::parse(["rustbalance"].iter().chain(&words));
         (!is_help && parse().is_err()).then(|| "it is not complete".to_owned())
     };
     holds("command", |release| release.broken("command", problem));
@@ -181,7 +181,7 @@ fn commands_and_flags_are_taken() {
 
 #[test]
 fn environment_variables_are_named() {
-    let source = ["src", "crates/core/src"].map(|folder| source(&repository().join(folder)));
+    let source = ["src", "crates"].map(|folder| source(&repository().join(folder)));
     let problem = |name: &str| {
         let is_named = source.iter().any(|text| text.contains(&format!("\"{name}\"")));
         (!is_named).then(|| "no code names it".to_owned())
@@ -233,7 +233,7 @@ fn an_onion_backend_is_refused_where_arti_forbids_onion_addresses() {
     };
     assert_eq!(with("127.0.0.1:2"), None);
     let refused = with("pg6mmjiyjmcrsslvykfwnntlaru7p5svn6y2ymmju6nubxndf4pscryd.onion:80");
-    assert!(refused.expect("it is refused").contains("allow_onion_addrs: it is false"));
+    assert!(refused.expect("it is refused").contains("allow_onion_addrs: the key is false"));
 }
 
 #[test]

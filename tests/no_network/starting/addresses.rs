@@ -3,8 +3,8 @@
 use std::os::unix::fs::{DirBuilderExt as _, symlink};
 
 use nix::sys::signal::Signal;
-use rustbalance::app::{Launch, LaunchError};
-use rustbalance::config::Config;
+use rustbalance_config::Config;
+use rustbalance_node::{Launch, LaunchError};
 
 use super::{NO_NETWORK, Place, Process, RUN};
 

@@ -6,49 +6,47 @@ use std::process::Command;
 
 use super::{Place, answer};
 
-/// In the library's place. It looks up what arti and a backend's name make glibc look up, is its
-/// own nameserver, and prints what it has found and whether a module was loaded.
+/// In place of the crate `cli`. It looks up what arti and a backend's name make glibc look up,
+/// is its own nameserver, and prints what it has found and whether a module was loaded.
 const LOOK_UPS: &str = r#"
-pub mod cli {
-    use std::net::{ToSocketAddrs, UdpSocket};
-    use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::net::{ToSocketAddrs, UdpSocket};
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
-    pub use std::alloc::System as Allocator;
-    pub fn refuse_huge_pages() {}
+pub use std::alloc::System as Allocator;
+pub fn refuse_huge_pages() {}
 
-    unsafe extern "C" {
-        fn getgrnam(name: *const std::ffi::c_char) -> usize;
-        fn getpwuid(user: u32) -> usize;
-    }
-    static ASKED: AtomicBool = AtomicBool::new(false);
+unsafe extern "C" {
+    fn getgrnam(name: *const std::ffi::c_char) -> usize;
+    fn getpwuid(user: u32) -> usize;
+}
+static ASKED: AtomicBool = AtomicBool::new(false);
 
-    pub fn main() -> std::process::ExitCode {
-        let server = UdpSocket::bind("127.0.0.1:53").expect("the namespace is ours");
-        std::thread::spawn(move || loop {
-            let mut query = [0; 512];
-            let (length, from) = server.recv_from(&mut query).expect("a query");
-            ASKED.store(true, SeqCst);
-            // There is no such name.
-            query[2..4].copy_from_slice(&[0x81, 0x83]);
-            server.send_to(&query[..length], from).expect("an answer");
-        });
-        unsafe { getgrnam(c"no-such-group".as_ptr()) };
-        let [root, _] = [0, 61234].map(|user| unsafe { getpwuid(user) } != 0);
-        let [web, _] = ["web:80", "other.invalid:80"].map(|name| name.to_socket_addrs().is_ok());
-        let maps = std::fs::read_to_string("/proc/self/maps").expect("there is /proc");
-        let (asked, loaded) = (ASKED.load(SeqCst), maps.contains(".so"));
-        print!("root {root}, web {web}, DNS {asked}, module {loaded}");
-        std::process::ExitCode::SUCCESS
-    }
+pub fn main() -> std::process::ExitCode {
+    let server = UdpSocket::bind("127.0.0.1:53").expect("the namespace is ours");
+    std::thread::spawn(move || loop {
+        let mut query = [0; 512];
+        let (length, from) = server.recv_from(&mut query).expect("a query");
+        ASKED.store(true, SeqCst);
+        // There is no such name.
+        query[2..4].copy_from_slice(&[0x81, 0x83]);
+        server.send_to(&query[..length], from).expect("an answer");
+    });
+    unsafe { getgrnam(c"no-such-group".as_ptr()) };
+    let [root, _] = [0, 61234].map(|user| unsafe { getpwuid(user) } != 0);
+    let [web, _] = ["web:80", "other.invalid:80"].map(|name| name.to_socket_addrs().is_ok());
+    let maps = std::fs::read_to_string("/proc/self/maps").expect("there is /proc");
+    let (asked, loaded) = (ASKED.load(SeqCst), maps.contains(".so"));
+    print!("root {root}, web {web}, DNS {asked}, module {loaded}");
+    std::process::ExitCode::SUCCESS
 }
 "#;
 
 /// Link `src/main.rs` statically, as `static` in the place.
 fn link(place: &Place) {
-    std::fs::write(place.path("rustbalance.rs"), LOOK_UPS).expect("the place is ours");
-    let script = r#"rustc --edition 2024 --crate-type rlib --out-dir "$0" "$0/rustbalance.rs"
+    std::fs::write(place.path("rustbalance_cli.rs"), LOOK_UPS).expect("the place is ours");
+    let script = r#"rustc --edition 2024 --crate-type rlib --out-dir "$0" "$0/rustbalance_cli.rs"
         rustc --edition 2024 -C target-feature=+crt-static -o "$0/static" src/main.rs \
-            --extern rustbalance="$0/librustbalance.rlib""#;
+            --extern rustbalance_cli="$0/librustbalance_cli.rlib""#;
     let mut command = Command::new("sh");
     command.current_dir(env!("CARGO_MANIFEST_DIR")).args(["-ec", script]).arg(place.path(""));
     let said = answer(&mut command);

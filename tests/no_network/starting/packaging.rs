@@ -55,7 +55,7 @@ fn each_unit_starts_and_reloads_and_a_reload_of_a_wrong_configuration_fails() {
         let start = &setting(&place, unit, "ExecStart")[0];
         let mut process = Process::begin(&place, &mut command(&place, start));
         let socket = place.path(&setting(&place, unit, "StateDirectory")[0]).join("admin.sock");
-        process.wait_for("it answers", |_| rustbalance::admin::client::status(&socket).ok());
+        process.wait_for("it answers", |_| rustbalance_admin::client::status(&socket).ok());
         configure(&place, config, "0");
         assert!(!succeed("ExecReload", process.child.id()), "{unit}");
         configure(&place, config, "81");

@@ -70,10 +70,10 @@ fn every_bound_ends_the_import_with_its_number() {
 fn only_regular_files_with_text_are_read_and_no_other_file_is_shown() {
     let place = place();
     nix::unistd::mkfifo(&place.path("pipe"), Mode::S_IRWXU).expect("the place is ours");
-    assert_refused(&place, &format!("{SERVICE}%include pipe\n"), "no regular file");
+    assert_refused(&place, &format!("{SERVICE}%include pipe\n"), "not a regular file");
     for file in ["pipe", "site"] {
         let said = place.rustbalance(&["import", "torrc", file]);
-        assert!(said.code == 78 && said.err.contains("no regular file"), "{said:?}");
+        assert!(said.code == 78 && said.err.contains("not a regular file"), "{said:?}");
     }
     let wide: Vec<u8> = SERVICE.encode_utf16().flat_map(u16::to_le_bytes).collect();
     assert!(import(&place, wide).err.contains("save the torrc as UTF-8"));

@@ -89,7 +89,7 @@ fn a_directory_that_is_not_as_tor_leaves_it_is_refused() {
     assert_refused(&place, "one.auth: this is no line");
     std::fs::remove_file(&client).expect("it is ours");
     directory(&place, "site/authorized_clients/one.auth");
-    assert_refused(&place, "no regular file");
+    assert_refused(&place, "not a regular file");
     write(&place, "site/hostname", format!("{}.onion\n", "a".repeat(56)));
     assert_refused(&place, "the address of the key");
     std::fs::rename(place.path(KEY), place.path("site/private_key")).expect("it is ours");

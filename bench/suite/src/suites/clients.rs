@@ -1,6 +1,8 @@
 //! `clients`: many clients that hold their circuits open at once: memory for each, and whether all
 //! are still served.
 
+use std::io::Write as _;
+use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
 use anyhow::{Context as _, Result};
@@ -9,7 +11,7 @@ use rustbalance_lab::client::fresh_user;
 
 use crate::bench::{Bench, Level, cost_of};
 use crate::sample::Values;
-use crate::site::{Site, all_at_once};
+use crate::site::{SINK, Site, all_at_once};
 use crate::subject::{Kind, Subject};
 
 /// The suite's name.
@@ -49,7 +51,8 @@ pub fn run(bench: &mut Bench) -> Result<()> {
     Ok(())
 }
 
-/// Open the circuits, see what they take, and ask once more through each of them.
+/// Open the circuits, see what they take, ask once more through each of them, and see what they
+/// take with a stream.
 fn one(bench: &Bench, kind: &Kind) -> Result<Values> {
     let (site, clients) = (&bench.site, held(bench.level));
     let subject = kind.start(site)?;
@@ -64,8 +67,10 @@ fn one(bench: &Bench, kind: &Kind) -> Result<Values> {
     // A C tor client keeps a circuit for ten minutes after its last stream began.
     let (first_bytes, cost) = cost_of(&subject.tree, || again(site, &subject, &users))?;
     let ms = |quantile: f64| first_bytes.value_at_quantile(quantile) as f64 / 1e3;
+    let open = with_streams(site, &subject, &users)? as f64;
     Ok(Values::from([
         ("memory_kb_per_circuit", (after - before) / 1e3 / clients as f64),
+        ("memory_kb_per_open_circuit", (open - before) / 1e3 / clients as f64),
         ("memory_mb_before", before / 1e6),
         ("memory_mb_after", after / 1e6),
         ("circuits_per_second", clients as f64 / seconds),
@@ -75,14 +80,26 @@ fn one(bench: &Bench, kind: &Kind) -> Result<Values> {
     ]))
 }
 
+/// The subject's memory while each circuit has a stream to the backend, with half a request.
+fn with_streams(site: &Site, subject: &Subject, users: &[String]) -> Result<u64> {
+    let streams = Mutex::new(Vec::new());
+    all_at_once(users.len(), 16, |at| {
+        let mut stream = site.client(at).stream(&subject.onion, SINK, &users[at])?;
+        stream.write_all(&[0; 4])?;
+        streams.lock().unwrap_or_else(PoisonError::into_inner).push(stream);
+        Ok(())
+    })?;
+    Ok(subject.tree.memory_bytes())
+}
+
 /// One more request through each circuit that is held; microseconds until the first byte.
 fn again(site: &Site, subject: &Subject, users: &[String]) -> Result<Histogram<u64>> {
-    let waits = std::sync::Mutex::new(Histogram::<u64>::new_with_bounds(1, 120_000_000, 3)?);
+    let waits = Mutex::new(Histogram::<u64>::new_with_bounds(1, 120_000_000, 3)?);
     all_at_once(users.len(), 16, |at| {
         let waited = site.fetch_page(at, &subject.onion, &users[at])?;
-        let mut waits = waits.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut waits = waits.lock().unwrap_or_else(PoisonError::into_inner);
         waits.saturating_record(u64::try_from(waited.as_micros()).unwrap_or(u64::MAX));
         Ok(())
     })?;
-    Ok(waits.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner))
+    Ok(waits.into_inner().unwrap_or_else(PoisonError::into_inner))
 }

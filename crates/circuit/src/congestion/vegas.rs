@@ -70,6 +70,11 @@ impl Vegas {
         self.window
     }
 
+    /// The least mean of the round trips; 0 before the first.
+    pub(super) fn least_round_trip_us(&self) -> u64 {
+        self.least_us
+    }
+
     /// A SENDME has come.
     pub(super) fn acknowledge(&mut self, signals: &Signals) {
         self.until_update = self.until_update.saturating_sub(1);

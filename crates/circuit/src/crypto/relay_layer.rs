@@ -13,9 +13,15 @@ pub struct RelayLayer {
     protocol: Protocol,
 }
 
+/// Boxed: the keys never move, and each protocol takes only its own size.
 enum Protocol {
-    Tor1 { forward: Tor1, backward: Tor1 },
-    Cgo { forward: Cgo, backward: Cgo },
+    Tor1(Box<Directions<Tor1>>),
+    Cgo(Box<Directions<Cgo>>),
+}
+
+struct Directions<T> {
+    forward: T,
+    backward: T,
 }
 
 impl RelayLayer {
@@ -23,34 +29,34 @@ impl RelayLayer {
     pub fn tor1(backend: Backend, keys: &[u8; 72]) -> Self {
         let forward = Tor1::new(bytes_at(keys, 0), bytes_at(keys, 40));
         let backward = Tor1::new(bytes_at(keys, 20), bytes_at(keys, 56));
-        Self { backend, protocol: Protocol::Tor1 { forward, backward } }
+        Self { backend, protocol: Protocol::Tor1(Box::new(Directions { forward, backward })) }
     }
 
     /// A layer of CGO from the forward keys and the backward keys.
     pub fn cgo(backend: Backend, keys: &[u8; 160]) -> Self {
         let forward = Cgo::new(bytes_at(keys, 0));
         let backward = Cgo::new(bytes_at(keys, SEED_BYTES));
-        Self { backend, protocol: Protocol::Cgo { forward, backward } }
+        Self { backend, protocol: Protocol::Cgo(Box::new(Directions { forward, backward })) }
     }
 
     /// Whether messages for and from this hop have the format of CGO.
     pub fn is_cgo(&self) -> bool {
-        matches!(self.protocol, Protocol::Cgo { .. })
+        matches!(self.protocol, Protocol::Cgo(_))
     }
 
     /// Authenticates a cell for this hop, and adds this layer.
     pub fn originate(&mut self, cell: &mut Cell) {
         match &mut self.protocol {
-            Protocol::Tor1 { forward, .. } => forward.originate(self.backend, cell),
-            Protocol::Cgo { forward, .. } => forward.originate(self.backend, cell),
+            Protocol::Tor1(keys) => keys.forward.originate(self.backend, cell),
+            Protocol::Cgo(keys) => keys.forward.originate(self.backend, cell),
         }
     }
 
     /// Adds this layer to cells for a farther hop.
     pub fn encrypt(&mut self, cells: &mut [Cell]) {
         match &mut self.protocol {
-            Protocol::Tor1 { forward, .. } => forward.pass(self.backend, cells),
-            Protocol::Cgo { forward, .. } => forward.pass(self.backend, cells),
+            Protocol::Tor1(keys) => keys.forward.pass(self.backend, cells),
+            Protocol::Cgo(keys) => keys.forward.pass(self.backend, cells),
         }
     }
 
@@ -60,8 +66,8 @@ impl RelayLayer {
     /// must end the circuit.
     pub fn decrypt(&mut self, cells: &mut [Cell]) -> Option<usize> {
         match &mut self.protocol {
-            Protocol::Tor1 { backward, .. } => backward.receive(self.backend, cells),
-            Protocol::Cgo { backward, .. } => backward.receive(self.backend, cells),
+            Protocol::Tor1(keys) => keys.backward.receive(self.backend, cells),
+            Protocol::Cgo(keys) => keys.backward.receive(self.backend, cells),
         }
     }
 }

@@ -116,7 +116,9 @@ pub(super) fn digest<'a>(
                     *place = None;
                 }
             } else if runs.peek().is_some() {
-                *place = runs.next().map(|run| Chain::begin(run, &mut slots, slot, &mut batch));
+                *place = runs.next().map(|(sponge, cells)| {
+                    Chain::begin(sponge, cells, &mut slots, slot, &mut batch)
+                });
             } else {
                 continue;
             }
@@ -147,7 +149,8 @@ pub(super) fn digest<'a>(
 impl<'a> Chain<'a> {
     /// Takes a slot, and chooses the first block. Each field `digest` waits in its cell's tag.
     fn begin(
-        (sponge, cells): (&'a mut Sponge, Range<usize>),
+        sponge: &'a mut Sponge,
+        cells: Range<usize>,
         slots: &mut Slots,
         slot: usize,
         batch: &mut Batch<'_>,

@@ -6,6 +6,8 @@
 //! around a vector operation, so that the compiler emits it within the functions of this file, for
 //! which the instructions are enabled.
 
+#![expect(unsafe_code, reason = "vector instructions that are chosen at run time")]
+
 mod aes;
 mod ctr;
 mod keccak;

@@ -111,7 +111,7 @@ impl Engine {
         let hop = VirtualHop::new(self.backend, client.keys);
         let data = [&client.cookie[..], client.answer].concat();
         let circuit = self.tell_last_relay(key, command::RENDEZVOUS1, &data)?;
-        let window = Window::new(&client.parameters);
+        let window = Window::new(&client.parameters, now);
         let client = Client::new(circuit.id, hop, window, client.streams_max, now);
         circuit.client = Some(Box::new(client));
         Ok(())
@@ -168,7 +168,7 @@ impl Engine {
         let (handshake, sendme_inc) = circuit.extending.take().ok_or(CloseCause::Unexpected)?;
         let reply = message::with_length(answer).ok_or(CloseCause::Handshake)?;
         let layer = handshake.finish(self.backend, reply, sendme_inc);
-        circuit.layers.push(Box::new(layer.map_err(|_| CloseCause::Handshake)?));
+        circuit.layers.push(layer.map_err(|_| CloseCause::Handshake)?);
         self.events.push_back(Event::Extended(key));
         Ok(())
     }

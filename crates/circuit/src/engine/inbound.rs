@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use super::build::{relay_ends_circuit, relay_message};
-use super::{Batch, Engine, client, wake_reader, wake_writer};
+use super::{Batch, Engine, client, note_end, wake_reader, wake_writer};
 use crate::buffer::wipe;
 use crate::cell::{self, COMMAND_AT, Cell};
 use crate::circuit::Slot;
@@ -115,13 +115,8 @@ impl Engine {
             (command::SENDME, 0, _) => return Err(CloseCause::Sendme),
             (command::BEGIN, 1.., _) => return self.begin(key, &message, now),
             (command::DATA, 1.., [_, ..]) => {
-                if client.window.note_received() {
-                    let mut data = [0; 23];
-                    data[..3].copy_from_slice(&[1, 0, 20]);
-                    data[3..].copy_from_slice(tag);
-                    let sendme = Message { command: command::SENDME, stream: 0, data: &data };
-                    client.queue_message(&sendme, &mut self.memory);
-                }
+                client.window.note_received(tag)?;
+                client.queue_sendmes(&mut self.memory);
             }
             (command::END | command::SENDME | command::XON | command::XOFF, 1.., _) => {}
             _ => return Err(CloseCause::Unexpected),
@@ -186,11 +181,12 @@ impl Engine {
                 // As in arti the stream no longer counts, although the caller may still read it.
                 client.streams -= 1;
                 let reason = message.data.first().copied().unwrap_or(reason::MISC);
-                self.note_end(key, StreamError::Ended(reason));
+                note_end(key, stream, StreamError::Ended(reason), &mut self.events);
+                client.note_unread(stream, &mut self.memory);
             }
             command => {
                 let vegas = client.window.congestion_control();
-                stream.flow.signal((command, message.data), vegas, now)?;
+                stream.flow.signal(command, message.data, vegas, now)?;
                 stream.has_timer = false;
                 wake_writer(key, stream, &mut self.events);
             }

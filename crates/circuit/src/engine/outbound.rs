@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Batch, Engine, Timer, client, wake_writer};
-use crate::cell::{BODY_AT, Cell};
+use super::{Batch, Engine, Timer, client, wait_for_pacing, wake_writer};
+use crate::cell::{BODY_AT, CELL_BYTES, Cell};
 use crate::crypto::{self, Run, Tag};
 use crate::event::{CircuitKey, LinkKey};
-use crate::limits;
 use crate::message::command;
+use crate::{copy, limits};
 
 impl Engine {
     /// Whether [`Engine::transmit`] may have cells for this link.
@@ -35,28 +35,88 @@ impl Engine {
         cells_max: usize,
         now: Instant,
     ) {
-        let Some(state) = self.links.get_mut(link.0) else { return };
-        let count = state.control.len().min(cells_max.saturating_sub(cells.len()));
-        cells.extend(state.control.drain(..count));
+        self.take_control(link, cells, cells_max);
         let mut batch = std::mem::take(&mut self.batch);
         while cells.len() < cells_max && self.has_cells(link) {
             self.take_turns(link, cells, cells_max, &mut batch);
-            batch.tags.resize(cells.len(), Tag::default());
-            crypto::seal(&mut batch.runs, cells, &mut batch.tags);
-            for (run, (key, _)) in batch.runs.drain(..).zip(batch.circuits.drain(..)) {
-                let Some(circuit) = self.circuits.get_mut(key.0) else { continue };
-                let Some(client) = &mut circuit.client else { continue };
-                for at in run.cells.clone().filter(|at| batch.is_data[*at]) {
-                    client.window.note_sent(&batch.tags[at], now);
-                }
-                let sealed = &mut cells[run.cells];
-                circuit.layers.iter_mut().rev().for_each(|layer| layer.encrypt(sealed));
-                (client.hop, client.is_listed, client.served_at) = (Some(run.hop), false, now);
-                self.wake_writers(key, now);
-                self.list_for_link(key, now);
-            }
+            self.encrypt(cells, &mut batch, now);
         }
         self.batch = batch;
+    }
+
+    /// [`Engine::transmit`] for several links. The vector code takes no longer for four circuits
+    /// than for one, so links with few circuits each are encrypted together.
+    pub fn transmit_together(
+        &mut self,
+        batches: &mut [(LinkKey, Vec<Cell>)],
+        cells_max: usize,
+        now: Instant,
+    ) {
+        for batches in batches.chunks_mut(limits::LINKS_TOGETHER_MAX) {
+            let circuits = |link: LinkKey| self.links.get(link.0).map_or(0, |it| it.ready.len());
+            let has_few = |link| (1..limits::LINKS_TOGETHER_MAX).contains(&circuits(link));
+            let joins: [bool; limits::LINKS_TOGETHER_MAX] =
+                std::array::from_fn(|at| batches.get(at).is_some_and(|(link, _)| has_few(*link)));
+            if joins.iter().filter(|joins| **joins).count() > 1 {
+                self.transmit_joined(batches, joins, cells_max, now);
+            }
+            for (link, cells) in batches {
+                self.transmit(*link, cells, cells_max, now);
+            }
+        }
+    }
+
+    /// One turn for each circuit of the links that join, as one batch.
+    fn transmit_joined(
+        &mut self,
+        batches: &mut [(LinkKey, Vec<Cell>)],
+        joins: [bool; limits::LINKS_TOGETHER_MAX],
+        cells_max: usize,
+        now: Instant,
+    ) {
+        let mut batch = std::mem::take(&mut self.batch);
+        let mut joined = std::mem::take(&mut batch.cells);
+        joined.clear();
+        joined.reserve(batches.len() * cells_max);
+        let mut ranges = [const { 0..0 }; limits::LINKS_TOGETHER_MAX];
+        for (at, (link, cells)) in batches.iter_mut().enumerate().filter(|(at, _)| joins[*at]) {
+            self.take_control(*link, cells, cells_max);
+            let (start, room) = (joined.len(), cells_max.saturating_sub(cells.len()));
+            self.take_turns(*link, &mut joined, start + room, &mut batch);
+            ranges[at] = start..joined.len();
+        }
+        self.encrypt(&mut joined, &mut batch, now);
+        for ((_, cells), range) in batches.iter_mut().zip(ranges) {
+            let pieces = joined[range].chunks(copy::PIECE_BYTES / CELL_BYTES);
+            pieces.for_each(|piece| cells.extend_from_slice(piece));
+        }
+        batch.cells = joined;
+        self.batch = batch;
+    }
+
+    /// Append the cells that build or end a link's circuits.
+    fn take_control(&mut self, link: LinkKey, cells: &mut Vec<Cell>, cells_max: usize) {
+        let Some(link) = self.links.get_mut(link.0) else { return };
+        let count = link.control.len().min(cells_max.saturating_sub(cells.len()));
+        cells.extend(link.control.drain(..count));
+    }
+
+    /// Add all layers to the batch's runs, and give their circuits the hops back.
+    fn encrypt(&mut self, cells: &mut [Cell], batch: &mut Batch, now: Instant) {
+        batch.tags.resize(cells.len(), Tag::default());
+        crypto::seal(&mut batch.runs, cells, &mut batch.tags);
+        for (run, (key, _)) in batch.runs.drain(..).zip(batch.circuits.drain(..)) {
+            let Some(circuit) = self.circuits.get_mut(key.0) else { continue };
+            let Some(client) = &mut circuit.client else { continue };
+            for at in run.cells.clone().filter(|at| batch.is_data[*at]) {
+                client.window.note_sent(&batch.tags[at], now);
+            }
+            let sealed = &mut cells[run.cells];
+            circuit.layers.iter_mut().rev().for_each(|layer| layer.encrypt(sealed));
+            (client.hop, client.is_listed, client.served_at) = (Some(run.hop), false, now);
+            self.wake_writers(key, now);
+            self.list_for_link(key, now);
+        }
     }
 
     /// Give the circuits with cells one turn each, of an equal share of the batch.
@@ -108,11 +168,14 @@ impl Engine {
     /// Share a circuit's room among the streams that wait for it, in their order.
     pub(super) fn wake_writers(&mut self, key: CircuitKey, now: Instant) {
         let Some(client) = client(&mut self.circuits, key) else { return };
-        let (room, writers) = (client.room(), client.writers.len());
-        if room == 0 || writers == 0 {
+        wait_for_pacing(key, client, &mut self.timers, now);
+        let (room, writers) = (client.room(now), client.writers.len());
+        let is_early = client.queued_cells() > limits::QUEUED_DATA_CELLS_LOW
+            || client.window.paced_until(now).is_some();
+        if room == 0 || writers == 0 || is_early {
             return;
         }
-        let turn = (writers > 1).then(|| room.div_ceil(writers));
+        let turn = (writers > 1).then(|| (room / writers).max(1));
         for key in client.writers.drain(..room.min(writers)) {
             let Some(stream) = self.streams.get_mut(key.0) else { continue };
             (stream.is_queued, stream.turn) = (false, turn);

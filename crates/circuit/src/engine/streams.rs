@@ -2,12 +2,12 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Engine, Timer, client};
+use super::{Engine, Timer, client, wait_for_pacing};
 use crate::circuit::Slot;
 use crate::event::{CloseCause, StreamError, StreamKey};
-use crate::limits;
 use crate::message::{DATA_BYTES_MAX, Message, command, reason};
 use crate::stream::{Allowance, Stream};
+use crate::{copy, limits};
 
 /// The error of a stream that the caller has ended.
 const ENDED_HERE: StreamError = StreamError::Closed(CloseCause::Local);
@@ -54,8 +54,7 @@ impl Engine {
                 end => Err(end.unwrap_or(StreamError::Blocked)),
             };
         }
-        let length = room.len().min(unread.len());
-        room[..length].copy_from_slice(&unread[..length]);
+        let length = copy::fill(room, unread);
         stream.unread.consume(length, &mut self.memory);
         let circuit = stream.circuit;
         if let Some(client) = client(&mut self.circuits, circuit) {
@@ -96,17 +95,19 @@ impl Engine {
         };
         // A turn lasts until its cells have left, which wakes the next writers.
         let turn = stream.turn.filter(|turn| *turn > 0 || client.queued_cells() > 0);
-        let cells_max = client.room().min(own_cells).min(turn.unwrap_or(usize::MAX));
+        let cells_max = client.room(now).min(own_cells).min(turn.unwrap_or(usize::MAX));
         client.window.is_limiting = client.window.room() * DATA_BYTES_MAX < length;
         let (memory, rng) = (&mut self.memory, &mut self.rng);
         let (cells, length) =
             client.queue_data(stream.id, &bytes[..length], cells_max, memory, rng);
+        client.window.note_paced(cells, now);
         stream.flow.note_sent(cells, length);
         stream.turn = turn.map(|turn| turn - cells);
         if length == 0 {
             if own_cells > 0 && !std::mem::replace(&mut stream.is_queued, true) {
                 client.writers.push_back(key);
             }
+            wait_for_pacing(circuit, client, &mut self.timers, now);
             return Err(StreamError::Blocked);
         }
         stream.writer_waits = false;
@@ -121,6 +122,7 @@ impl Engine {
         let Some(mut stream) = self.streams.remove(key.0) else { return };
         stream.unread.clear(&mut self.memory);
         let Some(client) = client(&mut self.circuits, stream.circuit) else { return };
+        client.note_unread(&mut stream, &mut self.memory);
         if stream.is_queued {
             client.writers.retain(|writer| *writer != key);
         }

@@ -14,7 +14,6 @@ import tree_sitter
 import tree_sitter_rust
 
 PARSER = tree_sitter.Parser(tree_sitter.Language(tree_sitter_rust.language()))
-ROOTS = {"rustbalance": "src/lib.rs", "rustbalance_core": "crates/core/src/lib.rs"}
 TYPES = ("struct_item", "enum_item", "type_item", "trait_item")
 VALUES = ("function_item", "const_item", "static_item")
 DERIVED = {
@@ -25,7 +24,7 @@ DERIVED = {
     "IntoParams": "utoipa::IntoParams", "Zeroize": "zeroize::Zeroize",
     "ZeroizeOnDrop": "zeroize::ZeroizeOnDrop",
 }
-# Crates whose types are in signatures, and that only `crates/core` depends on: no test can name them.
+# Crates whose types are in signatures, and that only lower crates depend on: no test can name them.
 OF_CORE_ALONE = ("tor_memquota",)
 # The library's macros that make public items, and what they make.
 MACROS = [(r"counter!\((?:\s*///.*)*\s*(\w+),\s*(\w+),\s*\w+\s*\);",
@@ -58,7 +57,7 @@ def holds(condition):
         return not holds(inner[1])
     if inner := re.fullmatch(r"(any|all)\((.*)\)", condition):
         return {"any": any, "all": all}[inner[1]](map(holds, inner[2].split(", ")))
-    return condition not in ("test", "doc", "loom")
+    return condition not in ("test", "doc", "loom", "fuzzing")
 
 
 def members(body):
@@ -83,14 +82,14 @@ class Item:
 
 
 class Library:
-    """The modules of both crates, and the paths between them."""
+    """The modules of all crates, and the paths between them."""
 
     def __init__(self, tree):
         self.modules, self.roots = [], {}
-        for name, file in ROOTS.items():
-            if (tree / file).exists():
-                self.roots[name] = Item(None, "", None)
-                self.read(self.roots[name], self.parse(tree / file), (tree / file).parent)
+        files = {f"rustbalance_{file.parts[-3]}": file for file in tree.glob("crates/*/src/lib.rs")}
+        for name, file in {"rustbalance": tree / "src/lib.rs", **files}.items():
+            self.roots[name] = Item(None, "", None)
+            self.read(self.roots[name], self.parse(file), file.parent)
         self.public, queue = [], [(self.roots["rustbalance"], "")]
         for module, prefix in queue:
             for name in sorted(self.exported(module)):
@@ -135,7 +134,9 @@ class Library:
 
     def exported(self, module):
         names = {name for name, all_of in module.names.items() if any(public for _, public in all_of)}
-        for path, public in module.globs:
+        # The root's forwards are in the list already, and their globs also reach internal items.
+        globs = [glob for glob in module.globs if glob[0] != ["self", "compat"]]
+        for path, public in globs:
             for inner in self.resolve(module, path) if public else []:
                 names |= self.exported(inner)
         return names - {"_"}

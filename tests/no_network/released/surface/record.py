@@ -122,7 +122,7 @@ def document(name):
 
 def sources(pattern="*.rs"):
     """The source without its tests."""
-    paths = [*TREE.glob(f"src/**/{pattern}"), *TREE.glob(f"crates/core/src/**/{pattern}")]
+    paths = [*TREE.glob(f"src/**/{pattern}"), *TREE.glob(f"crates/*/src/**/{pattern}")]
     texts = (path.read_text() for path in sorted(paths)
              if "tests" not in str(path.relative_to(TREE)))
     return "".join(text.split("#[cfg(test)]\nmod tests {")[0] for text in texts)

@@ -11,7 +11,7 @@ use crate::visit::{FIRST, Visit, assert_carries};
 /// The bound on an idle circuit's heap.
 const IDLE_BYTES_MAX: isize = 4000;
 
-/// The allocations of a third transfer of 1000 cells, after two that have filled the pools.
+/// The allocations of a transfer of 1000 cells, after five that have left a buffer of each size.
 fn steady_allocations(transfer: fn(&mut Visit)) {
     for vegas in FLOWS {
         let handshakes = [HandshakeKind::NtorV3Cgo, HandshakeKind::Ntor];
@@ -19,13 +19,13 @@ fn steady_allocations(transfer: fn(&mut Visit)) {
         let vegas =
             vegas.map(|vegas| rustbalance_circuit::VegasParameters { ss_max: 600, ..vegas });
         let mut visit = Visit::through(Network::new(1), &handshakes, vegas);
-        let [first, _, third] = [(); 3].map(|()| {
+        let [first, .., last] = [(); 6].map(|()| {
             let before = count().allocations;
             transfer(&mut visit);
             count().allocations - before
         });
-        println!("allocations: {first} for the first 1000 cells, {third} for the third");
-        assert!(first > 0 && third == 0);
+        println!("allocations: {first} for the first 1000 cells, {last} for the last");
+        assert!(first > 0 && last == 0);
     }
 }
 

@@ -1,5 +1,7 @@
 //! The system's allocator, which counts what a thread allocates inside [`counted`].
 
+#![expect(unsafe_code, reason = "a global allocator that counts")]
+
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 

@@ -55,6 +55,8 @@ pub struct Stream {
     pub cell_bytes: usize,
     /// Whether the service has sent XOFF last.
     pub is_stopped: bool,
+    /// Whether it has read the whole upload, as C tor may: an XOFF does not stop it then.
+    pub has_read_ahead: bool,
     has_sent_xoff: bool,
     /// Cells without a stream's SENDME, of the client and of the service.
     cells_out: usize,
@@ -218,6 +220,7 @@ impl Client {
 impl Stream {
     fn can_send(&self) -> bool {
         let is_open = !self.has_ended && self.end.is_none();
-        self.sent_bytes < self.upload.len() && is_open && !self.is_stopped && self.cells_out < 500
+        let is_stopped = self.is_stopped && !self.has_read_ahead;
+        self.sent_bytes < self.upload.len() && is_open && !is_stopped && self.cells_out < 500
     }
 }

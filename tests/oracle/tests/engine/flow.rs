@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use rustbalance_circuit::message::command::XON;
+use rustbalance_circuit::message::reason;
 use rustbalance_circuit::{Event, StreamError, StreamKey, limits};
 
 use crate::client::{FULL, xon};
-use crate::network::{FLOWS, VEGAS};
+use crate::network::{FLOWS, HANDSHAKES, Network, VEGAS};
 use crate::visit::{FIRST, SECOND, USUAL_BYTES, Visit, assert_carries};
 
 #[test]
@@ -39,6 +40,41 @@ fn a_service_that_does_not_read_stops_the_client_until_it_reads() {
         assert!((244_000..400_000).contains(&sent), "{sent}");
         assert!(visit.network.read(visit.stream) == (upload, Err(StreamError::Blocked)));
         visit.finish(600_000);
+    }
+}
+
+/// Starts an upload that an XOFF does not stop, and returns it once the window has stopped it.
+fn upload_beyond_the_xoff(visit: &mut Visit) -> Vec<u8> {
+    let upload = visit.network.random_bytes(6_000_000);
+    let far = visit.client().stream(1);
+    (far.upload, far.has_read_ahead) = (upload.clone(), true);
+    visit.assert_open();
+    let beyond = visit.client().stream(1).sent_bytes - 244_000 - limits::AFTER_XOFF_BYTES_MAX;
+    assert!(beyond <= 8 * 31 * FULL, "{beyond} bytes are more than the client's window");
+    upload
+}
+
+#[test]
+fn a_client_that_has_read_ahead_is_stopped_by_its_window_and_loses_nothing() {
+    let mut visit = Visit::new(VEGAS);
+    let upload = upload_beyond_the_xoff(&mut visit);
+    assert_eq!(visit.download(16_000), 16_000);
+    assert!(visit.network.read(visit.stream) == (upload, Err(StreamError::Blocked)));
+    visit.finish(4 * limits::AFTER_XOFF_BYTES_MAX + USUAL_BYTES);
+}
+
+#[test]
+fn the_circuit_goes_on_when_either_side_ends_the_stream_that_has_stopped_it() {
+    for is_ended_by_client in [false, true] {
+        let mut visit = Visit::new(VEGAS);
+        upload_beyond_the_xoff(&mut visit);
+        match is_ended_by_client {
+            true => visit.client().end(1, reason::DONE),
+            false => visit.network.engine.end(visit.stream, reason::DONE, visit.network.now),
+        }
+        let next = visit.network.open(FIRST, 2);
+        assert_carries(&mut visit.network, (FIRST, 2), next, 200_000);
+        visit.finish(4 * limits::AFTER_XOFF_BYTES_MAX + USUAL_BYTES);
     }
 }
 
@@ -137,6 +173,53 @@ fn a_bulk_circuit_delays_a_small_page_by_less_than_a_batch() {
         assert!((1..32).contains(&(visit.client().data_cells.len() - bulk)));
     }
     visit.finish(USUAL_BYTES);
+}
+
+/// A relay closes a circuit for which it has queued 1,000 cells.
+#[test]
+fn after_a_pause_a_large_window_leaves_over_a_round_trip_and_not_at_once() {
+    let (mut visit, one_way) = (Visit::new(VEGAS), Duration::from_millis(150));
+    visit.network.links[0].delay = one_way;
+    let begun = visit.network.now;
+    assert_eq!(visit.download(6_000_000), 6_000_000);
+    println!("the window has grown in {:?}", visit.network.now - begun);
+    visit.network.now += Duration::from_secs(1);
+    let (start, page, mut sent) = (visit.network.now, vec![1; 4_000_000], Vec::new());
+    while visit.network.now < start + one_way * 9 / 5 {
+        let cells = visit.network.fill(visit.stream, &page).div_ceil(FULL);
+        sent.push((visit.network.now - start, cells));
+        assert!(visit.network.advance());
+    }
+    let within = |time| sent.iter().filter(|(at, _)| *at <= time).map(|(_, n)| n).sum::<usize>();
+    let (at_once, all) = (within(Duration::ZERO), within(2 * one_way));
+    assert!((450..=limits::BURST_CELLS_MAX as usize).contains(&at_once), "{at_once}");
+    assert!(all > 1500 && within(one_way / 2) < all * 2 / 3, "{all}: {sent:?}");
+    visit.finish(USUAL_BYTES);
+}
+
+#[test]
+fn links_that_are_encrypted_together_each_get_their_own_cells() {
+    let mut network = Network::new(1);
+    let mut downloads = Vec::new();
+    for (number, circuits) in [1, 2, 5, 1, 3, 1].into_iter().enumerate() {
+        let link = if number == 0 { 0 } else { network.add_link() };
+        for _ in 0..circuits {
+            let path = network.build(link, &HANDSHAKES[..2]);
+            network.meet(path, VEGAS);
+            downloads.push((path, network.open(path, 1), network.random_bytes(3000 * (path + 1))));
+        }
+    }
+    for (_, stream, page) in &downloads {
+        assert_eq!(network.fill(*stream, page), page.len());
+    }
+    // Its CREATE2 shares a batch with the pages.
+    let late = network.create(1, HANDSHAKES[0]);
+    network.settle();
+    assert!(network.take(Event::Extended(network.paths[late].key)));
+    for (path, _, page) in downloads {
+        assert!(network.client(path).stream(1).received == page, "circuit {path}");
+    }
+    network.finish();
 }
 
 #[test]

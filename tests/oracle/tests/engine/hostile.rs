@@ -157,7 +157,8 @@ fn xon_and_xoff_that_the_sent_bytes_cannot_have_caused_close_the_circuit() {
 #[test]
 fn data_beyond_the_window_closes_the_circuit() {
     // Above 244,000 bytes the service sends XOFF, or would once it has accepted the stream.
-    let after_xoff = 244_000 / FULL + 1 + usize::from(limits::IN_FLIGHT_CELLS_MAX);
+    let overfull = (244_000 + limits::AFTER_XOFF_BYTES_MAX) / FULL + 1;
+    let after_xoff = overfull - overfull % 31 + usize::from(limits::IN_FLIGHT_CELLS_MAX);
     for (vegas, id, cells) in [(None, 1, 500), (None, 2, 500), (VEGAS, 1, 0), (VEGAS, 2, 0)] {
         let (mut visit, cells) = (Visit::new(vegas), if cells == 0 { after_xoff } else { cells });
         visit.client().begin(2);

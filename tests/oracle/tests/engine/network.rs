@@ -258,14 +258,9 @@ impl Network {
     pub fn step(&mut self) -> bool {
         let (now, mut has_moved) = (self.now, false);
         counted(|| self.engine.handle_timeout(now));
+        has_moved |= self.transmit();
         for (number, link) in self.links.iter_mut().enumerate() {
             self.batch.clear();
-            if !link.is_blocked && self.engine.has_cells(link.key) {
-                counted(|| self.engine.transmit(link.key, &mut self.batch, self.batch_cells, now));
-                assert!(self.batch.len() <= self.batch_cells);
-                has_moved = true;
-            }
-            link.outward.extend(self.batch.drain(..).map(|cell| (now + link.delay, cell)));
             while let Some(cell) = arrived(&mut link.outward, now) {
                 let id = Some(cell::circuit_id(&cell));
                 let mut paths = self.paths.iter_mut().filter(|path| path.link == number);
@@ -289,6 +284,20 @@ impl Network {
         }
         self.memory_bytes_peak = self.memory_bytes_peak.max(self.engine.memory_bytes());
         self.collect() || has_moved
+    }
+
+    /// Takes a batch for each link that has cells and takes them; whether there was one.
+    fn transmit(&mut self) -> bool {
+        let mut links: Vec<&mut Link> = self.links.iter_mut().collect();
+        links.retain(|link| !link.is_blocked && self.engine.has_cells(link.key));
+        let batch = |link: &&mut Link| (link.key, Vec::with_capacity(self.batch_cells));
+        let mut batches: Vec<_> = links.iter().map(batch).collect();
+        counted(|| self.engine.transmit_together(&mut batches, self.batch_cells, self.now));
+        for (link, (_, cells)) in links.iter_mut().zip(batches) {
+            assert!(cells.len() <= self.batch_cells);
+            link.outward.extend(cells.into_iter().map(|cell| (self.now + link.delay, cell)));
+        }
+        !links.is_empty()
     }
 
     /// Ends every stream and circuit: no memory may remain.

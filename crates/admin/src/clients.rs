@@ -1,0 +1,60 @@
+//! Commands about the clients that may read a service's descriptor.
+
+use serde::{Deserialize, Serialize};
+
+/// A command about authorized clients. Without `service` it applies to the only service that has
+/// any.
+#[derive(Clone, Debug, Serialize, Deserialize, utoipa::ToSchema)]
+#[serde(tag = "order", rename_all = "lowercase", deny_unknown_fields)]
+#[schema(as = ClientsOrder)]
+pub enum ClientsCommand {
+    /// List the clients.
+    List {
+        /// The service's name.
+        service: Option<String>,
+    },
+    /// Authorize a client.
+    Add {
+        /// The service's name.
+        service: Option<String>,
+        /// The client's name.
+        name: String,
+        /// Its public key, as in a file `.auth`.
+        key: String,
+    },
+    /// Revoke a client's authorization.
+    Remove {
+        /// The service's name.
+        service: Option<String>,
+        /// The client's name.
+        name: String,
+        /// Close the open circuits too: those of all clients, since they cannot be told apart.
+        #[serde(default)]
+        disconnect: bool,
+    },
+}
+
+/// The clients of a service after the command.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct ClientsAnswer {
+    /// The service's address.
+    pub onion: String,
+    /// Its clients, by name.
+    pub clients: Vec<AuthorizedClient>,
+    /// What the command could not do, a sentence each.
+    pub warnings: Vec<String>,
+}
+
+/// One client.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+pub struct AuthorizedClient {
+    /// Its name.
+    pub name: String,
+    /// Its public key, as in a file `.auth`.
+    pub key: String,
+}
+
+/// Why a command about clients was refused; nothing has changed.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct ClientsRefused(pub String);

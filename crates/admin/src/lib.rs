@@ -1,0 +1,217 @@
+//! The admin interfaces of RustBalance: status, commands, the admin socket, the HTTP API, the
+//! dashboard and the metrics.
+//!
+//! ```text
+//!   rustbalance status ... -> client -> admin socket -+
+//!   a new process ---------> succession --^           |
+//!   browser, Prometheus ---> http (pages, metrics) ---+-> StatusSource, which the crate
+//!   OnionBalance's tools --> onionbalance ------------+   rustbalance-node implements
+//! ```
+//!
+//! This file and [`status`] hold plain values: the status, and the commands that an embedding
+//! program can give too. Everything in the picture needs the feature `admin`, which also derives
+//! the API's schemas of those values.
+
+#[cfg(feature = "admin")]
+mod clients;
+pub mod limits;
+#[cfg(feature = "admin")]
+mod serving;
+pub mod status;
+
+#[cfg(feature = "admin")]
+pub use self::clients::{AuthorizedClient, ClientsAnswer, ClientsCommand, ClientsRefused};
+#[cfg(feature = "admin")]
+pub use self::serving::*;
+pub use rustbalance_proxy::status::{BackendCommand, Verdict};
+pub use rustbalance_types::log_book::LevelRefused;
+pub use rustbalance_types::secret::SecretText;
+pub use rustbalance_types::stream::CircuitId;
+
+/// A change of the number of in-process instances, for `Running::turbo`. The choice is stored in
+/// the state directory and overrides the configuration until [`TurboCommand::Reset`], or until
+/// a configuration with another `[turbo]` is applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum TurboCommand {
+    /// Turn Turbo on, with the number of instances that was chosen last.
+    On,
+    /// Turn Turbo off: one instance serves.
+    Off,
+    /// Turn Turbo on, with this many instances.
+    Set(u16),
+    /// Go back to `[turbo]` of the configuration.
+    Reset,
+}
+
+/// Why a [`TurboCommand`] was refused; nothing has changed.
+#[derive(Debug, thiserror::Error)]
+pub enum TurboRefused {
+    /// The process has no instances that Turbo can add or remove.
+    #[error("this process has no instances that Turbo can add or remove")]
+    Fixed,
+    /// The number is out of bounds.
+    #[error("there can be 1 to {most} instances")]
+    OutOfBounds {
+        /// The largest number allowed.
+        most: u16,
+    },
+    /// The process is shutting down, or a new process is taking over.
+    #[error("{0}")]
+    NotNow(&'static str),
+    /// The choice could not be stored, so it would not survive a restart.
+    #[error("cannot write {path}: {source}; nothing has changed")]
+    Unsaved {
+        /// The file.
+        path: std::path::PathBuf,
+        /// The operating system's error.
+        #[source]
+        source: std::io::Error,
+    },
+}
+
+/// The published instance that a standby shall replace.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[cfg_attr(feature = "admin", derive(utoipa::ToSchema))]
+pub struct SwapRequest {
+    /// The instance's number, as in the status.
+    pub instance: u16,
+    /// The service; `None`: every one.
+    #[serde(default)]
+    pub service: Option<String>,
+}
+
+/// The result of a swap.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[cfg_attr(feature = "admin", derive(utoipa::ToSchema))]
+pub struct SwapAnswer {
+    /// The services at which the instance is being replaced.
+    pub services: Vec<String>,
+}
+
+/// Why no instance is replaced.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SwapRefused {
+    /// There is no such instance, or no such service.
+    #[error("there is no such instance in this process")]
+    Unknown,
+    /// Another process takes over, or this one ends.
+    #[error("this process is shutting down or being upgraded; try again in a minute")]
+    Ending,
+    /// A service cannot swap now.
+    #[error("service {service}: {why}")]
+    NotNow {
+        /// The service's name.
+        service: String,
+        /// The reason.
+        why: &'static str,
+    },
+}
+
+/// A command about the cluster.
+#[derive(Debug, serde::Serialize, serde::Deserialize)]
+#[cfg_attr(feature = "admin", derive(utoipa::ToSchema), schema(as = ClusterOrder))]
+#[serde(tag = "order", rename_all = "lowercase")]
+pub enum ClusterCommand {
+    /// Create a cluster with this node alone.
+    Init,
+    /// Re-create the cluster that this node has lost, without the other nodes.
+    Refound,
+    /// Return the node's public identity key.
+    Identity,
+    /// Make a ticket that lets another node in.
+    Ticket {
+        /// The identity of the only node that may use the ticket; by default any node may.
+        #[serde(default)]
+        holder: Option<String>,
+        /// The ticket's lifetime.
+        seconds: u64,
+        /// What the node gets of the services' keys.
+        #[serde(default)]
+        grant: ClusterGrant,
+    },
+    /// Join the cluster that issued a ticket.
+    Join {
+        /// The ticket.
+        #[cfg_attr(feature = "admin", schema(value_type = String))]
+        ticket: SecretText,
+    },
+    /// Remove this node from the cluster.
+    Leave,
+    /// Remove another node from the cluster.
+    Evict {
+        /// The node's name or member number.
+        node: String,
+    },
+    /// Replace a published node with a standby.
+    Swap {
+        /// The node's name or member number.
+        node: String,
+    },
+    /// Set how often Roulette draws the published nodes.
+    Roulette {
+        /// The level.
+        level: status::RouletteLevel,
+    },
+}
+
+/// What a node that joins a cluster gets of the services' keys.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[cfg_attr(feature = "admin", derive(utoipa::ToSchema))]
+#[serde(rename_all = "lowercase")]
+pub enum ClusterGrant {
+    /// Nothing.
+    #[default]
+    None,
+    /// Credentials for some time periods.
+    Credentials,
+    /// The master key.
+    Master,
+}
+
+/// The result of a command about the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[cfg_attr(feature = "admin", derive(utoipa::ToSchema))]
+pub struct ClusterAnswer {
+    /// What was asked for: an identity or a ticket.
+    pub text: Option<String>,
+}
+
+/// A command about the keys of all nodes.
+#[derive(Clone, Debug, serde::Serialize, serde::Deserialize)]
+#[cfg_attr(feature = "admin", derive(utoipa::ToSchema), schema(as = ClusterVaultOrder))]
+#[serde(tag = "order", rename_all = "lowercase", deny_unknown_fields)]
+pub enum ClusterVaultCommand {
+    /// Wipe sealed keys from the memory of all nodes.
+    Lock {
+        /// Also wipe the keys of the time periods that are published now.
+        #[serde(default)]
+        all: bool,
+    },
+    /// Lock the keys, and remove their files.
+    Wipe,
+    /// Hand the keys to the node that asks with a code.
+    Approve {
+        /// The code, as that node prints it.
+        code: String,
+    },
+}
+
+/// The result of a command about the keys of all nodes, as lists of node names.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[cfg_attr(feature = "admin", derive(utoipa::ToSchema))]
+pub struct ClusterVaultAnswer {
+    /// Nodes that have applied the command, or have received the keys.
+    pub nodes: Vec<String>,
+    /// Nodes that were not reached; they apply the command when they learn of it.
+    pub unreached: Vec<String>,
+    /// Nodes whose keys are not sealed, and so stay as they are.
+    pub unsealed: Vec<String>,
+    /// Nodes that are locked, but could not remove a file.
+    pub files_left: Vec<String>,
+}
+
+/// Why a command about the cluster was refused; nothing has changed.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct ClusterRefused(pub String);

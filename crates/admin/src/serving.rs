@@ -1,0 +1,231 @@
+//! The admin socket: requests from other processes of this machine, and the answers.
+//!
+//! A unix socket in the state directory, mode 0600: a user who may read the master key may connect.
+//! It serves the API of [`http`], which the commands call through [`client`]. Two requests begin
+//! with a line of JSON instead: `{"command":"handover"}`, with which a new process takes over from
+//! this one ([`succession`]), and `{"command":"unlock"}`, which a passphrase follows, since the
+//! buffers of an HTTP server keep what went through them. The length of a request, its time and the
+//! number of connections are bounded. The server runs on the control core, and knows the rest of
+//! the process only as a [`StatusSource`].
+
+pub mod client;
+mod compat;
+mod deprecated_lines;
+pub mod http;
+pub mod metrics;
+pub mod onionbalance;
+mod server;
+pub mod succession;
+
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, ready};
+
+pub use self::server::{AdminError, PathState, check, serve, serve_through_upgrades};
+use crate::status::{self, PublishedDescriptor, PublishedStatus, VerifiedStatus};
+use crate::{
+    BackendCommand, CircuitId, ClientsAnswer, ClientsCommand, ClientsRefused, ClusterAnswer,
+    ClusterCommand, ClusterRefused, ClusterVaultAnswer, ClusterVaultCommand, LevelRefused,
+    SecretText, SwapAnswer, SwapRefused, SwapRequest, TurboCommand, TurboRefused, Verdict,
+};
+
+const NOT_A_NODE: &str = "this process is not a cluster node";
+
+/// A command to backends, and the backends that it applies to.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, utoipa::ToSchema)]
+pub struct BackendRequest {
+    /// The backend's address, as in the status.
+    pub address: String,
+    /// The service; `None`: every one.
+    #[serde(default)]
+    pub service: Option<String>,
+    /// The virtual port; `None`: every one.
+    #[serde(default)]
+    #[schema(maximum = 65535)]
+    pub port: Option<u16>,
+    /// The command.
+    pub order: BackendCommand,
+}
+
+/// A verdict on a client's circuit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct VerdictRequest {
+    /// Which circuit.
+    pub circuit: CircuitId,
+    /// The verdict.
+    pub verdict: Verdict,
+    /// How long the verdict holds.
+    pub lifetime: std::time::Duration,
+}
+
+/// A command about sealed keys.
+#[derive(Debug, serde::Serialize, serde::Deserialize, utoipa::ToSchema)]
+#[serde(tag = "order", rename_all = "lowercase", deny_unknown_fields)]
+#[schema(as = VaultOrder)]
+pub enum VaultCommand {
+    /// Wipe the keys from memory.
+    Lock {
+        /// Also wipe the keys of the time periods that are published now.
+        #[serde(default)]
+        all: bool,
+    },
+    /// Unlock the keys.
+    Unlock {
+        /// Without a passphrase, `[vault] unlock` applies. The passphrase never goes through HTTP.
+        #[serde(skip)]
+        passphrase: Option<SecretText>,
+    },
+    /// Lock the keys, and remove their files.
+    Wipe,
+}
+
+/// The result of a command about sealed keys.
+#[derive(
+    Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize, utoipa::ToSchema,
+)]
+pub struct VaultAnswer {
+    /// The services whose keys have changed state.
+    pub services: Vec<String>,
+    /// The files that were removed.
+    #[serde(default)]
+    #[schema(value_type = Vec<String>)]
+    pub files: Vec<std::path::PathBuf>,
+    /// Nothing was unlocked, because the keys need a passphrase.
+    #[serde(default)]
+    pub wants_passphrase: bool,
+}
+
+/// Why a command about sealed keys was refused; nothing has changed.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct VaultRefused(pub String);
+
+/// The running process, as the admin socket, the API, the dashboard and the metrics see it.
+pub trait StatusSource: Send + Sync + 'static {
+    /// The status of everything.
+    fn status(&self) -> status::ProcessStatus;
+
+    /// The component that can hand the service over; by default none.
+    fn succession(&self) -> Option<&dyn succession::Succession> {
+        None
+    }
+
+    /// Change the number of in-process instances; returns the new target without waiting for it. By
+    /// default it cannot change.
+    ///
+    /// # Errors
+    /// [`TurboRefused`]; nothing has changed then.
+    fn order_turbo(&self, command: TurboCommand) -> Result<status::TurboStatus, TurboRefused> {
+        let _ = command;
+        Err(TurboRefused::Fixed)
+    }
+
+    /// Replace a published instance with a standby, at all requested services or at none; does not
+    /// wait for new descriptors. By default there is no instance.
+    ///
+    /// # Errors
+    /// [`SwapRefused`]; nothing has changed then.
+    fn swap(&self, request: &SwapRequest) -> Result<SwapAnswer, SwapRefused> {
+        let _ = request;
+        Err(SwapRefused::Unknown)
+    }
+
+    /// Lock, open or remove keys that are sealed. By default there are none.
+    fn order_vault(
+        &self,
+        command: VaultCommand,
+    ) -> BoxFuture<'static, Result<VaultAnswer, VaultRefused>> {
+        let _ = command;
+        ready(Err(VaultRefused("no key is sealed".to_owned()))).boxed()
+    }
+
+    /// Create, join or leave a cluster. By default there is none.
+    fn order_cluster(
+        &self,
+        command: ClusterCommand,
+    ) -> BoxFuture<'static, Result<ClusterAnswer, ClusterRefused>> {
+        let _ = command;
+        ready(Err(ClusterRefused(NOT_A_NODE.to_owned()))).boxed()
+    }
+
+    /// Lock or wipe the keys of all nodes, or approve a node's request. By default there are none.
+    fn command_cluster_vault(
+        &self,
+        command: ClusterVaultCommand,
+    ) -> BoxFuture<'static, Result<ClusterVaultAnswer, ClusterRefused>> {
+        let _ = command;
+        ready(Err(ClusterRefused(NOT_A_NODE.to_owned()))).boxed()
+    }
+
+    /// List, add or remove authorized clients. By default no service has any.
+    fn command_clients(
+        &self,
+        command: ClientsCommand,
+    ) -> BoxFuture<'static, Result<ClientsAnswer, ClientsRefused>> {
+        let _ = command;
+        ready(Err(ClientsRefused("no service has client authorization".to_owned()))).boxed()
+    }
+
+    /// The newest events whose number is above `after`, the oldest first. By default none.
+    fn events(&self, after: u64) -> Vec<status::EventStatus> {
+        let _ = after;
+        Vec::new()
+    }
+
+    /// The log's filter directives; `None` where the program has given no log book, as by default.
+    fn log_level(&self) -> Option<String> {
+        None
+    }
+
+    /// Set the log's filter directives until the configuration is read again, or the process ends.
+    /// By default there is no log to change.
+    ///
+    /// # Errors
+    /// [`LevelRefused`]; nothing has changed then.
+    fn set_log_level(&self, directives: &str) -> Result<(), LevelRefused> {
+        let _ = directives;
+        Err(LevelRefused::NoLogBook)
+    }
+
+    /// Apply a command to backends; returns how many matched. By default none does.
+    fn order_backend(&self, request: &BackendRequest) -> usize {
+        let _ = request;
+        0
+    }
+
+    /// Set a verdict on a client's circuit; returns at how many services. By default at none.
+    fn set_verdict(&self, request: &VerdictRequest) -> usize {
+        let _ = request;
+        0
+    }
+
+    /// Close a client's circuit by its id; returns whether it was open. By default it is not.
+    fn close_circuit(&self, circuit: CircuitId) -> BoxFuture<'static, bool> {
+        let _ = circuit;
+        ready(false).boxed()
+    }
+
+    /// The published descriptors of each service. By default without their HSDirs.
+    fn descriptors(&self) -> Vec<PublishedStatus> {
+        let descriptor = |descriptor| PublishedDescriptor {
+            descriptor,
+            documents: Vec::new(),
+            hsdirs: Vec::new(),
+        };
+        let service = |one: status::ServiceStatus| PublishedStatus {
+            service: one.name,
+            onion: one.onion,
+            descriptors: one.descriptors.into_iter().map(descriptor).collect(),
+        };
+        self.status().services.into_iter().map(service).collect()
+    }
+
+    /// Ask the HSDirs of each service, or of the service with this name, which descriptors they
+    /// hold. By default no service is asked for.
+    fn verify(&self, service: Option<String>) -> BoxFuture<'static, Vec<VerifiedStatus>> {
+        let _ = service;
+        ready(Vec::new()).boxed()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,327 @@
+//! The blocking client of the admin socket, for `rustbalance status` and the other commands. It
+//! calls the API of [`super::http`].
+
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde::Serialize;
+use serde::de::{DeserializeOwned, Error as _};
+use serde_json::{Value, json};
+use zeroize::Zeroizing;
+
+use super::status::{EventStatus, ProcessStatus, PublishedStatus, TurboStatus, VerifiedStatus};
+use super::{
+    BackendRequest, CircuitId, ClusterAnswer, ClusterCommand, SecretText, SwapAnswer, SwapRequest,
+    TurboCommand, VaultAnswer, VaultCommand, VerdictRequest,
+};
+use crate::{ClientsAnswer, ClientsCommand, ClusterVaultAnswer, ClusterVaultCommand, limits};
+
+/// More headers than any answer has.
+const HEADERS_MAX: usize = 32;
+
+/// Added to each time limit, so that the server can report its own time-out first.
+const MARGIN_SECONDS: u64 = 5;
+
+/// The part of a problem document (RFC 9457) that is shown.
+#[derive(serde::Deserialize)]
+struct ProblemDetails {
+    detail: String,
+}
+
+/// Why there is no answer.
+#[derive(Debug, thiserror::Error)]
+pub enum AskError {
+    /// No process listens.
+    #[error(
+        "no RustBalance answers on {path} ({source}); is it running? If so, give its socket with \
+         --socket, or its configuration with --config"
+    )]
+    NotListening {
+        /// The socket.
+        path: PathBuf,
+        /// The operating system's error.
+        #[source]
+        source: io::Error,
+    },
+    /// The socket belongs to another user.
+    #[error(
+        "no access to {path} ({source}); run this as the user who runs RustBalance, or as root"
+    )]
+    NotAllowed {
+        /// The socket.
+        path: PathBuf,
+        /// The operating system's error.
+        #[source]
+        source: io::Error,
+    },
+    /// The process that listens does not answer.
+    #[error("no answer on {path} within {seconds} s: RustBalance is busy or stuck; see its log")]
+    Silent {
+        /// The socket.
+        path: PathBuf,
+        /// How long was waited, in seconds.
+        seconds: u64,
+    },
+    /// The connection failed.
+    #[error("the connection to {path} failed: {source}")]
+    Io {
+        /// The socket.
+        path: PathBuf,
+        /// The operating system's error.
+        #[source]
+        source: io::Error,
+    },
+    /// The service refuses the request.
+    #[error("RustBalance on {path} refused the request: {text}")]
+    Refused {
+        /// The socket.
+        path: PathBuf,
+        /// The server's reason.
+        text: String,
+    },
+    /// The answer cannot be parsed.
+    #[error("cannot parse the answer on {path} ({source}); RustBalance may run another version")]
+    Answer {
+        /// The socket.
+        path: PathBuf,
+        /// The parser's error.
+        #[source]
+        source: serde_json::Error,
+    },
+}
+
+/// Ask for the status.
+pub fn status(path: &Path) -> Result<ProcessStatus, AskError> {
+    get(path, "/api/v1/status")
+}
+
+/// Ask for the published descriptors.
+pub fn descriptors(path: &Path) -> Result<Vec<PublishedStatus>, AskError> {
+    get(path, "/api/v1/descriptors")
+}
+
+/// Verify which descriptors the HSDirs of each service, or of this one, hold. Takes as long as Tor
+/// takes, at most [`limits::VERIFY_SECONDS_WAIT_MAX`] and a little.
+///
+/// # Errors
+/// [`AskError::Refused`] when there is no such service.
+pub fn verify(path: &Path, service: Option<&str>) -> Result<Vec<VerifiedStatus>, AskError> {
+    let body = json!({ "service": service });
+    call(path, "POST /api/v1/descriptors/verify", &body, limits::HTTP_VERIFY_SECONDS_MAX)
+}
+
+/// Take backends out or put them back; returns how many matched.
+///
+/// # Errors
+/// [`AskError::Refused`] when there is no such backend.
+pub fn order_backend(path: &Path, request: &BackendRequest) -> Result<u64, AskError> {
+    let answer: Value = post(path, "/api/v1/backends/order", request)?;
+    serde_json::from_value(answer["changed"].clone())
+        .map_err(|source| AskError::Answer { path: path.to_owned(), source })
+}
+
+/// Close a client's circuit.
+///
+/// # Errors
+/// [`AskError::Refused`] when it is not open.
+pub fn close_circuit(path: &Path, circuit: CircuitId) -> Result<(), AskError> {
+    let body = json!({ "circuit": circuit.to_string() });
+    post(path, "/api/v1/circuits/close", &body).map(|_: Value| ())
+}
+
+/// Set a verdict on a client's circuit; its lifetime is sent in whole seconds.
+///
+/// # Errors
+/// [`AskError::Refused`] when the service holds as many verdicts as it may.
+pub fn set_verdict(path: &Path, request: &VerdictRequest) -> Result<(), AskError> {
+    let body = json!({
+        "circuit": request.circuit.to_string(),
+        "verdict": request.verdict,
+        "seconds": request.lifetime.as_secs(),
+    });
+    post(path, "/api/v1/circuits/verdict", &body).map(|_: Value| ())
+}
+
+/// Ask for the newest events whose number is above `after`, the oldest first.
+pub fn events(path: &Path, after: u64) -> Result<Vec<EventStatus>, AskError> {
+    get(path, &format!("/api/v1/events?after={after}"))
+}
+
+/// Ask for the log's level, after it was set to `wanted` if something is.
+///
+/// # Errors
+/// [`AskError::Refused`] when the directives are wrong, or no log can be changed.
+pub fn log_level(path: &Path, wanted: Option<&str>) -> Result<String, AskError> {
+    let body = json!({ "level": wanted });
+    let answer: Value = match wanted {
+        Some(_) => call(path, "PUT /api/v1/log", &body, limits::ADMIN_SECONDS_MAX)?,
+        None => get(path, "/api/v1/log")?,
+    };
+    serde_json::from_value(answer["level"].clone())
+        .map_err(|source| AskError::Answer { path: path.to_owned(), source })
+}
+
+/// Change the number of in-process instances; returns the new target, without waiting.
+///
+/// # Errors
+/// [`AskError::Refused`] when nothing has changed.
+pub fn order_turbo(path: &Path, command: TurboCommand) -> Result<TurboStatus, AskError> {
+    let wanted = match command {
+        TurboCommand::Reset => return post(path, "/api/v1/turbo/reset", &json!({})),
+        TurboCommand::On => json!({ "enabled": true }),
+        TurboCommand::Off => json!({ "enabled": false }),
+        TurboCommand::Set(instances) => json!({ "instances": instances }),
+    };
+    call(path, "PUT /api/v1/turbo", &wanted, limits::ADMIN_SECONDS_MAX)
+}
+
+/// Replace a published instance with a standby; does not wait for new descriptors.
+///
+/// # Errors
+/// [`AskError::Refused`] when nothing has changed.
+pub fn swap(path: &Path, request: &SwapRequest) -> Result<SwapAnswer, AskError> {
+    post(path, "/api/v1/hydra/swap", request)
+}
+
+/// Lock, open or remove sealed keys. Opening takes a second for each service, and is waited for.
+///
+/// # Errors
+/// [`AskError::Refused`] when nothing has changed.
+pub fn order_vault(path: &Path, command: &VaultCommand) -> Result<VaultAnswer, AskError> {
+    match command {
+        VaultCommand::Unlock { passphrase: Some(passphrase) } => unlock(path, passphrase),
+        command => call(path, "POST /api/v1/vault/order", command, limits::UNLOCK_SECONDS_MAX),
+    }
+}
+
+/// Create, join or leave a cluster. Waits until it is done.
+///
+/// # Errors
+/// [`AskError::Refused`] when nothing has changed.
+pub fn order_cluster(path: &Path, command: &ClusterCommand) -> Result<ClusterAnswer, AskError> {
+    call(path, "POST /api/v1/cluster/order", command, limits::CLUSTER_COMMAND_SECONDS_MAX)
+}
+
+/// Lock or wipe the keys of all nodes, or approve a node's request. Waits until it is done.
+pub fn command_cluster_vault(
+    path: &Path,
+    command: &ClusterVaultCommand,
+) -> Result<ClusterVaultAnswer, AskError> {
+    call(path, "POST /api/v1/cluster/vault", command, limits::CLUSTER_COMMAND_SECONDS_MAX)
+}
+
+/// List, add or remove authorized clients.
+pub fn command_clients(path: &Path, command: &ClientsCommand) -> Result<ClientsAnswer, AskError> {
+    post(path, "/api/v1/clients/order", command)
+}
+
+/// A `GET` that the server answers at once.
+fn get<T: DeserializeOwned>(path: &Path, target: &str) -> Result<T, AskError> {
+    ask(path, &format!("GET {target}"), "", limits::ADMIN_SECONDS_MAX)
+}
+
+/// A `POST` that the server answers at once.
+fn post<T: DeserializeOwned>(
+    path: &Path,
+    target: &str,
+    body: &impl Serialize,
+) -> Result<T, AskError> {
+    call(path, &format!("POST {target}"), body, limits::ADMIN_SECONDS_MAX)
+}
+
+/// Send a request of the API with a body, get the answer.
+fn call<T: DeserializeOwned>(
+    path: &Path,
+    request: &str,
+    body: &impl Serialize,
+    seconds: u64,
+) -> Result<T, AskError> {
+    // The body may hold a ticket.
+    let body = serde_json::to_string(body).map(Zeroizing::new);
+    let body = body.map_err(|source| AskError::Answer { path: path.to_owned(), source })?;
+    ask(path, request, &body, seconds)
+}
+
+/// Send a request, get the answer. No single read or write waits longer than `seconds`.
+fn ask<T: DeserializeOwned>(
+    path: &Path,
+    request: &str,
+    body: &str,
+    seconds: u64,
+) -> Result<T, AskError> {
+    let answer_error = |source| AskError::Answer { path: path.to_owned(), source };
+    // An HTTP/1.0 answer is not chunked: it ends with the connection.
+    let head = format!("{request} HTTP/1.0\r\nContent-Length: {}\r\n\r\n", body.len());
+    let answer = exchange(path, [head.as_bytes(), body.as_bytes()], seconds)?;
+    let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
+    let mut response = httparse::Response::new(&mut headers);
+    let length = match response.parse(&answer) {
+        Ok(httparse::Status::Complete(length)) => length,
+        Ok(httparse::Status::Partial) => {
+            return Err(answer_error(serde_json::Error::custom("the HTTP header is incomplete")));
+        }
+        Err(error) => return Err(answer_error(serde_json::Error::custom(error))),
+    };
+    let body = &answer[length..];
+    match response.code {
+        Some(200) => serde_json::from_slice(body).map_err(answer_error),
+        _ => {
+            let problem: ProblemDetails = serde_json::from_slice(body).map_err(answer_error)?;
+            Err(AskError::Refused { path: path.to_owned(), text: problem.detail })
+        }
+    }
+}
+
+/// Open sealed keys with a passphrase: a line, and the passphrase behind it.
+fn unlock(path: &Path, passphrase: &SecretText) -> Result<VaultAnswer, AskError> {
+    let passphrase = passphrase.expose().as_bytes();
+    let line = format!("{}\n", json!({ "command": "unlock", "bytes": passphrase.len() }));
+    let answer = exchange(path, [line.as_bytes(), passphrase], limits::UNLOCK_SECONDS_MAX)?;
+    let answer_error = |source| AskError::Answer { path: path.to_owned(), source };
+    let answer: Value = serde_json::from_slice(&answer).map_err(answer_error)?;
+    match answer.get("error").and_then(Value::as_str) {
+        Some(text) => Err(AskError::Refused { path: path.to_owned(), text: text.to_owned() }),
+        None => serde_json::from_value(answer).map_err(answer_error),
+    }
+}
+
+/// Send the parts of a request, get everything that comes back.
+fn exchange(path: &Path, request: [&[u8]; 2], seconds: u64) -> Result<Vec<u8>, AskError> {
+    let timeout = Duration::from_secs(seconds + MARGIN_SECONDS);
+    let talk = || {
+        let mut stream = UnixStream::connect(path)?;
+        stream.set_read_timeout(Some(timeout))?;
+        stream.set_write_timeout(Some(timeout))?;
+        // One write: the server may refuse the first part and close before it reads the rest.
+        stream.write_all(&Zeroizing::new(request.concat()))?;
+        let mut answer = Vec::new();
+        let mut stream = stream.take(limits::ADMIN_ANSWER_BYTES_MAX as u64);
+        match stream.read_to_end(&mut answer) {
+            // After such an early close the kernel reports a reset, though the answer has arrived.
+            Err(error) if error.kind() == io::ErrorKind::ConnectionReset && !answer.is_empty() => {}
+            read => drop(read?),
+        }
+        match answer.is_empty() {
+            true => Err(io::ErrorKind::UnexpectedEof.into()),
+            false => Ok(answer),
+        }
+    };
+    talk().map_err(|source| explain(path, timeout, source))
+}
+
+/// The [`AskError`] for an I/O error on the socket.
+pub fn explain(path: &Path, timeout: Duration, source: io::Error) -> AskError {
+    let path = path.to_owned();
+    match source.kind() {
+        io::ErrorKind::NotFound | io::ErrorKind::ConnectionRefused => {
+            AskError::NotListening { path, source }
+        }
+        io::ErrorKind::PermissionDenied => AskError::NotAllowed { path, source },
+        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
+            AskError::Silent { path, seconds: timeout.as_secs() }
+        }
+        _ => AskError::Io { path, source },
+    }
+}

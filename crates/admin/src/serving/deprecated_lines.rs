@@ -1,0 +1,134 @@
+//! The deprecated lines of the admin socket: `descriptor`, `verify`, `backend` and `circuit`.
+//!
+//! The commands of release 23b8155, and scripts that were written for it, send these in place of
+//! HTTP. Each line is forwarded to the [`StatusSource`] and answered in the form that this release
+//! parses. Called by the socket's server. No line is added here: a new request belongs to the API.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{BackendRequest, CircuitId, StatusSource, Verdict, VerdictRequest};
+use crate::limits;
+use crate::status::HeldState;
+
+/// The command of any line.
+#[derive(Deserialize)]
+struct AnyLine {
+    command: String,
+}
+
+/// The line `verify`.
+#[derive(Deserialize)]
+struct VerifyLine {
+    /// The name of a service; without, all of them.
+    service: Option<String>,
+}
+
+/// The line `circuit`: `close`, or the other three fields.
+#[derive(Deserialize)]
+struct CircuitLine {
+    /// The id of a circuit that is to close.
+    close: Option<String>,
+    /// The id of a circuit that gets a verdict.
+    circuit: Option<String>,
+    #[serde(default)]
+    verdict: Verdict,
+    #[serde(default)]
+    seconds: u64,
+}
+
+/// Why a line is refused; the client is told.
+#[derive(Debug, thiserror::Error)]
+enum LineRefused {
+    /// A field is missing, or has the wrong type.
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    /// The circuit id is malformed.
+    #[error(transparent)]
+    Id(#[from] rustbalance_types::stream::NoCircuitId),
+    /// No service has this name.
+    #[error("there is no service {0}")]
+    Service(String),
+    /// No backend has this address.
+    #[error("there is no such backend as {0}")]
+    Backend(String),
+    /// No open circuit has this id.
+    #[error("there is no open circuit {0}")]
+    Circuit(String),
+    /// The verdict would hold for too long.
+    #[error("{0} seconds are too long: at most {most}", most = limits::VERDICT_SECONDS_MAX)]
+    Seconds(u64),
+    /// There is no room for the verdict.
+    #[error("the table of circuit verdicts is full")]
+    Full,
+}
+
+/// The answer to a deprecated line; `None` for every other line. `verify` takes up to
+/// [`limits::VERIFY_SECONDS_WAIT_MAX`].
+pub(super) async fn answer(line: &[u8], source: &dyn StatusSource) -> Option<Value> {
+    let AnyLine { command } = serde_json::from_slice(line).ok()?;
+    let answer = match command.as_str() {
+        "descriptor" => serde_json::to_value(source.descriptors()).map_err(LineRefused::from),
+        "verify" => verify(line, source).await,
+        "backend" => backend(line, source),
+        "circuit" => circuit(line, source).await,
+        _ => return None,
+    };
+    Some(answer.unwrap_or_else(|refused| json!({ "error": refused.to_string() })))
+}
+
+/// Ask the HSDirs which descriptors they hold.
+async fn verify(line: &[u8], source: &dyn StatusSource) -> Result<Value, LineRefused> {
+    let VerifyLine { service } = serde_json::from_slice(line)?;
+    let mut found = source.verify(service.clone()).await;
+    if let Some(name) = service.filter(|_| found.is_empty()) {
+        return Err(LineRefused::Service(name));
+    }
+    // The release knows no `unclaimed`; its `foreign` is any descriptor that we did not publish.
+    let checks = found.iter_mut().filter_map(|one| one.verification.as_mut());
+    for held in checks.flat_map(|check| &mut check.hsdirs) {
+        if held.state == HeldState::Unclaimed {
+            held.state = HeldState::Foreign;
+        }
+    }
+    Ok(serde_json::to_value(found)?)
+}
+
+/// Take backends out, or put them back.
+fn backend(line: &[u8], source: &dyn StatusSource) -> Result<Value, LineRefused> {
+    let request: BackendRequest = serde_json::from_slice(line)?;
+    match source.order_backend(&request) {
+        0 => Err(LineRefused::Backend(request.address)),
+        changed => Ok(json!({ "changed": changed })),
+    }
+}
+
+/// Close a client's circuit, or set a verdict on it.
+async fn circuit(line: &[u8], source: &dyn StatusSource) -> Result<Value, LineRefused> {
+    let CircuitLine { close, circuit, verdict, seconds } = serde_json::from_slice(line)?;
+    if let Some(id) = close {
+        let circuit: CircuitId = id.parse()?;
+        return match source.close_circuit(circuit).await {
+            true => Ok(json!({ "closed": true })),
+            false => Err(LineRefused::Circuit(id)),
+        };
+    }
+    let circuit = circuit.unwrap_or_default().parse()?;
+    if seconds > limits::VERDICT_SECONDS_MAX {
+        return Err(LineRefused::Seconds(seconds));
+    }
+    let request = VerdictRequest { circuit, verdict, lifetime: Duration::from_secs(seconds) };
+    // The release takes a verdict on a circuit that has closed. While no service has lacked room
+    // for a verdict, that is the only reason for which none takes it.
+    let has_lacked_room =
+        || source.status().services.iter().any(|one| one.circuits.not_remembered_total > 0);
+    match source.set_verdict(&request) {
+        0 if has_lacked_room() => Err(LineRefused::Full),
+        _ => Ok(json!({ "said": true })),
+    }
+}
+
+#[cfg(test)]
+mod tests;

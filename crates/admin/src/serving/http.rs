@@ -1,0 +1,208 @@
+//! The admin interface over HTTP: the dashboard, the API and the metrics, at `[admin] listen`.
+//!
+//! ```text
+//!   connections   bounded; the head, the request and the whole connection have a time limit
+//!     -> frame    Host and Origin are ours? the body small enough? headers of every answer
+//!       -> routes
+//!            /healthz /readyz                 for every client, without details
+//!            /login /style.css /script.js     for every client
+//!            / /watch /events /logout         a browser that has logged in
+//!            /actions/..                      the same, with its CSRF token
+//!            /api/v1/..                       the token, or such a browser; parts of it are taken
+//!                                             on the admin socket alone
+//!            /metrics                         these, or the token for metrics alone
+//! ```
+//!
+//! Runs on the control core, beside the admin socket, and asks the same [`StatusSource`]. No data
+//! core does anything for it. One task renders the status once a second while a page is open, and
+//! all pages share that snapshot (`live`).
+
+mod access;
+mod actions;
+mod api;
+mod connections;
+mod frame;
+mod live;
+pub(crate) mod local;
+mod logins;
+pub mod pages;
+mod refusal;
+mod routes;
+pub mod token;
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use rustbalance_types::socket_file::{self, SocketFile};
+use tokio::net::{TcpListener, UnixListener};
+
+use self::access::Guesses;
+use self::connections::{HttpListener, OpenConnections};
+use self::frame::Entrance;
+use self::live::LiveView;
+use self::logins::Logins;
+use self::pages::History;
+use self::token::{ADMIN_TOKEN, METRICS_TOKEN, Token, TokenError};
+use super::StatusSource;
+use crate::limits;
+
+/// Why there is no dashboard.
+#[derive(Debug, thiserror::Error)]
+pub enum HttpError {
+    /// The address cannot be bound.
+    #[error(
+        "the dashboard cannot listen at {address}: {source}; free the address, or change \
+         [admin] listen"
+    )]
+    Listen {
+        /// The address.
+        address: SocketAddr,
+        /// The operating system's error.
+        #[source]
+        source: io::Error,
+    },
+    /// A token file cannot be used.
+    #[error(transparent)]
+    Token(#[from] TokenError),
+    /// The socket for the dashboard's onion service cannot be created.
+    #[error("cannot create the socket {path} for the dashboard's onion service: {source}")]
+    Socket {
+        /// The socket.
+        path: PathBuf,
+        /// The operating system's error.
+        #[source]
+        source: io::Error,
+    },
+}
+
+/// What all requests share. Only the control core uses it.
+struct Site {
+    source: Arc<dyn StatusSource>,
+    /// The listening address, which a request's `Host` has to match.
+    address: SocketAddr,
+    /// Further names that `Host` may have.
+    hosts: Vec<String>,
+    /// Opens everything.
+    admin_token: Token,
+    /// Opens the metrics.
+    metrics_token: Token,
+    logins: Logins,
+    guesses: Guesses,
+    live: LiveView,
+    /// The last hour, for charts.
+    history: Mutex<History>,
+    /// Whether every service is ready, and when that was checked.
+    ready: Mutex<Option<(Instant, bool)>>,
+}
+
+impl Site {
+    /// What requests on the admin socket share. No client knows its tokens, which are random.
+    fn local(source: Arc<dyn StatusSource>) -> Site {
+        Site {
+            source,
+            address: SocketAddr::from(([127, 0, 0, 1], 0)),
+            hosts: Vec::new(),
+            admin_token: Token::random(),
+            metrics_token: Token::random(),
+            logins: Logins::default(),
+            guesses: Guesses::default(),
+            live: LiveView::default(),
+            history: Mutex::new(History::new()),
+            ready: Mutex::default(),
+        }
+    }
+
+    /// What requests at `address` share, with the tokens in `state_dir`.
+    fn new(
+        address: SocketAddr,
+        state_dir: &Path,
+        source: Arc<dyn StatusSource>,
+    ) -> Result<Site, TokenError> {
+        Ok(Site {
+            address,
+            admin_token: Token::load_or_make(&state_dir.join(ADMIN_TOKEN))?,
+            metrics_token: Token::load_or_make(&state_dir.join(METRICS_TOKEN))?,
+            ..Site::local(source)
+        })
+    }
+}
+
+/// Whether a process can listen at `address`. The address is left free.
+///
+/// # Errors
+/// [`HttpError::Listen`].
+pub fn check(address: SocketAddr) -> Result<(), HttpError> {
+    let listener = std::net::TcpListener::bind(address);
+    listener.map(drop).map_err(|source| HttpError::Listen { address, source })
+}
+
+/// Answer requests for as long as the future is polled; then every connection ends. `place` is the
+/// TCP address, and the file name of the socket to which the dashboard's onion service leads:
+/// another user could take a TCP port that is free for a moment, but not that socket. The socket
+/// and the tokens are in `state_dir`, which this process has to own. Live pages end when `drains`
+/// is ready, since they would keep the process from ending.
+///
+/// # Errors
+/// [`HttpError`], at the start.
+pub async fn serve(
+    place: (SocketAddr, &str),
+    state_dir: &Path,
+    source: Arc<dyn StatusSource>,
+    drains: impl Future<Output = ()>,
+) -> Result<(), HttpError> {
+    serve_as(Vec::new(), place, state_dir, source, drains).await
+}
+
+/// [`serve`], under these further host names.
+pub async fn serve_as(
+    hosts: Vec<String>,
+    (address, socket): (SocketAddr, &str),
+    state_dir: &Path,
+    source: Arc<dyn StatusSource>,
+    drains: impl Future<Output = ()>,
+) -> Result<(), HttpError> {
+    let failed = |source| HttpError::Listen { address, source };
+    let listener = TcpListener::bind(address).await.map_err(failed)?;
+    // The system chooses the port where a test asks for port 0.
+    let address = listener.local_addr().map_err(failed)?;
+    let site = Arc::new(Site { hosts, ..Site::new(address, state_dir, source)? });
+    let network = HttpListener::Network(listener);
+    let onion = listen_for_onion(&state_dir.join(socket))?;
+    tracing::info!(
+        "the dashboard is at http://{address}/; `rustbalance admin token` prints the token"
+    );
+    tokio::select! {
+        () = serve_on(&network, &onion, &site) => {}
+        () = async { drains.await; site.live.end(); std::future::pending().await } => {}
+    }
+    Ok(())
+}
+
+/// Listen where the dashboard's onion service leads. A socket that is there was left by a process
+/// that had this state directory before.
+fn listen_for_onion(path: &Path) -> Result<HttpListener, HttpError> {
+    let failed = |source| HttpError::Socket { path: path.to_owned(), source };
+    if socket_file::is_socket(path).map_err(failed)? == Some(true) {
+        std::fs::remove_file(path).map_err(failed)?;
+    }
+    let (socket, file) = SocketFile::bind(path).map_err(failed)?;
+    let queue = i32::try_from(limits::HTTP_CONNECTIONS_MAX).unwrap_or(i32::MAX);
+    let listener = socket.listen(queue).and_then(|()| socket.set_nonblocking(true));
+    let listener = listener.and_then(|()| UnixListener::from_std(socket.into()));
+    Ok(HttpListener::File { listener: listener.map_err(failed)?, _file: file })
+}
+
+async fn serve_on(network: &HttpListener, onion: &HttpListener, site: &Arc<Site>) {
+    let open = Arc::new(OpenConnections::default());
+    tokio::select! {
+        () = connections::serve(network, routes::all(site, Entrance::Network), &open) => {}
+        () = connections::serve(onion, routes::all(site, Entrance::Onion), &open) => {}
+        () = live::keep(site) => {}
+    }
+}
+
+#[cfg(test)]
+mod tests;

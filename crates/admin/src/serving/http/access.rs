@@ -1,0 +1,246 @@
+//! Authorization: the token, a browser's login, and the CSRF token that each change must carry.
+//!
+//! Handlers get what they need only through the extractors of this file, so none can forget to
+//! check: [`Operator`] for the API, [`Browser`] for pages, [`FormFields`] for the forms of pages;
+//! and [`LocalRequest`] for what is taken on the admin socket alone.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use axum::extract::{Form, FromRequest, FromRequestParts, Request};
+use axum::http::request::Parts;
+use axum::http::{HeaderMap, StatusCode, header};
+use axum::response::{IntoResponse as _, Redirect, Response};
+
+use super::Site;
+use super::local::LocalRequest;
+use super::refusal::Refusal;
+use super::token::Token;
+use crate::limits;
+
+/// The header with the CSRF token; a form sends [`CSRF_FIELD`] instead.
+const CSRF_HEADER: &str = "x-csrf-token";
+
+const CSRF_FIELD: &str = "csrf";
+
+/// An authorized API request: it has the token, or comes from a login or over the admin socket.
+pub(super) struct Operator {
+    /// The login that it comes from, if it comes from one.
+    pub(super) login: Option<Token>,
+}
+
+/// A request of a browser that has logged in; other browsers are redirected to the login.
+pub(super) struct Browser {
+    /// The key of its login.
+    pub(super) key: Token,
+    pub(super) csrf: String,
+}
+
+/// A form from a browser that has logged in, with a valid CSRF token.
+pub(super) struct FormFields {
+    pub(super) browser: Browser,
+    fields: HashMap<String, String>,
+}
+
+impl FormFields {
+    /// A field's value; `None` where it is missing or empty.
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.fields.get(name).map(|text| text.trim()).filter(|text| !text.is_empty())
+    }
+}
+
+impl FromRequestParts<Arc<Site>> for Operator {
+    type Rejection = Refusal;
+
+    async fn from_request_parts(parts: &mut Parts, site: &Arc<Site>) -> Result<Self, Refusal> {
+        if parts.extensions.get::<LocalRequest>().is_some() {
+            return Ok(Operator { login: None });
+        }
+        if let Some(shown) = bearer(&parts.headers) {
+            return match Token::parse(shown).is_some_and(|token| token.is(&site.admin_token)) {
+                true => Ok(Operator { login: None }),
+                false => Err(site.guesses.answer().await),
+            };
+        }
+        let now = Instant::now();
+        let key = site.cookie(&parts.headers).ok_or_else(Refusal::unauthorized)?;
+        site.logins.use_csrf(&key, now).ok_or_else(Refusal::unauthorized)?;
+        if !parts.method.is_safe() {
+            let sent = parts.headers.get(CSRF_HEADER).and_then(|sent| sent.to_str().ok());
+            if !site.logins.is_from_page(&key, sent.unwrap_or_default(), now) {
+                return Err(not_from_page());
+            }
+        }
+        Ok(Operator { login: Some(key) })
+    }
+}
+
+impl FromRequestParts<Arc<Site>> for Browser {
+    type Rejection = Redirect;
+
+    async fn from_request_parts(parts: &mut Parts, site: &Arc<Site>) -> Result<Self, Redirect> {
+        let found = site.cookie(&parts.headers).and_then(|key| {
+            let csrf = site.logins.use_csrf(&key, Instant::now())?;
+            Some(Browser { key, csrf })
+        });
+        found.ok_or_else(|| Redirect::to("/login"))
+    }
+}
+
+impl FromRequest<Arc<Site>> for FormFields {
+    type Rejection = Response;
+
+    async fn from_request(request: Request, site: &Arc<Site>) -> Result<Self, Response> {
+        let (mut parts, body) = request.into_parts();
+        let browser = Browser::from_request_parts(&mut parts, site).await;
+        let browser = browser.map_err(|redirect| redirect.into_response())?;
+        let sent = parts.headers.get(CSRF_HEADER).and_then(|sent| sent.to_str().ok());
+        let sent = sent.map(str::to_owned);
+        let fields = form(Request::from_parts(parts, body)).await;
+        let fields = fields.map_err(|refusal| refusal.into_response())?;
+        let sent = sent.as_ref().or_else(|| fields.get(CSRF_FIELD)).map_or("", String::as_str);
+        match site.logins.is_from_page(&browser.key, sent, Instant::now()) {
+            true => Ok(FormFields { browser, fields }),
+            false => Err(not_from_page().into_response()),
+        }
+    }
+}
+
+/// The fields of a form.
+pub(super) async fn form(request: Request) -> Result<HashMap<String, String>, Refusal> {
+    let Form(fields) = Form::<HashMap<String, String>>::from_request(request, &())
+        .await
+        .map_err(|error| Refusal::new(error.status(), error.body_text()))?;
+    Ok(fields)
+}
+
+/// The refusal of a change without a valid CSRF token.
+fn not_from_page() -> Refusal {
+    let detail = "the CSRF token is missing or wrong; reload the page, or from a program send \
+                  X-CSRF-Token or the bearer token";
+    Refusal::new(StatusCode::FORBIDDEN, detail)
+}
+
+/// The token that a request shows.
+fn bearer(headers: &HeaderMap) -> Option<&str> {
+    let shown = headers.get(header::AUTHORIZATION)?;
+    // What cannot be read is a wrong token.
+    let (scheme, token) = shown.to_str().unwrap_or_default().split_once(' ').unwrap_or_default();
+    Some(if scheme.eq_ignore_ascii_case("bearer") { token.trim() } else { "" })
+}
+
+impl Site {
+    /// Whether a request may see the metrics.
+    ///
+    /// # Errors
+    /// The answer to a request that may not.
+    pub(super) async fn may_see_metrics(&self, headers: &HeaderMap) -> Result<(), Refusal> {
+        if bearer(headers).is_none() {
+            let key = self.cookie(headers);
+            let login = key.and_then(|key| self.logins.use_csrf(&key, Instant::now()));
+            return login.map(drop).ok_or_else(Refusal::unauthorized);
+        }
+        match self.has_token(headers) {
+            true => Ok(()),
+            false => Err(self.guesses.answer().await),
+        }
+    }
+
+    /// Whether a request shows one of the two tokens.
+    pub(super) fn has_token(&self, headers: &HeaderMap) -> bool {
+        let opens = |token: Token| token.is(&self.metrics_token) | token.is(&self.admin_token);
+        bearer(headers).and_then(Token::parse).is_some_and(opens)
+    }
+
+    /// The key of the login that a browser shows.
+    pub(super) fn cookie(&self, headers: &HeaderMap) -> Option<Token> {
+        let name = self.cookie_name();
+        let cookies = headers.get_all(header::COOKIE).iter().filter_map(|line| line.to_str().ok());
+        let mut pairs = cookies.flat_map(|line| line.split(';'));
+        pairs.find_map(|pair| {
+            let (this, value) = pair.trim().split_once('=')?;
+            (this == name).then(|| Token::parse(value)).flatten()
+        })
+    }
+
+    /// The `Set-Cookie` value for a login's key; an empty key deletes the cookie.
+    pub(super) fn set_cookie(&self, value: &str) -> String {
+        let end = if value.is_empty() { "; Max-Age=0" } else { "" };
+        format!("{}={value}; HttpOnly; SameSite=Strict; Path=/{end}", self.cookie_name())
+    }
+
+    /// Browsers send a host's cookies to each of its ports: so each port has a cookie name of its
+    /// own.
+    fn cookie_name(&self) -> String {
+        format!("rustbalance-{}", self.address.port())
+    }
+}
+
+/// Rate limit for wrong tokens. A token cannot be guessed; the limit only keeps guesses from
+/// filling the log and costing time. It never delays the correct token.
+#[derive(Default)]
+pub(super) struct Guesses {
+    /// When the next answer is due; `None` before the first wrong token.
+    due: Mutex<Option<Instant>>,
+}
+
+impl Guesses {
+    /// The answer to a wrong token, after its delay.
+    pub(super) async fn answer(&self) -> Refusal {
+        match self.wait(Instant::now()) {
+            Some(wait) => {
+                tokio::time::sleep(wait).await;
+                tracing::debug!("a wrong token was shown to the dashboard");
+                Refusal::unauthorized()
+            }
+            None => {
+                let detail = "too many wrong tokens: try again in a few seconds";
+                Refusal::new(StatusCode::TOO_MANY_REQUESTS, detail)
+            }
+        }
+    }
+
+    /// How long the answer to a wrong token waits; `None` where that would be too long.
+    fn wait(&self, now: Instant) -> Option<Duration> {
+        let interval = Duration::from_millis(limits::HTTP_GUESS_INTERVAL_MS);
+        let free = interval * limits::HTTP_GUESSES_BURST;
+        let mut due = self.due.lock().unwrap_or_else(PoisonError::into_inner);
+        let next = due.unwrap_or(now).max(now) + interval;
+        let wait = next.saturating_duration_since(now + free);
+        let longest = Duration::from_millis(limits::HTTP_GUESS_WAIT_MS_MAX);
+        (wait <= longest).then(|| {
+            *due = Some(next);
+            wait
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use super::Guesses;
+    use crate::limits;
+
+    #[test]
+    fn wrong_tokens_wait_longer_and_longer_and_time_makes_good() {
+        let (guesses, start) = (Guesses::default(), Instant::now());
+        for _ in 0..limits::HTTP_GUESSES_BURST {
+            assert_eq!(guesses.wait(start), Some(Duration::ZERO));
+        }
+        let step = limits::HTTP_GUESS_INTERVAL_MS;
+        for turn in 1..=limits::HTTP_GUESS_WAIT_MS_MAX / step {
+            assert_eq!(guesses.wait(start), Some(Duration::from_millis(turn * step)));
+        }
+        assert_eq!(guesses.wait(start), None, "too many wait");
+        assert_eq!(guesses.wait(start), None, "and it is no worse for having asked");
+        let later = start + Duration::from_millis(step);
+        assert_eq!(
+            guesses.wait(later),
+            Some(Duration::from_millis(limits::HTTP_GUESS_WAIT_MS_MAX))
+        );
+        let much_later = start + Duration::from_secs(3600);
+        assert_eq!(guesses.wait(much_later), Some(Duration::ZERO));
+    }
+}

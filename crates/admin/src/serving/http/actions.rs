@@ -1,0 +1,163 @@
+//! The handlers of the dashboard's forms. Each redirects to the dashboard, which shows the result
+//! once, so a reload repeats no action.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use axum::extract::State;
+use axum::response::{Html, IntoResponse as _, Redirect, Response};
+
+use super::Site;
+use super::access::FormFields;
+use super::pages::{self, ActionNotice, Confirmation};
+use crate::status::{RouletteLevel, TurboStatus};
+use crate::{
+    BackendCommand, BackendRequest, ClusterCommand, SwapRequest, TurboCommand, TurboRefused,
+};
+
+/// `POST /actions/turbo`: `enabled` is `on` or missing, `instances` is a number. Without JavaScript
+/// nothing copies `slider` to `instances`, so `slider` counts while `instances` is still `shown`.
+pub(super) async fn turbo(State(site): State<Arc<Site>>, fields: FormFields) -> Response {
+    let typed = fields.get("instances");
+    let slider = fields.get("slider").filter(|_| typed == fields.get("shown"));
+    let instances = slider.or(typed).map(str::parse::<u16>);
+    let command = match (fields.get("enabled"), instances) {
+        (None, _) => TurboCommand::Off,
+        (Some(_), None) => TurboCommand::On,
+        (Some(_), Some(Ok(instances))) => TurboCommand::Set(instances),
+        (Some(_), Some(Err(_))) => {
+            let text = "The number of instances is not valid.".to_owned();
+            return back(&site, &fields, ActionNotice::Refused(text));
+        }
+    };
+    back(&site, &fields, turbo_notice(site.source.order_turbo(command)))
+}
+
+/// `POST /actions/turbo/reset`
+pub(super) async fn turbo_reset(State(site): State<Arc<Site>>, fields: FormFields) -> Response {
+    back(&site, &fields, turbo_notice(site.source.order_turbo(TurboCommand::Reset)))
+}
+
+/// `POST /actions/backend`: `address`, `order` and, unless every one is meant, `service` and
+/// `port`. Draining and maintenance ask for confirmation, unless `confirmed` is `yes`.
+pub(super) async fn backend(State(site): State<Arc<Site>>, fields: FormFields) -> Response {
+    let command = match fields.get("order") {
+        Some("ready") => Some(BackendCommand::Ready),
+        Some("drain") => Some(BackendCommand::Drain),
+        Some("maintenance") => Some(BackendCommand::Maintenance),
+        _ => None,
+    };
+    let port = fields.get("port").map(str::parse::<u16>).transpose();
+    let (Some(command), Some(address), Ok(port)) = (command, fields.get("address"), port) else {
+        let text = "The form has no valid backend or command.".to_owned();
+        return back(&site, &fields, ActionNotice::Refused(text));
+    };
+    let service = fields.get("service");
+    if command != BackendCommand::Ready && fields.get("confirmed") != Some("yes") {
+        let text = match command {
+            BackendCommand::Maintenance => format!(
+                "Put {address} into maintenance? It gets no new stream and is not checked; open \
+                 streams go on."
+            ),
+            _ => format!("Drain {address}? It gets no new stream; open streams go on."),
+        };
+        let known = ["service", "port", "address", "order"];
+        return confirm(&fields, &text, "/actions/backend", &known);
+    }
+    let request = BackendRequest {
+        address: address.to_owned(),
+        service: service.map(str::to_owned),
+        port,
+        order: command,
+    };
+    let notice = match (site.source.order_backend(&request), command) {
+        (0, _) => ActionNotice::Refused(format!("There is no such backend as {address}.")),
+        (_, BackendCommand::Ready) => ActionNotice::Done(format!("{address} gets streams.")),
+        (_, BackendCommand::Drain) => ActionNotice::Done(format!("{address} gets no new stream.")),
+        (_, BackendCommand::Maintenance) => {
+            ActionNotice::Done(format!("{address} gets no new stream and is not checked."))
+        }
+    };
+    back(&site, &fields, notice)
+}
+
+/// `POST /actions/swap`: `service` and `instance`. Asks for confirmation, unless `confirmed` is
+/// `yes`.
+pub(super) async fn swap(State(site): State<Arc<Site>>, fields: FormFields) -> Response {
+    let instance = fields.get("instance").and_then(|text| text.parse::<u16>().ok());
+    let (Some(instance), Some(service)) = (instance, fields.get("service")) else {
+        let text = "The form has no valid instance or service.".to_owned();
+        return back(&site, &fields, ActionNotice::Refused(text));
+    };
+    if fields.get("confirmed") != Some("yes") {
+        let text = format!(
+            "Replace instance {instance} of {service}? A standby takes its place in the \
+             descriptors; open streams go on."
+        );
+        return confirm(&fields, &text, "/actions/swap", &["service", "instance"]);
+    }
+    let request = SwapRequest { instance, service: Some(service.to_owned()) };
+    let notice = match site.source.swap(&request) {
+        Ok(_) => ActionNotice::Done(format!("A standby takes the place of instance {instance}.")),
+        Err(refused) => ActionNotice::Refused(format!("Nothing has changed: {refused}.")),
+    };
+    back(&site, &fields, notice)
+}
+
+/// `POST /actions/roulette`: `level`. Asks for confirmation, unless `confirmed` is `yes`.
+pub(super) async fn roulette(State(site): State<Arc<Site>>, fields: FormFields) -> Response {
+    let level = match fields.get("level") {
+        Some("off") => RouletteLevel::Off,
+        Some("calm") => RouletteLevel::Calm,
+        Some("panic") => RouletteLevel::Panic,
+        _ => {
+            let text = "There is no such level.".to_owned();
+            return back(&site, &fields, ActionNotice::Refused(text));
+        }
+    };
+    if fields.get("confirmed") != Some("yes") {
+        let text = match level {
+            RouletteLevel::Off => "Turn Roulette off and publish all nodes again?",
+            _ => {
+                "Publish different nodes every few minutes? Each draw uploads new descriptors to \
+                 every HSDir."
+            }
+        };
+        return confirm(&fields, text, "/actions/roulette", &["level"]);
+    }
+    let notice = match site.source.order_cluster(ClusterCommand::Roulette { level }).await {
+        Ok(_) => ActionNotice::Done("The cluster has changed the Roulette level.".to_owned()),
+        Err(refused) => ActionNotice::Refused(format!("Nothing has changed: {refused}.")),
+    };
+    back(&site, &fields, notice)
+}
+
+/// The confirmation page: it posts the `known` fields of this form to `action` again.
+fn confirm(fields: &FormFields, text: &str, action: &str, known: &[&str]) -> Response {
+    let mut again: Vec<(&str, &str)> =
+        known.iter().filter_map(|name| Some((*name, fields.get(name)?))).collect();
+    again.push(("confirmed", "yes"));
+    let question = Confirmation { text, action, fields: &again };
+    Html(pages::confirm(&question, &fields.browser.csrf).into_string()).into_response()
+}
+
+fn turbo_notice(answer: Result<TurboStatus, TurboRefused>) -> ActionNotice {
+    match answer {
+        Ok(TurboStatus { enabled: false, .. }) => {
+            ActionNotice::Done("Turbo is off: one instance serves.".to_owned())
+        }
+        Ok(TurboStatus { instances: 1, .. }) => {
+            ActionNotice::Done("Turbo is on, with one instance.".to_owned())
+        }
+        Ok(TurboStatus { instances, .. }) => {
+            ActionNotice::Done(format!("Turbo is on, with {instances} instances."))
+        }
+        Err(refused) => ActionNotice::Refused(format!("Nothing has changed: {refused}.")),
+    }
+}
+
+/// Redirect to the dashboard, which shows `notice`.
+fn back(site: &Site, fields: &FormFields, notice: ActionNotice) -> Response {
+    site.logins.tell(&fields.browser.key, notice, Instant::now());
+    Redirect::to("/").into_response()
+}

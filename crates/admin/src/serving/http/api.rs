@@ -1,0 +1,343 @@
+//! The API: what the dashboard and the commands do, for programs. Errors are problem documents (RFC
+//! 9457). Changes are idempotent, except for cluster commands.
+//!
+//! The OpenAPI document is made from this file; [`document`] has what can be said only by hand.
+
+mod document;
+mod hydra;
+mod keys;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Json;
+use axum::body::Bytes;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{FromRequest, Query, Request, State};
+use axum::http::StatusCode;
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+pub(super) use self::document::routes;
+use self::document::{PublishedDocument, Refusals, StatusDocument, VerifiedDocument};
+pub(super) use self::keys::{CLUSTER, CLUSTER_VAULT, VAULT};
+use super::Site;
+use super::access::Operator;
+use super::local::LocalRequest;
+use super::refusal::Refusal;
+use crate::status::{EventStatus, ProcessStatus, PublishedStatus, TurboStatus, VerifiedStatus};
+use crate::{
+    BackendRequest, CircuitId, LevelRefused, TurboCommand, TurboRefused, Verdict, VerdictRequest,
+    limits,
+};
+
+/// The route that queries HSDirs; it has the longest time limit.
+pub(super) const VERIFY: &str = "/api/v1/descriptors/verify";
+
+type SiteState = State<Arc<Site>>;
+
+/// What most handlers answer: JSON, or why the request is refused.
+type JsonResult<T> = Result<Json<T>, Refusal>;
+
+/// The body of a request, as JSON. An empty one is one without fields.
+struct JsonBody<T>(T);
+
+impl<T: DeserializeOwned> FromRequest<Arc<Site>> for JsonBody<T> {
+    type Rejection = Refusal;
+
+    async fn from_request(request: Request, site: &Arc<Site>) -> Result<Self, Refusal> {
+        let bytes = Bytes::from_request(request, site).await;
+        let bytes = bytes.map_err(|error| Refusal::new(error.status(), error.body_text()))?;
+        let text = bytes.trim_ascii();
+        let text = if text.is_empty() { b"{}" } else { text };
+        // An array would be taken for the values of the fields.
+        if !text.starts_with(b"{") {
+            return Err(wrong("the body is not a JSON object"));
+        }
+        serde_json::from_slice(text).map(JsonBody).map_err(|error| wrong(error.to_string()))
+    }
+}
+
+fn wrong(detail: impl Into<String>) -> Refusal {
+    Refusal::new(StatusCode::BAD_REQUEST, detail)
+}
+
+fn missing(detail: impl Into<String>) -> Refusal {
+    Refusal::new(StatusCode::NOT_FOUND, detail)
+}
+
+/// The status of everything: what `rustbalance status --json` prints.
+#[utoipa::path(get, path = "/api/v1/status", tag = "status",
+    responses((status = 200, description = "The status", body = StatusDocument), Refusals))]
+async fn status(_: Operator, State(site): SiteState) -> Json<ProcessStatus> {
+    Json(site.source.status())
+}
+
+/// The published descriptors, with the receipt of each HSDir.
+#[utoipa::path(get, path = "/api/v1/descriptors", tag = "descriptors",
+    responses((status = 200, description = "One for each service", body = Vec<PublishedDocument>),
+        Refusals))]
+async fn descriptors(_: Operator, State(site): SiteState) -> Json<Vec<PublishedStatus>> {
+    Json(site.source.descriptors())
+}
+
+/// The service whose descriptors are verified.
+#[derive(Deserialize, utoipa::ToSchema)]
+struct VerifyRequest {
+    /// The name of a service; without, all of them.
+    #[serde(default)]
+    service: Option<String>,
+}
+
+/// Ask the HSDirs which descriptors they hold. Takes up to three minutes.
+#[utoipa::path(post, path = "/api/v1/descriptors/verify", tag = "descriptors",
+    request_body = Option<VerifyRequest>,
+    responses((status = 200, description = "One for each service", body = Vec<VerifiedDocument>),
+        (status = 404, description = "There is no such service", body = Refusal,
+            content_type = "application/problem+json"),
+        Refusals))]
+async fn verify(
+    _: Operator,
+    State(site): SiteState,
+    JsonBody(VerifyRequest { service }): JsonBody<VerifyRequest>,
+) -> JsonResult<Vec<VerifiedStatus>> {
+    let found = site.source.verify(service.clone()).await;
+    match service {
+        Some(name) if found.is_empty() => Err(missing(format!("there is no service {name}"))),
+        _ => Ok(Json(found)),
+    }
+}
+
+#[derive(Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+struct After {
+    /// Only events with a greater number.
+    #[serde(default)]
+    #[param(format = "uint64")]
+    after: u64,
+}
+
+/// The newest events of the log, the oldest first.
+#[utoipa::path(get, path = "/api/v1/events", tag = "status", params(After),
+    responses((status = 200, description = "The events", body = Vec<EventStatus>), Refusals))]
+async fn events(
+    _: Operator,
+    State(site): SiteState,
+    after: Result<Query<After>, QueryRejection>,
+) -> JsonResult<Vec<EventStatus>> {
+    let Query(After { after }) = after.map_err(|error| wrong(error.body_text()))?;
+    Ok(Json(site.source.events(after)))
+}
+
+/// The directives that choose the log's lines, as in `tracing`'s filters.
+#[derive(Deserialize, serde::Serialize, utoipa::ToSchema)]
+struct LogLevel {
+    /// `info`, or several with their modules.
+    #[schema(example = "info")]
+    level: String,
+}
+
+/// The log's filter directives.
+#[utoipa::path(get, path = "/api/v1/log", tag = "status",
+    responses((status = 200, description = "The level", body = LogLevel),
+        (status = 409, description = "The program has no log that can be asked", body = Refusal,
+            content_type = "application/problem+json"),
+        Refusals))]
+async fn log_level(_: Operator, State(site): SiteState) -> JsonResult<LogLevel> {
+    level_now(&site)
+}
+
+/// Set the log's filter directives, until the configuration is read again or the process ends.
+///
+/// On the admin socket alone: at `debug`, the log has onion addresses and relays.
+#[utoipa::path(put, path = "/api/v1/log", tag = "status", request_body = LogLevel,
+    responses((status = 200, description = "The level now", body = LogLevel),
+        (status = 409, description = "The program has no log that can be changed", body = Refusal,
+            content_type = "application/problem+json"),
+        Refusals))]
+async fn set_log_level(
+    _: LocalRequest,
+    State(site): SiteState,
+    JsonBody(wanted): JsonBody<LogLevel>,
+) -> JsonResult<LogLevel> {
+    site.source.set_log_level(&wanted.level).map_err(|error| not_set(&error))?;
+    level_now(&site)
+}
+
+fn level_now(site: &Site) -> JsonResult<LogLevel> {
+    let level = site.source.log_level().ok_or(LevelRefused::NoLogBook);
+    level.map(|level| Json(LogLevel { level })).map_err(|error| not_set(&error))
+}
+
+fn not_set(error: &LevelRefused) -> Refusal {
+    let status = match error {
+        LevelRefused::NoLogBook => StatusCode::CONFLICT,
+        LevelRefused::Directives { .. } => StatusCode::BAD_REQUEST,
+    };
+    Refusal::new(status, error.to_string())
+}
+
+/// How many instances serve, and whose choice that is.
+#[utoipa::path(get, path = "/api/v1/turbo", tag = "turbo",
+    responses((status = 200, description = "The choice", body = TurboStatus), Refusals))]
+async fn turbo(_: Operator, State(site): SiteState) -> Json<TurboStatus> {
+    Json(site.source.status().turbo_status)
+}
+
+/// How many instances shall serve. The answer to a GET can be sent back with other values: other
+/// fields are ignored.
+#[derive(Deserialize, utoipa::ToSchema)]
+struct TurboRequest {
+    /// `false`: one instance.
+    #[serde(default)]
+    enabled: Option<bool>,
+    /// This many, with Turbo on; by default the number that was chosen last.
+    #[serde(default)]
+    #[schema(minimum = 1)]
+    instances: Option<u16>,
+}
+
+/// Choose how many instances serve.
+///
+/// The answer does not wait for the change; `settled` says when the target is reached.
+#[utoipa::path(put, path = "/api/v1/turbo", tag = "turbo", request_body = TurboRequest,
+    responses((status = 200, description = "The new target", body = TurboStatus),
+        (status = 409, description = "The number cannot change now", body = Refusal,
+            content_type = "application/problem+json"),
+        Refusals))]
+async fn set_turbo(
+    _: Operator,
+    State(site): SiteState,
+    JsonBody(wanted): JsonBody<TurboRequest>,
+) -> JsonResult<TurboStatus> {
+    let command = match wanted {
+        // Zero is refused with the bounds, whatever `enabled` says.
+        TurboRequest { instances: Some(0), .. } => TurboCommand::Set(0),
+        TurboRequest { enabled: Some(false), .. } => TurboCommand::Off,
+        TurboRequest { instances: Some(instances), .. } => TurboCommand::Set(instances),
+        TurboRequest { enabled: Some(true), .. } => TurboCommand::On,
+        _ => return Err(wrong("the body needs `enabled` or `instances`")),
+    };
+    order_turbo(&site, command)
+}
+
+/// Go back to the configured number of instances.
+#[utoipa::path(post, path = "/api/v1/turbo/reset", tag = "turbo",
+    responses((status = 200, description = "The new target", body = TurboStatus),
+        (status = 409, description = "The number cannot change now", body = Refusal,
+            content_type = "application/problem+json"),
+        Refusals))]
+async fn reset_turbo(_: Operator, State(site): SiteState) -> JsonResult<TurboStatus> {
+    order_turbo(&site, TurboCommand::Reset)
+}
+
+fn order_turbo(site: &Site, command: TurboCommand) -> JsonResult<TurboStatus> {
+    site.source.order_turbo(command).map(Json).map_err(|refused| {
+        let status = match refused {
+            TurboRefused::Fixed | TurboRefused::NotNow(_) => StatusCode::CONFLICT,
+            TurboRefused::OutOfBounds { .. } => StatusCode::BAD_REQUEST,
+            TurboRefused::Unsaved { .. } => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        Refusal::new(status, refused.to_string())
+    })
+}
+
+/// The result of a command to backends.
+#[derive(serde::Serialize, utoipa::ToSchema)]
+struct Ordered {
+    /// Backends that matched, whether or not their state has changed.
+    changed: usize,
+}
+
+/// Take a backend out, or put it back.
+#[utoipa::path(post, path = "/api/v1/backends/order", tag = "backends",
+    request_body = BackendRequest,
+    responses((status = 200, description = "The command is applied", body = Ordered),
+        (status = 404, description = "There is no such backend", body = Refusal,
+            content_type = "application/problem+json"),
+        Refusals))]
+async fn order_backend(
+    _: Operator,
+    State(site): SiteState,
+    JsonBody(request): JsonBody<BackendRequest>,
+) -> JsonResult<Ordered> {
+    match site.source.order_backend(&request) {
+        0 => Err(missing(format!("there is no such backend as {}", request.address))),
+        changed => Ok(Json(Ordered { changed })),
+    }
+}
+
+/// A verdict on a client's circuit.
+#[derive(Deserialize, utoipa::ToSchema)]
+struct VerdictBody {
+    /// The circuit's id, as backends see it.
+    #[schema(example = "1/42")]
+    circuit: String,
+    /// The verdict.
+    verdict: Verdict,
+    /// How long the verdict holds.
+    #[serde(default)]
+    #[schema(maximum = 86400)]
+    seconds: u64,
+}
+
+/// A client's circuit.
+#[derive(Deserialize, utoipa::ToSchema)]
+struct CircuitBody {
+    /// The circuit's id, as backends see it.
+    #[schema(example = "1/42")]
+    circuit: String,
+}
+
+/// The request has succeeded.
+#[derive(serde::Serialize, utoipa::ToSchema)]
+struct Done {
+    /// Always `true`.
+    done: bool,
+}
+
+fn circuit(id: &str) -> Result<CircuitId, Refusal> {
+    id.parse::<CircuitId>().map_err(|error| wrong(error.to_string()))
+}
+
+/// Ban a client's circuit, prefer it, or take that back.
+#[utoipa::path(post, path = "/api/v1/circuits/verdict", tag = "circuits",
+    request_body = VerdictBody,
+    responses((status = 200, description = "The verdict is set", body = Done),
+        (status = 404, description = "No such circuit is open, or there is no room for a verdict",
+            body = Refusal, content_type = "application/problem+json"),
+        Refusals))]
+async fn judge_circuit(
+    _: Operator,
+    State(site): SiteState,
+    JsonBody(body): JsonBody<VerdictBody>,
+) -> JsonResult<Done> {
+    let most = limits::VERDICT_SECONDS_MAX;
+    if body.seconds > most {
+        return Err(wrong(format!("{} seconds are too long: at most {most}", body.seconds)));
+    }
+    let (circuit, verdict) = (circuit(&body.circuit)?, body.verdict);
+    let lifetime = Duration::from_secs(body.seconds);
+    match site.source.set_verdict(&VerdictRequest { circuit, verdict, lifetime }) {
+        0 => Err(missing("no such circuit is open, or the table of circuit verdicts is full")),
+        _ => Ok(Json(Done { done: true })),
+    }
+}
+
+/// Close a client's circuit.
+#[utoipa::path(post, path = "/api/v1/circuits/close", tag = "circuits",
+    request_body = CircuitBody,
+    responses((status = 200, description = "The circuit is closed", body = Done),
+        (status = 404, description = "No such circuit is open", body = Refusal,
+            content_type = "application/problem+json"),
+        Refusals))]
+async fn close_circuit(
+    _: Operator,
+    State(site): SiteState,
+    JsonBody(body): JsonBody<CircuitBody>,
+) -> JsonResult<Done> {
+    match site.source.close_circuit(circuit(&body.circuit)?).await {
+        true => Ok(Json(Done { done: true })),
+        false => Err(missing(format!("there is no open circuit {}", body.circuit))),
+    }
+}

@@ -1,0 +1,275 @@
+//! Connections: accepted, bounded in number and time, and served with hyper.
+//!
+//! At the limit, a new connection evicts the one that has been idle for the longest time, so a
+//! thousand silent connections cannot keep a health check out. A connection is idle from its
+//! beginning until the first request's head is whole, and from each answer to the next request.
+
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use axum::Router;
+use axum::extract::Request;
+use axum::response::Response;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::{Service as _, service_fn};
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use rustbalance_runtime as runtime;
+use rustbalance_runtime::net::next_connection;
+use rustbalance_types::repeats::Repeats;
+use rustbalance_types::socket_file::SocketFile;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
+use tokio_io_timeout::TimeoutStream;
+use tokio_util::either::Either;
+use tokio_util::sync::CancellationToken;
+
+use super::routes::LOGIN;
+use crate::limits;
+
+/// Marks a streaming answer: its connection never counts as idle.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct EndlessBody;
+
+/// The answer when no connection can make room.
+const FULL: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nretry-after: 5\r\ncontent-length: 0\r\n\
+    cache-control: no-store\r\nconnection: close\r\n\r\n";
+
+pub(super) enum HttpListener {
+    /// At `[admin] listen`.
+    Network(TcpListener),
+    /// At a socket file, which is removed on drop.
+    File { listener: UnixListener, _file: SocketFile },
+}
+
+type HttpSocket = Either<TcpStream, UnixStream>;
+
+impl HttpListener {
+    async fn accept(&self) -> io::Result<HttpSocket> {
+        match self {
+            HttpListener::Network(listener) => {
+                let (stream, _) = listener.accept().await?;
+                // Answers are small, and the client waits for each.
+                let _ = stream.set_nodelay(true);
+                Ok(Either::Left(stream))
+            }
+            HttpListener::File { listener, .. } => Ok(Either::Right(listener.accept().await?.0)),
+        }
+    }
+}
+
+/// Answer each connection, for as long as the future is polled; then all of them end. All listeners
+/// share `open`.
+pub(super) async fn serve(listener: &HttpListener, routes: Router, open: &Arc<OpenConnections>) {
+    let end = CancellationToken::new();
+    let _end = end.clone().drop_guard();
+    let repeats = Repeats::new();
+    loop {
+        let stream =
+            next_connection(|| listener.accept(), "the dashboard's address", &repeats).await;
+        match open.enter(Instant::now(), &end) {
+            Some(entry) => {
+                runtime::spawn(attend(stream, routes.clone(), entry));
+            }
+            None => refuse(&stream),
+        }
+    }
+}
+
+/// Answer 503, if that is possible without blocking.
+fn refuse(stream: &HttpSocket) {
+    // With unread bytes, the close would reset the connection and lose the answer.
+    let _ = match stream {
+        Either::Left(stream) => {
+            let _ = stream.try_read(&mut [0; 4096]);
+            stream.try_write(FULL)
+        }
+        Either::Right(stream) => {
+            let _ = stream.try_read(&mut [0; 4096]);
+            stream.try_write(FULL)
+        }
+    };
+}
+
+#[derive(Default)]
+pub(super) struct OpenConnections(Mutex<Connections>);
+
+#[derive(Default)]
+struct Connections {
+    all: Vec<Connection>,
+    /// Number of the next connection.
+    next: u64,
+}
+
+struct Connection {
+    number: u64,
+    /// Since when it is idle; `None` while a request runs.
+    idle_since: Option<Instant>,
+    end: CancellationToken,
+}
+
+impl OpenConnections {
+    /// Register a new connection; `None` if the list is full and no connection is idle.
+    fn enter(
+        self: &Arc<OpenConnections>,
+        now: Instant,
+        end: &CancellationToken,
+    ) -> Option<ConnectionGuard> {
+        let mut connections = self.connections();
+        if connections.all.len() >= limits::HTTP_CONNECTIONS_MAX {
+            let idle = connections.all.iter().enumerate();
+            let idle = idle.filter_map(|(index, one)| Some((one.idle_since?, one.number, index)));
+            let (_, _, index) = idle.min()?;
+            connections.all.swap_remove(index).end.cancel();
+        }
+        let (number, end) = (connections.next, end.child_token());
+        connections.next += 1;
+        connections.all.push(Connection { number, idle_since: Some(now), end: end.clone() });
+        Some(ConnectionGuard { number, end, open: Arc::clone(self) })
+    }
+
+    /// No code panics with the lock held, and the list is consistent in any case.
+    fn connections(&self) -> MutexGuard<'_, Connections> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Keeps a connection in the list of open ones until it is dropped.
+struct ConnectionGuard {
+    number: u64,
+    end: CancellationToken,
+    open: Arc<OpenConnections>,
+}
+
+impl ConnectionGuard {
+    /// Note since when the connection is idle, or that it is not.
+    fn note(&self, idle_since: Option<Instant>) {
+        let mut connections = self.open.connections();
+        if let Some(connection) = connections.all.iter_mut().find(|one| one.number == self.number) {
+            connection.idle_since = idle_since;
+        }
+    }
+}
+
+impl Drop for ConnectionGuard {
+    fn drop(&mut self) {
+        self.open.connections().all.retain(|one| one.number != self.number);
+    }
+}
+
+/// Serve one connection to its end.
+async fn attend(stream: HttpSocket, routes: Router, entry: ConnectionGuard) {
+    let entry = Arc::new(entry);
+    let talked = talk(stream, routes, Arc::clone(&entry));
+    tokio::select! {
+        () = entry.end.cancelled() => tracing::debug!("dashboard: a connection makes room"),
+        talked = talked => if let Err(error) = talked {
+            tracing::debug!("dashboard: {error}");
+        },
+    }
+}
+
+/// Answer requests until the client, an error or the time ends it.
+async fn talk(stream: HttpSocket, routes: Router, entry: Arc<ConnectionGuard>) -> io::Result<()> {
+    let routes = TowerToHyperService::new(routes);
+    let answer = move |request: Request<Incoming>| {
+        // A client that logs in has shown no token yet: its connection stays evictable.
+        let is_login = request.uri().path() == LOGIN;
+        let (answered, entry) = (routes.call(request), Arc::clone(&entry));
+        if !is_login {
+            entry.note(None);
+        }
+        let answer = async move {
+            let Ok::<Response, Infallible>(response) = answered.await;
+            if response.extensions().get::<EndlessBody>().is_none() {
+                entry.note(Some(Instant::now()));
+            }
+            Ok::<_, Infallible>(response)
+        };
+        Box::pin(answer) as Pin<Box<dyn Future<Output = _> + Send>>
+    };
+    let mut connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(Duration::from_secs(limits::HTTP_HEAD_SECONDS_MAX))
+        .max_buf_size(limits::HTTP_HEAD_BYTES_MAX)
+        // It would show this machine's clock, also to those who know only an onion address.
+        .auto_date_header(false)
+        .serve_connection(TokioIo::new(read_in_time(stream)), service_fn(answer));
+    let life = Duration::from_secs(limits::HTTP_CONNECTION_SECONDS_MAX);
+    let ended = poll_fn(|context| connection.poll_without_shutdown(context));
+    let mut ended = tokio::time::timeout(life, ended).await;
+    if ended.is_err() {
+        Pin::new(&mut connection).graceful_shutdown();
+        let last = Duration::from_secs(limits::HTTP_REQUEST_SECONDS_MAX);
+        let to_its_end = poll_fn(|context| connection.poll_without_shutdown(context));
+        ended = tokio::time::timeout(last, to_its_end).await;
+    }
+    ended?.map_err(io::Error::other)?;
+    linger(connection.into_parts().io.into_inner()).await
+}
+
+/// A connection that fails when the client reads nothing of an answer for too long: answers that
+/// are not read would fill the memory.
+pub(super) fn read_in_time<S: AsyncRead + AsyncWrite>(stream: S) -> Pin<Box<TimeoutStream<S>>> {
+    let mut stream = TimeoutStream::new(stream);
+    stream.set_write_timeout(Some(Duration::from_secs(limits::HTTP_UNREAD_SECONDS_MAX)));
+    Box::pin(stream)
+}
+
+/// Close a connection so that the client gets the last answer, even if it is still sending.
+async fn linger(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
+    stream.shutdown().await?;
+    let mut rest = vec![0; limits::HTTP_HEAD_BYTES_MAX];
+    let mut left = limits::HTTP_LINGER_BYTES_MAX;
+    let thrown_away = async {
+        while left > 0 {
+            match stream.read(&mut rest).await? {
+                0 => break,
+                length => left = left.saturating_sub(length as u64),
+            }
+        }
+        Ok(())
+    };
+    let longest = Duration::from_millis(limits::HTTP_LINGER_MS_MAX);
+    tokio::time::timeout(longest, thrown_away).await.unwrap_or(Ok(()))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::{Duration, Instant};
+
+    use tokio_util::sync::CancellationToken;
+
+    use super::{ConnectionGuard, OpenConnections};
+    use crate::limits;
+
+    #[test]
+    fn the_longest_idle_connection_makes_room_and_one_with_a_request_never() {
+        let (open, end, start) =
+            (Arc::new(OpenConnections::default()), CancellationToken::new(), Instant::now());
+        let at = |n: usize| start + Duration::from_millis(n as u64);
+        let enter = |n| open.enter(at(n), &end);
+        let connections: Vec<ConnectionGuard> =
+            (0..limits::HTTP_CONNECTIONS_MAX).map(|n| enter(n).expect("there is room")).collect();
+        connections[0].note(None);
+        connections[1].note(Some(at(5000)));
+        let one_more = enter(6000).expect("an idle one makes room");
+        let ended: Vec<usize> =
+            (0..connections.len()).filter(|n| connections[*n].end.is_cancelled()).collect();
+        assert_eq!(ended, [2]);
+        drop(one_more);
+        connections.iter().for_each(|entry| entry.note(None));
+        let _last = enter(7000).expect("one has ended");
+        connections[0].note(None);
+        let _in_its_place = enter(8000).expect("the last one is idle");
+        assert_eq!(open.connections().all.len(), limits::HTTP_CONNECTIONS_MAX);
+        open.connections().all.iter_mut().for_each(|one| one.idle_since = None);
+        assert!(enter(9000).is_none(), "requests run on all of them");
+    }
+}

@@ -1,0 +1,131 @@
+//! The live view: open pages get the newest snapshot once a second, as server-sent events.
+//!
+//! ```text
+//!   keep --- a snapshot a second, if a page is open ----> watch ----> stream of each page
+//! ```
+//!
+//! The snapshot is made once for all: ten pages cost ten writes. A page that reads too slowly
+//! misses snapshots and gets the newest one next.
+
+use std::convert::Infallible;
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
+
+use axum::body::{Body, Bytes};
+use axum::extract::State;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse as _, Response};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::time::MissedTickBehavior;
+use tokio_util::sync::CancellationToken;
+
+use super::access::Operator;
+use super::connections::EndlessBody;
+use super::refusal::Refusal;
+use super::token::Token;
+use super::{Site, pages};
+use crate::limits;
+
+/// The state that all open pages share.
+pub(super) struct LiveView {
+    /// The newest snapshot, as it goes to the pages. [`keep`] writes it.
+    newest: watch::Sender<Bytes>,
+    /// Bounds the number of streams.
+    slots: Arc<Semaphore>,
+    /// Ends all streams.
+    end: CancellationToken,
+}
+
+impl LiveView {
+    /// End the streams of all pages, and begin none.
+    pub(super) fn end(&self) {
+        self.end.cancel();
+    }
+}
+
+impl Default for LiveView {
+    fn default() -> LiveView {
+        let slots = Arc::new(Semaphore::new(limits::HTTP_EVENT_STREAMS_MAX));
+        LiveView { newest: watch::Sender::new(Bytes::new()), slots, end: CancellationToken::new() }
+    }
+}
+
+/// Make snapshots for open pages and points for charts, for as long as the future is polled.
+pub(super) async fn keep(site: &Site) {
+    let mut ticks = tokio::time::interval(Duration::from_millis(limits::HTTP_EVENT_INTERVAL_MS));
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let between = Duration::from_secs(limits::HTTP_HISTORY_INTERVAL_SECONDS);
+    let mut noted: Option<Instant> = None;
+    loop {
+        let now = ticks.tick().await.into_std();
+        if noted.is_none_or(|at| now.saturating_duration_since(at) >= between) {
+            let status = site.source.status();
+            let mut history = site.history.lock().unwrap_or_else(PoisonError::into_inner);
+            history.note(SystemTime::now(), &status);
+            noted = Some(now);
+        }
+        if site.live.newest.receiver_count() > 0 {
+            site.live.newest.send_replace(event("live", &site.with_view(pages::live)));
+        }
+    }
+}
+
+/// An event as it goes over the wire. A carriage return would end a line as well, and what comes
+/// behind it would be a field of the event.
+fn event(name: &str, text: &str) -> Bytes {
+    let text = text.replace('\r', " ");
+    let lines = text.split('\n').map(|line| format!("data: {line}\n"));
+    Bytes::from(format!("event: {name}\n{}\n", lines.collect::<String>()))
+}
+
+/// One page's stream.
+struct PageFeed {
+    snapshots: watch::Receiver<Bytes>,
+    /// The login that it belongs to; none where the token was shown.
+    login: Option<Token>,
+    site: Arc<Site>,
+    _slot: OwnedSemaphorePermit,
+}
+
+impl PageFeed {
+    /// The next snapshot; `None` once the login, or the process, has ended.
+    async fn next(mut self) -> Option<(Result<Bytes, Infallible>, PageFeed)> {
+        self.site.live.end.run_until_cancelled(self.snapshots.changed()).await?.ok()?;
+        if let Some(key) = &self.login {
+            self.site.logins.use_csrf(key, Instant::now())?;
+        }
+        let snapshot = self.snapshots.borrow_and_update().clone();
+        Some((Ok(snapshot), self))
+    }
+}
+
+/// `GET /events`
+pub(super) async fn events(
+    operator: Operator,
+    State(site): State<Arc<Site>>,
+) -> Result<Response, Refusal> {
+    let slot = Arc::clone(&site.live.slots).try_acquire_owned().map_err(|_| {
+        let detail = format!("{} pages are open already", limits::HTTP_EVENT_STREAMS_MAX);
+        Refusal::new(StatusCode::SERVICE_UNAVAILABLE, detail)
+    })?;
+    let snapshots = site.live.newest.subscribe();
+    let stream = PageFeed { snapshots, login: operator.login, site, _slot: slot };
+    let body = Body::from_stream(futures::stream::unfold(stream, PageFeed::next));
+    let mut response = ([(header::CONTENT_TYPE, "text/event-stream")], body).into_response();
+    response.extensions_mut().insert(EndlessBody);
+    Ok(response)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::event;
+
+    #[test]
+    fn no_text_can_end_its_event_or_add_a_field_to_it() {
+        let bytes = event("live", "<p>a\nb\r\nc\revent: x\n\n</p>");
+        let text = std::str::from_utf8(&bytes).expect("it was text");
+        let expected =
+            "event: live\ndata: <p>a\ndata: b \ndata: c event: x\ndata: \ndata: </p>\n\n";
+        assert_eq!(text, expected);
+    }
+}

@@ -1,0 +1,98 @@
+//! The API on the admin socket: the same requests and answers as over TCP, for programs that may
+//! open the socket. They show no token: the socket belongs to our own user alone.
+//!
+//! ```text
+//! curl --unix-socket /var/lib/rustbalance/admin.sock http://localhost/api/v1/status
+//! ```
+//!
+//! The commands of `rustbalance` use this API. One request a connection.
+
+use std::io;
+use std::os::fd::AsRawFd as _;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::{DefaultBodyLimit, FromRequestParts, Request};
+use axum::http::StatusCode;
+use axum::http::request::Parts;
+use axum::middleware::{Next, from_fn};
+use hyper::server::conn::http1;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use nix::sys::socket::{MsgFlags, recv};
+use tokio::io::Interest;
+use tokio::net::UnixStream;
+
+use super::access::Operator;
+use super::connections::read_in_time;
+use super::refusal::Refusal;
+use super::{Site, api, frame, routes};
+use crate::{StatusSource, limits};
+
+/// A request that came over the admin socket.
+///
+/// A handler with this extractor refuses every other request: the token opens the dashboard, and an
+/// attacker who has stolen it shall not get the keys with it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LocalRequest;
+
+impl FromRequestParts<Arc<Site>> for LocalRequest {
+    type Rejection = Refusal;
+
+    async fn from_request_parts(parts: &mut Parts, site: &Arc<Site>) -> Result<Self, Refusal> {
+        Operator::from_request_parts(parts, site).await?;
+        let detail = "only the admin socket accepts this request";
+        let local = parts.extensions.get::<LocalRequest>().copied();
+        local.ok_or_else(|| Refusal::new(StatusCode::FORBIDDEN, detail))
+    }
+}
+
+/// The routes of the admin socket. Built once, since the API's document is made with it.
+static ROUTES: LazyLock<Router<Arc<Site>>> = LazyLock::new(|| {
+    let mark = async |mut request: Request, next: Next| {
+        request.extensions_mut().insert(LocalRequest);
+        frame::in_time(request, next).await
+    };
+    let missing = async || Refusal::new(StatusCode::NOT_FOUND, "the API begins with /api/v1/");
+    let (routes, _) = api::routes();
+    let other = async || Refusal::new(StatusCode::METHOD_NOT_ALLOWED, routes::WRONG_METHOD);
+    routes
+        .method_not_allowed_fallback(other)
+        .fallback(missing)
+        .layer(DefaultBodyLimit::max(limits::HTTP_BODY_BYTES_MAX))
+        .layer(from_fn(routes::caught))
+        .layer(from_fn(mark))
+});
+
+/// Whether the client speaks HTTP: that begins with a method name, and the socket's other requests
+/// with a brace. Only peeks at the connection.
+///
+/// # Errors
+/// When the connection has failed, or the client says nothing in time.
+pub(crate) async fn is_spoken(stream: &UnixStream) -> io::Result<bool> {
+    let first = stream.async_io(Interest::READABLE, || {
+        let mut byte = [0];
+        let length = recv(stream.as_raw_fd(), &mut byte, MsgFlags::MSG_PEEK)?;
+        Ok(length == 1 && byte[0].is_ascii_uppercase())
+    });
+    let longest = Duration::from_secs(limits::ADMIN_SECONDS_MAX);
+    tokio::time::timeout(longest, first).await?
+}
+
+/// Answer one request of the API.
+///
+/// # Errors
+/// When the connection fails, or takes too long.
+pub(crate) async fn answer(stream: UnixStream, source: Arc<dyn StatusSource>) -> io::Result<()> {
+    let routes = ROUTES.clone().with_state(Arc::new(Site::local(source)));
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(Duration::from_secs(limits::HTTP_HEAD_SECONDS_MAX))
+        .max_buf_size(limits::HTTP_HEAD_BYTES_MAX)
+        .keep_alive(false)
+        .auto_date_header(false)
+        .serve_connection(TokioIo::new(read_in_time(stream)), TowerToHyperService::new(routes));
+    let longest = Duration::from_secs(limits::HTTP_VERIFY_SECONDS_MAX);
+    tokio::time::timeout(longest, connection).await?.map_err(io::Error::other)
+}

@@ -1,0 +1,226 @@
+//! The dashboard's pages, as HTML that works without JavaScript.
+//!
+//! The HTTP server calls [`dashboard`], [`live`], [`login`] and [`confirm`] and sends what they
+//! return; [`History`] collects what the charts show. Everything from outside (names, addresses,
+//! errors, events) is text to these functions: `maud` escapes it. A page holds no `style`
+//! attribute, no script of its own and no address of another host, since the
+//! Content-Security-Policy allows none.
+//!
+//! `script.js` only adds to the pages: it replaces the content of `<main id="live">` by what
+//! [`live`] returned last, element by element, so that focus, open details and half-filled forms
+//! stay; it keeps the slider and the number of instances equal, and it fills in CSRF tokens.
+
+mod charts;
+mod cluster;
+mod descriptor;
+mod history;
+mod process;
+mod service;
+mod turbo;
+mod words;
+
+use std::time::SystemTime;
+
+use maud::{DOCTYPE, Markup, html};
+
+pub use self::history::History;
+use crate::status::{EventStatus, ProcessStatus, PublishedStatus};
+
+/// The style sheet, served at `/style.css`.
+pub const STYLE: &str = include_str!("pages/style.css");
+
+/// The script, served at `/script.js`.
+pub const SCRIPT: &str = include_str!("pages/script.js");
+
+/// The icon, served at `/icon.svg`.
+pub const ICON: &str = include_str!("pages/icon.svg");
+
+/// Seconds after which a browser without JavaScript reloads [`watch`].
+const RELOAD_SECONDS: u32 = 30;
+
+/// What the dashboard shows.
+#[derive(Clone, Copy, Debug)]
+pub struct PageView<'a> {
+    /// The status document.
+    pub status: &'a ProcessStatus,
+    /// The published descriptors, HSDir by HSDir.
+    pub published: &'a [PublishedStatus],
+    /// The last hour.
+    pub history: &'a History,
+    /// The newest events, the oldest first.
+    pub events: &'a [EventStatus],
+}
+
+/// What became of the last action.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ActionNotice {
+    /// It was done.
+    Done(String),
+    /// It was refused, and why.
+    Refused(String),
+}
+
+/// A question that the operator confirms before an action.
+#[derive(Clone, Copy, Debug)]
+pub struct Confirmation<'a> {
+    /// The question.
+    pub text: &'a str,
+    /// The form's action.
+    pub action: &'a str,
+    /// Its fields, names and values.
+    pub fields: &'a [(&'a str, &'a str)],
+}
+
+/// The dashboard. It never reloads itself, since that would discard what the operator has typed.
+pub fn dashboard(view: &PageView<'_>, csrf: &str, notice: Option<&ActionNotice>) -> Markup {
+    dashboard_page(view, csrf, notice, false)
+}
+
+/// The dashboard at `/watch`: without JavaScript it reloads itself, and hides its fields.
+pub(super) fn watch(view: &PageView<'_>, csrf: &str) -> Markup {
+    dashboard_page(view, csrf, None, true)
+}
+
+fn dashboard_page(
+    view: &PageView<'_>,
+    csrf: &str,
+    notice: Option<&ActionNotice>,
+    reloads: bool,
+) -> Markup {
+    let head = html! {
+        meta name="csrf" content=(csrf);
+        @if reloads { noscript { meta http-equiv="refresh" content=(RELOAD_SECONDS); } }
+    };
+    let body = html! {
+        a .skip href="#live" { "Skip to the status" }
+        header .bar {
+            (brand())
+            p #connection .quiet {
+                noscript {
+                    @if reloads {
+                        "Reloads every " (RELOAD_SECONDS) " s. "
+                        a href="/" { "Stop, and show the Turbo controls" }
+                    } @else {
+                        a href="/" { "Reload now" } " or "
+                        a href="/watch" { "every " (RELOAD_SECONDS) " s" }
+                    }
+                }
+            }
+            form method="post" action="/logout" {
+                (token(csrf))
+                button .plain { "Log out" }
+            }
+        }
+        @match notice {
+            Some(ActionNotice::Done(text)) => {
+                p #notice .notice role="status" tabindex="-1" autofocus { (text) }
+            }
+            Some(ActionNotice::Refused(text)) => {
+                p #notice .notice.bad role="alert" tabindex="-1" autofocus { (text) }
+            }
+            None => {}
+        }
+        main #live .reloads[reloads] { (content(view, csrf, SystemTime::now())) }
+    };
+    page("Dashboard", &head, &body)
+}
+
+/// What stands in the dashboard's `<main id="live">`, without CSRF tokens.
+pub fn live(view: &PageView<'_>) -> String {
+    content(view, "", SystemTime::now()).into_string()
+}
+
+/// The page that asks for the token.
+pub fn login(problem: Option<&str>) -> Markup {
+    let body = html! {
+        main .alone {
+            (brand())
+            form #login method="post" action="/login" {
+                label for="token" { "Token" }
+                input #token name="token" type="password" required autofocus
+                    autocomplete="current-password" spellcheck="false"
+                    aria-describedby="token-help" aria-invalid=[problem.map(|_| "true")];
+                @match problem {
+                    Some(problem) => p #token-help .problem role="alert" { (problem) },
+                    None => p #token-help .quiet {
+                        code { "rustbalance admin token" } " prints it."
+                    },
+                }
+                button .main { "Log in" }
+            }
+        }
+    };
+    page("Log in", &html! {}, &body)
+}
+
+/// The confirmation page.
+pub fn confirm(question: &Confirmation<'_>, csrf: &str) -> Markup {
+    let body = html! {
+        main .alone {
+            (brand())
+            form #confirm method="post" action=(question.action) {
+                h2 { (question.text) }
+                (token(csrf))
+                @for (name, value) in question.fields.iter().filter(|(name, _)| *name != "csrf") {
+                    input type="hidden" name=(name) value=(value);
+                }
+                p .choices {
+                    button .main { "Yes, do it" }
+                    a .button href="/" autofocus { "No, go back" }
+                }
+            }
+        }
+    };
+    page("Are you sure?", &html! {}, &body)
+}
+
+fn page(title: &str, head: &Markup, body: &Markup) -> Markup {
+    html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                meta name="color-scheme" content="light dark";
+                meta name="robots" content="noindex";
+                title { (title) " · RustBalance" }
+                link rel="icon" type="image/svg+xml" href="/icon.svg";
+                link rel="stylesheet" href="/style.css";
+                script src="/script.js" defer {}
+                (head)
+            }
+            body { (body) }
+        }
+    }
+}
+
+fn brand() -> Markup {
+    html! { h1 .brand { "RustBalance" } }
+}
+
+/// The CSRF token of a form. The script fills in an empty one.
+fn token(csrf: &str) -> Markup {
+    html! { input type="hidden" name="csrf" value=(csrf); }
+}
+
+fn content(view: &PageView<'_>, csrf: &str, now: SystemTime) -> Markup {
+    html! {
+        (process::health(view.status))
+        (process::alarms(view.status, now))
+        (turbo::section(view.status, csrf))
+        (charts::section(view.history.process()))
+        (service::sections(view, csrf, now))
+        div .columns {
+            div { (process::events(view.events)) }
+            div {
+                (cluster::nodes(view.status, csrf, now))
+                (process::signs(view))
+                (process::links(view.status))
+                (process::facts(view.status))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,153 @@
+//! The cluster: its nodes, and which one publishes.
+
+use std::time::{Duration, SystemTime};
+
+use maud::{Markup, html};
+
+use super::service::swaps;
+use super::token;
+use super::words::{Tone, UNKNOWN, ahead, count, cut, known, length, pace, state};
+use crate::status::{
+    HydraState, NodeRole, NodeState, NodeStatus, NodesHydraStatus, ProcessStatus, RouletteLevel,
+    RouletteState, RouletteStatus,
+};
+
+/// The nodes; nothing where this process is not a node.
+pub(super) fn nodes(status: &ProcessStatus, csrf: &str, now: SystemTime) -> Markup {
+    let Some(cluster) = &status.cluster else { return html! {} };
+    let all = |of: fn(&NodeStatus) -> Option<u64>| cluster.members.iter().filter_map(of).sum();
+    html! {
+        h2 { "Cluster" }
+        @match (cluster.role, &cluster.publisher) {
+            (NodeRole::Outside, _) => p .quiet {
+                "This node is in no cluster. " code { "rustbalance cluster init" } " creates one, "
+                code { "cluster join" } " joins one."
+            },
+            (NodeRole::Island, _) => p .quiet {
+                "No quorum: more than half of the voting nodes do not answer."
+            },
+            (_, Some(publisher)) => p .quiet {
+                (cut(publisher)) " publishes"
+                @if let Some(next) = &cluster.next_draw_at {
+                    "; another node takes over " (ahead(next, now)) " at the latest"
+                }
+                "."
+            },
+            (_, None) => p .quiet { "No node publishes yet." },
+        }
+        @if let Some(missing) = cluster.missing_nodes() { p .reason { (cut(&missing)) "." } }
+        @if !cluster.lost.is_empty() {
+            p .quiet {
+                "Lost: " (cut(&cluster.lost.join(", "))) ". Until they are back, or "
+                code { "rustbalance cluster evict" } " removes them, this "
+                "cluster publishes only where clients find nothing."
+            }
+        }
+        @if !cluster.members.is_empty() {
+            div .scroll {
+                table {
+                    thead {
+                        tr {
+                            th scope="col" { "Node" }
+                            th scope="col" { "State" }
+                            th scope="col" .n { "Points" }
+                            th scope="col" .n { "To clients" }
+                            th scope="col" .n { "From clients" }
+                            th scope="col" .n { "Last heard" }
+                        }
+                    }
+                    tbody { @for one in &cluster.members { (node(one)) } }
+                    tfoot {
+                        tr {
+                            th scope="row" colspan="3" { "All nodes" }
+                            td .n { (pace(Some(all(|one| one.bytes_out_per_second)))) }
+                            td .n { (pace(Some(all(|one| one.bytes_in_per_second)))) }
+                            td {}
+                        }
+                    }
+                }
+            }
+            @let hydra = &cluster.hydra;
+            (flood(hydra))
+            (swaps(hydra.mode, hydra.swaps_total, hydra.last_swap_at.as_deref(), now))
+            @if let Some(service) = status.services.first() {
+                (roulette(&service.roulette, csrf, now))
+            }
+        }
+    }
+}
+
+/// Whether nodes are flooded, and what becomes of them.
+fn flood(hydra: &NodesHydraStatus) -> Markup {
+    let (tone, word) = match hydra.state {
+        HydraState::Calm => return html! {},
+        HydraState::Attack => (Tone::Bad, "flooded: replace the node"),
+        HydraState::Swapping => (Tone::Soon, "a node is being replaced"),
+        HydraState::NoStandby => (Tone::Bad, "flooded, and no healthy standby node is ready"),
+        HydraState::All => (Tone::Bad, "all published nodes are flooded"),
+        HydraState::Exhausted => (Tone::Bad, "flooded, after too many swaps"),
+    };
+    html! { p { (state(tone, word)) } }
+}
+
+/// Roulette's state, and the buttons for its level.
+fn roulette(roulette: &RouletteStatus, csrf: &str, now: SystemTime) -> Markup {
+    let levels = [
+        (RouletteLevel::Off, "off", "Off"),
+        (RouletteLevel::Calm, "calm", "Calm"),
+        (RouletteLevel::Panic, "panic", "Panic"),
+    ];
+    html! {
+        h3 { "Roulette" }
+        p {
+            @match roulette.state {
+                RouletteState::Off => "Off: all nodes are published, except standbys.",
+                RouletteState::PoolTooSmall => "There are too few nodes, so all are published.",
+                RouletteState::PutOff => "The next draw waits for nodes with introduction points.",
+                RouletteState::Running => {
+                    "Epoch " (roulette.epoch) ". Published now: " (cut(&roulette.named.join(", ")))
+                    @if let Some(next) = &roulette.next_at { "; next draw " (ahead(next, now)) }
+                    ". Introduction relays used today: " (roulette.relays_today) "."
+                },
+            }
+        }
+        form .commands method="post" action="/actions/roulette" {
+            (token(csrf))
+            @for (level, value, word) in levels {
+                button .plain name="level" value=(value) disabled[level == roulette.level]
+                    aria-label={ "Roulette: " (word) } { (word) }
+            }
+        }
+    }
+}
+
+fn node(one: &NodeStatus) -> Markup {
+    let (tone, word) = match one.state {
+        NodeState::Joining => (Tone::Soon, one.word()),
+        NodeState::Serving if one.reason.is_some() => (Tone::Warn, one.word()),
+        NodeState::Serving => (Tone::Good, one.word()),
+        NodeState::Suspect => (Tone::Bad, "not heard"),
+        NodeState::Leaving => (Tone::Idle, "leaving"),
+    };
+    let heard = match one.heard_ms {
+        Some(ms @ 10_000..) => format!("{} ago", length(Duration::from_millis(ms))),
+        Some(ms) => format!("{}\u{a0}ms ago", count(ms)),
+        None if one.state == NodeState::Suspect => UNKNOWN.to_owned(),
+        None => "this node".to_owned(),
+    };
+    html! {
+        tr {
+            th scope="row" { (cut(&one.node)) }
+            td {
+                (state(tone, word))
+                @if !one.named { span .why { "standby" } }
+                @if one.flooded { span .why { "flooded" } }
+                @if let Some(reason) = &one.reason { span .why { (cut(reason)) } }
+            }
+            td .n { (known(Some(one.points))) }
+            td .n { (pace(one.bytes_out_per_second)) }
+            td .n { (pace(one.bytes_in_per_second)) }
+            td .n { (heard) }
+        }
+    }
+}

@@ -1,0 +1,244 @@
+//! What belongs to the whole process: alarms, signs of an attack, links, figures, events.
+
+use std::time::SystemTime;
+
+use maud::{Markup, html};
+use rustbalance_tor::status::LinkStatus;
+
+use super::PageView;
+use super::history::{Series, SeriesKind};
+use super::words::{Tone, UNKNOWN, ahead, bytes, count, cut, known, plural, state};
+use crate::limits;
+use crate::status::{ClusterStatus, EventStatus, ProcessStatus, ServiceState};
+
+/// This many times the usual number of introductions is a flood.
+const FLOOD_TIMES: u64 = 4;
+
+/// Fewer introductions a minute are never called a flood: one core takes as many in a second.
+const FLOOD_MIN: u64 = 100;
+
+/// Fewer failed decryptions and replays in an hour are normal: clients send some again.
+const STRAY_MIN: u64 = 100;
+
+/// The state of this node in one line: that of its worst service, with the reason.
+pub(super) fn health(status: &ProcessStatus) -> Markup {
+    let problem = status.cluster.iter().flat_map(ClusterStatus::problems).next();
+    let unready = status.services.iter().filter(|one| one.state != ServiceState::Ready);
+    let worst = unready.min_by_key(|one| one.state != ServiceState::Degraded);
+    let (tone, word) = match worst.map(|one| one.state) {
+        _ if problem.is_some() => (Tone::Bad, "degraded"),
+        Some(ServiceState::Degraded) => (Tone::Bad, "degraded"),
+        Some(ServiceState::Draining) => (Tone::Idle, "draining"),
+        Some(_) => (Tone::Soon, "starting"),
+        None if status.services.is_empty() => (Tone::Soon, "starting"),
+        None => (Tone::Good, "ready"),
+    };
+    let why = worst.and_then(|one| Some(format!("{}: {}", one.name, one.reason.as_ref()?)));
+    html! {
+        p #health .health {
+            @if let Some(cluster) = &status.cluster { b { (cut(&cluster.node)) } " " }
+            (state(tone, word))
+            @if let Some(why) = problem.or(why) { " " (cut(&why)) }
+        }
+    }
+}
+
+/// What needs the operator now.
+pub(super) fn alarms(status: &ProcessStatus, now: SystemTime) -> Markup {
+    let stolen = status.services.iter().filter(|service| service.verification.alarm);
+    html! {
+        @if let Some(trouble) = &status.network.trouble {
+            p .notice.bad {
+                b { "Cannot reach the Tor network: " } (cut(trouble))
+                @if let Some(at) = &status.network.next_try_at {
+                    " (next try " (ahead(at, now)) ")"
+                }
+            }
+        }
+        @for service in stolen {
+            p .notice.bad {
+                b { "Another process seems to have the key of " (service.name) ". " }
+                "HSDirs hold a descriptor that is signed with this key and was not published here."
+            }
+        }
+        @if status.memory.refusing {
+            p .notice.bad { b { "Memory is short: " } "new clients are refused." }
+        }
+    }
+}
+
+/// One sign of an attack.
+struct Sign {
+    title: &'static str,
+    number: String,
+    /// Whether it is more than normal.
+    high: bool,
+}
+
+/// Signs of an attack in the last hour.
+pub(super) fn signs(view: &PageView<'_>) -> Markup {
+    let series = view.history.process();
+    let banned = view.status.services.iter().map(|service| service.circuits.banned).sum();
+    let introductions = series.sum(SeriesKind::Introductions);
+    let in_hour = |title, kind, least: u64| {
+        let number = series.sum(kind);
+        Sign { title, number: count(number), high: number > least }
+    };
+    let signs = [
+        introductions_sign(series),
+        in_hour("Failed decryptions", SeriesKind::Invalid, STRAY_MIN.max(introductions / 20)),
+        in_hour("Replays", SeriesKind::Replays, STRAY_MIN.max(introductions / 20)),
+        in_hour("Circuits closed for memory", SeriesKind::Closed, 0),
+        in_hour("Streams refused by limits", SeriesKind::Refused, STRAY_MIN),
+        in_hour("Uses of an overused rendezvous point", SeriesKind::Overused, 0),
+        in_hour("Dropped cells and padded answers", SeriesKind::Signals, STRAY_MIN),
+        in_hour("Outages of links or circuits", SeriesKind::Outages, 0),
+        Sign { title: "Circuits banned now", number: count(banned), high: false },
+    ];
+    html! {
+        h2 { "Signs of an attack" }
+        table .signs {
+            thead .hidden {
+                tr {
+                    th scope="col" { "Sign" }
+                    th scope="col" { "In the last hour" }
+                    th scope="col" { "Finding" }
+                }
+            }
+            tbody {
+                @for sign in signs {
+                    tr {
+                        th scope="row" { (sign.title) }
+                        td .n { (sign.number) }
+                        td .n {
+                            @if sign.high { (state(Tone::Warn, "high")) }
+                            @else { (state(Tone::Plain, "normal")) }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Introductions, compared with the usual number.
+fn introductions_sign(series: &Series) -> Sign {
+    let now = series.last(SeriesKind::Introductions);
+    let usual = series.usual(SeriesKind::Introductions);
+    let high = usual.is_some_and(|usual| now > FLOOD_MIN.max(usual.saturating_mul(FLOOD_TIMES)));
+    let number = match usual {
+        Some(usual) => format!("{}, usually {}", count(now), count(usual)),
+        None => count(now),
+    };
+    Sign { title: "Introductions a minute", number, high }
+}
+
+pub(super) fn links(status: &ProcessStatus) -> Markup {
+    html! {
+        @if status.single_onion {
+            h2 { "Single onion mode" }
+            p { (state(Tone::Warn, "The location of this machine is public.")) }
+            p { "Direct links to relays: " (count(status.direct_links)) }
+        }
+        h2 { "Links to guards" }
+        @if status.links.is_empty() {
+            p .quiet { "None is open." }
+        } @else {
+            div .scroll {
+                table {
+                    thead {
+                        tr {
+                            th scope="col" { "Guard" }
+                            th scope="col" .n { "Circuits" }
+                            th scope="col" .n { "Received" }
+                            th scope="col" .n { "Sent" }
+                            th scope="col" .n { "Refusals" }
+                        }
+                    }
+                    tbody { @for one in &status.links { (link(one)) } }
+                }
+            }
+        }
+    }
+}
+
+fn link(one: &LinkStatus) -> Markup {
+    let refused = one.creates_refused_total.unwrap_or_default() > 0;
+    html! {
+        tr {
+            th scope="row" {
+                (one.guard) " "
+                span .quiet {
+                    @match one.core { Some(core) => { "core " (core) }, None => "control core" }
+                    @if one.stack > 0 { ", stack " (one.stack) }
+                }
+            }
+            td .n { (known(one.circuits)) }
+            td .n { (bytes(one.bytes_in_total)) }
+            td .n { (bytes(one.bytes_out_total)) }
+            td .n.bad[refused] { (known(one.creates_refused_total)) }
+        }
+    }
+}
+
+pub(super) fn facts(status: &ProcessStatus) -> Markup {
+    let memory = &status.memory;
+    let held = memory.held_bytes.map_or_else(|| UNKNOWN.to_owned(), bytes);
+    let skew = status.clock_skew_ms.map(|skew| match skew {
+        0.. => format!("{}\u{a0}ms slow", count(skew.unsigned_abs())),
+        _ => format!("{}\u{a0}ms fast", count(skew.unsigned_abs())),
+    });
+    html! {
+        h2 { "Process" }
+        dl .facts {
+            div { dt { "Version" } dd { (status.version) } }
+            div { dt { "Process id" } dd { (status.pid) } }
+            div {
+                dt { "Memory" }
+                dd { (held) @if let Some(max) = memory.max_bytes { " of " (bytes(max)) } }
+            }
+            div { dt { "Clock" } dd { (skew.as_deref().unwrap_or(UNKNOWN)) } }
+            div { dt { "Tasks" } dd { (count(status.tasks)) } }
+            div { dt { "Sockets" } dd { (status.io) } }
+            @if status.look_ups.hanging > 0 {
+                div {
+                    dt { "Name server" }
+                    dd { (plural(status.look_ups.hanging, "look-up")) " hanging" }
+                }
+            }
+        }
+    }
+}
+
+/// The newest events, the newest first.
+pub(super) fn events(events: &[EventStatus]) -> Markup {
+    html! {
+        h2 { "Events" }
+        @if events.is_empty() {
+            p .quiet { "Nothing has happened yet." }
+        } @else {
+            ol .events.scroll {
+                @for event in events.iter().rev().take(limits::PAGES_EVENTS_MAX) {
+                    li data-key=(event.number) { (entry(event)) }
+                }
+            }
+        }
+    }
+}
+
+fn entry(event: &EventStatus) -> Markup {
+    let (tone, word) = match &*event.level {
+        "error" => (Tone::Bad, "error"),
+        "warn" => (Tone::Warn, "warning"),
+        _ => (Tone::Plain, "info"),
+    };
+    let (day, time) = event.at.split_once('T').unwrap_or(("", &event.at));
+    html! {
+        time datetime=(event.at) title=(day) { (time.trim_end_matches('Z')) }
+        (state(tone, word))
+        p {
+            @if let Some(service) = &event.service { b { (service) } " " }
+            (cut(&event.text))
+        }
+    }
+}

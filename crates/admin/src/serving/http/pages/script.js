@@ -1,0 +1,194 @@
+// Makes the dashboard live. Every page works without it; it holds no data and asks only this server.
+"use strict";
+
+const root = document.documentElement;
+root.classList.add("script");
+
+// ---------- the login page: the token comes in the address, after the `#`, which is never sent
+
+const login = document.getElementById("login");
+const token = new URLSearchParams(location.hash.slice(1)).get("token");
+if (token !== null) {
+  history.replaceState(null, "", location.pathname);
+}
+if (login && token) {
+  login.elements.token.value = token;
+  login.submit();
+}
+
+// ---------- the dashboard
+
+/** Bring an element up to date with a fresh one, and leave alone what the reader is doing with it. */
+function patch(old, fresh) {
+  if (old.nodeType !== Node.ELEMENT_NODE) {
+    if (old.data !== fresh.data) old.data = fresh.data;
+    return;
+  }
+  const isInput = old.localName === "input" && old.type !== "hidden";
+  const isTouched = isInput && isChanged(old);
+  for (const { name, value } of fresh.attributes) {
+    if (!isReaders(old, name) && old.getAttribute(name) !== value) old.setAttribute(name, value);
+  }
+  for (const { name } of [...old.attributes]) {
+    if (!isReaders(old, name) && !fresh.hasAttribute(name)) old.removeAttribute(name);
+  }
+  if (isInput && !isTouched && isChanged(old)) {
+    old.value = old.defaultValue;
+    old.checked = old.defaultChecked;
+  }
+  if (old.id !== "turbo-plan" || !isTurboChanged()) patchChildren(old, fresh);
+}
+
+/** Whether the reader has changed a field and not sent it yet. */
+function isChanged(input) {
+  return input.value !== input.defaultValue || input.checked !== input.defaultChecked;
+}
+
+/** Whether an attribute belongs to the reader, or to this script. */
+function isReaders(element, name) {
+  return (name === "open" && element.localName === "details") || name === "tabindex" ||
+    name === "data-changed" || (name === "value" && element.name === "csrf");
+}
+
+/** Whether two nodes stand for the same thing. */
+function isSame(old, fresh) {
+  return old.nodeName === fresh.nodeName && old.id === fresh.id &&
+    old.dataset?.key === fresh.dataset?.key;
+}
+
+function patchChildren(parent, fresh) {
+  const keys = new Set(Array.from(fresh.children, (child) => child.dataset.key));
+  const known = new Map();
+  for (const child of [...parent.children]) {
+    if (!keys.has(child.dataset.key)) child.remove();
+    else if (child.dataset.key !== undefined) known.set(child.dataset.key, child);
+  }
+  let at = parent.firstChild;
+  for (const next of [...fresh.childNodes]) {
+    const moved = known.get(next.dataset?.key);
+    if (moved && moved !== at) {
+      parent.insertBefore(moved, at);
+      at = moved;
+    }
+    if (at && isSame(at, next)) {
+      patch(at, next);
+      at = at.nextSibling;
+    } else {
+      parent.insertBefore(next, at);
+    }
+  }
+  while (at) {
+    const after = at.nextSibling;
+    at.remove();
+    at = after;
+  }
+}
+
+const live = document.getElementById("live");
+const connection = document.getElementById("connection");
+
+/** After each change of the page: CSRF tokens, the style of `Apply`, and that regions which scroll
+    can be reached by keyboard. */
+function complete() {
+  turbo()?.number.form.toggleAttribute("data-changed", isTurboChanged());
+  const csrf = document.querySelector("meta[name=csrf]").content;
+  for (const field of document.querySelectorAll("input[name=csrf]")) field.value = csrf;
+  for (const region of live.querySelectorAll(".scroll")) {
+    const scrolls = region.scrollWidth > region.clientWidth ||
+      region.scrollHeight > region.clientHeight;
+    if (scrolls) region.tabIndex = 0;
+    else region.removeAttribute("tabindex");
+  }
+}
+
+/** Until the server is asked again after it has refused. */
+const RETRY_MS = 10_000;
+
+let events = null;
+
+/** Listen while the page can be seen; a hidden page costs the server nothing. */
+function listen() {
+  if (document.hidden) {
+    events?.close();
+    events = null;
+    return;
+  }
+  if (events) return;
+  events = new EventSource("/events");
+  events.addEventListener("live", (event) => {
+    const fresh = document.createElement("template");
+    fresh.innerHTML = event.data;
+    patchChildren(live, fresh.content);
+    complete();
+    say("Live");
+  });
+  events.addEventListener("error", () => {
+    // The browser tries again by itself, unless the server refused: the login has ended, or too
+    // many pages are open.
+    const isRefused = events?.readyState === EventSource.CLOSED;
+    say(isRefused ? "Not live: load this page again" : "Connection lost; trying again");
+    if (isRefused) {
+      events = null;
+      setTimeout(listen, RETRY_MS);
+    }
+  });
+}
+
+function say(text) {
+  if (connection.textContent !== text) connection.textContent = text;
+}
+
+// ---------- the switch
+
+function turbo() {
+  const form = document.getElementById("turbo-form");
+  return form && {
+    enabled: form.elements.enabled,
+    number: form.elements.instances,
+    slider: document.getElementById("turbo-slider"),
+    plan: document.getElementById("turbo-plan"),
+  };
+}
+
+function isTurboChanged() {
+  const now = turbo();
+  return now !== null && (isChanged(now.enabled) || isChanged(now.number));
+}
+
+/** Keep slider and number equal, and say what `Apply` will do. */
+function changeTurbo(event) {
+  const now = turbo();
+  if (!now || event.target.form !== now.number.form) return;
+  if (event.target === now.slider) now.number.value = now.slider.value;
+  if (event.target === now.number) now.slider.value = now.number.value;
+  if (event.target !== now.enabled) now.enabled.checked = true;
+  const before = now.enabled.defaultChecked ? Number(now.number.defaultValue) : 1;
+  const after = now.enabled.checked ? Number(now.number.value) : 1;
+  const less = after < before ? " Open streams of those that leave go on." : "";
+  now.number.form.toggleAttribute("data-changed", isTurboChanged());
+  now.plan.textContent = isTurboChanged() ? `${before} → ${after} once applied.${less}` : "";
+}
+
+// ---------- the button that copies an address
+
+async function copy(event) {
+  const button = event.target.closest("[data-copy]");
+  if (!button) return;
+  getSelection().selectAllChildren(button.previousElementSibling);
+  try {
+    await navigator.clipboard.writeText(button.dataset.copy);
+  } catch {
+    // A page without HTTPS has no such clipboard, except on loopback.
+    document.execCommand("copy");
+  }
+}
+
+if (live) {
+  live.addEventListener("click", copy);
+  live.addEventListener("input", changeTurbo);
+  // The number follows the slider here, and can lie beyond the slider's end.
+  live.addEventListener("formdata", (event) => event.formData.delete("slider"));
+  document.addEventListener("visibilitychange", listen);
+  complete();
+  listen();
+}

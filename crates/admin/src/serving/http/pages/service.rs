@@ -1,0 +1,338 @@
+//! One service: its instances, descriptors and backends.
+
+use std::time::SystemTime;
+
+use maud::{Markup, html};
+use rustbalance_proxy::status::{BackendState, BackendStatus};
+
+use super::words::{Tone, UNKNOWN, ago, ahead, count, cut, known, pace, plural, state};
+use super::{PageView, charts, descriptor, token, turbo};
+use crate::limits;
+use crate::status::{
+    Engine, HydraMode, HydraState, HydraStatus, InstanceRole, InstanceState, InstanceStatus,
+    KeysKind, KeysState, PowStatus, Protection, ServiceState, ServiceStatus, VaultStatus,
+};
+
+/// Instances above the backends; if there are more, the backends stand beside them.
+const ROWS_BESIDE_MAX: usize = 12;
+
+/// All services; if there are many, only those that are not ready are unfolded.
+pub(super) fn sections(view: &PageView<'_>, csrf: &str, now: SystemTime) -> Markup {
+    let services = &view.status.services;
+    let few = services.len() <= limits::PAGES_SERVICES_OPEN_MAX;
+    html! {
+        @for (at, service) in services.iter().enumerate() {
+            section .service.several[services.len() > 1] data-key=(service.name)
+                aria-labelledby={ "service-" (at) } {
+                details open[few || service.state != ServiceState::Ready] {
+                    summary { (heading(view, service, at)) }
+                    @if let Some(reason) = &service.reason { p .reason { (cut(reason)) } }
+                    @if let Some(series) = view.history.service(&service.name)
+                        && services.len() > 1 {
+                        div .charts { (charts::row(series)) }
+                    }
+                    div .columns {
+                        @let many = service.instances.len() > ROWS_BESIDE_MAX;
+                        div {
+                            (instances(view, service, csrf, now))
+                            @if !many { (backends(service, csrf)) }
+                        }
+                        div {
+                            (descriptor::blocks(view, service, now))
+                            @if let Some(status) = &service.pow { (pow(status, now)) }
+                            (keys(&service.vault, now))
+                            @if many { (backends(service, csrf)) }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// What a folded service shows.
+fn heading(view: &PageView<'_>, service: &ServiceStatus, at: usize) -> Markup {
+    let serving = service.instances.iter().filter(|one| one.state == InstanceState::Serving);
+    let streams = service.instances.iter().filter_map(|one| one.streams_open).sum();
+    let paces = service.instances.iter().map(|one| view.history.pace(&service.name, one.id));
+    let out = paces.filter_map(|pace| pace.bytes_out).sum();
+    let (tone, word) = match service.state {
+        ServiceState::Starting => (Tone::Soon, "starting"),
+        ServiceState::Publishing => (Tone::Soon, "publishing"),
+        ServiceState::Ready => (Tone::Good, "ready"),
+        ServiceState::Degraded => (Tone::Bad, "degraded"),
+        ServiceState::Draining => (Tone::Idle, "draining"),
+    };
+    html! {
+        h2 id={ "service-" (at) } { (service.name) }
+        (state(tone, word))
+        span .fact { (serving.count()) "/" (plural(service.instances.len() as u64, "instance")) }
+        span .fact { (plural(streams, "stream")) }
+        span .fact { (pace(Some(out))) " to clients" }
+        @if view.status.services.len() > 1 { code .fact { (service.onion) } }
+    }
+}
+
+/// Proof of work: the effort, the queue, and what became of solutions and introductions.
+fn pow(pow: &PowStatus, now: SystemTime) -> Markup {
+    let tone = if pow.suggested_effort == 0 { Tone::Good } else { Tone::Warn };
+    html! {
+        h3 { "Proof of work" }
+        p {
+            (state(tone, &format!("effort {}", pow.suggested_effort))) ", "
+            (plural(pow.queue, "introduction")) " in the queue"
+            @if let Some(until) = &pow.seed_until { ". The seed expires " (ahead(until, now)) }
+            "."
+        }
+        p .quiet {
+            "Solutions: " (count(pow.verified_total)) " verified, " (count(pow.invalid_total))
+            " invalid, " (count(pow.replayed_total)) " replayed. Not served: "
+            (count(pow.trimmed_total)) " trimmed, " (count(pow.expired_total)) " expired, "
+            (count(pow.dropped_total)) " dropped."
+        }
+    }
+}
+
+/// The state of the service's keys, and when they expire.
+fn keys(vault: &VaultStatus, now: SystemTime) -> Markup {
+    let (tone, word) = match vault.state {
+        KeysState::Open => (Tone::Good, "open"),
+        KeysState::Locked => (Tone::Warn, "locked"),
+        KeysState::Expired => (Tone::Bad, "expired"),
+        KeysState::Missing => (Tone::Bad, "missing"),
+    };
+    let what = match vault.kind {
+        KeysKind::Master => "Master key",
+        KeysKind::Credentials => "Credentials",
+    };
+    let memory = match vault.memory {
+        Protection::Secret => Some("in memory that only this process can read"),
+        Protection::Locked => Some("in memory that is not swapped"),
+        Protection::Plain => None,
+    };
+    html! {
+        h3 { "Keys" }
+        p {
+            (what) " " (state(tone, word))
+            @if let Some(memory) = memory { ", " (memory) }
+            @if let Some(until) = &vault.until { ". Publishing ends " (ahead(until, now)) }
+            "."
+        }
+        @if let Some(reason) = &vault.reason { p .why { (cut(reason)) } }
+    }
+}
+
+fn instances(view: &PageView<'_>, service: &ServiceStatus, csrf: &str, now: SystemTime) -> Markup {
+    let hydra = &service.hydra;
+    html! {
+        h3 { "Instances" }
+        (flood(hydra))
+        @if uses_hydra(hydra) {
+            (swaps(hydra.mode, hydra.swaps_total, hydra.last_swap_at.as_deref(), now))
+        }
+        @if service.instances.is_empty() {
+            p .quiet { "None yet." }
+        } @else {
+            div .scroll {
+                table {
+                    thead {
+                        tr {
+                            th scope="col" { "Instance" }
+                            th scope="col" { "State" }
+                            th scope="col" .n { "Points" }
+                            th scope="col" .n { "Circuits" }
+                            th scope="col" .n { "Streams" }
+                            th scope="col" .n { "To clients" }
+                            th scope="col" .n { "From clients" }
+                            th scope="col" .n { "CPU" }
+                        }
+                    }
+                    tbody {
+                        @for one in &service.instances {
+                            (instance(view, service, one, csrf))
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Whether Hydra's figures are worth their room: an instance stands by, is flooded or was replaced.
+fn uses_hydra(hydra: &HydraStatus) -> bool {
+    !hydra.standby.is_empty() || hydra.state != HydraState::Calm || hydra.swaps_total > 0
+}
+
+/// Hydra's mode, and its swaps so far: of instances, or of nodes.
+pub(super) fn swaps(mode: HydraMode, total: u64, last: Option<&str>, now: SystemTime) -> Markup {
+    let mode = HydraMode::ALL.iter().find(|(one, _)| *one == mode).map_or("", |(_, word)| word);
+    html! {
+        p .quiet {
+            "Hydra: " (mode) ". Swaps: " (count(total))
+            @if let Some(at) = last { ", the last " (ago(at, now)) }
+            "."
+        }
+    }
+}
+
+/// Whether instances are flooded, and what becomes of them.
+fn flood(hydra: &HydraStatus) -> Markup {
+    let (tone, word) = match hydra.state {
+        HydraState::Calm => return html! {},
+        HydraState::Attack => (Tone::Bad, "flooded: replace the instance"),
+        HydraState::Swapping => (Tone::Soon, "an instance is being replaced"),
+        HydraState::NoStandby => (Tone::Bad, "flooded, and no standby is ready"),
+        HydraState::All => (Tone::Bad, "all instances are flooded"),
+        HydraState::Exhausted => (Tone::Bad, "flooded, after too many swaps"),
+    };
+    html! { p { (state(tone, word)) } }
+}
+
+/// An instance's role, and the button that replaces the instance with a standby.
+fn role(service: &ServiceStatus, one: &InstanceStatus, csrf: &str) -> Markup {
+    html! {
+        @if let Some(usual) = one.baseline_per_second.filter(|_| uses_hydra(&service.hydra)) {
+            span .why { "baseline " (format!("{usual:.1}")) "\u{a0}introductions/s" }
+        }
+        @match one.role {
+            Some(InstanceRole::Standby) => span .why { "standby" },
+            Some(InstanceRole::Out) => span .why { "was replaced" },
+            Some(InstanceRole::Grace) => span .why { "old introduction points close soon" },
+            Some(InstanceRole::Named) if !service.hydra.standby.is_empty() => {
+                form .commands method="post" action="/actions/swap" {
+                    (token(csrf))
+                    input type="hidden" name="service" value=(service.name);
+                    button .plain name="instance" value=(one.id)
+                        aria-label={ "Replace instance " (one.id) } { "Replace" }
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+fn instance(
+    view: &PageView<'_>,
+    service: &ServiceStatus,
+    one: &InstanceStatus,
+    csrf: &str,
+) -> Markup {
+    let now = view.history.pace(&service.name, one.id);
+    let (engine, word) = (
+        match one.engine {
+            Engine::Arti => "arti",
+            Engine::Ctor => "C tor",
+            Engine::Remote => "remote",
+            Engine::Node => "node",
+        },
+        match one.state {
+            InstanceState::Starting => "starting",
+            InstanceState::Serving => "serving",
+            InstanceState::Draining => "draining",
+            InstanceState::Failed => "failed",
+        },
+    );
+    html! {
+        tr data-key=(one.id) {
+            th scope="row" {
+                (one.id) " "
+                span .quiet {
+                    (engine)
+                    @if let Some(core) = one.core { ", core " (core) }
+                    @if let Some(name) = &one.name { ", " (cut(name)) }
+                }
+            }
+            td {
+                (state(turbo::tone(one.state), word))
+                @if let Some(reason) = &one.reason { span .why { (cut(reason)) } }
+                (role(service, one, csrf))
+            }
+            td .n { (count(one.intro_points)) }
+            td .n { (known(one.rendezvous_open)) }
+            td .n { (known(one.streams_open)) }
+            td .n { (pace(now.bytes_out)) }
+            td .n { (pace(now.bytes_in)) }
+            td .n {
+                @match now.cpu_percent {
+                    Some(share) => {
+                        meter min="0" max="100" value=(share) aria-hidden="true" {}
+                        span .percent { (share) "\u{a0}%" }
+                    }
+                    None => (UNKNOWN),
+                }
+            }
+        }
+    }
+}
+
+/// The backends, a row each, with what can be done with them.
+fn backends(service: &ServiceStatus, csrf: &str) -> Markup {
+    html! {
+        h3 { "Backends" }
+        @if service.backends.is_empty() {
+            p .quiet { "None: the built-in page is served." }
+        } @else {
+            div .scroll {
+                table .backends {
+                    thead {
+                        tr {
+                            th scope="col" { "Backend" }
+                            th scope="col" { "State" }
+                            th scope="col" { "Actions" }
+                            th scope="col" .n { "Open" }
+                            th scope="col" .n { "Queued" }
+                            th scope="col" .n { "Failed" }
+                        }
+                    }
+                    tbody {
+                        @for one in &service.backends { (backend(service, one, csrf)) }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn backend(service: &ServiceStatus, one: &BackendStatus, csrf: &str) -> Markup {
+    let (tone, word) = match one.state {
+        BackendState::Up => (Tone::Good, "up"),
+        BackendState::Down => (Tone::Bad, "down"),
+        BackendState::Draining => (Tone::Idle, "draining"),
+        BackendState::Maintenance => (Tone::Idle, "maintenance"),
+    };
+    let commands: &[(&str, &str)] = match one.state {
+        BackendState::Up | BackendState::Down => {
+            &[("drain", "Drain"), ("maintenance", "Maintenance")]
+        }
+        BackendState::Draining => &[("ready", "Ready"), ("maintenance", "Maintenance")],
+        BackendState::Maintenance => &[("ready", "Ready")],
+    };
+    let wrong = one.check.as_ref().filter(|check| *check != "ok");
+    html! {
+        tr data-key={ (one.virtual_port) " " (one.address) } {
+            th .address scope="row" {
+                span .quiet { (one.virtual_port) " → " }
+                span .address { (cut(&one.address)) }
+            }
+            td {
+                (state(tone, word))
+                @if let Some(wrong) = wrong { span .why { (cut(wrong)) } }
+            }
+            td {
+                form .commands method="post" action="/actions/backend" {
+                    (token(csrf))
+                    input type="hidden" name="service" value=(service.name);
+                    input type="hidden" name="port" value=(one.virtual_port);
+                    input type="hidden" name="address" value=(one.address);
+                    @for (command, word) in commands {
+                        button .plain name="order" value=(command)
+                            aria-label={ (word) " " (cut(&one.address)) } { (word) }
+                    }
+                }
+            }
+            td .n { (count(one.open)) }
+            td .n { (count(one.queued.into())) }
+            td .n { (count(one.failed_total)) }
+        }
+    }
+}

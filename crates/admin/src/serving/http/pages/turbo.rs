@@ -1,0 +1,186 @@
+//! The switch, the number of instances, and the status line.
+
+use std::collections::BTreeMap;
+
+use maud::{Markup, html};
+
+use super::token;
+use super::words::{self, plural};
+use crate::limits;
+use crate::status::{ChosenBy, Engine, InstanceState, ProcessStatus, ServiceStatus, TurboStatus};
+
+/// Services with a status line of their own. If there are more, those with the same summary share
+/// one, and each service shows its address below.
+const LINES_MAX: usize = 3;
+
+/// Where the slider ends at least, however few CPUs there are.
+const SLIDER_END_MIN: u16 = 4;
+
+/// Numbers that fit below the slider.
+const SCALE_NUMBERS_MAX: u16 = 12;
+
+/// The section at the top of the dashboard.
+pub(super) fn section(status: &ProcessStatus, csrf: &str) -> Markup {
+    let turbo = &status.turbo_status;
+    html! {
+        section #turbo .turbo aria-labelledby="turbo-title" {
+            h2 #turbo-title .hidden { "Turbo Mode" }
+            @if turbo.instances_max > 0 {
+                (switch(turbo, csrf))
+            } @else {
+                p .quiet { "The number of instances of this process cannot change." }
+            }
+            (strip(status))
+            div #status-lines role="status" {
+                @match status.services.len() {
+                    0 => p .line { b { "Status:" } " No service yet." },
+                    1..=LINES_MAX => @for service in &status.services { (line(service)) },
+                    _ => (lines_together(&status.services)),
+                }
+            }
+        }
+    }
+}
+
+/// The form. The script keeps slider and number equal; without it, `shown` tells the server which
+/// of the two the operator has changed.
+fn switch(turbo: &TurboStatus, csrf: &str) -> Markup {
+    let wide = turbo.cores.saturating_mul(2).max(turbo.instances).max(SLIDER_END_MIN);
+    let end = wide.min(turbo.instances_max);
+    html! {
+        div .controls {
+            form #turbo-form method="post" action="/actions/turbo" {
+                (token(csrf))
+                label .switch {
+                    input #turbo-enabled type="checkbox" name="enabled" value="on"
+                        autocomplete="off" checked[turbo.enabled];
+                    span { "Enable Turbo Mode (Experimental)" }
+                }
+                div .number {
+                    label for="turbo-instances" { "Number of Instances:" }
+                    input type="hidden" name="shown" value=(turbo.instances);
+                    div .slider {
+                        input #turbo-slider type="range" name="slider" min="1" max=(end)
+                            value=(turbo.instances) autocomplete="off"
+                            aria-label="Number of Instances";
+                        div .scale aria-hidden="true" {
+                            @for number in scale(end) { span { (number) } }
+                        }
+                    }
+                    input #turbo-instances type="number" name="instances" min="1"
+                        max=(turbo.instances_max) value=(turbo.instances) required
+                        autocomplete="off" aria-describedby="turbo-plan";
+                }
+                button #turbo-apply .main { "Apply" }
+                p #turbo-plan .quiet { (plan(turbo)) }
+            }
+            @if turbo.chosen_by == ChosenBy::Operator {
+                form #turbo-reset method="post" action="/actions/turbo/reset" {
+                    (token(csrf))
+                    button { "Reset to the configured number" }
+                }
+            }
+        }
+    }
+}
+
+/// The numbers below a slider that ends at `end`, evenly spaced. Without JavaScript nothing else
+/// shows the slider's value.
+fn scale(end: u16) -> impl Iterator<Item = u16> {
+    let span = end.saturating_sub(1);
+    let gaps = (1..SCALE_NUMBERS_MAX).rev().find(|gaps| span.is_multiple_of(*gaps)).unwrap_or(1);
+    (1..=end).step_by(usize::from(span / gaps).max(1))
+}
+
+/// Progress towards the chosen number of instances, and where the choice comes from.
+fn plan(turbo: &TurboStatus) -> Markup {
+    let wanted = if turbo.enabled { turbo.instances } else { 1 };
+    let cores = turbo.cores;
+    html! {
+        @if turbo.leaving > 0 {
+            (plural(turbo.leaving.into(), "instance")) " leaving: open streams go on."
+        } @else if !turbo.settled {
+            (turbo.serving) " of " (plural(wanted.into(), "instance")) " ready."
+        } @else if wanted > cores && cores > 0 {
+            (wanted) " instances share " (plural(cores.into(), "core")) "."
+        } @else if turbo.chosen_by == ChosenBy::Operator {
+            "Overrides the configuration, also after a restart."
+        } @else {
+            "As in the configuration."
+        }
+    }
+}
+
+/// One cell for each instance of this machine, in its worst state at any service.
+fn strip(status: &ProcessStatus) -> Markup {
+    let mut cells = BTreeMap::<u16, InstanceState>::new();
+    let here = |engine| matches!(engine, Engine::Arti | Engine::Ctor);
+    let instances = status.services.iter().flat_map(|service| &service.instances);
+    for one in instances.filter(|one| here(one.engine)) {
+        let cell = cells.entry(one.id).or_insert(one.state);
+        if badness(one.state) > badness(*cell) {
+            *cell = one.state;
+        }
+    }
+    html! {
+        @if !cells.is_empty() && cells.len() <= limits::PAGES_STRIP_MAX {
+            div .strip aria-hidden="true" {
+                @for state in cells.values() { i class=(tone(*state).class()) {} }
+            }
+        }
+    }
+}
+
+/// Order of the states of one instance at several services.
+fn badness(state: InstanceState) -> u8 {
+    match state {
+        InstanceState::Serving => 0,
+        InstanceState::Draining => 1,
+        InstanceState::Starting => 2,
+        InstanceState::Failed => 3,
+    }
+}
+
+pub(super) fn tone(state: InstanceState) -> words::Tone {
+    match state {
+        InstanceState::Serving => words::Tone::Good,
+        InstanceState::Draining => words::Tone::Idle,
+        InstanceState::Starting => words::Tone::Soon,
+        InstanceState::Failed => words::Tone::Bad,
+    }
+}
+
+/// The status line of a service: its summary, with the address in a form that can be copied.
+fn line(service: &ServiceStatus) -> Markup {
+    let (text, address) = match service.summary.split_once(&service.onion) {
+        Some((text, _)) if !service.onion.is_empty() => (text, Some(&service.onion)),
+        _ => (&*service.summary, None),
+    };
+    html! {
+        p .line data-key=(service.name) {
+            b { "Status:" } " " (text)
+            @if let Some(address) = address {
+                code { (address) }
+                " " button .plain.copy type="button" data-copy=(address) { "Copy address" }
+            }
+        }
+    }
+}
+
+/// The status lines of many services: one for all that say the same.
+fn lines_together(services: &[ServiceStatus]) -> Markup {
+    let mut alike = BTreeMap::<&str, Vec<&str>>::new();
+    for service in services {
+        let text = service.summary.split(" Master Onion").next().unwrap_or_default();
+        alike.entry(text).or_default().push(&service.name);
+    }
+    html! {
+        @for (text, names) in alike {
+            p .line data-key=(text) {
+                b { "Status:" } " " (text) " " (plural(names.len() as u64, "service"))
+                @if names.len() <= LINES_MAX { ": " (names.join(", ")) }
+                "."
+            }
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! What is wrong with a request, as `application/problem+json` (RFC 9457).
+
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+
+pub(super) const MEDIA_TYPE: &str = "application/problem+json";
+
+/// Why a request was refused.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, utoipa::ToSchema)]
+pub(super) struct Refusal {
+    /// The status code of HTTP.
+    #[schema(example = 404)]
+    pub(super) status: u16,
+    /// What the code means.
+    #[schema(example = "Not Found")]
+    pub(super) title: String,
+    /// What is wrong, and what to do.
+    #[schema(example = "there is no such backend as 127.0.0.1:8080")]
+    pub(super) detail: String,
+}
+
+impl Refusal {
+    pub(super) fn new(status: StatusCode, detail: impl Into<String>) -> Refusal {
+        Refusal {
+            status: status.as_u16(),
+            title: status.canonical_reason().unwrap_or("Error").to_owned(),
+            detail: detail.into(),
+        }
+    }
+
+    /// The request has neither a valid token nor a login.
+    pub(super) fn unauthorized() -> Refusal {
+        let detail = "the token is missing or wrong; send `Authorization: Bearer TOKEN` with the \
+                      token that `rustbalance admin token` prints";
+        Refusal::new(StatusCode::UNAUTHORIZED, detail)
+    }
+}
+
+impl IntoResponse for Refusal {
+    fn into_response(self) -> Response {
+        let status = StatusCode::from_u16(self.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+        let mut response = (status, axum::Json(self)).into_response();
+        let headers = response.headers_mut();
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
+        match status {
+            StatusCode::UNAUTHORIZED => {
+                let way = HeaderValue::from_static("Bearer realm=\"rustbalance\"");
+                headers.insert(header::WWW_AUTHENTICATE, way);
+            }
+            StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
+                headers.insert(header::RETRY_AFTER, HeaderValue::from_static("5"));
+            }
+            _ => {}
+        }
+        response
+    }
+}

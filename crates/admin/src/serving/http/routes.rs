@@ -1,0 +1,169 @@
+//! The route table, and the handlers outside the API: pages, the login, health and metrics.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, Instant};
+
+use axum::Router;
+use axum::extract::{DefaultBodyLimit, Request, State};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::middleware::{Next, from_fn, from_fn_with_state};
+use axum::response::{Html, IntoResponse, Redirect, Response};
+use axum::routing::{get, post};
+use futures::FutureExt as _;
+
+use super::access::{Browser, FormFields, form};
+use super::frame::{self, Entrance};
+use super::pages::{self, PageView};
+use super::refusal::Refusal;
+use super::token::Token;
+use super::{Site, actions, api, live};
+use crate::{limits, metrics};
+
+pub(super) const LOGIN: &str = "/login";
+
+pub(super) const WRONG_METHOD: &str = "this method is not allowed here";
+
+/// All routes of one entrance, behind the checks of [`frame`].
+pub(super) fn all(site: &Arc<Site>, entrance: Entrance) -> Router {
+    Router::new()
+        .route("/", get(dashboard))
+        .route("/watch", get(watch))
+        .route(LOGIN, get(login_page).post(login))
+        .route("/logout", post(logout))
+        .route("/events", get(live::events))
+        .route("/actions/turbo", post(actions::turbo))
+        .route("/actions/turbo/reset", post(actions::turbo_reset))
+        .route("/actions/backend", post(actions::backend))
+        .route("/actions/swap", post(actions::swap))
+        .route("/actions/roulette", post(actions::roulette))
+        .route("/style.css", get(|| file("text/css; charset=utf-8", pages::STYLE)))
+        .route("/script.js", get(|| file("text/javascript; charset=utf-8", pages::SCRIPT)))
+        .route("/icon.svg", get(|| file("image/svg+xml", pages::ICON)))
+        .route("/healthz", get(|| file("text/plain; charset=utf-8", "alive\n")))
+        .route("/readyz", get(ready))
+        .route("/metrics", get(measured))
+        .merge(api::routes().0)
+        .method_not_allowed_fallback(|| refuse(StatusCode::METHOD_NOT_ALLOWED, WRONG_METHOD))
+        .fallback(|| refuse(StatusCode::NOT_FOUND, "there is no such page"))
+        .layer(DefaultBodyLimit::max(limits::HTTP_BODY_BYTES_MAX))
+        .layer(from_fn(caught))
+        .layer(from_fn_with_state((Arc::clone(site), entrance), frame::around))
+        .with_state(Arc::clone(site))
+}
+
+async fn file(media_type: &'static str, text: &'static str) -> impl IntoResponse {
+    ([(header::CONTENT_TYPE, media_type)], text)
+}
+
+async fn refuse(status: StatusCode, detail: &'static str) -> Refusal {
+    Refusal::new(status, detail)
+}
+
+/// Answer a request also where our own code panics: the panic hook has logged where.
+pub(super) async fn caught(request: Request, next: Next) -> Response {
+    let answer = AssertUnwindSafe(next.run(request)).catch_unwind().await;
+    answer.unwrap_or_else(|_| {
+        let detail = "internal error; see RustBalance's log";
+        Refusal::new(StatusCode::INTERNAL_SERVER_ERROR, detail).into_response()
+    })
+}
+
+/// `GET /`
+async fn dashboard(browser: Browser, State(site): State<Arc<Site>>) -> Html<String> {
+    let notice = site.logins.take_notice(&browser.key, Instant::now());
+    site.with_view(|view| {
+        Html(pages::dashboard(view, &browser.csrf, notice.as_ref()).into_string())
+    })
+}
+
+/// `GET /watch`
+async fn watch(browser: Browser, State(site): State<Arc<Site>>) -> Html<String> {
+    site.with_view(|view| Html(pages::watch(view, &browser.csrf).into_string()))
+}
+
+/// `GET /login`
+async fn login_page(browser: Result<Browser, Redirect>) -> Response {
+    match browser {
+        Ok(_) => Redirect::to("/").into_response(),
+        Err(_) => Html(pages::login(None).into_string()).into_response(),
+    }
+}
+
+/// `POST /login`
+async fn login(State(site): State<Arc<Site>>, request: Request) -> Response {
+    let fields = match form(request).await {
+        Ok(fields) => fields,
+        Err(refusal) => return refusal.into_response(),
+    };
+    let shown = fields.get("token").map_or("", |text| text.trim());
+    if Token::parse(shown).is_some_and(|token| token.is(&site.admin_token)) {
+        let cookie = site.set_cookie(&site.logins.begin(Instant::now()));
+        return ([(header::SET_COOKIE, cookie)], Redirect::to("/")).into_response();
+    }
+    let refusal = site.guesses.answer().await;
+    let (status, text) = match refusal.status {
+        429 => {
+            (StatusCode::TOO_MANY_REQUESTS, "Too many wrong tokens: try again in a few seconds.")
+        }
+        _ => (StatusCode::FORBIDDEN, "Wrong token. `rustbalance admin token` prints the token."),
+    };
+    (status, Html(pages::login(Some(text)).into_string())).into_response()
+}
+
+/// `POST /logout`
+async fn logout(State(site): State<Arc<Site>>, fields: FormFields) -> impl IntoResponse {
+    site.logins.end(&fields.browser.key);
+    ([(header::SET_COOKIE, site.set_cookie(""))], Redirect::to("/login"))
+}
+
+/// `GET /readyz`: whether clients find the descriptor of every service.
+async fn ready(State(site): State<Arc<Site>>) -> impl IntoResponse {
+    match site.is_ready(Instant::now()) {
+        true => (StatusCode::OK, "ready\n"),
+        false => (StatusCode::SERVICE_UNAVAILABLE, "not ready\n"),
+    }
+}
+
+/// `GET /metrics`
+async fn measured(State(site): State<Arc<Site>>, headers: HeaderMap) -> Result<Response, Refusal> {
+    site.may_see_metrics(&headers).await?;
+    let accepts = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
+    let open_metrics = accepts.into_iter().any(|one| one.contains("application/openmetrics-text"));
+    let (media_type, text) = metrics::render(&*site.source, open_metrics);
+    let media_type = HeaderValue::from_str(&media_type)
+        .unwrap_or_else(|_| HeaderValue::from_static("text/plain; charset=utf-8"));
+    let vary = HeaderValue::from_static("accept");
+    Ok(([(header::CONTENT_TYPE, media_type), (header::VARY, vary)], text).into_response())
+}
+
+impl Site {
+    /// Call `show` with a fresh view of everything that a page shows.
+    pub(super) fn with_view<T>(&self, show: impl FnOnce(&PageView<'_>) -> T) -> T {
+        let status = self.source.status();
+        let published = self.source.descriptors();
+        let events = self.source.events(0);
+        let history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        show(&PageView {
+            status: &status,
+            published: &published,
+            history: &history,
+            events: &events,
+        })
+    }
+
+    /// Whether clients find the descriptor of every service. Any client may ask, without a token,
+    /// so the status is made at most once a second for this.
+    fn is_ready(&self, now: Instant) -> bool {
+        let mut known = self.ready.lock().unwrap_or_else(PoisonError::into_inner);
+        let fresh = Duration::from_millis(limits::HTTP_GLANCE_MS);
+        match *known {
+            Some((at, ready)) if now.saturating_duration_since(at) < fresh => ready,
+            _ => {
+                let ready = self.source.status().is_ready();
+                *known = Some((now, ready));
+                ready
+            }
+        }
+    }
+}

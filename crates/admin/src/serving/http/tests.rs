@@ -1,0 +1,228 @@
+//! The dashboard's server, asked over real connections.
+
+mod access;
+mod api;
+mod bounds;
+
+use std::io::{Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use tokio::net::TcpListener;
+
+use super::connections::HttpListener;
+use super::{Site, listen_for_onion, serve_on};
+use crate::serving::tests::sample;
+use crate::status::{EventStatus, ProcessStatus, TurboStatus, VerifiedStatus};
+use crate::{BackendRequest, CircuitId, StatusSource, TurboCommand, TurboRefused, VerdictRequest};
+
+/// A service that remembers its commands.
+#[derive(Default)]
+struct Sample {
+    commands: Mutex<Vec<String>>,
+}
+
+impl Sample {
+    fn note(&self, command: String) {
+        self.commands.lock().expect("no panic").push(command);
+    }
+}
+
+impl StatusSource for Sample {
+    fn status(&self) -> ProcessStatus {
+        sample()
+    }
+
+    fn order_turbo(&self, command: TurboCommand) -> Result<TurboStatus, TurboRefused> {
+        match command {
+            TurboCommand::Set(0 | 100..) => Err(TurboRefused::OutOfBounds { most: 99 }),
+            _ => {
+                self.note(format!("{command:?}"));
+                Ok(TurboStatus { enabled: true, instances: 4, ..TurboStatus::default() })
+            }
+        }
+    }
+
+    fn events(&self, after: u64) -> Vec<EventStatus> {
+        let event = |number| EventStatus {
+            number,
+            at: "2026-01-01T00:00:00Z".to_owned(),
+            level: "info".to_owned(),
+            service: None,
+            text: "something".to_owned(),
+        };
+        (after + 1..=3).map(event).collect()
+    }
+
+    fn order_backend(&self, request: &BackendRequest) -> usize {
+        let known = request.address == "127.0.0.1:8080";
+        if known {
+            self.note(format!("{:?} {:?} {:?}", request.order, request.service, request.port));
+        }
+        usize::from(known)
+    }
+
+    fn set_verdict(&self, request: &VerdictRequest) -> usize {
+        usize::from(request.circuit == CircuitId { instance: 1, serial: 42 })
+    }
+
+    fn close_circuit(&self, circuit: CircuitId) -> BoxFuture<'static, bool> {
+        futures::future::ready(circuit == CircuitId { instance: 1, serial: 42 }).boxed()
+    }
+
+    fn verify(&self, service: Option<String>) -> BoxFuture<'static, Vec<VerifiedStatus>> {
+        assert_ne!(service.as_deref(), Some("defect"), "as a defect of ours would");
+        let known = service.is_none_or(|name| name == "main").then(|| VerifiedStatus {
+            service: "main".to_owned(),
+            onion: "example.onion".to_owned(),
+            reason: None,
+            alarm: false,
+            nodes: Default::default(),
+            verification: None,
+        });
+        futures::future::ready(known.into_iter().collect()).boxed()
+    }
+}
+
+/// The server as a test sees it.
+struct Served {
+    /// Where it listens.
+    address: SocketAddr,
+    /// What opens everything.
+    token: String,
+    /// What opens the metrics.
+    metrics_token: String,
+    /// Where its onion service leads.
+    onion_socket: PathBuf,
+    /// What is behind it.
+    source: Arc<Sample>,
+}
+
+/// What came back.
+#[derive(Debug)]
+struct Answered {
+    /// The status code.
+    status: u16,
+    /// The head, in small letters but for values.
+    head: String,
+    /// The body.
+    body: String,
+}
+
+impl Answered {
+    /// The value of a header.
+    fn header(&self, name: &str) -> Option<&str> {
+        let mut lines = self.head.lines().filter_map(|line| line.split_once(": "));
+        lines.find(|(this, _)| this.eq_ignore_ascii_case(name)).map(|(_, value)| value)
+    }
+
+    /// The cookie that it sets, as a browser sends it back.
+    fn cookie(&self) -> String {
+        let cookie = self.header("set-cookie").expect("it sets a cookie");
+        cookie.split(';').next().unwrap_or_default().to_owned()
+    }
+
+    /// The page's CSRF token.
+    fn csrf(&self) -> String {
+        let (_, rest) = self.body.split_once("name=\"csrf\" content=\"").expect("it is a page");
+        rest.split('"').next().unwrap_or_default().to_owned()
+    }
+}
+
+/// Read an answer to its end.
+fn answer(mut stream: &TcpStream) -> Answered {
+    let mut text = Vec::new();
+    stream.read_to_end(&mut text).expect("an answer");
+    let text = String::from_utf8_lossy(&text);
+    let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no head: {text:?}"));
+    let status = head.split(' ').nth(1).and_then(|code| code.parse().ok());
+    Answered {
+        status: status.unwrap_or_else(|| panic!("no status: {head}")),
+        head: head.to_owned(),
+        body: body.to_owned(),
+    }
+}
+
+impl Served {
+    /// A connection, on which nothing takes for ever.
+    fn connect(&self) -> TcpStream {
+        let stream = TcpStream::connect(self.address).expect("it listens");
+        stream.set_read_timeout(Some(Duration::from_secs(60))).expect("a socket");
+        stream.set_write_timeout(Some(Duration::from_secs(60))).expect("a socket");
+        stream
+    }
+
+    /// Send a request with these lines in its head, and read the answer.
+    fn ask(&self, what: &str, lines: &[&str], body: &str) -> Answered {
+        let host = format!("Host: {}", self.address);
+        self.ask_as(what, &[&[host.as_str()], lines].concat(), body)
+    }
+
+    /// As [`Self::ask`], also without the correct `Host`.
+    fn ask_as(&self, what: &str, lines: &[&str], body: &str) -> Answered {
+        let mut stream = self.connect();
+        let lines: String = lines.iter().map(|line| format!("{line}\r\n")).collect();
+        let length = body.len();
+        let request = format!(
+            "{what} HTTP/1.1\r\n{lines}Content-Length: {length}\r\nConnection: close\r\n\r\n{body}"
+        );
+        stream.write_all(request.as_bytes()).expect("it reads");
+        answer(&stream)
+    }
+
+    /// The line that shows the token.
+    fn bearer(&self) -> String {
+        format!("Authorization: Bearer {}", self.token)
+    }
+
+    /// Log a browser in: its cookie's line, and its CSRF token.
+    fn log_in(&self) -> (String, String) {
+        let answered = self.form("/login", "", &format!("token={}", self.token));
+        assert_eq!(answered.status, 303, "{answered:?}");
+        let cookie = format!("Cookie: {}", answered.cookie());
+        let csrf = self.ask("GET /", &[&cookie], "").csrf();
+        (cookie, csrf)
+    }
+
+    /// Send a form with one more line in its head.
+    fn form(&self, path: &str, line: &str, fields: &str) -> Answered {
+        let media_type = "Content-Type: application/x-www-form-urlencoded";
+        let lines: Vec<&str> =
+            [media_type, line].into_iter().filter(|line| !line.is_empty()).collect();
+        self.ask(&format!("POST {path}"), &lines, fields)
+    }
+}
+
+/// Run `asking` on a thread of its own while the server runs.
+fn while_served<T: Send + 'static>(asking: impl FnOnce(&Served) -> T + Send + 'static) -> T {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let driver = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    driver.expect("a driver").block_on(async {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback is there");
+        let address = listener.local_addr().expect("it is bound");
+        let source = Arc::new(Sample::default());
+        let site = Site::new(address, directory.path(), Arc::clone(&source) as _);
+        let site = Arc::new(Site {
+            hosts: vec!["proxy.example".to_owned()],
+            ..site.expect("the directory is ours")
+        });
+        let served = Served {
+            address,
+            token: site.admin_token.text().to_string(),
+            metrics_token: site.metrics_token.text().to_string(),
+            onion_socket: directory.path().join("dashboard.sock"),
+            source,
+        };
+        let network = HttpListener::Network(listener);
+        let onion = listen_for_onion(&served.onion_socket).expect("the directory is ours");
+        let asked = tokio::task::spawn_blocking(move || asking(&served));
+        tokio::select! {
+            () = serve_on(&network, &onion, &site) => panic!("it has ended"),
+            answer = asked => answer.expect("no panic"),
+        }
+    })
+}

@@ -1,0 +1,76 @@
+//! `/metrics`: the numbers of the status document, as Prometheus and its kin read them.
+//!
+//! ```text
+//!   scrape --> render --> StatusSource::status --> families (process, cores, services, instances,
+//!                                                  backends, cluster) --> text
+//! ```
+//!
+//! Nothing is counted here: a scrape takes one status document and writes its numbers down, so both
+//! always agree. The labels are bounded by the configuration: services, instances, cores, ports,
+//! backends, listeners and fixed words; never a client's circuit, a relay or an onion address.
+//! `docs/reference/metrics.md` has a table of all metrics, which a test holds current.
+
+mod backends;
+mod cluster;
+mod cores;
+mod family;
+mod instances;
+mod pow;
+mod process;
+mod services;
+
+use std::fmt;
+
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, prometheus_text, text};
+use prometheus_client::registry::Registry;
+
+use self::family::Family;
+use super::StatusSource;
+use super::status::ProcessStatus;
+
+const PREFIX: &str = "rustbalance";
+
+/// `Content-Type` of OpenMetrics.
+const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+
+/// All metrics, in the order in which they are written.
+fn families() -> impl Iterator<Item = &'static Family> {
+    [
+        process::FAMILIES,
+        cores::FAMILIES,
+        services::FAMILIES,
+        pow::FAMILIES,
+        instances::FAMILIES,
+        backends::FAMILIES,
+        cluster::FAMILIES,
+    ]
+    .into_iter()
+    .flatten()
+}
+
+/// The status document of one scrape.
+#[derive(Debug)]
+struct Snapshot(ProcessStatus);
+
+impl Collector for Snapshot {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
+        families().try_for_each(|family| family.encode(&self.0, &mut encoder))
+    }
+}
+
+/// Content type and body of a scrape: OpenMetrics, or Prometheus' text format 0.0.4.
+pub fn render(source: &dyn StatusSource, open_metrics: bool) -> (String, String) {
+    let mut registry = Registry::with_prefix(PREFIX);
+    registry.register_collector(Box::new(Snapshot(source.status())));
+    let mut body = String::new();
+    let (content_type, written) = match open_metrics {
+        true => (OPEN_METRICS, text::encode(&mut body, &registry)),
+        false => (prometheus_text::CONTENT_TYPE, prometheus_text::encode(&mut body, &registry)),
+    };
+    written.expect("a string takes whatever is written to it");
+    (content_type.to_owned(), body)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,254 @@
+//! One metric: its name, what it means, and how its values are read from the status document.
+
+use std::fmt::{self, Display};
+
+use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::registry::Unit;
+use rustbalance_types::histogram::Durations;
+
+use crate::status::{InstanceStatus, ProcessStatus, ServiceStatus};
+
+/// The unit of a metric.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Measure {
+    /// It counts things, or says yes (1) or no (0).
+    Things,
+    Seconds,
+    Bytes,
+}
+
+/// For an info, whose labels are those of its family.
+const NO_LABELS: [(&str, &str); 0] = [];
+
+/// Where the values come from.
+type Read = fn(&ProcessStatus, &mut Samples);
+
+/// One metric. Made by [`counter`], [`gauge`], [`durations`] and [`info`].
+pub(super) struct Family {
+    /// Its name, without the common prefix, the unit and `_total`.
+    name: &'static str,
+    kind: MetricType,
+    /// Its unit.
+    measure: Measure,
+    labels: &'static [&'static str],
+    /// What it means, in a sentence.
+    help: &'static str,
+    read: Read,
+}
+
+/// Makes one type of metric.
+macro_rules! maker {
+    ($(#[$doc:meta])* $name:ident, $kind:ident) => {
+        $(#[$doc])*
+        pub(super) const fn $name(
+            name: &'static str,
+            measure: Measure,
+            labels: &'static [&'static str],
+            help: &'static str,
+            read: Read,
+        ) -> Family {
+            Family { name, kind: MetricType::$kind, measure, labels, help, read }
+        }
+    };
+}
+
+maker!(
+    /// A number that only grows while the process runs.
+    counter,
+    Counter
+);
+maker!(
+    /// A number that grows and shrinks.
+    gauge,
+    Gauge
+);
+maker!(
+    /// A histogram of durations.
+    durations,
+    Histogram
+);
+maker!(
+    /// No number: the labels say something. Its value is 1.
+    info,
+    Info
+);
+
+/// One value.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum MetricValue {
+    Whole(u64),
+    Number(f64),
+    Durations(Durations),
+}
+
+impl From<u64> for MetricValue {
+    fn from(value: u64) -> MetricValue {
+        MetricValue::Whole(value)
+    }
+}
+
+impl From<f64> for MetricValue {
+    fn from(value: f64) -> MetricValue {
+        MetricValue::Number(value)
+    }
+}
+
+impl From<bool> for MetricValue {
+    fn from(value: bool) -> MetricValue {
+        MetricValue::Whole(value.into())
+    }
+}
+
+impl From<Durations> for MetricValue {
+    fn from(value: Durations) -> MetricValue {
+        MetricValue::Durations(value)
+    }
+}
+
+/// Milliseconds in seconds.
+pub(super) fn seconds(ms: u64) -> f64 {
+    // Exact for the first 285,000 years.
+    ms as f64 / 1000.0
+}
+
+/// The values of one metric.
+#[derive(Debug, Default)]
+pub(super) struct Samples(Vec<(Vec<String>, MetricValue)>);
+
+impl Samples {
+    /// A value with these labels, in the order of the metric's.
+    pub(super) fn add(&mut self, labels: &[&dyn Display], value: impl Into<MetricValue>) {
+        self.0.push((labels.iter().map(|label| label.to_string()).collect(), value.into()));
+    }
+
+    /// As [`Samples::add`], if the value is known.
+    pub(super) fn known(&mut self, labels: &[&dyn Display], value: Option<impl Into<MetricValue>>) {
+        if let Some(value) = value {
+            self.add(labels, value);
+        }
+    }
+
+    /// Which of these states is the current one: 1 for that, 0 for the others.
+    pub(super) fn state<S: PartialEq>(
+        &mut self,
+        labels: &[&dyn Display],
+        states: &[(S, &str)],
+        current: &S,
+    ) {
+        for (state, word) in states {
+            let labels = [labels, &[word as &dyn Display]].concat();
+            self.add(&labels, state == current);
+        }
+    }
+
+    /// A value of each service that has it.
+    pub(super) fn services<V: Into<MetricValue>>(
+        &mut self,
+        status: &ProcessStatus,
+        value: impl Fn(&ServiceStatus) -> Option<V>,
+    ) {
+        status.services.iter().for_each(|one| self.known(&[&one.name], value(one)));
+    }
+
+    /// Which of these states is the current one, for each service.
+    pub(super) fn service_states<S: PartialEq>(
+        &mut self,
+        status: &ProcessStatus,
+        states: &[(S, &str)],
+        current: impl Fn(&ServiceStatus) -> &S,
+    ) {
+        status.services.iter().for_each(|one| self.state(&[&one.name], states, current(one)));
+    }
+
+    /// A value of each instance of each service that has it.
+    pub(super) fn instances<V: Into<MetricValue>>(
+        &mut self,
+        status: &ProcessStatus,
+        value: impl Fn(&InstanceStatus) -> Option<V>,
+    ) {
+        for service in &status.services {
+            for one in &service.instances {
+                self.known(&[&service.name, &one.id], value(one));
+            }
+        }
+    }
+}
+
+impl Family {
+    /// Encode the metric, if it has a value.
+    pub(super) fn encode(
+        &self,
+        status: &ProcessStatus,
+        encoder: &mut DescriptorEncoder<'_>,
+    ) -> Result<(), fmt::Error> {
+        let mut samples = Samples::default();
+        (self.read)(status, &mut samples);
+        if samples.0.is_empty() {
+            return Ok(());
+        }
+        let unit = match self.measure {
+            Measure::Things => None,
+            Measure::Seconds => Some(Unit::Seconds),
+            Measure::Bytes => Some(Unit::Bytes),
+        };
+        let mut metric =
+            encoder.encode_descriptor(self.name, self.help, unit.as_ref(), self.kind)?;
+        for (values, value) in &samples.0 {
+            debug_assert_eq!(values.len(), self.labels.len(), "{}", self.name);
+            let values = values.iter().map(String::as_str);
+            let labels: Vec<(&str, &str)> = self.labels.iter().copied().zip(values).collect();
+            self.encode_value(value, metric.encode_family(&labels)?)?;
+        }
+        Ok(())
+    }
+
+    fn encode_value(
+        &self,
+        value: &MetricValue,
+        mut to: MetricEncoder<'_>,
+    ) -> Result<(), fmt::Error> {
+        match (self.kind, value) {
+            (MetricType::Info, _) => to.encode_info(&NO_LABELS),
+            (MetricType::Counter, MetricValue::Whole(value)) => {
+                to.encode_counter::<NoLabelSet, _, u64>(value, None)
+            }
+            (MetricType::Counter, MetricValue::Number(value)) => {
+                to.encode_counter::<NoLabelSet, _, u64>(value, None)
+            }
+            (_, MetricValue::Whole(value)) => to.encode_gauge(value),
+            (_, MetricValue::Number(value)) => to.encode_gauge(value),
+            (_, MetricValue::Durations(value)) => {
+                let bounds = value.bounds_ms.iter().map(|bound| seconds(*bound));
+                let bounds = bounds.chain([f64::INFINITY]);
+                let buckets: Vec<_> = bounds.zip(value.counts.iter().copied()).collect();
+                let (sum, count) = (seconds(value.sum_ms), value.count());
+                to.encode_histogram::<NoLabelSet>(sum, count, &buckets, None)
+            }
+        }
+    }
+
+    /// Its whole name, as Prometheus shows it.
+    #[cfg(test)]
+    pub(super) fn full_name(&self) -> String {
+        let unit = match self.measure {
+            Measure::Things => "",
+            Measure::Seconds => "_seconds",
+            Measure::Bytes => "_bytes",
+        };
+        let end = match self.kind {
+            MetricType::Counter => "_total",
+            MetricType::Info => "_info",
+            _ => "",
+        };
+        format!("{}_{}{unit}{end}", super::PREFIX, self.name)
+    }
+
+    /// Its row in the table of `docs/reference/metrics.md`.
+    #[cfg(test)]
+    pub(super) fn row(&self) -> String {
+        let kind = self.kind.as_str();
+        let labels: Vec<String> = self.labels.iter().map(|label| format!("`{label}`")).collect();
+        format!("| `{}` | {kind} | {} | {} |", self.full_name(), labels.join(", "), self.help)
+    }
+}

@@ -1,0 +1,215 @@
+//! Metrics of the process as a whole: Turbo, the way into the Tor network, memory.
+
+use std::collections::BTreeSet;
+
+use rustbalance_types::clock::unix_seconds;
+
+use super::family::Measure::{Bytes, Seconds, Things};
+use super::family::{Family, counter, gauge, info};
+use crate::status::TurboStatus;
+
+pub(super) static FAMILIES: &[Family] = &[
+    info("build", Things, &["version"], "Version of the running program.", |status, out| {
+        out.add(&[&status.version], true);
+    }),
+    gauge(
+        "start_time",
+        Seconds,
+        &[],
+        "When the process began, in seconds since 1970.",
+        |status, out| out.known(&[], status.started_at.as_deref().and_then(unix_seconds)),
+    ),
+    gauge(
+        "clock_skew",
+        Seconds,
+        &[],
+        "How far relays say that the machine's clock is off; positive when it is slow.",
+        |status, out| out.known(&[], status.clock_skew_ms.map(|ms| ms as f64 / 1000.0)),
+    ),
+    counter(
+        "log_lines_lost",
+        Things,
+        &[],
+        "Lines of the log that were lost because no process read them.",
+        |status, out| out.add(&[], status.log_lines_lost_total),
+    ),
+    gauge("turbo_enabled", Things, &[], "Whether Turbo is on.", |status, out| {
+        out.known(&[], turbo(&status.turbo_status).map(|turbo| turbo.enabled));
+    }),
+    gauge(
+        "turbo_instances",
+        Things,
+        &["state"],
+        "Instances in this process: how many shall serve (wanted), serve and leave.",
+        |status, out| {
+            let Some(turbo) = turbo(&status.turbo_status) else { return };
+            let wanted = if turbo.enabled { turbo.instances } else { 1 };
+            out.add(&[&"wanted"], u64::from(wanted));
+            out.add(&[&"serving"], u64::from(turbo.serving));
+            out.add(&[&"leaving"], u64::from(turbo.leaving));
+        },
+    ),
+    gauge(
+        "network_trouble",
+        Things,
+        &[],
+        "Whether something keeps the process from the Tor network.",
+        |status, out| out.add(&[], status.network.trouble.is_some()),
+    ),
+    counter(
+        "relay_connections",
+        Things,
+        &["outcome"],
+        "TCP connections to relays, by whether they were connected or failed.",
+        |status, out| {
+            out.add(&[&"connected"], status.network.connected_total);
+            out.add(&[&"failed"], status.network.failed_total);
+        },
+    ),
+    gauge("links", Things, &[], "Open links to relays.", |status, out| {
+        out.add(&[], status.links.len() as u64);
+    }),
+    gauge("stacks", Things, &[], "Tor stacks that have an open link.", |status, out| {
+        let stacks: BTreeSet<u16> = status.links.iter().map(|link| link.stack).collect();
+        out.add(&[], stacks.len() as u64);
+    }),
+    gauge(
+        "guards_last_day",
+        Things,
+        &[],
+        "Different relays that were dialled as guards in the last 24 hours.",
+        |status, out| out.add(&[], status.network.guards_last_day),
+    ),
+    gauge("link_circuits", Things, &[], "Circuits in use on all links together.", |status, out| {
+        out.add(&[], status.links.iter().filter_map(|link| link.circuits).sum::<u64>());
+    }),
+    counter(
+        "link_circuits_refused",
+        Things,
+        &[],
+        "Circuits that were needed and that a guard refused.",
+        |status, out| out.add(&[], status.network.creates_refused_total),
+    ),
+    counter(
+        "native_circuits_closed",
+        Things,
+        &["cause"],
+        "Circuits of the native engine that have closed, by cause.",
+        |status, out| {
+            for (cause, count) in &status.network.circuits_closed_total {
+                out.add(&[cause], *count);
+            }
+        },
+    ),
+    counter(
+        "defence_findings",
+        Things,
+        &["check"],
+        "What the checks against guard discovery have found, by check.",
+        |status, out| {
+            for (check, count) in &status.defence_total {
+                out.add(&[check], *count);
+            }
+        },
+    ),
+    gauge("single_onion", Things, &[], "1 in single onion mode.", |status, out| {
+        out.add(&[], status.single_onion);
+    }),
+    gauge("direct_links", Things, &[], "Open links of single onion mode.", |status, out| {
+        out.add(&[], status.direct_links);
+    }),
+    counter(
+        "native_begins_refused",
+        Things,
+        &[],
+        "Streams that the native engine has refused, because their circuit was at its limit.",
+        |status, out| out.add(&[], status.network.begins_refused_total),
+    ),
+    counter(
+        "link_received",
+        Bytes,
+        &[],
+        "Bytes received on links to relays, with TLS and cell headers.",
+        |status, out| out.add(&[], status.network.bytes_in_total),
+    ),
+    counter(
+        "link_sent",
+        Bytes,
+        &[],
+        "Bytes sent on links to relays, with TLS and cell headers.",
+        |status, out| out.add(&[], status.network.bytes_out_total),
+    ),
+    gauge("daemons", Things, &[], "C tor daemons that the process runs.", |status, out| {
+        out.add(&[], status.daemons.len() as u64);
+    }),
+    gauge(
+        "look_ups_hanging",
+        Things,
+        &[],
+        "Look-ups of backends' names without an answer that still have a thread.",
+        |status, out| out.add(&[], status.look_ups.hanging),
+    ),
+    counter(
+        "look_ups_failed",
+        Things,
+        &["reason"],
+        "Look-ups of backends' names that got no answer in time (silent), or were refused because \
+         others hang.",
+        |status, out| {
+            out.add(&[&"silent"], status.look_ups.silent_total);
+            out.add(&[&"refused"], status.look_ups.refused_total);
+        },
+    ),
+    gauge("memory_limit", Bytes, &[], "Memory that the process may hold.", |status, out| {
+        out.known(&[], status.memory.max_bytes);
+    }),
+    gauge(
+        "memory_held",
+        Bytes,
+        &[],
+        "Memory that the process holds, without pages of files.",
+        |status, out| out.known(&[], status.memory.held_bytes),
+    ),
+    gauge(
+        "memory_resident",
+        Bytes,
+        &["kind"],
+        "Resident memory by kind: the process's own, shared, and pages of files.",
+        |status, out| {
+            out.known(&[&"own"], status.memory.own_bytes);
+            out.known(&[&"shared"], status.memory.shared_bytes);
+            out.known(&[&"files"], status.memory.files_bytes);
+        },
+    ),
+    gauge(
+        "memory_refusing",
+        Things,
+        &[],
+        "Whether new clients are refused because memory is short.",
+        |status, out| out.add(&[], status.memory.refusing),
+    ),
+    counter(
+        "memory_refused_introductions",
+        Things,
+        &[],
+        "Introductions that were dropped because memory was short.",
+        |status, out| out.add(&[], status.memory.refused_total),
+    ),
+    counter(
+        "memory_closed_circuits",
+        Things,
+        &["reason"],
+        "Client circuits that were closed to make room: they never had a stream (unused), had none \
+         any more (idle), or held the most (bytes).",
+        |status, out| {
+            out.add(&[&"unused"], status.memory.circuits_closed_unused_total);
+            out.add(&[&"idle"], status.memory.circuits_closed_idle_total);
+            out.add(&[&"bytes"], status.memory.circuits_closed_bytes_total);
+        },
+    ),
+];
+
+/// The state of Turbo, where there is one: a process of C tor daemons alone has none.
+fn turbo(status: &TurboStatus) -> Option<&TurboStatus> {
+    (*status != TurboStatus::default()).then_some(status)
+}

@@ -1,0 +1,114 @@
+//! `rustbalance admin`: prints the tokens of the dashboard. Reads their files; the service need not
+//! run.
+
+use std::io::Write as _;
+use std::process::ExitCode;
+
+use rustbalance_admin::http::token::{
+    ADMIN_TOKEN, METRICS_TOKEN, Token, TokenError, local_url, login_url,
+};
+use rustbalance_config::{Config, ConfigError, DASHBOARD_SERVICE, Overrides};
+use rustbalance_vault::MasterKey;
+
+use crate::args::{AdminArgs, AdminSubcommand, EXIT_CONFIG, EXIT_FAILED, TokenArgs, configuration};
+
+/// Run the command.
+pub fn run(args: &AdminArgs) -> ExitCode {
+    let AdminSubcommand::Token(args) = &args.command;
+    let config = match config(args) {
+        Ok(config) => config,
+        Err(error) => {
+            eprintln!("{error}");
+            return ExitCode::from(EXIT_CONFIG);
+        }
+    };
+    match token(args, &config) {
+        Ok(text) => {
+            // A reader that has gone wants no more.
+            let _ = writeln!(std::io::stdout(), "{text}");
+            ExitCode::SUCCESS
+        }
+        Err(error) => {
+            eprintln!("rustbalance: {error}");
+            ExitCode::from(EXIT_FAILED)
+        }
+    }
+}
+
+fn config(args: &TokenArgs) -> Result<Config, ConfigError> {
+    let config = configuration(args.config.as_deref(), args.onionbalance.as_deref());
+    let config = config.unwrap_or_else(|| Ok(Config::from_backends(&[], true)))?;
+    let state_dir = args.state_dir.clone();
+    config.with_overrides(&Overrides { state_dir, ..Overrides::default() })
+}
+
+fn token(args: &TokenArgs, config: &Config) -> Result<String, String> {
+    let load = |file| {
+        Token::load(&config.state_dir.join(file)).map_err(|error: TokenError| error.to_string())
+    };
+    if args.metrics {
+        return Ok(load(METRICS_TOKEN)?.text().to_string());
+    }
+    if args.url {
+        let address = config.admin.listen.ok_or(NO_ADDRESS)?;
+        return Ok(local_url(address, &load(ADMIN_TOKEN)?).to_string());
+    }
+    if args.onion {
+        let service = config.services.iter().find(|one| one.settings.name == DASHBOARD_SERVICE);
+        let service = service.filter(|_| config.admin.onion).ok_or(NO_ONION)?;
+        let key = MasterKey::load(&config.key_file(service)).map_err(|error| error.to_string())?;
+        let onion = key.onion_address().to_string();
+        return Ok(login_url(&onion, &load(ADMIN_TOKEN)?).to_string());
+    }
+    Ok(load(ADMIN_TOKEN)?.text().to_string())
+}
+
+const NO_ADDRESS: &str =
+    "the dashboard has no address; set `listen` under [admin], and give that file with --config";
+
+const NO_ONION: &str = "the dashboard is not an onion service; set `onion = true` under [admin], \
+    and give that file with --config";
+
+#[cfg(test)]
+mod tests {
+    use rustbalance_admin::http::token::{ADMIN_TOKEN, METRICS_TOKEN, Token};
+    use rustbalance_vault::MasterKey;
+
+    use super::{config, token};
+    use crate::args::TokenArgs;
+
+    #[test]
+    fn the_token_is_printed_alone_or_behind_the_address_and_never_in_a_query() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let file = directory.path().join("a.toml");
+        let text = "state_dir = \"state\"\n[[service]]\n[[service.port]]\nvirtual = 80\n\
+                    hello = true\n[admin]\nlisten = \"127.0.0.1:9180\"\n\
+                    onion = true\n";
+        std::fs::write(&file, text).expect("it is ours");
+        let args = |url, metrics| TokenArgs {
+            url,
+            onion: false,
+            metrics,
+            config: Some(file.clone()),
+            onionbalance: None,
+            state_dir: None,
+        };
+        let print = |args: TokenArgs| token(&args, &config(&args).expect("it is right"));
+        let missing = print(args(false, false)).expect_err("nothing has started yet");
+        assert!(missing.contains("it is made when RustBalance starts"), "{missing}");
+        let state = directory.path().join("state");
+        std::fs::create_dir(&state).expect("it is ours");
+        let made = Token::load_or_make(&state.join(ADMIN_TOKEN)).expect("it is ours");
+        assert_eq!(print(args(false, false)), Ok(made.text().to_string()));
+        let url = format!("http://rustbalance.localhost:9180/#token={}", *made.text());
+        assert_eq!(print(args(true, false)), Ok(url));
+        let other = Token::load_or_make(&state.join(METRICS_TOKEN)).expect("it is ours");
+        assert_eq!(print(args(false, true)), Ok(other.text().to_string()));
+        let key = MasterKey::generate();
+        key.create_new(&state.join("dashboard.key")).expect("it is ours");
+        let url = format!("http://{}/#token={}", key.onion_address(), *made.text());
+        assert_eq!(print(TokenArgs { onion: true, ..args(false, false) }), Ok(url));
+        let nowhere = TokenArgs { config: None, state_dir: Some(state), ..args(true, false) };
+        assert!(print(nowhere).expect_err("no address").contains("--config"));
+    }
+}

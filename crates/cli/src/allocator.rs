@@ -1,0 +1,169 @@
+//! The allocator of the binary: mimalloc, by its plain calls where they align well enough.
+//!
+//! A data core allocates some twenty times for each cell; mimalloc's per-thread heaps take no lock.
+//! The `mimalloc` crate makes its aligned calls whatever the alignment. These have a fast path only
+//! for sizes that are a power of two; for others they take a block of a larger class and align
+//! within it. The plain calls align as far as the size requires, up to [`ALIGNMENT_OF_ALL`]: enough
+//! for all but a handful of our types.
+
+#![expect(unsafe_code, reason = "the calls of mimalloc")]
+
+use std::alloc::{GlobalAlloc, Layout};
+
+use libmimalloc_sys::{
+    mi_free, mi_malloc, mi_malloc_aligned, mi_realloc, mi_realloc_aligned, mi_zalloc,
+    mi_zalloc_aligned,
+};
+
+/// mimalloc's `MI_MAX_ALIGN_SIZE`: how blocks of at least this size are aligned without being
+/// asked. Smaller ones are aligned to the largest power of two that is not above their size.
+const ALIGNMENT_OF_ALL: usize = 16;
+
+/// mimalloc.
+#[derive(Debug)]
+pub struct Allocator;
+
+// SAFETY: as mimalloc.h declares it; it may be called at any time, by any thread.
+unsafe extern "C" {
+    /// Free what the calling thread keeps for later, with `force` all of it.
+    safe fn mi_collect(force: bool);
+}
+
+/// Give back to the kernel what the allocator keeps of the calling thread for later.
+pub(crate) fn trim() {
+    mi_collect(true);
+}
+
+/// Whether every block of this layout's size is aligned for it.
+fn is_aligned_anyway(size: usize, alignment: usize) -> bool {
+    alignment <= ALIGNMENT_OF_ALL && alignment <= size
+}
+
+// SAFETY: mimalloc gives blocks that are unused, at least as large as was asked for, and valid
+// until they are freed, or null; by which of its calls a block was made is of no matter to the
+// others. It never unwinds. The alignment is asked for where `is_aligned_anyway` does not say that
+// it holds.
+unsafe impl GlobalAlloc for Allocator {
+    #[inline]
+    // SAFETY: see the trait: the caller asks for at least a byte.
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        let (size, alignment) = (layout.size(), layout.align());
+        // SAFETY: both may be called with any size; an alignment of a layout is a power of two.
+        let block = unsafe {
+            match is_aligned_anyway(size, alignment) {
+                true => mi_malloc(size),
+                false => mi_malloc_aligned(size, alignment),
+            }
+        };
+        block.cast()
+    }
+
+    #[inline]
+    // SAFETY: see the trait: the caller asks for at least a byte.
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        let (size, alignment) = (layout.size(), layout.align());
+        // SAFETY: as above.
+        let block = unsafe {
+            match is_aligned_anyway(size, alignment) {
+                true => mi_zalloc(size),
+                false => mi_zalloc_aligned(size, alignment),
+            }
+        };
+        block.cast()
+    }
+
+    #[inline]
+    // SAFETY: see the trait: the block is one of ours, and no code uses it any more.
+    unsafe fn dealloc(&self, block: *mut u8, _layout: Layout) {
+        // SAFETY: as the caller says.
+        unsafe { mi_free(block.cast()) }
+    }
+
+    #[inline]
+    // SAFETY: see the trait: the block is one of ours, with this layout, and the size is not zero.
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        let alignment = layout.align();
+        // SAFETY: as the caller says; the new block is aligned as `alloc` would have it.
+        let block = unsafe {
+            match is_aligned_anyway(size, alignment) {
+                true => mi_realloc(block.cast(), size),
+                false => mi_realloc_aligned(block.cast(), size, alignment),
+            }
+        };
+        block.cast()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::*;
+
+    /// In the environment of the process in which [`what_was_freed_is_given_back`] runs.
+    const ALONE: &str = "RUSTBALANCE_TEST_ALONE";
+
+    /// 200 MB that a thread has allocated and freed are no memory of the process any more. Other
+    /// tests allocate as well, so this one runs in a process of its own.
+    #[test]
+    fn what_was_freed_is_given_back() {
+        const BLOCKS: usize = 200_000;
+        if std::env::var_os(ALONE).is_none() {
+            let mut alone = Command::new(std::env::current_exe().expect("this program"));
+            let name = "allocator::tests::what_was_freed_is_given_back";
+            let output = alone.args(["--exact", name]).env(ALONE, "1").output();
+            let output = output.expect("it can be started");
+            let said = String::from_utf8_lossy(&output.stdout);
+            assert!(output.status.success() && said.contains("1 passed"), "{said}");
+            return;
+        }
+        let held = || rustbalance_runtime::memory::held_bytes().expect("the kernel says it");
+        let layout = Layout::from_size_align(1024, 8).expect("it is one");
+        // SAFETY: the size is not zero; each block is written within its size, and freed once.
+        let used = unsafe {
+            let blocks: Vec<_> = (0..BLOCKS).map(|_| Allocator.alloc(layout)).collect();
+            blocks.iter().for_each(|block| block.write_bytes(0x55, layout.size()));
+            let used = held();
+            blocks.into_iter().for_each(|block| Allocator.dealloc(block, layout));
+            used
+        };
+        trim();
+        let kept = held();
+        let freed = (BLOCKS * layout.size()) as u64;
+        assert!(used > freed && kept < freed / 2, "{used} bytes were held, then {kept}");
+    }
+
+    /// Blocks of every size up to 1100 and every alignment up to 64, many of each alive at once:
+    /// aligned as asked, zeroed where asked, and with their bytes after they have grown.
+    #[test]
+    fn blocks_are_aligned_zeroed_and_keep_their_bytes() {
+        for alignment in [1, 2, 4, 8, 16, 32, 64] {
+            let mut blocks = Vec::new();
+            for size in 1..=1100_usize {
+                let layout = Layout::from_size_align(size, alignment).expect("it is one");
+                // SAFETY: the size is not zero; the block is as large as its layout says, and
+                // initialized before it is read.
+                unsafe {
+                    let zeroed = Allocator.alloc_zeroed(layout);
+                    let block = Allocator.alloc(layout);
+                    assert!(!zeroed.is_null() && !block.is_null());
+                    assert_eq!((zeroed.addr() % alignment, block.addr() % alignment), (0, 0));
+                    assert!(std::slice::from_raw_parts(zeroed, size).iter().all(|byte| *byte == 0));
+                    zeroed.write_bytes(0x55, size);
+                    block.write_bytes(0xaa, size);
+                    let grown = Allocator.realloc(block, layout, size * 3);
+                    assert_eq!(grown.addr() % alignment, 0);
+                    let kept = std::slice::from_raw_parts(grown, size);
+                    assert!(kept.iter().all(|byte| *byte == 0xaa));
+                    blocks.push((zeroed, layout));
+                    let tripled = Layout::from_size_align(size * 3, alignment).expect("it is one");
+                    blocks.push((grown, tripled));
+                }
+            }
+            for (block, layout) in blocks {
+                // SAFETY: it was allocated with this layout above, and is freed once.
+                unsafe { Allocator.dealloc(block, layout) };
+            }
+        }
+    }
+}

@@ -1,0 +1,212 @@
+//! The arguments of the command line, and their help texts.
+//!
+//! One file for each subcommand. Called by `main`. A wrong command line ends with 64
+//! ([`EXIT_USAGE`]), before anything was touched.
+
+mod admin;
+mod backend;
+mod check;
+mod circuit;
+pub(crate) mod client;
+mod cluster;
+mod completions;
+mod ctor;
+mod descriptor;
+mod doctor;
+mod events;
+mod hydra;
+mod import;
+mod key;
+mod log;
+mod man;
+mod run;
+mod speed;
+mod status;
+mod target;
+#[cfg(feature = "top")]
+mod top;
+mod tune;
+mod turbo;
+mod vault;
+
+use std::ffi::OsString;
+
+use clap::{Parser, Subcommand};
+use rustbalance_config::address::parse_backend_argument;
+use rustbalance_proxy::config::BackendAddress;
+
+pub use self::admin::{AdminArgs, AdminSubcommand, TokenArgs};
+pub use self::backend::{BackendArgs, BackendCommandArgs, BackendSubcommand};
+pub use self::check::CheckArgs;
+pub(crate) use self::check::state_dir;
+pub use self::circuit::{CircuitArgs, CircuitSubcommand, VerdictArgs};
+pub(crate) use self::client::{ClientSubcommand, ClientTarget};
+pub(crate) use self::cluster::cluster_vault_command;
+pub use self::cluster::{
+    ClusterArgs, ClusterSubcommand, Grant as ClusterGrant, RouletteSubcommand,
+};
+pub use self::completions::CompletionsArgs;
+pub use self::ctor::{CtorArgs, CtorSubcommand, GenerateArgs};
+pub use self::descriptor::{DescriptorArgs, DescriptorSubcommand, VerifyArgs};
+pub use self::doctor::DoctorArgs;
+pub(crate) use self::doctor::wanted_rate;
+pub use self::events::EventsArgs;
+pub use self::hydra::{HydraArgs, HydraSubcommand, SwapArgs};
+pub(crate) use self::import::torrc_import;
+pub use self::import::{ImportArgs, ImportSubcommand};
+pub use self::key::{KeyArgs, KeySubcommand, OpeningArgs, PublishedBy};
+pub use self::log::LogArgs;
+pub use self::man::ManArgs;
+pub use self::run::RunArgs;
+pub use self::status::StatusArgs;
+pub use self::target::{Target, configuration};
+#[cfg(feature = "top")]
+pub use self::top::TopArgs;
+pub use self::tune::{TuneArgs, TuneSubcommand};
+pub use self::turbo::{TurboArgs, TurboChange, TurboSubcommand};
+pub use self::vault::{VaultArgs, VaultSubcommand};
+
+/// Exit code: it failed.
+pub const EXIT_FAILED: u8 = 1;
+
+/// Exit code: the command line is wrong (`EX_USAGE` of sysexits.h).
+pub const EXIT_USAGE: u8 = 64;
+
+/// Exit code: the configuration is wrong (`EX_CONFIG` of sysexits.h).
+pub const EXIT_CONFIG: u8 = 78;
+
+/// One onion address on every core of a machine.
+#[derive(Debug, Parser)]
+#[command(
+    name = "rustbalance",
+    version,
+    about = "One onion address on every core of a machine",
+    long_about = "RustBalance puts a server behind one onion address that several Tor instances \
+                  carry, all in this process and one on each core.",
+    after_help = "Examples:\n  \
+        rustbalance run --backend 127.0.0.1:8080     a web server as an onion service, now\n  \
+        rustbalance run --hello                      without a server: a built-in page\n  \
+        rustbalance check --config rustbalance.toml  is the configuration right?\n  \
+        rustbalance run --config rustbalance.toml    run it\n  \
+        rustbalance status                           what it does\n  \
+        rustbalance top                              the same, live\n\n\
+        Exit codes: 0 done, 1 failed, 64 wrong command line, 78 wrong configuration.",
+    arg_required_else_help = true,
+    disable_help_subcommand = true,
+    subcommand(client::command()),
+    subcommand(speed::command())
+)]
+pub struct Cli {
+    /// What to do.
+    #[command(subcommand)]
+    pub command: CliCommand,
+}
+
+/// What to do.
+#[derive(Debug, Subcommand)]
+pub enum CliCommand {
+    /// Run the onion service until SIGTERM
+    #[command(long_about = run::LONG)]
+    Run(RunArgs),
+    /// Check a configuration and its keys; start and write nothing
+    #[command(long_about = check::LONG)]
+    Check(CheckArgs),
+    /// Check this machine for problems
+    #[command(long_about = doctor::LONG)]
+    Doctor(DoctorArgs),
+    /// Tune this machine: plan, apply, verify, roll back
+    #[command(long_about = tune::LONG)]
+    Tune(TuneArgs),
+    /// Make, import or show a master key
+    Key(KeyArgs),
+    /// Convert a torrc, or another program's configuration
+    #[command(long_about = import::LONG)]
+    Import(ImportArgs),
+    /// Show the status of the running service
+    Status(StatusArgs),
+    /// Show the published descriptors, and what the HSDirs hold
+    Descriptor(DescriptorArgs),
+    /// List, drain, disable or enable backends
+    Backend(BackendArgs),
+    /// Ban a client's circuit, prefer it, close it
+    Circuit(CircuitArgs),
+    /// Turn Turbo on or off, or set the number of instances
+    Turbo(TurboArgs),
+    /// Replace a flooded instance with a standby
+    Hydra(HydraArgs),
+    /// Lock, unlock or wipe sealed keys
+    Vault(VaultArgs),
+    /// Serve one address with several machines: create, join or leave a cluster
+    #[command(long_about = cluster::LONG)]
+    Cluster(ClusterArgs),
+    /// Watch instances, backends and links live
+    #[cfg(feature = "top")]
+    #[command(long_about = top::LONG)]
+    Top(TopArgs),
+    /// Show the newest lines of the log
+    Events(EventsArgs),
+    /// Show or change the log's level
+    Log(LogArgs),
+    /// Print the token for the dashboard and the API
+    Admin(AdminArgs),
+    /// Write the classic stack: C tor daemons, OnionBalance, HAProxy
+    Ctor(CtorArgs),
+    /// Print the completions of a shell
+    Completions(CompletionsArgs),
+    /// Write the manual pages
+    Man(ManArgs),
+}
+
+/// Read the command line `arguments`, the program's name first.
+///
+/// # Errors
+/// The exit code, after help or the mistake was printed: 0 for `--help` and `--version`,
+/// [`EXIT_USAGE`] for a wrong command line.
+pub fn parse<I, T>(arguments: I) -> Result<Cli, u8>
+where
+    I: IntoIterator<Item = T>,
+    T: Into<OsString> + Clone,
+{
+    command(&matches(arguments)?)
+}
+
+/// The first half of [`parse`]. Programs make and match the types of [`Cli`] without `..`, so newer
+/// commands and flags are in the matches alone.
+pub(crate) fn matches(
+    arguments: impl IntoIterator<Item = impl Into<OsString> + Clone>,
+) -> Result<clap::ArgMatches, u8> {
+    <Cli as clap::CommandFactory>::command().try_get_matches_from(arguments).map_err(printed)
+}
+
+/// The second half of [`parse`].
+pub(crate) fn command(matches: &clap::ArgMatches) -> Result<Cli, u8> {
+    <Cli as clap::FromArgMatches>::from_arg_matches(matches).map_err(printed)
+}
+
+/// The command, if it is `client`.
+pub(crate) fn client_command(matches: &clap::ArgMatches) -> Option<ClientSubcommand> {
+    clap::FromArgMatches::from_arg_matches(matches.subcommand_matches("client")?).ok()
+}
+
+/// Print what clap found; returns the exit code.
+fn printed(error: clap::Error) -> u8 {
+    // Nothing can be done where even the mistake cannot be printed.
+    let _ = error.print();
+    exit_code(&error)
+}
+
+fn exit_code(error: &clap::Error) -> u8 {
+    use clap::error::ErrorKind::{DisplayHelp, DisplayVersion};
+    match error.kind() {
+        DisplayHelp | DisplayVersion => 0,
+        _ => EXIT_USAGE,
+    }
+}
+
+/// `--backend`, of more than one subcommand. The error text lists the valid forms.
+fn backend_address(text: &str) -> Result<BackendAddress, String> {
+    parse_backend_argument(text).map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,46 @@
+//! The arguments and help text of `rustbalance check`.
+
+use std::path::PathBuf;
+
+use clap::{Arg, ArgGroup, ArgMatches, Args, value_parser};
+
+/// `check --help` begins with this.
+pub(super) const LONG: &str = "Check a configuration and the keys it names; start and write \
+    nothing.\n\n\
+    Exits with 0, or with 78 and one line on stderr for each mistake: file, line, key, reason and \
+    what to do.";
+
+/// Arguments of `check`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+        rustbalance check --config rustbalance.toml\n  \
+        rustbalance check --config rustbalance.toml --explain > effective.toml\n  \
+        rustbalance check --onionbalance config.yaml",
+    group(ArgGroup::new("what").args(["config", "onionbalance"]).required(true).multiple(true)),
+    arg(state_dir_flag())
+)]
+pub struct CheckArgs {
+    /// The configuration file
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+
+    /// The config.yaml of OnionBalance or GoBalance, as `run --onionbalance` takes it
+    #[arg(long, value_name = "CONFIG.yaml")]
+    pub onionbalance: Option<PathBuf>,
+
+    /// Print the effective configuration, defaults filled in, as TOML
+    #[arg(long)]
+    pub explain: bool,
+}
+
+/// `--state-dir`. It is no field of [`CheckArgs`], which programs make with a struct literal.
+fn state_dir_flag() -> Arg {
+    let flag = Arg::new("state_dir").long("state-dir").value_name("DIR");
+    flag.value_parser(value_parser!(PathBuf))
+        .help("The directory for keys, sockets and Tor's state, as `run --state-dir` takes it")
+}
+
+/// The value of `check --state-dir` in a whole command line.
+pub(crate) fn state_dir(matches: &ArgMatches) -> Option<PathBuf> {
+    matches.subcommand_matches("check")?.get_one("state_dir").cloned()
+}

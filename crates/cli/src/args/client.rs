@@ -1,0 +1,77 @@
+//! The arguments and help text of `rustbalance client`.
+
+use clap::{Args, Command, Subcommand};
+
+use super::Target;
+
+/// `client`, which is no variant of `CliCommand`: programs match that without `_`.
+pub(super) fn command() -> Command {
+    ClientSubcommand::augment_subcommands(Command::new("client"))
+        .about("Authorize clients of a private service, remove them, list them")
+        .long_about(None)
+        .subcommand_required(true)
+        .arg_required_else_help(true)
+        .after_help(
+            "Examples:\n  \
+             rustbalance client add alice > alice.auth_private    makes a key for the client\n  \
+             rustbalance client add bob descriptor:x25519:N2NU...\n  \
+             rustbalance client remove alice\n\n\
+             The service needs `directory` in [service.clients]. In a cluster a change reaches all \
+             nodes.",
+        )
+}
+
+/// Which service is meant.
+#[derive(Debug, Args)]
+pub(crate) struct ClientTarget {
+    /// The service, where several have authorized clients
+    #[arg(long, value_name = "NAME")]
+    pub(crate) service: Option<String>,
+
+    /// Which running process is meant.
+    #[command(flatten)]
+    pub(crate) process: Target,
+}
+
+/// What to do.
+#[derive(Debug, Subcommand)]
+pub(crate) enum ClientSubcommand {
+    /// Authorize a client; without a key, make one and print its private line once
+    Add {
+        /// A name for the client
+        #[arg(value_name = "NAME")]
+        name: String,
+
+        /// The client's public key, as in a file NAME.auth
+        #[arg(value_name = "PUBKEY")]
+        key: Option<String>,
+
+        /// Which service is meant.
+        #[command(flatten)]
+        target: ClientTarget,
+    },
+    /// Shut a client out within 20 seconds, by replacing all introduction points
+    Remove {
+        /// The client's name
+        #[arg(value_name = "NAME")]
+        name: String,
+
+        /// Also close the open circuits, of all clients: they cannot be told apart
+        #[arg(long)]
+        disconnect: bool,
+
+        /// Which service is meant.
+        #[command(flatten)]
+        target: ClientTarget,
+    },
+    /// Show the authorized clients
+    List {
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+
+        /// Which service is meant.
+        #[command(flatten)]
+        target: ClientTarget,
+    },
+}

@@ -1,0 +1,234 @@
+//! The arguments and help text of `rustbalance cluster`.
+
+use std::os::fd::RawFd;
+use std::time::Duration;
+
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches as _, Subcommand, ValueEnum};
+use rustbalance_admin::ClusterVaultCommand;
+use rustbalance_types::clock;
+
+use super::Target;
+use crate::limits::CLUSTER_TICKET_SECONDS_MAX;
+
+/// What `--help` tells first.
+pub const LONG: &str = "Several machines serve one onion address, and any of them may die. One of \
+                        them publishes at a time, with the introduction points of all.\n\nEach \
+                        machine has [cluster] in its configuration, and the same services with the \
+                        same keys.";
+
+/// What a node gets of the services' keys.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum Grant {
+    /// No keys: the node has them already
+    None,
+    /// Credentials, which renew themselves: a thief of the node can publish for 30 days at most
+    Credentials,
+    /// The master key; a sealed key stays sealed on the node's disk
+    Master,
+}
+
+/// What to do with Roulette.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum RouletteSubcommand {
+    /// Publish all nodes
+    Off,
+    /// Publish other nodes after each epoch (`epoch_s` in [cluster.roulette])
+    Calm,
+    /// Publish other nodes every five minutes, which is as fast as clients can follow
+    Panic,
+    /// Show which nodes are published, and until when
+    Status,
+}
+
+/// How long a ticket is good for.
+fn lifetime(text: &str) -> Result<Duration, String> {
+    let length = clock::length(text).map_err(|error| error.to_string())?;
+    let longest = Duration::from_secs(CLUSTER_TICKET_SECONDS_MAX);
+    match length {
+        Duration::ZERO => Err("the time must be above zero".to_owned()),
+        length if length > longest => Err("a ticket is valid for an hour at most".to_owned()),
+        length => Ok(length),
+    }
+}
+
+/// A node's public identity key, as `cluster identity` prints it.
+fn identity(text: &str) -> Result<String, &'static str> {
+    match text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+        true => Ok(text.to_lowercase()),
+        false => Err(
+            "an identity has 64 hexadecimal digits; run `rustbalance cluster identity` on that \
+             node",
+        ),
+    }
+}
+
+fn approve() -> Command {
+    let code = Arg::new("code").value_name("CODE").required(true);
+    Target::augment_args(Command::new("approve"))
+        .about("Hand the keys to the node that asks for them with this code")
+        .long_about(
+            "Hand the keys to the node that asks for them with this code\n\nRun this on a node \
+             whose master key is open. Take the code from the asking machine itself: a stolen disk \
+             can ask too.",
+        )
+        .arg(code.help("The code, as `rustbalance status` prints it on the node that asks"))
+}
+
+/// The command in a whole command line, if that is `cluster approve` or has `--cluster`.
+pub(crate) fn cluster_vault_command(matches: &ArgMatches) -> Option<(ClusterVaultCommand, Target)> {
+    let (first, matches) = matches.subcommand()?;
+    let (second, matches) = matches.subcommand()?;
+    let command = match (first, second) {
+        ("cluster", "approve") => {
+            ClusterVaultCommand::Approve { code: matches.get_one::<String>("code")?.clone() }
+        }
+        ("vault", "lock") if matches.get_flag("cluster") => {
+            ClusterVaultCommand::Lock { all: matches.get_flag("all") }
+        }
+        ("vault", "wipe") if matches.get_flag("cluster") => ClusterVaultCommand::Wipe,
+        _ => return None,
+    };
+    Some((command, Target::from_arg_matches(matches).ok()?))
+}
+
+/// Arguments of `cluster`.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  \
+        rustbalance cluster init                    on the first machine\n  \
+        rustbalance cluster ticket                  there, once for each further machine\n  \
+        rustbalance cluster join rbt1.eyJjb...      on that machine\n  \
+        rustbalance cluster status\n\n\
+        To give a machine the keys as well:\n  \
+        rustbalance cluster identity                on that machine\n  \
+        rustbalance cluster ticket --grant credentials --for IDENTITY\n\n\
+        Each command asks the process that runs on this machine.",
+    subcommand(approve())
+)]
+pub struct ClusterArgs {
+    /// What to do.
+    #[command(subcommand)]
+    pub command: ClusterSubcommand,
+}
+
+/// What to do.
+#[derive(Debug, Subcommand)]
+pub enum ClusterSubcommand {
+    /// Create a cluster with this node as its only member
+    ///
+    /// A node that has lost more than half of the others looks for them, and goes on without them
+    /// after some minutes (`refound_after_s`). With --refound it does so at once.
+    Init {
+        /// Re-create the cluster without the lost nodes. They may still be running, so until they
+        /// return or are evicted, this node publishes only where clients find no descriptor
+        #[arg(long)]
+        refound: bool,
+
+        /// Which running service is meant.
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Print this node's public identity key, for `ticket --for`
+    Identity {
+        /// Which running service is meant.
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Print a single-use ticket with which another node can join
+    ///
+    /// A ticket holds the nodes' addresses and public keys, and no key of a service. This node
+    /// sends granted keys to the joining node, so it has to be running then.
+    Ticket {
+        /// The only node that may use it, by its identity
+        #[arg(long = "for", value_name = "IDENTITY", value_parser = identity)]
+        holder: Option<String>,
+
+        /// How long the ticket is valid, an hour at most
+        #[arg(long, value_name = "TIME", default_value = "10m", value_parser = lifetime)]
+        ttl: Duration,
+
+        /// What the node gets of the services' keys, where its configuration has key = "cluster"
+        #[arg(
+            long,
+            value_name = "WHAT",
+            default_value = "none",
+            requires_if("credentials", "holder"),
+            requires_if("master", "holder")
+        )]
+        grant: Grant,
+
+        /// Which running service is meant.
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Join a cluster with a ticket
+    ///
+    /// With a ticket that grants keys, a node that is in the cluster already gets new ones.
+    Join {
+        /// The ticket
+        #[arg(value_name = "TICKET", required_unless_present = "ticket_fd")]
+        ticket: Option<String>,
+
+        /// Read the ticket from this file descriptor
+        #[arg(long, value_name = "N", conflicts_with = "ticket")]
+        ticket_fd: Option<RawFd>,
+
+        /// Which running service is meant.
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Leave the cluster, after another node has taken over; rejoining needs a new ticket
+    Leave {
+        /// Which running service is meant.
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Remove another node; rejoining needs a new ticket
+    ///
+    /// The node keeps its keys, so a stolen machine can still publish with them.
+    Evict {
+        /// The node's name, or its member number if two nodes have the same name
+        #[arg(value_name = "NODE")]
+        node: String,
+
+        /// Which running service is meant.
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Replace a published node with a standby
+    ///
+    /// [cluster.hydra] standby says how many stand by. No open stream is cut; clients whose
+    /// descriptor names the node still come to it.
+    Swap {
+        /// The node's name, or its member number if two nodes have the same name
+        #[arg(value_name = "NODE")]
+        node: String,
+
+        /// Which running service is meant.
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Publish a random subset of the nodes, and another one every few minutes
+    ///
+    /// An attacker who fetches the new descriptor can follow. Each draw is an upload to every
+    /// HSDir, and more relays see the service over time.
+    Roulette {
+        /// What to do
+        #[arg(value_name = "LEVEL")]
+        command: RouletteSubcommand,
+
+        /// Which running service is meant.
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Show the nodes, and which one publishes
+    Status {
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+
+        /// Which running service is meant.
+        #[command(flatten)]
+        target: Target,
+    },
+}

@@ -1,0 +1,135 @@
+//! The arguments and help text of `rustbalance key`.
+
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use clap::{Args, Subcommand, ValueEnum, value_parser};
+use rustbalance_types::clock::unix_seconds;
+
+use crate::limits::{CREDENTIALS_PERIODS_MAX, PERIOD_MINUTES_MAX, PERIOD_MINUTES_MIN};
+
+/// Arguments of `key`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+    rustbalance key new master.key\n  \
+    rustbalance key import /var/lib/tor/site site/master.key\n  \
+    rustbalance key import - master.key < reply-of-add-onion\n  \
+    rustbalance key import onionbalance.pem master.key\n  \
+    rustbalance key show master.key\n  \
+    rustbalance key show --published-by gobalance master.key\n  \
+    rustbalance key derive master.key main.periods --periods 30\n  \
+    rustbalance key seal master.key sealed.key\n\n\
+    A key file must belong to the user who runs RustBalance or root, have mode 0600, and no other\n\
+    user may write to any directory on the way to it; secrets that systemd, Kubernetes or Docker\n\
+    mount are read as well. Existing files are never overwritten.")]
+pub struct KeyArgs {
+    /// What opens a key that is sealed
+    #[command(flatten)]
+    pub opening: OpeningArgs,
+
+    /// What to do with a key.
+    #[command(subcommand)]
+    pub command: KeySubcommand,
+}
+
+/// What opens a sealed key; without any of these, the passphrase is asked for.
+#[derive(Debug, Default, Args)]
+pub struct OpeningArgs {
+    /// For a sealed key: the file of age-keygen that opens it
+    #[arg(long, value_name = "FILE", global = true, conflicts_with = "passphrase_fd")]
+    pub identity: Option<PathBuf>,
+    /// Read the passphrase from this file descriptor
+    #[arg(long, value_name = "N", global = true)]
+    pub passphrase_fd: Option<std::os::fd::RawFd>,
+}
+
+/// What to do with a key.
+#[derive(Debug, Subcommand)]
+pub enum KeySubcommand {
+    /// Make a new key and print its onion address
+    New {
+        /// The file to make
+        file: PathBuf,
+    },
+    /// Copy a key of tor (a HiddenServiceDir, hs_ed25519_secret_key, or ED25519-V3:... of its
+    /// control port), OnionBalance (PEM) or the first RustBalance (a bare seed) into a new file
+    ///
+    /// Root may copy a HiddenServiceDir of tor's user. The directory of the new file is then made
+    /// if necessary, and the service's authorized_clients are copied into it.
+    Import {
+        /// The file or the HiddenServiceDir to read; - for standard input
+        source: PathBuf,
+        /// The file to make, in tor's form
+        file: PathBuf,
+        /// The program that has used the key; warns if its descriptors leak the key
+        #[arg(long, value_name = "PROGRAM")]
+        published_by: Option<PublishedBy>,
+    },
+    /// Derive credentials that let a node publish for some days without the master key;
+    /// needs no network
+    Derive {
+        /// The master key
+        key: PathBuf,
+        /// The file to make
+        file: PathBuf,
+        /// For how many time periods: days on the public network
+        #[arg(long, value_name = "N", value_parser = value_parser!(u32)
+            .range(1..=i64::from(CREDENTIALS_PERIODS_MAX)))]
+        periods: u32,
+        /// From this day on, as in 2026-01-31, or from a time, as in 2026-01-31T12:00:00Z; from now
+        /// on unless given. The period before is added, since it is published as well
+        #[arg(long, value_name = "DATE", value_parser = date)]
+        from: Option<SystemTime>,
+        /// Minutes of a time period (the consensus's hsdir_interval)
+        #[arg(long, value_name = "N", default_value_t = 1440, value_parser = value_parser!(u32)
+            .range(i64::from(PERIOD_MINUTES_MIN)..=i64::from(PERIOD_MINUTES_MAX)))]
+        period_minutes: u32,
+        /// Minutes from midnight to the beginning of a time period: twelve voting intervals
+        #[arg(long, value_name = "N", default_value_t = 720, value_parser = value_parser!(u32)
+            .range(0..=i64::from(PERIOD_MINUTES_MAX)))]
+        offset_minutes: u32,
+        /// Seal them to this recipient (age1...); may be given several times
+        #[arg(long, value_name = "RECIPIENT")]
+        recipient: Vec<String>,
+    },
+    /// Encrypt a key or credentials in age's format: with a passphrase, or to recipients
+    Seal {
+        /// The key or the credentials
+        source: PathBuf,
+        /// The file to make
+        file: PathBuf,
+        /// Encrypt to this age recipient (age1...); may be given several times
+        #[arg(long, value_name = "RECIPIENT")]
+        recipient: Vec<String>,
+    },
+    /// Decrypt a sealed key or sealed credentials
+    Unseal {
+        /// The sealed file
+        file: PathBuf,
+        /// The file to make
+        out: PathBuf,
+    },
+    /// Print the onion address and the format of a key, or when credentials expire; never a secret
+    Show {
+        /// The key to read
+        file: PathBuf,
+        /// The program that has used the key; warns if its descriptors leak the key
+        #[arg(long, value_name = "PROGRAM")]
+        published_by: Option<PublishedBy>,
+    },
+}
+
+/// A program that may have given a key away. A key does not say who has published under it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum PublishedBy {
+    /// GoBalance, which signed with a nonce that is no secret.
+    Gobalance,
+}
+
+/// A day, or a time of a day, in UTC.
+fn date(text: &str) -> Result<SystemTime, String> {
+    let whole = if text.contains('T') { text.to_owned() } else { format!("{text}T00:00:00Z") };
+    let seconds = unix_seconds(&whole)
+        .ok_or("write a day as in 2026-01-31, or a time as in 2026-01-31T12:00:00Z")?;
+    Ok(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds))
+}

@@ -1,0 +1,74 @@
+//! The arguments and help text of `rustbalance vault`.
+
+use clap::{Arg, ArgAction, Args, Subcommand};
+
+use super::Target;
+
+/// Arguments of `vault`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+        rustbalance vault status\n  \
+        rustbalance vault lock          wipe the keys from memory, and keep serving\n  \
+        rustbalance vault unlock        asks for the passphrase\n  \
+        rustbalance vault wipe --yes    remove the sealed files as well\n\n\
+        Only keys and credentials that are sealed (`rustbalance key seal`) can be locked. While \
+        they are locked, the service keeps serving clients and publishing the descriptors of \
+        current time periods. A new time period, which begins once a day, waits until the keys are \
+        open.")]
+pub struct VaultArgs {
+    /// What to do.
+    #[command(subcommand)]
+    pub command: VaultSubcommand,
+}
+
+fn cluster_flag() -> Arg {
+    let flag = Arg::new("cluster").long("cluster").action(ArgAction::SetTrue);
+    flag.help("On all nodes of the cluster; a node that is not reached obeys when it is back")
+}
+
+/// What to do.
+#[derive(Debug, Subcommand)]
+pub enum VaultSubcommand {
+    /// Show the state of each service's keys, and when they expire
+    Status {
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+
+        /// Which running service is meant.
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Wipe sealed keys from memory
+    #[command(arg(cluster_flag()))]
+    Lock {
+        /// Also wipe the credentials of the current time periods: publishing stops
+        #[arg(long)]
+        all: bool,
+
+        /// Which running service is meant.
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Open sealed keys, as [vault] unlock says or with a passphrase; in a cluster, on all nodes
+    Unlock {
+        /// Read the passphrase from this file descriptor; else it is asked for
+        #[arg(long, value_name = "N")]
+        passphrase_fd: Option<std::os::fd::RawFd>,
+
+        /// Which running service is meant.
+        #[command(flatten)]
+        target: Target,
+    },
+    /// Lock everything, and remove the sealed files from this machine
+    #[command(arg(cluster_flag()))]
+    Wipe {
+        /// Yes, remove them
+        #[arg(long, required = true)]
+        yes: bool,
+
+        /// Which running service is meant.
+        #[command(flatten)]
+        target: Target,
+    },
+}

@@ -1,0 +1,124 @@
+//! `rustbalance check`: is a configuration right? Reads the file and the keys, and makes the checks
+//! that `run` makes before it starts ([`preflight`]); writes and starts nothing.
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use rustbalance_config::import::escape::{shell_word, shown_path};
+use rustbalance_config::import::torrc;
+use rustbalance_config::{Config, ConfigError, Overrides, explain};
+use rustbalance_host::sizing::{chosen_instances, with_auto_counted};
+use rustbalance_node::launch::existing_keys;
+use rustbalance_node::preflight::{self, Lasts, StartProblem};
+use rustbalance_node::state_files::FileProblems;
+use rustbalance_vault::unlock::Unlocker;
+
+use crate::args::{CheckArgs, EXIT_CONFIG, EXIT_FAILED, configuration};
+
+/// Run the command.
+///
+/// Exits with 0, or with 78 for a permanent problem. A temporary one, such as a listener's
+/// address that is in use, is a warning: the service itself may have it, or systemd may have bound
+/// the address for it.
+pub fn run(args: &CheckArgs) -> ExitCode {
+    run_in(args, None)
+}
+
+/// [`run`], with the value of `--state-dir`.
+pub(crate) fn run_in(args: &CheckArgs, state_dir: Option<PathBuf>) -> ExitCode {
+    let (mut out, mut err) = (std::io::stdout().lock(), std::io::stderr().lock());
+    // Where the output cannot be written, no report of that is possible either.
+    let code = check(args, state_dir, &mut out, &mut err).unwrap_or(EXIT_FAILED);
+    ExitCode::from(code)
+}
+
+fn check(
+    args: &CheckArgs,
+    state_dir: Option<PathBuf>,
+    out: &mut impl Write,
+    err: &mut impl Write,
+) -> std::io::Result<u8> {
+    // clap asks for one of them.
+    let config = configuration(args.config.as_deref(), args.onionbalance.as_deref());
+    let Some(config) = config else { return Ok(EXIT_CONFIG) };
+    let overrides = Overrides { state_dir, instances: None };
+    let config = match config.and_then(|config| config.with_overrides(&overrides)) {
+        Ok(config) => config,
+        Err(error) => return refuse(&error, args.config.as_deref(), err),
+    };
+    let file = args.onionbalance.iter().chain(&args.config).next().map(|file| file.display());
+    let file = file.expect("one of them was read");
+    let found = preflight::problems(&config);
+    let mut problems: Vec<String> = crate::logging::check(&config.log).err().into_iter().collect();
+    let mut warnings = config.warnings.clone();
+    warnings.extend(file_warnings(&config, &found));
+    warnings.extend(preflight::cluster_warning(&config, &found));
+    for StartProblem { text, lasts, .. } in found {
+        match lasts {
+            Lasts::Always => problems.push(text),
+            Lasts::ForNow => warnings.push(format!("`run` would fail now: {text}")),
+            // The service itself.
+            Lasts::Running => {}
+        }
+    }
+    let cpus = rustbalance_runtime::pinning::available_cores().len();
+    for warning in warnings.iter().chain(&with_auto_counted(&config).machine_warnings(cpus)) {
+        writeln!(err, "{file}: warning: {warning}")?;
+    }
+    for problem in &problems {
+        // Those of arti's tables name the file themselves.
+        match problem.starts_with(&format!("{file}: ")) {
+            true => writeln!(err, "{problem}")?,
+            false => writeln!(err, "{file}: {problem}")?,
+        }
+    }
+    if !problems.is_empty() {
+        return Ok(EXIT_CONFIG);
+    }
+    if args.explain {
+        write!(out, "{}", explain::explain(&config))?;
+        writeln!(out, "\n# What keeps other users from the keys:")?;
+        // The keys were read before without an error.
+        let keys = existing_keys(&config, &Unlocker::closed()).unwrap_or_default();
+        for (service, key) in config.services.iter().zip(keys) {
+            let name = &service.settings.name;
+            match key.and_then(|found| found.guard()) {
+                Some(protection) => writeln!(out, "# service {name:?}: {protection}")?,
+                None => writeln!(out, "# service {name:?}: there is no key yet")?,
+            }
+        }
+    } else {
+        writeln!(out, "{file}: the configuration is right")?;
+    }
+    if let Some(instances) = chosen_instances(&config) {
+        writeln!(
+            out,
+            "# `rustbalance turbo` has set the number of instances to {instances}, which holds in \
+             place of [turbo] until `rustbalance turbo reset`"
+        )?;
+    }
+    Ok(0)
+}
+
+/// Say why there is no configuration, and what converts `file` if that is a torrc.
+fn refuse(error: &ConfigError, file: Option<&Path>, err: &mut impl Write) -> std::io::Result<u8> {
+    writeln!(err, "{error}")?;
+    if let Some(file) = file.filter(|file| torrc::is_one(file)) {
+        let file = shown_path(file);
+        let import = format!("rustbalance import torrc {}", shell_word(&file));
+        writeln!(err, "{file}: this looks like a torrc; convert it with `{import}`")?;
+    }
+    Ok(EXIT_CONFIG)
+}
+
+/// The files that `run` would start without, unless the state directory has a problem already.
+fn file_warnings(config: &Config, found: &[StartProblem]) -> Vec<String> {
+    match found.iter().any(|one| one.what == "state_dir") {
+        true => Vec::new(),
+        false => FileProblems::find(config).warnings,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,59 @@
+//! `rustbalance client`: the clients that may read a service's descriptor.
+
+use std::path::Path;
+use std::process::ExitCode;
+
+use rustbalance_admin::{ClientsAnswer, ClientsCommand, client};
+use rustbalance_vault::client_keys::generate;
+
+use crate::args::{ClientSubcommand, ClientTarget};
+use crate::status::{json, row, show, table};
+
+pub(crate) fn run(command: ClientSubcommand) -> ExitCode {
+    match command {
+        ClientSubcommand::Add { name, key, target } => {
+            let (key, private) = match key {
+                Some(key) => (key, None),
+                None => {
+                    let (key, private) = generate();
+                    (key.into(), Some(private))
+                }
+            };
+            let (service, shown) = (target.service.clone(), name.clone());
+            send(&target, &ClientsCommand::Add { service, name, key }, |answer| match private {
+                None => Ok(format!("{shown} is authorized\n")),
+                Some(private) => {
+                    eprintln!(
+                        "{shown} is authorized. This private key is printed once: save it on the \
+                         client as {shown}.auth_private in tor's ClientOnionAuthDir."
+                    );
+                    Ok(format!("{}:{}\n", answer.onion.trim_end_matches(".onion"), *private))
+                }
+            })
+        }
+        ClientSubcommand::Remove { name, disconnect, target } => {
+            let (service, done) = (target.service.clone(), format!("{name:?} is removed\n"));
+            send(&target, &ClientsCommand::Remove { service, name, disconnect }, |_| Ok(done))
+        }
+        ClientSubcommand::List { json: as_json, target } => {
+            send(&target, &ClientsCommand::List { service: target.service.clone() }, |answer| {
+                let clients = answer.clients.iter().map(|one| row([&one.name, &one.key]));
+                let rows = [row(["NAME", "KEY"])].into_iter().chain(clients).collect();
+                if as_json { json(&answer.clients) } else { Ok(table(&rows)) }
+            })
+        }
+    }
+}
+
+/// Send a command, and print its warnings and what `render` makes of the answer.
+fn send(
+    target: &ClientTarget,
+    command: &ClientsCommand,
+    render: impl FnOnce(&ClientsAnswer) -> serde_json::Result<String>,
+) -> ExitCode {
+    let ask = |socket: &Path| client::command_clients(socket, command);
+    show(&target.process, ask, |answer| {
+        answer.warnings.iter().for_each(|text| eprintln!("rustbalance: warning: {text}"));
+        render(answer)
+    })
+}

@@ -1,0 +1,308 @@
+//! `rustbalance cluster`: the other machines with the same onion address.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::os::fd::RawFd;
+use std::path::Path;
+use std::process::ExitCode;
+
+use rustbalance_admin::status::{
+    ClusterStatus, HydraState, KeysState, NodeRole, NodeStatus, NodesHydraStatus, RouletteLevel,
+    RouletteState, RouletteStatus,
+};
+use rustbalance_admin::{ClusterCommand, ClusterGrant, SecretText, client};
+
+use crate::args::{
+    ClusterArgs, ClusterGrant as Grant, ClusterSubcommand, EXIT_FAILED, EXIT_USAGE,
+    RouletteSubcommand, Target,
+};
+use crate::hydra::swaps;
+use crate::limits::CLUSTER_TICKET_BYTES_MAX;
+use crate::status::{json, show, show_and_judge, socket, table};
+
+/// Run the command.
+pub fn run(args: &ClusterArgs) -> ExitCode {
+    match &args.command {
+        ClusterSubcommand::Init { refound: true, target } => {
+            let next = "this node continues without the lost nodes; remove each one that will not \
+                return with `rustbalance cluster evict NODE`\n";
+            send(target, &ClusterCommand::Refound, next)
+        }
+        ClusterSubcommand::Init { target, .. } => {
+            let next = "this node is the first of its cluster; `rustbalance cluster ticket` lets \
+                another node join\n";
+            send(target, &ClusterCommand::Init, next)
+        }
+        ClusterSubcommand::Identity { target } => send(target, &ClusterCommand::Identity, ""),
+        ClusterSubcommand::Ticket { holder, ttl, grant, target } => {
+            let grant = match grant {
+                Grant::None => ClusterGrant::None,
+                Grant::Credentials => ClusterGrant::Credentials,
+                Grant::Master => ClusterGrant::Master,
+            };
+            let (holder, seconds) = (holder.clone(), ttl.as_secs());
+            let ticket = ClusterCommand::Ticket { holder, seconds, grant };
+            send(target, &ticket, "")
+        }
+        ClusterSubcommand::Join { ticket, ticket_fd, target } => {
+            let ticket = match ticket_fd.map(read).transpose() {
+                Ok(read) => read.or_else(|| ticket.clone()).unwrap_or_default(),
+                Err(error) => {
+                    eprintln!("rustbalance: --ticket-fd: {error}");
+                    return ExitCode::from(EXIT_FAILED);
+                }
+            };
+            let join = ClusterCommand::Join { ticket: SecretText::new(ticket.trim().to_owned()) };
+            send(target, &join, "this node is in the cluster\n")
+        }
+        ClusterSubcommand::Leave { target } => {
+            send(target, &ClusterCommand::Leave, "this node has left its cluster\n")
+        }
+        ClusterSubcommand::Evict { node, target } => {
+            let done = format!("{node} is out of the cluster\n");
+            send(target, &ClusterCommand::Evict { node: node.clone() }, &done)
+        }
+        ClusterSubcommand::Swap { node, target } => {
+            let done = format!("a standby replaces {node} in new descriptors\n");
+            match is_unknown(target, node) {
+                true => {
+                    eprintln!("rustbalance: there is no node {node:?} in the cluster");
+                    ExitCode::from(EXIT_USAGE)
+                }
+                false => send(target, &ClusterCommand::Swap { node: node.clone() }, &done),
+            }
+        }
+        ClusterSubcommand::Roulette { command, target } => roulette(*command, target),
+        ClusterSubcommand::Status { json: as_json, target } => status(target, *as_json),
+    }
+}
+
+/// Whether the running process knows its cluster, and no node of this name or number.
+fn is_unknown(target: &Target, node: &str) -> bool {
+    let status = socket(target).ok().and_then(|socket| client::status(&socket).ok());
+    let members = status.and_then(|status| status.cluster).map(|cluster| cluster.members);
+    let is_meant = |one: &NodeStatus| one.node == node || one.member.to_string() == node;
+    members.is_some_and(|all| !all.is_empty() && !all.iter().any(is_meant))
+}
+
+fn roulette(command: RouletteSubcommand, target: &Target) -> ExitCode {
+    let (level, done) = match command {
+        RouletteSubcommand::Off => {
+            (RouletteLevel::Off, "all nodes are published, except standbys\n")
+        }
+        RouletteSubcommand::Calm => {
+            (RouletteLevel::Calm, "other nodes are published in each epoch\n")
+        }
+        RouletteSubcommand::Panic => {
+            (RouletteLevel::Panic, "other nodes are published every five minutes\n")
+        }
+        RouletteSubcommand::Status => {
+            return show(target, client::status, |status| {
+                let first = status.services.first();
+                Ok(first.map_or_else(String::new, |one| drawn(&one.roulette)))
+            });
+        }
+    };
+    send(target, &ClusterCommand::Roulette { level }, done)
+}
+
+/// Which nodes were drawn, for people.
+fn drawn(roulette: &RouletteStatus) -> String {
+    let published = roulette.named.join(", ");
+    let next = roulette.next_at.as_deref().unwrap_or("the next draw");
+    match roulette.state {
+        RouletteState::Off => format!("Roulette is off; published: {published}\n"),
+        RouletteState::PoolTooSmall => format!(
+            "too few nodes: Roulette needs twice as many nodes with introduction points as it \
+             draws; all are published: {published}\n"
+        ),
+        RouletteState::PutOff => format!(
+            "the next draw is postponed until its nodes have introduction points and are not \
+             flooded; published: {published}\n"
+        ),
+        RouletteState::Running => {
+            let (epoch, relays) = (roulette.epoch, roulette.relays_today);
+            format!(
+                "epoch {epoch}, until {next} at the latest; published: {published}; relays that \
+                 have seen the first service today: {relays}\n"
+            )
+        }
+    }
+}
+
+/// Send a command, and print the text of its answer, or else `done`.
+fn send(target: &Target, command: &ClusterCommand, done: &str) -> ExitCode {
+    let ask = |socket: &Path| client::order_cluster(socket, command);
+    show(target, ask, |answer| {
+        Ok(answer.text.as_ref().map_or_else(|| done.to_owned(), |text| format!("{text}\n")))
+    })
+}
+
+/// The ticket in a descriptor that this process was started with.
+fn read(fd: RawFd) -> std::io::Result<String> {
+    let mut text = String::new();
+    let file = File::open(format!("/proc/self/fd/{fd}"))?;
+    file.take(CLUSTER_TICKET_BYTES_MAX as u64 + 1).read_to_string(&mut text)?;
+    Ok(text)
+}
+
+fn status(target: &Target, as_json: bool) -> ExitCode {
+    let is_inside = |status: &Option<ClusterStatus>| {
+        status.as_ref().is_some_and(|one| one.quorum && !lacks_keys(one))
+    };
+    let ask = |socket: &Path| client::status(socket).map(|status| status.cluster);
+    let render = |status: &Option<ClusterStatus>| match (as_json, status) {
+        (true, status) => json(status),
+        (false, Some(status)) => {
+            let problems: String =
+                status.problems().iter().map(|text| format!("{text}\n")).collect();
+            Ok(problems + &human(status))
+        }
+        (false, None) => {
+            Ok("this process is not a cluster node: [cluster] is not enabled\n".to_owned())
+        }
+    };
+    show_and_judge(target, ask, render, is_inside)
+}
+
+/// Whether no node publishes because none that answers has open keys.
+fn lacks_keys(status: &ClusterStatus) -> bool {
+    let mut known = status.members.iter().filter_map(|one| one.keys).peekable();
+    status.publisher.is_none()
+        && known.peek().is_some()
+        && known.all(|keys| keys != KeysState::Open)
+}
+
+fn human(status: &ClusterStatus) -> String {
+    let ClusterStatus { node, publisher, next_draw_at, members, .. } = status;
+    let state = match status.role {
+        NodeRole::Outside => {
+            return format!(
+                "{node} is in no cluster: `rustbalance cluster init` founds one, `cluster join` \
+                 enters one\n"
+            );
+        }
+        NodeRole::Island => "more than half of the voting nodes do not answer\n".to_owned(),
+        _ => match (publisher, next_draw_at) {
+            (Some(publisher), Some(next)) => {
+                format!("{publisher} publishes, until {next} at the latest\n")
+            }
+            (Some(publisher), None) => format!("{publisher} publishes\n"),
+            (None, _) if lacks_keys(status) => "no node publishes: no node has open keys; run \
+                                               `rustbalance vault unlock` on one\n"
+                .to_owned(),
+            (None, _) => "no node publishes yet\n".to_owned(),
+        },
+    };
+    let lost = match &status.lost[..] {
+        [] => String::new(),
+        lost => format!(
+            "{} were lost: until they return, this cluster publishes only where clients find no \
+             descriptor; remove each one that will not return with `rustbalance cluster evict \
+             NODE`\n",
+            lost.join(", ")
+        ),
+    };
+    let away = match &status.away[..] {
+        [] => String::new(),
+        away => format!(
+            "away, and may rejoin without a ticket until `rustbalance cluster evict NODE`: {}\n",
+            away.join(", ")
+        ),
+    };
+    let heading = ["NODE", "MEMBER", "STATE", "POINTS", "HEARD", "CLOCK"];
+    let mut rows = vec![heading.map(str::to_owned).to_vec()];
+    for one in members {
+        let NodeStatus { node: name, member, points, skew_ms, heard_ms, .. } = one;
+        let own = Some(*member) == status.member;
+        let told = |value: Option<String>| match own {
+            true => "this node".to_owned(),
+            false => value.unwrap_or_else(|| "not yet".to_owned()),
+        };
+        rows.push(vec![
+            name.clone(),
+            member.to_string(),
+            one.word().to_owned()
+                + if one.named { "" } else { ", stands by" }
+                + if one.flooded { ", flooded" } else { "" },
+            points.to_string(),
+            told(heard_ms.map(ago)),
+            skew_ms.map_or_else(String::new, |ms| format!("{ms:+} ms")),
+        ]);
+    }
+    let missing = status.missing_nodes().map(|text| text + "\n").unwrap_or_default();
+    let reason = |one: &NodeStatus| Some(format!("{}: {}\n", one.node, one.reason.as_ref()?));
+    let reasons: String = members.iter().filter_map(reason).collect();
+    state + &missing + &lost + &away + &table(&rows) + &reasons + &flood(&status.hydra)
+}
+
+fn ago(ms: u64) -> String {
+    if ms < 10_000 { format!("{ms} ms ago") } else { format!("{} s ago", ms / 1000) }
+}
+
+/// Whether nodes are flooded, and what became of them; nothing where all was calm all the time.
+fn flood(hydra: &NodesHydraStatus) -> String {
+    let state = match hydra.state {
+        HydraState::Calm if hydra.swaps_total == 0 => return String::new(),
+        HydraState::Calm => "no published node is flooded",
+        HydraState::Attack => "a node is flooded: `rustbalance cluster swap` replaces it",
+        HydraState::Swapping => "a node is being replaced",
+        HydraState::NoStandby => "a node is flooded, and no standby is healthy",
+        HydraState::All => "all published nodes are flooded",
+        HydraState::Exhausted => "a node is flooded, and there were too many swaps already",
+    };
+    format!("\n{state}; {}\n", swaps(hydra.swaps_total, hydra.last_swap_at.as_deref()))
+}
+
+#[cfg(test)]
+mod tests {
+    use rustbalance_admin::status::{
+        ClusterStatus, HydraState, NodeRole, NodeState, NodeStatus, NodesHydraStatus,
+    };
+
+    use super::human;
+
+    #[test]
+    fn people_read_who_publishes_and_which_node_is_silent() {
+        let one = |node: &str, member, state, heard_ms: Option<u64>| NodeStatus {
+            node: node.to_owned(),
+            member,
+            state,
+            points: 3,
+            skew_ms: heard_ms.map(|_| -7),
+            heard_ms,
+            named: true,
+            flooded: member == 0,
+            keys: None,
+            reason: None,
+            bytes_in_per_second: None,
+            bytes_out_per_second: None,
+        };
+        let members = vec![
+            one("a", 0, NodeState::Serving, None),
+            one("b", 7, NodeState::Suspect, Some(9000)),
+        ];
+        let cluster = ClusterStatus {
+            node: "a".to_owned(),
+            member: Some(0),
+            role: NodeRole::Leader,
+            publisher: Some("a".to_owned()),
+            members,
+            ..ClusterStatus::default()
+        };
+        let text = human(&cluster);
+        assert!(
+            text.starts_with("a publishes\n1 of 2 nodes answer; b was last heard 9 s"),
+            "{text}"
+        );
+        assert!(text.contains("this node") && text.contains("9000 ms ago"), "{text}");
+        assert!(text.contains("serving, flooded") && !text.contains("suspect, "), "{text}");
+        assert!(!text.contains("swaps"), "{text}");
+        let state = HydraState::Exhausted;
+        let hydra = NodesHydraStatus { state, swaps_total: 12, ..NodesHydraStatus::default() };
+        let text = human(&ClusterStatus { hydra, ..cluster.clone() });
+        assert!(text.ends_with("too many swaps already; 12 swaps\n"), "{text}");
+        let outside = human(&ClusterStatus { role: NodeRole::Outside, ..cluster });
+        assert!(outside.contains("cluster init"), "{outside}");
+    }
+}

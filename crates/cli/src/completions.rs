@@ -1,0 +1,71 @@
+//! `rustbalance completions`: prints what a shell needs to complete our command line.
+
+use std::io::Write as _;
+use std::process::ExitCode;
+
+use clap::CommandFactory as _;
+use clap_complete::Shell;
+
+use crate::args::{Cli, CompletionsArgs, EXIT_FAILED};
+
+/// Run the command.
+pub fn run(args: &CompletionsArgs) -> ExitCode {
+    let written = std::io::stdout().write_all(&script(args.shell));
+    match written {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("rustbalance: cannot write to standard output: {error}");
+            ExitCode::from(EXIT_FAILED)
+        }
+    }
+}
+
+fn script(shell: Shell) -> Vec<u8> {
+    let mut script = Vec::new();
+    clap_complete::generate(shell, &mut Cli::command(), "rustbalance", &mut script);
+    script
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+    use std::process::{Command, Stdio};
+
+    use clap_complete::Shell;
+
+    use super::script;
+
+    /// Proves that bash can read them, and completes a command with them.
+    #[test]
+    fn bash_reads_them_and_completes_a_command() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let path = directory.path().join("rustbalance.bash");
+        std::fs::write(&path, script(Shell::Bash)).expect("it is ours");
+        let checked = Command::new("bash").arg("-n").arg(&path).output().expect("bash is there");
+        assert!(checked.status.success() && checked.stderr.is_empty(), "{checked:?}");
+        let mut bash = Command::new("bash")
+            .args(["--norc", "-s"])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .expect("bash is there");
+        let asked = format!(
+            "source {}\nCOMP_WORDS=(rustbalance turb)\nCOMP_CWORD=1\n_rustbalance rustbalance turb \
+             rustbalance\necho \"${{COMPREPLY[@]}}\"\n",
+            path.display()
+        );
+        let mut input = bash.stdin.take().expect("a pipe");
+        input.write_all(asked.as_bytes()).expect("it reads");
+        drop(input);
+        let answer = bash.wait_with_output().expect("it ends");
+        assert_eq!(String::from_utf8_lossy(&answer.stdout).trim(), "turbo");
+    }
+
+    #[test]
+    fn every_shell_gets_some_that_know_our_commands() {
+        for shell in [Shell::Bash, Shell::Elvish, Shell::Fish, Shell::PowerShell, Shell::Zsh] {
+            let text = String::from_utf8(script(shell)).expect("a text");
+            assert!(text.contains("rustbalance") && text.contains("turbo"), "{shell}");
+        }
+    }
+}

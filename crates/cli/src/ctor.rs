@@ -1,0 +1,128 @@
+//! `rustbalance ctor`: writes the files of the classic stack of C tor daemons, OnionBalance and
+//! HAProxy, which the operator runs.
+
+use std::io::Write;
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use rustbalance_config::generate::{GenerateError, GenerateRequest, generate};
+use rustbalance_config::{Config, ConfigError, Service};
+use rustbalance_node::launch::existing_keys;
+use rustbalance_types::bounded_file::read_text;
+use rustbalance_vault::unlock::Found;
+use rustbalance_vault::{MasterKey, ServiceKeys};
+
+use crate::args::{CtorArgs, CtorSubcommand, EXIT_CONFIG, EXIT_FAILED, GenerateArgs};
+use crate::limits::CONFIG_FILE_BYTES_MAX;
+use crate::logging::{say, warn};
+use crate::passphrase;
+
+/// Run the command: 0, 1 with a sentence on stderr, or 78 where the configuration is wrong.
+pub fn run(args: &CtorArgs) -> ExitCode {
+    let CtorSubcommand::Generate(args) = &args.command;
+    match execute(args, &mut std::io::stdout().lock()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err((code, errors)) => {
+            errors.iter().for_each(|error| say(error));
+            ExitCode::from(code)
+        }
+    }
+}
+
+fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<String>)> {
+    let wrong = |errors: Vec<String>| (EXIT_CONFIG, errors);
+    let failed = |error: String| (EXIT_FAILED, vec![error]);
+    let config = match &args.config {
+        Some(file) => Config::load(file).map_err(|error| wrong(lines(&error)))?,
+        None => {
+            // With a state directory that has no key, each service gets a new one.
+            let mut config = Config::from_backends(&args.backend, false);
+            config.state_dir.clone_from(&args.directory);
+            config
+        }
+    };
+    if let Some(private) =
+        config.services.iter().find(|one| one.settings.clients_directory.is_some())
+    {
+        return Err(wrong(vec![format!(
+            "service {:?} has authorized clients, and OnionBalance would publish it to everybody; \
+             use `rustbalance run`, which can manage C tor daemons",
+            private.settings.name
+        )]));
+    }
+    let extra = match &args.torrc_extra {
+        Some(file) => read_text(file, CONFIG_FILE_BYTES_MAX)
+            .map_err(|error| failed(format!("cannot read {}: {error}", file.display())))?,
+        None => String::new(),
+    };
+    if let Some(problem) = config.proxy_problem(&extra) {
+        return Err(wrong(vec![format!("--torrc-extra: {problem}")]));
+    }
+    let cpus = match &config.turbo.cores {
+        Some(cores) => cores.clone(),
+        None => rustbalance_host::cpus::available_topology().order().to_vec(),
+    };
+    let request = GenerateRequest {
+        directory: args.directory.clone(),
+        daemons: args.instances,
+        cpus,
+        debian: args.debian,
+        extra,
+    };
+    for warning in &config.warnings {
+        warn(warning);
+    }
+    let keys = existing_keys(&config, &passphrase::unlocker(&config.vault.unlock))
+        .map_err(|problems| problems.into_iter().map(|one| one.text).collect())
+        .and_then(|keys| masters(&config, keys))
+        .map_err(wrong)?;
+    let report = generate(&config, keys, &request).map_err(|error| match error {
+        GenerateError::Config(errors) => wrong(errors.iter().map(ToString::to_string).collect()),
+        error => failed(error.to_string()),
+    })?;
+    for warning in &report.warnings {
+        warn(warning);
+    }
+    let printed = report.onions.iter().try_for_each(|onion| writeln!(out, "{onion}"));
+    printed.map_err(|error| failed(format!("cannot print the onion address: {error}")))?;
+    say(&format_args!("wrote {} daemons; the next steps are in {}", report.daemons, {
+        report.readme.display()
+    }));
+    Ok(())
+}
+
+/// The master keys: OnionBalance takes nothing else.
+fn masters(
+    config: &Config,
+    keys: Vec<Option<Found>>,
+) -> Result<Vec<Option<MasterKey>>, Vec<String>> {
+    let master = |(service, found): (&Service, Option<Found>)| {
+        let keys = match found {
+            Some(Found::Keys(keys)) => keys,
+            None => return Ok(None),
+            // Without it a new key would be made, which is another address.
+            Some(Found::Sealed(_)) => {
+                return Err(vec![format!(
+                    "service {:?}: its key is sealed and cannot be opened; run this command at a \
+                     terminal, with [vault] unlock = \"prompt\"",
+                    service.settings.name
+                )]);
+            }
+        };
+        match Arc::into_inner(keys) {
+            Some(ServiceKeys::Master(master)) => Ok(Some(master)),
+            _ => Err(vec![format!(
+                "service {:?}: it has credentials, and OnionBalance needs the master key; run this \
+                 command on the machine that has the master key, with `key` in place of \
+                 `credentials`",
+                service.settings.name
+            )]),
+        }
+    };
+    config.services.iter().zip(keys).map(master).collect()
+}
+
+/// A configuration's problems, a sentence each.
+fn lines(error: &ConfigError) -> Vec<String> {
+    error.to_string().lines().map(str::to_owned).collect()
+}

@@ -1,0 +1,226 @@
+//! `rustbalance doctor`: finds what would go wrong on this machine before it does.
+//!
+//! Each finding is a line: `ok`, `warn` or `fail`, what was checked, what was found, and what to
+//! do. Exits with 1 when anything fails. Starts and writes nothing. The last line reports what
+//! `tune apply` would change.
+
+use std::io::Write as _;
+use std::process::ExitCode;
+use std::time::SystemTime;
+
+use rustbalance_config::{Config, ConfigError, Service};
+use rustbalance_host::doctor::{Finding, Grade, capacity, finding, guards, machine};
+use rustbalance_host::{sizing, tune};
+use rustbalance_node::preflight::{self, Lasts, StartProblem};
+use rustbalance_proxy::config::{BackendAddress, ListenConfig};
+use rustbalance_types::clock::rfc3339;
+use rustbalance_vault::Ending;
+use rustbalance_vault::unlock::{Found, Unlocker};
+
+use crate::args::{DoctorArgs, EXIT_FAILED, configuration};
+
+/// Run the command.
+pub fn run(args: &DoctorArgs) -> ExitCode {
+    run_for(args, None)
+}
+
+/// Run the command, for a wanted rate in Mbit/s.
+pub(crate) fn run_for(args: &DoctorArgs, rate: Option<u32>) -> ExitCode {
+    let mut findings = machine::findings();
+    let (config, onionbalance) = (args.config.as_deref(), args.onionbalance.as_deref());
+    let loaded = configuration(config, onionbalance);
+    let tuning = machine::tuning(&tune::wanting(loaded.as_ref().and_then(|one| one.as_ref().ok())));
+    let defaults = Config::from_backends(&[], true);
+    let config = loaded.as_ref().map_or(Some(&defaults), |loaded| loaded.as_ref().ok());
+    let capacity = config.map(|config| {
+        let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+        let turbo = &sizing::with_auto_counted(config).turbo;
+        let stacks = turbo.stack_count(turbo.instance_count(cpus));
+        capacity::capacity(config, turbo.guard_sets(stacks).into(), rate)
+    });
+    findings.extend(configured(loaded));
+    findings.extend(capacity);
+    findings.push(tuning);
+    let text = render(&findings, args.json);
+    // A reader that has gone wants no more.
+    let _ = std::io::stdout().lock().write_all(text.as_bytes());
+    exit_code(&findings)
+}
+
+/// What the configuration names: directories, keys, arti's own settings.
+fn configured(loaded: Option<Result<Config, ConfigError>>) -> Vec<Finding> {
+    let config = match loaded {
+        Some(Ok(config)) => config,
+        Some(Err(error)) => return vec![finding(Grade::Fail, "configuration", error.to_string())],
+        None => Config::from_backends(&[], true),
+    };
+    let problems = preflight::problems(&config);
+    let mut findings: Vec<Finding> = problems.iter().map(problem).collect();
+    let fine = |what: &str| problems.iter().all(|one| one.what != what);
+    if fine("state_dir") {
+        let can = if config.state_dir.exists() { "can be used" } else { "can be made" };
+        let text = format!("{} {can}", config.state_dir.display());
+        findings.push(finding(Grade::Ok, "state_dir", text));
+    }
+    if fine("admin socket") {
+        let text = format!("{} can be made", config.admin_socket().display());
+        findings.push(finding(Grade::Ok, "admin socket", text));
+    }
+    if fine("listener") {
+        findings.extend(config.listens.iter().map(|one| {
+            finding(Grade::Ok, "listener", format!("no other process has {}", one.address))
+        }));
+    }
+    let cluster = preflight::cluster_warning(&config, &problems);
+    findings.extend(cluster.map(|text| finding(Grade::Fail, "cluster", text)));
+    findings.extend(credentials(&config));
+    let log = crate::logging::check(&config.log).err();
+    findings.extend(log.map(|text| finding(Grade::Fail, "log", text)));
+    findings.push(machine::rings(sizing::plan(&config).data.len()));
+    let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+    findings.push(guards(&sizing::with_auto_counted(&config), cpus));
+    let over_tcp = |one: &ListenConfig| matches!(one.address, BackendAddress::Tcp(_));
+    findings.extend(config.listens.iter().any(over_tcp).then(machine::listeners));
+    findings
+}
+
+/// How long the credentials of each service last, and which master keys of a node are not sealed.
+/// Files that cannot be read are problems of their own.
+fn credentials(config: &Config) -> Vec<Finding> {
+    let keys = preflight::existing_keys(config, &Unlocker::closed()).unwrap_or_default();
+    let one = |(service, keys): (&Service, Option<Found>)| {
+        let Some(Found::Keys(keys)) = keys else { return None };
+        let Some(until) = keys.until() else {
+            return config.cluster.enabled.then(|| unsealed(config, service));
+        };
+        let (grade, text) = match keys.ending(SystemTime::now()) {
+            None => (Grade::Ok, format!("they last until {}", rfc3339(until))),
+            Some((Ending::Over, text)) => (Grade::Fail, text),
+            Some((_, text)) => (Grade::Warn, text),
+        };
+        Some(finding(grade, "credentials", format!("service {:?}: {text}", service.settings.name)))
+    };
+    config.services.iter().zip(keys).filter_map(one).collect()
+}
+
+/// How to seal the master key of a node.
+fn unsealed(config: &Config, service: &Service) -> Finding {
+    let (name, file) = (&service.settings.name, config.key_file(service));
+    let text = format!(
+        "service {name:?}: the master key is on this node's disk unsealed; run `rustbalance key \
+         seal {file} {file}.sealed && shred -u {file} && mv {file}.sealed {file} && mv \
+         {file}.sealed.address {file}.address`, and restart the node",
+        file = file.display()
+    );
+    finding(Grade::Warn, "key", text)
+}
+
+/// A problem that would keep `run` from starting. A running service is only a warning.
+fn problem(found: &StartProblem) -> Finding {
+    match found.lasts {
+        Lasts::Running => {
+            let text = "the service is running; `rustbalance status` shows its state";
+            finding(Grade::Warn, found.what, text)
+        }
+        _ => finding(Grade::Fail, found.what, found.text.clone()),
+    }
+}
+
+/// The findings for people, or as a JSON list of `{"grade", "what", "text"}`.
+fn render(findings: &[Finding], json: bool) -> String {
+    if json {
+        return format!("{}\n", serde_json::json!(findings));
+    }
+    let line = |one: &Finding| {
+        let grade = format!("{:?}", one.grade).to_lowercase();
+        format!("{grade:<5} {:<14} {}\n", one.what, one.text)
+    };
+    findings.iter().map(line).collect()
+}
+
+/// 1 where anything fails.
+fn exit_code(findings: &[Finding]) -> ExitCode {
+    match findings.iter().map(|one| one.grade).max() {
+        Some(Grade::Fail) => ExitCode::from(EXIT_FAILED),
+        _ => ExitCode::SUCCESS,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+    use std::process::ExitCode;
+
+    use rustbalance_config::Config;
+
+    use super::{Grade, configured, exit_code, finding, render};
+
+    #[test]
+    fn only_a_failure_is_a_failure() {
+        let warned = [finding(Grade::Ok, "a", "fine"), finding(Grade::Warn, "b", "slow")];
+        assert_eq!(exit_code(&warned), ExitCode::SUCCESS);
+        let failed = [finding(Grade::Fail, "a", "broken"), finding(Grade::Ok, "b", "fine")];
+        assert_eq!(exit_code(&failed), ExitCode::from(1));
+    }
+
+    #[test]
+    fn findings_are_lines_or_json() {
+        let findings = [finding(Grade::Warn, "clock", "is it right?")];
+        assert_eq!(render(&findings, false), "warn  clock          is it right?\n");
+        let json = "[{\"grade\":\"warn\",\"what\":\"clock\",\"text\":\"is it right?\"}]";
+        let read = |text: &str| serde_json::from_str::<serde_json::Value>(text).expect("JSON");
+        assert_eq!(read(&render(&findings, true)), read(json));
+    }
+
+    #[test]
+    fn a_state_directory_that_others_can_read_fails() {
+        let state_dir = |path: &std::path::Path| {
+            let file = path.with_extension("toml");
+            let text = format!(
+                "state_dir = {path:?}\n[[service]]\n[[service.port]]\nvirtual = 80\nhello = true\n"
+            );
+            std::fs::write(&file, text).expect("it is ours");
+            let findings = configured(Some(Config::load(&file)));
+            let found = findings.iter().find(|one| one.what == "state_dir");
+            found.unwrap_or_else(|| panic!("{findings:?}")).grade
+        };
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let path = directory.path().join("state");
+        assert_eq!(state_dir(&path), Grade::Ok);
+        assert!(!path.exists(), "nothing is made");
+        std::fs::create_dir(&path).expect("a new directory");
+        let chmod = |mode| {
+            let permissions = std::fs::Permissions::from_mode(mode);
+            std::fs::set_permissions(&path, permissions).expect("it is ours");
+        };
+        chmod(0o755);
+        assert_eq!(state_dir(&path), Grade::Fail);
+        chmod(0o700);
+        assert_eq!(state_dir(&path), Grade::Ok);
+    }
+
+    #[test]
+    fn listeners_over_tcp_are_checked_and_no_others() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let checked = |address: &str| {
+            let file = directory.path().join("rustbalance.toml");
+            let text = format!(
+                "state_dir = \"state\"\n[[service]]\n[[service.port]]\nvirtual = 80\n\
+                 hello = true\n[[listen]]\naddress = \"{address}\"\nvirtual = 80\n"
+            );
+            std::fs::write(&file, text).expect("it is ours");
+            let findings = configured(Some(Config::load(&file)));
+            assert!(findings.iter().all(|one| one.what != "configuration"), "{findings:?}");
+            findings.iter().any(|one| one.what == "listeners")
+        };
+        assert!(checked("127.0.0.1:8090"));
+        assert!(!checked("unix:front.sock"));
+    }
+
+    #[test]
+    fn a_configuration_that_cannot_be_read_is_a_finding() {
+        let findings = configured(Some(Config::load("/nonexistent/rustbalance.toml".as_ref())));
+        assert_eq!(findings.len(), 1);
+        assert_eq!((findings[0].grade, findings[0].what), (Grade::Fail, "configuration"));
+    }
+}

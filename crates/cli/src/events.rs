@@ -1,0 +1,194 @@
+//! `rustbalance events`: prints the event log of the running service, and goes on with `--follow`.
+
+use std::io::Write as _;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use rustbalance_admin::client::{self, AskError};
+use rustbalance_admin::status::EventStatus;
+
+use crate::args::{EXIT_CONFIG, EXIT_FAILED, EventsArgs};
+use crate::limits;
+use crate::status::socket;
+
+/// Run the command.
+pub fn run(args: &EventsArgs) -> ExitCode {
+    let socket = match socket(&args.target) {
+        Ok(socket) => socket,
+        Err(error) => {
+            eprintln!("{error}");
+            return ExitCode::from(EXIT_CONFIG);
+        }
+    };
+    let mut printed = Printed::default();
+    let mut events = match next(&socket, &mut printed) {
+        Ok(events) => events,
+        Err(error) => {
+            eprintln!("rustbalance: {error}");
+            return ExitCode::from(EXIT_FAILED);
+        }
+    };
+    if let Some(last) = args.last {
+        let last = usize::try_from(last).unwrap_or(usize::MAX);
+        events.drain(..events.len().saturating_sub(last));
+    }
+    let mut waits = false;
+    loop {
+        // A reader that has gone (`| head`) wants no more.
+        if print(&events, args.json).is_err() || !args.follow {
+            return ExitCode::SUCCESS;
+        }
+        std::thread::sleep(Duration::from_millis(limits::WATCH_MS));
+        events = match next(&socket, &mut printed) {
+            Ok(events) => {
+                waits = false;
+                events
+            }
+            Err(error) => {
+                if !waits {
+                    eprintln!("rustbalance: {error}; waiting for it");
+                }
+                waits = true;
+                Vec::new()
+            }
+        };
+    }
+}
+
+/// Ask for what was not told yet.
+fn next(socket: &Path, printed: &mut Printed) -> Result<Vec<EventStatus>, AskError> {
+    loop {
+        match printed.take(client::events(socket, printed.after())?) {
+            Some((events, lost)) => {
+                if lost > 0 {
+                    eprintln!("rustbalance: {lost} events are missing: they came too fast");
+                }
+                return Ok(events);
+            }
+            None => eprintln!("rustbalance: the service has restarted; event numbers start again"),
+        }
+    }
+}
+
+/// What was printed last. It is always asked for again: an answer without it is another process's,
+/// whose numbers began anew.
+#[derive(Default)]
+struct Printed {
+    /// The event; `None` before the first.
+    last: Option<EventStatus>,
+}
+
+impl Printed {
+    /// Events above this number are asked for.
+    fn after(&self) -> u64 {
+        self.last.as_ref().map_or(0, |last| last.number.saturating_sub(1))
+    }
+
+    /// What is new in an answer, and how many events before it were dropped unseen. `None`: another
+    /// process has answered, and has to be asked from its beginning.
+    fn take(&mut self, mut events: Vec<EventStatus>) -> Option<(Vec<EventStatus>, u64)> {
+        let mut lost = 0;
+        if let Some(last) = &self.last {
+            match events.first() {
+                Some(first) if first == last => drop(events.remove(0)),
+                Some(first) if first.number > last.number => lost = first.number - last.number - 1,
+                _ => {
+                    self.last = None;
+                    return None;
+                }
+            }
+        }
+        if let Some(newest) = events.last() {
+            self.last = Some(newest.clone());
+        }
+        Some((events, lost))
+    }
+}
+
+fn print(events: &[EventStatus], as_json: bool) -> std::io::Result<()> {
+    let mut out = std::io::stdout().lock();
+    for event in events {
+        match as_json {
+            true => writeln!(out, "{}", serde_json::to_string(event)?)?,
+            false => writeln!(out, "{}", line(event))?,
+        }
+    }
+    out.flush()
+}
+
+/// An event for people. Text from elsewhere cannot move the cursor.
+fn line(event: &EventStatus) -> String {
+    let EventStatus { at, level, service, text, .. } = event;
+    let service = service.as_ref().map(|name| format!("{name}: ")).unwrap_or_default();
+    let mut line = format!("{at}  {level:<5}  ");
+    for letter in service.chars().chain(text.chars()) {
+        match letter.is_control() {
+            true => line.extend(letter.escape_default()),
+            false => line.push(letter),
+        }
+    }
+    line
+}
+
+#[cfg(test)]
+mod tests {
+    use rustbalance_admin::status::EventStatus;
+
+    use super::{Printed, line};
+
+    /// Event number `number` of the process `of`.
+    fn event(number: u64, of: &str) -> EventStatus {
+        EventStatus {
+            number,
+            at: "2026-01-01T00:00:00Z".to_owned(),
+            level: "info".to_owned(),
+            service: None,
+            text: format!("{of} {number}"),
+        }
+    }
+
+    /// What a process with events `from` to `to` answers a request for those after `after`.
+    fn answer(of: &str, from: u64, to: u64, after: u64) -> Vec<EventStatus> {
+        (from.max(after + 1)..=to).map(|number| event(number, of)).collect()
+    }
+
+    #[test]
+    fn each_event_is_told_once_also_over_a_change_of_the_process() {
+        let mut printed = Printed::default();
+        let mut poll = |of: &str, from, to| {
+            let answer = answer(of, from, to, printed.after());
+            let (new, lost) = printed.take(answer)?;
+            Some((new.iter().map(|one| one.number).collect::<Vec<_>>(), lost))
+        };
+        assert_eq!(poll("old", 1, 3), Some((vec![1, 2, 3], 0)));
+        assert_eq!(poll("old", 1, 3), Some((vec![], 0)));
+        assert_eq!(poll("old", 2, 5), Some((vec![4, 5], 0)));
+        assert_eq!(poll("old", 9, 10), Some((vec![9, 10], 3)), "three were dropped");
+        // The new process has fewer events, or as many.
+        assert_eq!(poll("new", 1, 2), None);
+        assert_eq!(poll("new", 1, 2), Some((vec![1, 2], 0)));
+        assert_eq!(poll("newer", 1, 7), None);
+        assert_eq!(poll("newer", 1, 7).map(|(new, _)| new.len()), Some(7));
+    }
+
+    #[test]
+    fn a_process_without_events_is_asked_again_from_the_beginning() {
+        let mut printed = Printed::default();
+        assert_eq!(printed.take(Vec::new()), Some((Vec::new(), 0)));
+        assert_eq!(printed.after(), 0);
+        assert!(printed.take(vec![event(1, "a")]).is_some());
+        assert_eq!(printed.take(Vec::new()), None, "it had an event");
+        assert_eq!(printed.take(Vec::new()), Some((Vec::new(), 0)));
+    }
+
+    #[test]
+    fn an_event_is_one_line_whatever_a_backend_has_said() {
+        let mut event = event(1, "two\nlines and \u{1b}[31mred");
+        event.service = Some("main".to_owned());
+        assert_eq!(
+            line(&event),
+            "2026-01-01T00:00:00Z  info   main: two\\nlines and \\u{1b}[31mred 1"
+        );
+    }
+}

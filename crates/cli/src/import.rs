@@ -1,0 +1,156 @@
+//! `rustbalance import`: prints the configuration of another program as one of ours.
+//! Warnings go to standard error; nothing is written or started.
+
+use std::fmt::Display;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use rustbalance_config::ConfigError;
+use rustbalance_config::import::first_rustbalance::FirstRustBalance;
+use rustbalance_config::import::onionbalance::OnionBalance;
+use rustbalance_config::import::torrc;
+use rustbalance_vault::authorized_clients::AuthorizedClients;
+use rustbalance_vault::{KeyError, KeyFormat, KeyFormatError, MasterKey, OnionAddress};
+
+use crate::args::{EXIT_CONFIG, EXIT_FAILED, ImportArgs, ImportSubcommand};
+use crate::key::GOBALANCE_LEAKS;
+
+/// Run the command: 0, or 78 where the file cannot be read.
+pub fn run(args: &ImportArgs) -> ExitCode {
+    let (mut out, mut err) = (std::io::stdout().lock(), std::io::stderr().lock());
+    // Where the output cannot be written, no report of that is possible either.
+    let code = import(&args.command, &mut out, &mut err).unwrap_or(EXIT_FAILED);
+    ExitCode::from(code)
+}
+
+/// [`run`], for `import torrc`.
+pub(crate) fn run_for_torrc(file: &Path, without: &[String]) -> ExitCode {
+    let (mut out, mut err) = (std::io::stdout().lock(), std::io::stderr().lock());
+    let code = print(torrc::import(file, without), &mut out, &mut err).unwrap_or(EXIT_FAILED);
+    ExitCode::from(code)
+}
+
+/// What came of a file: our configuration, and what to say about it.
+type Imported = Result<(String, Vec<String>), ConfigError>;
+
+fn import(
+    command: &ImportSubcommand,
+    out: &mut impl Write,
+    err: &mut impl Write,
+) -> std::io::Result<u8> {
+    let imported = match command {
+        ImportSubcommand::Onionbalance { file } => onionbalance(file, false),
+        ImportSubcommand::Gobalance { file } => onionbalance(file, true),
+        ImportSubcommand::RustbalanceV0 { file } => first_rustbalance(file),
+    };
+    print(imported, out, err)
+}
+
+/// Print what came of a file; returns the exit code.
+fn print(
+    imported: Result<(String, Vec<String>), impl Display>,
+    out: &mut impl Write,
+    err: &mut impl Write,
+) -> std::io::Result<u8> {
+    let (text, warnings) = match imported {
+        Ok(imported) => imported,
+        Err(error) => {
+            writeln!(err, "{error}")?;
+            return Ok(EXIT_CONFIG);
+        }
+    };
+    for warning in warnings {
+        writeln!(err, "warning: {warning}")?;
+    }
+    out.write_all(text.as_bytes())?;
+    out.flush()?;
+    Ok(0)
+}
+
+/// Stands above what GoBalance's file becomes.
+const GOBALANCE_HEAD: &str = "\
+# GoBalance has published under these keys. It gives a key in tor's form (96 bytes) away: a holder
+# of one of its descriptors can compute it. Make new keys with `rustbalance key new FILE`, and
+# move to their addresses: no program makes the old ones safe again. Keys in PEM are not concerned.
+#
+";
+
+/// `import onionbalance` and `import gobalance`: the files are of one form.
+fn onionbalance(file: &Path, is_gobalance: bool) -> Imported {
+    let found = OnionBalance::load(file)?;
+    let mut warnings: Vec<String> =
+        found.warnings.iter().map(|one| format!("{}:{one}", file.display())).collect();
+    for service in &found.services {
+        warnings.extend(private_service(file, &service.key));
+        let loaded = MasterKey::load_with_format(&service.key);
+        // One that cannot be read may be in any form.
+        if is_gobalance && !matches!(loaded, Ok((_, KeyFormat::Pem))) {
+            let (file, name) = (file.display(), &service.name);
+            warnings.push(format!("{file}: service {name:?}: {GOBALANCE_LEAKS}"));
+        }
+        match loaded {
+            Ok((key, _)) => {
+                let own = key.onion_address();
+                if service.instances.iter().any(|instance| instance.address == own) {
+                    warnings.push(format!(
+                        "{}: service {:?}: one of its instances has the address of the service \
+                         itself; an instance has an address of its own",
+                        file.display(),
+                        service.name
+                    ));
+                }
+            }
+            Err(error) => warnings.push(format!("{}: {error}", file.display())),
+        }
+    }
+    let text = found.to_toml(None);
+    let text = if is_gobalance { format!("{GOBALANCE_HEAD}{text}") } else { text };
+    Ok((text, warnings))
+}
+
+fn first_rustbalance(path: &Path) -> Imported {
+    let found = FirstRustBalance::load(path)?;
+    let file = found.file.display();
+    let mut warnings: Vec<String> =
+        found.warnings.iter().map(|one| format!("{file}: {one}")).collect();
+    warnings.extend(private_service(&found.file, &found.key));
+    let (address, imported) = match MasterKey::load(&found.key) {
+        Ok(key) => (Some(key.onion_address()), None),
+        Err(KeyError::Format { source: KeyFormatError::BareSeed, .. }) => {
+            match MasterKey::load_seed(&found.key) {
+                Ok(key) => (Some(key.onion_address()), Some(beside(&found.key))),
+                Err(error) => {
+                    warnings.push(format!("{file}: master.identity_key_path: {error}"));
+                    (None, None)
+                }
+            }
+        }
+        Err(error) => {
+            warnings.push(format!("{file}: master.identity_key_path: {error}"));
+            (None, None)
+        }
+    };
+    if let (Some(address), Some(told)) = (address, &found.onion)
+        && told.parse::<OnionAddress>().ok() != Some(address)
+    {
+        warnings.push(format!(
+            "{file}: master.onion_address: the key in identity_key_path has another address; the \
+             service will have the key's"
+        ));
+    }
+    Ok((found.to_toml(imported.as_deref()), warnings))
+}
+
+/// A warning, if C tor serves a key that `file` names to authorized clients only.
+fn private_service(file: &Path, key: &Path) -> Option<String> {
+    AuthorizedClients::beside(key).map(|one| format!("{}: {}", file.display(), one.warning()))
+}
+
+/// Where a seed goes in tor's form: beside itself.
+fn beside(seed: &Path) -> PathBuf {
+    seed.with_file_name("hs_ed25519_secret_key")
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,333 @@
+//! `rustbalance key`: make, import or show a master key, and derive credentials from one. Never
+//! prints a secret.
+
+mod service_directory;
+
+use std::io::Write;
+use std::os::fd::{AsFd as _, RawFd};
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::SystemTime;
+
+use anyhow::Context;
+use rustbalance_config::import::AUTHORIZED_CLIENTS;
+use rustbalance_types::bounded_file::read_text;
+use rustbalance_types::clock::rfc3339;
+use rustbalance_types::secret;
+use rustbalance_vault::authorized_clients::AuthorizedClients;
+use rustbalance_vault::config::Unlock;
+use rustbalance_vault::sealed::{self, SealTo};
+use rustbalance_vault::service::days_left;
+use rustbalance_vault::unlock::Unlocker;
+use rustbalance_vault::{
+    Credentials, FileProtection, KeyError, KeyFormat, KeyFormatError, MasterKey, OnionAddress,
+    Window, control_port, file,
+};
+
+use self::service_directory::{KEY_FILE, ServiceDirectory};
+use crate::args::{EXIT_FAILED, KeyArgs, KeySubcommand, OpeningArgs, PublishedBy};
+use crate::limits::{CREDENTIALS_FILE_BYTES_MAX, KEY_FILE_BYTES_MAX, LINE_FILE_BYTES_MAX};
+use crate::passphrase;
+
+/// Run the command: 0, or 1 with a sentence on stderr.
+pub fn run(args: &KeyArgs) -> ExitCode {
+    let (mut out, mut err) = (std::io::stdout().lock(), std::io::stderr().lock());
+    match execute(&args.command, &args.opening, &mut out, &mut err) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            let _ = writeln!(err, "rustbalance: {error:#}");
+            ExitCode::from(EXIT_FAILED)
+        }
+    }
+}
+
+/// Why a key under which GoBalance has published is a secret no more.
+pub(crate) const GOBALANCE_LEAKS: &str = "GoBalance signs with a nonce that everybody can compute \
+    where the key is in tor's form (96 bytes): a holder of one of its descriptors can compute \
+    the key, and no other program mends that; make a new key with `rustbalance key new FILE` and \
+    move to its address";
+
+/// The same of a key that is not in tor's form.
+const GOBALANCE_AND_PEM: &str = "GoBalance gives keys away that are in tor's form, and not those \
+    in PEM, as this one is; if it has ever had this key in tor's form, make a new key with \
+    `rustbalance key new FILE` and move to its address";
+
+fn execute(
+    command: &KeySubcommand,
+    opening: &OpeningArgs,
+    out: &mut impl Write,
+    err: &mut impl Write,
+) -> anyhow::Result<()> {
+    let OpeningArgs { identity, passphrase_fd } = opening;
+    let unlock = identity.clone().map_or(Unlock::Prompt, Unlock::Identity);
+    let unlocker = || passphrase::unlocker_with(&unlock, *passphrase_fd);
+    if let Some(clients) = copied(command).and_then(AuthorizedClients::beside) {
+        writeln!(err, "warning: {}", clients.warning()).context("cannot print a warning")?;
+    }
+    match command {
+        KeySubcommand::New { file } => new(file, out),
+        KeySubcommand::Import { source, file, published_by } => {
+            let format = import(source, file, out, err)?;
+            warn_of_leak(*published_by, format, err)
+        }
+        KeySubcommand::Seal { source, file, recipient } => {
+            seal(source, file, &seal_to(recipient, *passphrase_fd)?)
+        }
+        KeySubcommand::Unseal { file, out } => {
+            let (bytes, _) =
+                unlocker()?.read(file, CREDENTIALS_FILE_BYTES_MAX).map_err(one_line)?;
+            file::create_new(out, &bytes).map_err(one_line)
+        }
+        KeySubcommand::Derive {
+            key,
+            file,
+            periods,
+            from,
+            period_minutes,
+            offset_minutes,
+            recipient,
+        } => {
+            let from = from.unwrap_or_else(SystemTime::now);
+            let window = Window::new(from, *periods, *period_minutes, *offset_minutes);
+            let window = window.context("there are no time periods at that time")?;
+            let (bytes, protection) =
+                unlocker()?.read(key, KEY_FILE_BYTES_MAX).map_err(one_line)?;
+            let (key, _) = MasterKey::parse(key, &bytes, protection).map_err(one_line)?;
+            derive(&key, file, window, recipient, out)
+        }
+        KeySubcommand::Show { file, published_by } => match show(file, &unlocker()?, out)? {
+            Some(format) => warn_of_leak(*published_by, Some(format), err),
+            None => Ok(()),
+        },
+    }
+}
+
+/// The file of keys from which a command makes another, with which a service can be run.
+fn copied(command: &KeySubcommand) -> Option<&Path> {
+    match command {
+        // Its clients are copied with the key.
+        KeySubcommand::Import { source, .. } if source.is_dir() => None,
+        KeySubcommand::Import { source, .. }
+        | KeySubcommand::Seal { source, .. }
+        | KeySubcommand::Unseal { file: source, .. }
+        | KeySubcommand::Derive { key: source, .. } => Some(source),
+        KeySubcommand::New { .. } | KeySubcommand::Show { .. } => None,
+    }
+}
+
+/// Say whether the descriptors that were published under the key give it away.
+fn warn_of_leak(
+    published: Option<PublishedBy>,
+    format: Option<KeyFormat>,
+    err: &mut impl Write,
+) -> anyhow::Result<()> {
+    let Some(PublishedBy::Gobalance) = published else { return Ok(()) };
+    let text = match format {
+        Some(KeyFormat::Pem) => GOBALANCE_AND_PEM,
+        _ => GOBALANCE_LEAKS,
+    };
+    writeln!(err, "warning: {text}").context("cannot print a warning")
+}
+
+fn new(file: &Path, out: &mut impl Write) -> anyhow::Result<()> {
+    let key = MasterKey::generate();
+    key.create_new(file).map_err(one_line)?;
+    print(out, &key)
+}
+
+/// `key import`: the form that was found, if it is one that `run` reads.
+fn import(
+    source: &Path,
+    file: &Path,
+    out: &mut impl Write,
+    err: &mut impl Write,
+) -> anyhow::Result<Option<KeyFormat>> {
+    // Any other error would repeat the argument.
+    anyhow::ensure!(
+        ![source, file]
+            .iter()
+            .any(|path| control_port::has_key(path.as_os_str().as_encoded_bytes())),
+        "other users can read a key on the command line, and the shell's history keeps it; give a \
+         file with the key, or - and the key on standard input"
+    );
+    if !source.is_dir() {
+        let (key, format) = read_key(source)?;
+        key.create_new(file).map_err(one_line)?;
+        print(out, &key)?;
+        return Ok(format);
+    }
+    let found = ServiceDirectory::read(source)?;
+    found.write(file)?;
+    print(out, &found.key)?;
+    if !found.clients.is_empty() {
+        writeln!(
+            err,
+            "note: this is a private service; its clients ({}) are copied to {}, which `directory` \
+             in [service.clients] has to name",
+            found.clients.len(),
+            file.with_file_name(AUTHORIZED_CLIENTS).display()
+        )
+        .context("cannot print a note")?;
+    }
+    Ok(Some(KeyFormat::Tor))
+}
+
+/// The key in a file or on standard input, in any form.
+fn read_key(source: &Path) -> anyhow::Result<(MasterKey, Option<KeyFormat>)> {
+    let is_input = source == Path::new("-") && source.symlink_metadata().is_err();
+    let (bytes, protection) = match is_input {
+        true => {
+            // Past the buffer of `Stdin`, which would keep a copy.
+            let input = std::io::stdin().as_fd().try_clone_to_owned().map(std::fs::File::from);
+            let bytes = input.and_then(|input| secret::read(input, KEY_FILE_BYTES_MAX + 1));
+            (bytes.context("cannot read standard input")?, FileProtection::Permissions)
+        }
+        false => file::read(source, KEY_FILE_BYTES_MAX).map_err(|error| match error {
+            KeyError::Exposed { .. } if source.ends_with(KEY_FILE) => {
+                anyhow::anyhow!("{error}; for a key of tor's user, give its directory as root")
+            }
+            error => one_line(error),
+        })?,
+    };
+    anyhow::ensure!(
+        bytes.len() <= KEY_FILE_BYTES_MAX,
+        "standard input has more than {KEY_FILE_BYTES_MAX} bytes; give one key"
+    );
+    match MasterKey::parse(source, &bytes, protection) {
+        Ok((key, format)) => Ok((key, Some(format))),
+        Err(_) if control_port::has_key(&bytes) => {
+            let key = control_port::parse(&bytes);
+            Ok((key.with_context(|| format!("key {}", source.display()))?, None))
+        }
+        Err(KeyError::Format { source: KeyFormatError::BareSeed, .. }) if is_input => {
+            anyhow::bail!("standard input has the 32 bytes of a bare seed; give a seed as a file")
+        }
+        Err(KeyError::Format { source: KeyFormatError::BareSeed, .. }) => {
+            Ok((MasterKey::load_seed(source).map_err(one_line)?, None))
+        }
+        Err(error) => Err(one_line(error)),
+    }
+}
+
+fn derive(
+    key: &MasterKey,
+    file: &Path,
+    window: Window,
+    recipients: &[String],
+    out: &mut impl Write,
+) -> anyhow::Result<()> {
+    let credentials = Credentials::derive(key, window)?;
+    match recipients.is_empty() {
+        true => credentials.create_new(file).map_err(one_line)?,
+        false => {
+            let to = SealTo::recipients(recipients)?;
+            create_sealed(file, credentials.as_bytes(), &to, credentials.onion_address())?;
+        }
+    }
+    print_window(out, &credentials)
+}
+
+/// What a file is sealed to: these recipients, or a passphrase.
+fn seal_to(recipients: &[String], fd: Option<RawFd>) -> anyhow::Result<SealTo> {
+    Ok(match (recipients, fd) {
+        ([], None) => SealTo::Passphrase(passphrase::ask_new()?),
+        ([], Some(fd)) => SealTo::Passphrase(passphrase::from_fd(fd)?),
+        (_, None) => SealTo::recipients(recipients)?,
+        (_, Some(_)) => anyhow::bail!("give recipients or a passphrase, and not both"),
+    })
+}
+
+fn seal(source: &Path, file: &Path, to: &SealTo) -> anyhow::Result<()> {
+    let (bytes, protection) = file::read(source, CREDENTIALS_FILE_BYTES_MAX).map_err(one_line)?;
+    // A file that could not be used later is refused now.
+    let address = match Credentials::is_one(&bytes) {
+        true => {
+            Credentials::parse(source, bytes.clone(), protection).map(|one| one.onion_address())
+        }
+        false => MasterKey::parse(source, &bytes, protection).map(|(key, _)| key.onion_address()),
+    };
+    create_sealed(file, &bytes, to, address.map_err(one_line)?)
+}
+
+/// Write a sealed file, and the address beside it, for a start that cannot open the file.
+fn create_sealed(
+    file: &Path,
+    contents: &[u8],
+    to: &SealTo,
+    address: OnionAddress,
+) -> anyhow::Result<()> {
+    let (beside, text) = (file::sealed_address_file(file), format!("{address}\n"));
+    if beside.exists() && read_text(&beside, LINE_FILE_BYTES_MAX).ok().as_ref() != Some(&text) {
+        let beside = beside.display();
+        anyhow::bail!(
+            "{beside} exists and belongs to another key; remove it, or choose another name"
+        );
+    }
+    file::create_new(file, &sealed::seal(contents, to)?).map_err(one_line)?;
+    match beside.exists() {
+        true => Ok(()),
+        false => file::create_new(&beside, text.as_bytes()).map_err(one_line),
+    }
+}
+
+/// `key show`: the form of a master key; none of credentials.
+fn show(
+    file: &Path,
+    unlocker: &Unlocker,
+    out: &mut impl Write,
+) -> anyhow::Result<Option<KeyFormat>> {
+    let (bytes, protection) = unlocker.read(file, CREDENTIALS_FILE_BYTES_MAX).map_err(one_line)?;
+    if Credentials::is_one(&bytes) {
+        let credentials = Credentials::parse(file, bytes, protection).map_err(one_line)?;
+        print_window(out, &credentials)?;
+        print_protection(out, credentials.guard())?;
+        return Ok(None);
+    }
+    let (key, format) = MasterKey::parse(file, &bytes, protection).map_err(one_line)?;
+    print(out, &key)?;
+    writeln!(out, "format: {format}").context("cannot print the format")?;
+    print_protection(out, key.guard())?;
+    Ok(Some(format))
+}
+
+/// What keeps others from a file, where its permissions do not.
+fn print_protection(
+    out: &mut impl Write,
+    protection: Option<FileProtection>,
+) -> anyhow::Result<()> {
+    match protection.filter(|protection| *protection != FileProtection::Permissions) {
+        Some(protection) => {
+            writeln!(out, "guard: {protection}").context("cannot print the file's protection")
+        }
+        None => Ok(()),
+    }
+}
+
+/// The address of credentials, and how long they last.
+fn print_window(out: &mut impl Write, credentials: &Credentials) -> anyhow::Result<()> {
+    let window = credentials.window();
+    let until = window.until();
+    writeln!(
+        out,
+        "{}\nformat: credentials\nperiods: {} to {}\nuntil: {}\ndays left: {}",
+        credentials.onion_address(),
+        window.first_number(),
+        window.last_number(),
+        rfc3339(until),
+        days_left(until, SystemTime::now())
+    )
+    .context("cannot print the window")
+}
+
+/// The onion address on a line of its own, so that a script can take it.
+fn print(out: &mut impl Write, key: &MasterKey) -> anyhow::Result<()> {
+    writeln!(out, "{}", key.onion_address()).context("cannot print the onion address")
+}
+
+/// The vault's sentence alone: it has its cause in it already.
+fn one_line(error: KeyError) -> anyhow::Error {
+    anyhow::Error::msg(error.to_string())
+}
+
+#[cfg(test)]
+mod tests;

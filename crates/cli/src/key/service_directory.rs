@@ -1,0 +1,139 @@
+//! `key import` of C tor's `HiddenServiceDir`: its key, and its authorized clients beside the copy,
+//! so that the copy of a private service's key is not taken for a public one's.
+//!
+//! The directory may belong to tor's user. Its key then has to belong to that user too, so root
+//! copies no key that tor could not read. Nothing in the directory is changed.
+
+use std::ffi::OsString;
+use std::fs::{DirBuilder, Metadata};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
+use std::path::Path;
+
+use anyhow::{Context as _, bail, ensure};
+use rustbalance_config::import::escape::shown_path;
+use rustbalance_config::import::{AUTHORIZED_CLIENTS, client_files};
+use rustbalance_types::bounded_file;
+use rustbalance_types::secret;
+use rustbalance_vault::{KeyError, MasterKey, file};
+use zeroize::Zeroizing;
+
+use super::one_line;
+use crate::limits::KEY_FILE_BYTES_MAX;
+
+pub(super) const KEY_FILE: &str = "hs_ed25519_secret_key";
+
+/// What to do where the directory is closed.
+const AS_ROOT: &str = "import as root, or as tor's user";
+
+pub(super) struct ServiceDirectory {
+    /// The key.
+    pub key: MasterKey,
+    /// Name and contents of each client's file.
+    pub clients: Vec<(OsString, Zeroizing<Vec<u8>>)>,
+}
+
+impl ServiceDirectory {
+    /// Read and check everything that is copied.
+    pub(super) fn read(directory: &Path) -> anyhow::Result<ServiceDirectory> {
+        let key = key(directory)?;
+        let listed = directory.join(AUTHORIZED_CLIENTS);
+        let files = client_files(directory).map_err(|error| {
+            anyhow::anyhow!("cannot list {}: {error}; {AS_ROOT}", shown_path(&listed))
+        })?;
+        let mut clients = Vec::new();
+        for name in files {
+            let path = listed.join(&name);
+            let (bytes, _) = read(&path)?;
+            // A link must not make root copy a file that is no client's.
+            ensure!(
+                bytes.trim_ascii_start().starts_with(b"descriptor:x25519:"),
+                "{}: this is no line descriptor:x25519:KEY; correct the file, or move it away",
+                shown_path(&path)
+            );
+            clients.push((name, bytes));
+        }
+        Ok(ServiceDirectory { key, clients })
+    }
+
+    /// Make the key's file, with its directory if necessary. The clients are written first, so a
+    /// crash leaves no key without them.
+    pub(super) fn write(&self, key_file: &Path) -> anyhow::Result<()> {
+        if key_file.symlink_metadata().is_ok() {
+            return Err(one_line(KeyError::Exists { path: key_file.to_owned() }));
+        }
+        file::make_directory(key_file).map_err(one_line)?;
+        if self.clients.is_empty() {
+            return self.key.create_new(key_file).map_err(one_line);
+        }
+        let directory = key_file.with_file_name(AUTHORIZED_CLIENTS);
+        DirBuilder::new().mode(0o700).create(&directory).map_err(|error| {
+            let fix = "give the key of each private service a directory of its own";
+            anyhow::anyhow!("cannot make {}: {error}; {fix}", shown_path(&directory))
+        })?;
+        let mut clients = self.clients.iter();
+        let written = clients
+            .try_for_each(|(name, bytes)| file::create_new(&directory.join(name), bytes))
+            .and_then(|()| self.key.create_new(key_file));
+        if written.is_err() && key_file.symlink_metadata().is_err() {
+            // It holds only copies; one that stays makes the next import say so.
+            let _ = std::fs::remove_dir_all(&directory);
+        }
+        written.map_err(one_line)
+    }
+}
+
+/// The key, if only the directory's owner can read it, and if tor serves its address.
+fn key(directory: &Path) -> anyhow::Result<MasterKey> {
+    let path = directory.join(KEY_FILE);
+    let (shown_directory, shown_key) = (shown_path(directory), shown_path(&path));
+    if !path.try_exists().unwrap_or(true) {
+        match directory.join("private_key").exists() {
+            true => bail!("{shown_directory} has a version 2 key, which Tor serves no more"),
+            false => bail!("{shown_directory} has no {KEY_FILE}; give a HiddenServiceDir of tor"),
+        }
+    }
+    let of_directory = directory.metadata().with_context(|| shown_directory.clone())?;
+    let (bytes, of_key) = read(&path)?;
+    ensure!(
+        of_directory.mode() & 0o022 == 0,
+        "{shown_directory}: other users can write to it; see what they changed, and chmod 700 it"
+    );
+    ensure!(
+        of_key.uid() == of_directory.uid(),
+        "key {shown_key}: it has another owner than its directory; give both to tor's user"
+    );
+    ensure!(
+        of_key.mode() & 0o077 == 0,
+        "key {shown_key}: other users have access to it; chmod 600 it"
+    );
+    let key = MasterKey::from_tor_file_bytes(&bytes).with_context(|| format!("key {shown_key}"))?;
+    let hostname = directory.join("hostname");
+    if hostname.exists() {
+        let address = key.onion_address().to_string();
+        ensure!(
+            read(&hostname)?.0.trim_ascii().eq_ignore_ascii_case(address.as_bytes()),
+            "{}: it is not {address}, the address of the key; put the right key back, or remove \
+             this file",
+            shown_path(&hostname)
+        );
+    }
+    Ok(key)
+}
+
+/// The contents of a small regular file.
+fn read(path: &Path) -> anyhow::Result<(Zeroizing<Vec<u8>>, Metadata)> {
+    let failed = |error: std::io::Error| {
+        let is_closed = error.kind() == std::io::ErrorKind::PermissionDenied;
+        let fix = if is_closed { AS_ROOT } else { "correct that, or move it away" };
+        anyhow::anyhow!("cannot read {}: {error}; {fix}", shown_path(path))
+    };
+    let file = bounded_file::open_regular(path).map_err(failed)?;
+    let metadata = file.metadata().map_err(failed)?;
+    let bytes = secret::read(file, KEY_FILE_BYTES_MAX + 1).map_err(failed)?;
+    ensure!(
+        bytes.len() <= KEY_FILE_BYTES_MAX,
+        "{}: it has more than {KEY_FILE_BYTES_MAX} bytes; give a HiddenServiceDir of tor",
+        shown_path(path)
+    );
+    Ok((bytes, metadata))
+}

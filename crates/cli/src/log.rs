@@ -1,0 +1,17 @@
+//! `rustbalance log`: shows or changes the level of the running service's log.
+
+use std::process::ExitCode;
+
+use rustbalance_admin::client;
+
+use crate::args::LogArgs;
+use crate::status::show;
+
+/// Run the command.
+pub fn run(args: &LogArgs) -> ExitCode {
+    show(
+        &args.target,
+        |socket| client::log_level(socket, args.level.as_deref()),
+        |level| Ok(format!("{level}\n")),
+    )
+}

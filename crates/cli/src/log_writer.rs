@@ -1,0 +1,174 @@
+//! Writes the log's lines to standard error or the journal, on a thread of its own: the reader may
+//! have stopped (a full pipe, a terminal with Ctrl-S, a journald that hangs), and no core may wait
+//! for it. While the queue is full, lines are dropped; the log then says how many.
+//!
+//! `tracing-appender` does not replace this: it counts dropped lines but writes no line about them,
+//! and it flushes only when its guard is dropped, which `process::exit` does not do.
+
+use std::io::{self, Write};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use rustbalance_types::lost_lines;
+
+use crate::journal::{self, Journal};
+use crate::limits;
+
+enum WriterMessage {
+    Lines(Vec<u8>),
+    /// Say when everything before is written.
+    Flush(SyncSender<()>),
+}
+
+/// The sending end of the log thread's queue. Each write is one line, or several whole ones.
+pub(crate) struct LogWriter {
+    to_thread: SyncSender<WriterMessage>,
+    /// Lines that found no room since the last report of lost lines.
+    lost: Arc<AtomicU64>,
+}
+
+/// Makes the line that reports lost lines, in the form of the others.
+type SayLost = fn(&str) -> Vec<u8>;
+
+fn lost_line(text: &str) -> Vec<u8> {
+    format!("{text}\n").into_bytes()
+}
+
+static WRITER: OnceLock<LogWriter> = OnceLock::new();
+
+impl LogWriter {
+    /// Start the thread, which writes to `out`.
+    ///
+    /// # Errors
+    /// When it cannot be started.
+    pub(crate) fn start(
+        out: impl Write + Send + 'static,
+        say_lost: SayLost,
+    ) -> io::Result<LogWriter> {
+        let (to_thread, messages) = sync_channel(limits::LOG_LINES_WAITING_MAX);
+        let lost = Arc::new(AtomicU64::new(0));
+        let (name, count) = ("log".to_owned(), Arc::clone(&lost));
+        let thread = std::thread::Builder::new().name(name);
+        thread.spawn(move || write_all(&messages, &count, say_lost, out))?;
+        Ok(LogWriter { to_thread, lost })
+    }
+
+    /// The process's own, to the journal where one is given, else to standard error; started at
+    /// the first call.
+    ///
+    /// # Errors
+    /// When the thread cannot be started.
+    pub(crate) fn of_process(journal: Option<Journal>) -> io::Result<&'static LogWriter> {
+        if let Some(writer) = WRITER.get() {
+            return Ok(writer);
+        }
+        let writer = match journal {
+            Some(journal) => LogWriter::start(journal, journal::lost)?,
+            None => LogWriter::start(io::stderr(), lost_line)?,
+        };
+        Ok(WRITER.get_or_init(|| writer))
+    }
+
+    /// Wait until all lines are written, for at most `patience`.
+    pub(crate) fn flush_within(&self, patience: Duration) {
+        let (done, is_done) = sync_channel(1);
+        if self.to_thread.try_send(WriterMessage::Flush(done)).is_ok() {
+            // The reader has stopped: the process ends all the same.
+            let _ = is_done.recv_timeout(patience);
+        }
+    }
+}
+
+impl Write for &LogWriter {
+    fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
+        if self.to_thread.try_send(WriterMessage::Lines(lines.to_vec())).is_err() {
+            self.lost.fetch_add(1, Ordering::Relaxed);
+            lost_lines::note();
+        }
+        Ok(lines.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Have a text for people written among the log's lines.
+pub(crate) fn line(text: &dyn std::fmt::Display) {
+    if let Some(mut writer) = WRITER.get() {
+        // It never fails.
+        let _ = writer.write_all(format!("rustbalance: {text}\n").as_bytes());
+    }
+}
+
+/// Wait until what the process has logged is written, for at most
+/// [`limits::LOG_FLUSH_MS_MAX`].
+pub(crate) fn flush() {
+    if let Some(writer) = WRITER.get() {
+        writer.flush_within(Duration::from_millis(limits::LOG_FLUSH_MS_MAX));
+    }
+}
+
+/// The thread. An error of a write is ignored: standard error is closed.
+fn write_all(
+    messages: &Receiver<WriterMessage>,
+    lost: &AtomicU64,
+    say_lost: SayLost,
+    mut out: impl Write,
+) {
+    for one in messages {
+        match one {
+            WriterMessage::Lines(lines) => {
+                let _ = out.write_all(&lines);
+                let count = lost.swap(0, Ordering::Relaxed);
+                if count > 0 {
+                    let text = format!(
+                        "rustbalance: {count} lines of the log are lost: nothing read them"
+                    );
+                    let _ = out.write_all(&say_lost(&text));
+                }
+            }
+            WriterMessage::Flush(done) => {
+                let _ = out.flush();
+                let _ = done.send(());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader, Write as _};
+    use std::time::{Duration, Instant};
+
+    use super::{LogWriter, lost_line};
+    use crate::limits;
+
+    #[test]
+    fn nobody_waits_for_a_reader_that_has_stopped_and_what_is_lost_is_counted() {
+        let (reader, writer) = std::io::pipe().expect("descriptors are left");
+        let log = LogWriter::start(writer, lost_line).expect("threads are left");
+        let line = [b"x".repeat(1023), b"\n".to_vec()].concat();
+        // More than a pipe and the queue have room for.
+        let count = limits::LOG_LINES_WAITING_MAX + 200;
+        let begun = Instant::now();
+        for _ in 0..count {
+            (&log).write_all(&line).expect("it never fails");
+        }
+        log.flush_within(Duration::from_millis(10));
+        assert!(begun.elapsed() < Duration::from_secs(10));
+        drop(log);
+        let read: Vec<String> = BufReader::new(reader).lines().map_while(Result::ok).collect();
+        let whole = read.iter().filter(|one| one.len() == line.len() - 1).count();
+        // Said once, or several times where the reader is slow and has not stopped yet.
+        let said = read.iter().filter_map(|one| {
+            one.strip_prefix("rustbalance: ")?.split(' ').next()?.parse::<usize>().ok()
+        });
+        let said: Vec<usize> = said.collect();
+        assert!(!said.is_empty(), "it is said");
+        assert_eq!(whole + said.iter().sum::<usize>(), count);
+        assert_eq!(whole + said.len(), read.len(), "no line is torn");
+    }
+}

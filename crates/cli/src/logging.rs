@@ -1,0 +1,263 @@
+//! Where the binary's log goes, in which form, and how much of it.
+//!
+//! It goes to standard error ([`crate::log_writer`]): as lines for people on a terminal, as
+//! journald's fields ([`crate::journal`]) where standard error is the journal's, else as JSON
+//! lines; `[log] format` overrides that. Equal warnings of libraries are logged once a minute
+//! ([`crate::log_repeats`]). By default it has our own lines from `info` up and arti's from `warn`
+//! up. `[log] level` takes tracing's directives, for example `rustbalance=debug,tor_guardmgr=info`;
+//! `RUSTBALANCE_LOG` takes them too, and overrides it; `rustbalance log` sets others while the
+//! process runs. What is logged at `info` and above is in the event log as well
+//! ([`crate::event_log`]). Targets of released versions are translated ([`crate::log_targets`]).
+
+use std::io::{IsTerminal as _, Write};
+use std::os::unix::fs::MetadataExt as _;
+use std::sync::OnceLock;
+
+use rustbalance_config::{Log, LogFormat};
+use rustbalance_types::redact::scrub;
+use tracing::level_filters::{LevelFilter, STATIC_MAX_LEVEL};
+use tracing_subscriber::fmt::{self, MakeWriter};
+use tracing_subscriber::layer::SubscriberExt as _;
+use tracing_subscriber::util::SubscriberInitExt as _;
+use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
+
+use crate::event_log::{ENTRIES, EventLayer};
+use crate::journal::{Journal, JournalLayer};
+use crate::limits;
+use crate::log_repeats::OneAMinute;
+use crate::log_targets::translate;
+use crate::log_writer::{self, LogWriter};
+
+/// What changes the directives of the log, once there is one.
+static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
+/// Whether the log is for people; unset before it is started.
+static FOR_PEOPLE: OnceLock<bool> = OnceLock::new();
+
+/// Check directives of the configuration.
+///
+/// # Errors
+/// What is wrong with them, with the key.
+pub fn check(log: &Log) -> Result<(), String> {
+    let level = &log.level;
+    match EnvFilter::try_new(level) {
+        Ok(_) => Ok(()),
+        Err(error) => Err(format!(
+            "log.level: {error} in {level:?}; write directives as in \"warn,rustbalance=debug\""
+        )),
+    }
+}
+
+fn filter(log: &Log) -> EnvFilter {
+    // `check` has accepted the level; `new` would skip wrong directives. While a node of the
+    // cluster is away, `openraft` warns several times a second, and we report it. A configured
+    // directive overrides that.
+    let configured = || EnvFilter::new(format!("openraft=off,{}", translate(&log.level)));
+    let Ok(directives) = std::env::var("RUSTBALANCE_LOG") else { return configured() };
+    EnvFilter::try_new(translate(&directives)).unwrap_or_else(|error| {
+        warn(&format_args!("RUSTBALANCE_LOG: {error}; it is ignored"));
+        configured()
+    })
+}
+
+/// Standard output.
+pub const STDOUT: u8 = 1;
+const STDERR: u8 = 2;
+
+/// Whether this descriptor leads to the journal: systemd says so with the socket's device and
+/// inode (systemd.exec(5), `$JOURNAL_STREAM`).
+pub fn is_journal(descriptor: u8) -> bool {
+    let Ok(journal) = std::env::var("JOURNAL_STREAM") else { return false };
+    let Ok(opened) = std::fs::metadata(format!("/proc/self/fd/{descriptor}")) else { return false };
+    journal == format!("{}:{}", opened.dev(), opened.ino())
+}
+
+/// Writes lines of events; without identifying values, unless the lines are for debugging.
+struct LineWriter(&'static LogWriter);
+
+struct LogLine {
+    writer: &'static LogWriter,
+    /// Whether it goes through [`scrub`].
+    scrubbed: bool,
+}
+
+impl<'a> MakeWriter<'a> for LineWriter {
+    type Writer = LogLine;
+
+    fn make_writer(&'a self) -> LogLine {
+        LogLine { writer: self.0, scrubbed: true }
+    }
+
+    fn make_writer_for(&'a self, metadata: &tracing::Metadata<'_>) -> LogLine {
+        LogLine { writer: self.0, scrubbed: *metadata.level() <= tracing::Level::INFO }
+    }
+}
+
+impl Write for LogLine {
+    fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
+        let mut writer = self.writer;
+        match self.scrubbed {
+            true => writer.write_all(scrub(&String::from_utf8_lossy(line)).as_bytes())?,
+            false => writer.write_all(line)?,
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Start the log. Does nothing when there is one already.
+///
+/// # Errors
+/// A sentence, when its thread cannot be started.
+pub fn init(log: &Log) -> Result<(), String> {
+    let format = match log.format {
+        LogFormat::Auto if std::io::stderr().is_terminal() => LogFormat::Human,
+        LogFormat::Auto if is_journal(STDERR) => LogFormat::Journald,
+        LogFormat::Auto => LogFormat::Json,
+        chosen => chosen,
+    };
+    let journal = match format {
+        LogFormat::Journald => Journal::open().ok(),
+        _ => None,
+    };
+    let for_journal = journal.is_some();
+    let for_people = format == LogFormat::Human;
+    // The layer would print its own errors by `eprintln!`, which panics if standard error is
+    // closed.
+    let writer = LogWriter::of_process(journal).map_err(|error| format!("the log: {error}"))?;
+    let lines = || fmt::layer().with_writer(LineWriter(writer)).log_internal_errors(false);
+    let layer = match (for_journal, for_people) {
+        (true, _) => JournalLayer::new(writer).boxed(),
+        (false, true) => lines().boxed(),
+        (false, false) => lines().json().boxed(),
+    };
+    let (filter, handle) = reload::Layer::new(filter(log));
+    let registry = tracing_subscriber::registry().with(filter).with(OneAMinute::new());
+    if registry.with(layer).with(EventLayer(&ENTRIES)).try_init().is_ok() {
+        let _ = FILTER.set(handle);
+        let _ = FOR_PEOPLE.set(for_people);
+    }
+    Ok(())
+}
+
+/// Apply the level of a reloaded configuration.
+pub fn set_level(log: &Log) {
+    if let Some(handle) = FILTER.get() {
+        let _ = handle.reload(filter(log));
+    }
+}
+
+/// The directives in force.
+pub fn level() -> String {
+    let directives = FILTER.get().and_then(|handle| handle.with_current(ToString::to_string).ok());
+    directives.unwrap_or_default()
+}
+
+/// Apply the directives of `rustbalance log` until the next [`set_level`].
+///
+/// # Errors
+/// What is wrong with them; nothing has changed then.
+pub fn override_level(directives: &str) -> Result<(), String> {
+    let filter = parse_directives(directives)?;
+    let Some(handle) = FILTER.get() else { return Err("the log has not begun".to_owned()) };
+    let text = format!("the operator sets the log's level: {filter}");
+    // Log the change under whichever of the two filters lets it through.
+    let is_heard = tracing::enabled!(target: "rustbalance", tracing::Level::INFO);
+    if is_heard {
+        tell(&text);
+    }
+    handle.reload(filter).map_err(|error| error.to_string())?;
+    if !is_heard {
+        tell(&text);
+    }
+    Ok(())
+}
+
+/// Read directives that an operator has typed. A word that is no level would be a target's name
+/// for tracing, and everything else would fall silent: it is refused.
+fn parse_directives(directives: &str) -> Result<EnvFilter, String> {
+    if directives.len() > limits::LOG_DIRECTIVES_BYTES_MAX {
+        return Err(format!("more than {} bytes", limits::LOG_DIRECTIVES_BYTES_MAX));
+    }
+    let parts: Vec<&str> = directives.split(',').map(str::trim).collect();
+    for part in &parts {
+        let word = part.rsplit('=').next().unwrap_or_default();
+        match word.parse::<LevelFilter>() {
+            _ if part.is_empty() => return Err(format!("{directives:?} has an empty part")),
+            Ok(level) if level > STATIC_MAX_LEVEL => {
+                return Err(format!("lines of level {word} are not in this program"));
+            }
+            Err(_) if *part == word => return Err(format!("{word:?} is no level")),
+            _ => {}
+        }
+    }
+    // An expression for a field's value could keep the control core busy for good.
+    let filter = EnvFilter::builder().with_regex(false).parse(translate(&parts.join(",")));
+    filter.map_err(|error| format!("{error} in {directives:?}"))
+}
+
+/// Tell the operator a fact that is no event: in words on standard error where the log is for
+/// people or has not started, else as an event of the log.
+pub fn tell(text: &dyn std::fmt::Display) {
+    match FOR_PEOPLE.get() {
+        Some(false) => tracing::info!(target: "rustbalance", "{text}"),
+        Some(true) => {
+            log_writer::line(text);
+            ENTRIES.add(tracing::Level::INFO, None, &text.to_string());
+        }
+        None => say(text),
+    }
+}
+
+/// Warn the operator in the same way.
+pub fn warn(text: &dyn std::fmt::Display) {
+    match FOR_PEOPLE.get() {
+        Some(false) => tracing::warn!(target: "rustbalance", "{text}"),
+        Some(true) => {
+            log_writer::line(&format_args!("warning: {text}"));
+            ENTRIES.add(tracing::Level::WARN, None, &text.to_string());
+        }
+        None => say(&format_args!("warning: {text}")),
+    }
+}
+
+/// Tell the operator in words. Standard error may be closed, which is no reason to panic as
+/// `eprintln!` does.
+pub fn say(text: &dyn std::fmt::Display) {
+    let text = format!("rustbalance: {text}\n");
+    // A user at a terminal knows the address; the journal is kept, and others read it.
+    let text = if is_journal(STDERR) { scrub(&text) } else { text.as_str().into() };
+    let _ = std::io::stderr().write_all(text.as_bytes());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::parse_directives;
+
+    #[test]
+    fn directives_are_taken_as_tracing_writes_them_and_a_slip_is_refused() {
+        for (typed, holds) in [
+            ("debug", "debug"),
+            ("warn, rustbalance=debug", "rustbalance=debug,warn"),
+            ("off", "off"),
+            ("warn,rustbalance::plane=debug", "rustbalance_proxy=debug,warn"),
+        ] {
+            assert_eq!(
+                parse_directives(typed).map(|filter| filter.to_string()),
+                Ok(holds.to_owned())
+            );
+        }
+        for (typed, reason) in [
+            ("debugg", "\"debugg\" is no level"),
+            ("info,rustbalance=verbose", "rustbalance=verbose"),
+            ("", "empty"),
+            ("info,,debug", "empty"),
+            (&"a".repeat(5000), "more than"),
+        ] {
+            let refused = parse_directives(typed).expect_err(typed);
+            assert!(refused.contains(reason), "{typed}: {refused}");
+        }
+    }
+}

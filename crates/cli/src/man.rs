@@ -1,0 +1,271 @@
+//! `rustbalance man`: writes the manual pages, one for the program and one for each command.
+//!
+//! Names, options and examples come from the definition of the command line, so a page cannot say
+//! what `--help` does not. Exit codes, files and environment stand here.
+
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::{Duration, SystemTime};
+
+use clap::{Command, CommandFactory as _};
+use clap_mangen::Man;
+use clap_mangen::roff::{Roff, bold, roman};
+use rustbalance_types::clock::rfc3339;
+use rustbalance_types::no_follow;
+
+use crate::args::{Cli, EXIT_FAILED, ManArgs};
+
+/// A term, and what it means.
+type Meaning = (&'static str, &'static str);
+
+const EXIT_CODES: &[Meaning] = &[
+    ("0", "Done."),
+    ("1", "It failed; standard error says why."),
+    ("64", "The command line is wrong. Nothing was touched."),
+    ("78", "The configuration is wrong, or a key that it names."),
+];
+
+const FILES: &[Meaning] = &[
+    (
+        "/etc/rustbalance/rustbalance.toml",
+        "The configuration, where the service unit looks for it.",
+    ),
+    (
+        "/var/lib/rustbalance",
+        "The state directory: keys, revision counters, the state of Tor. For users who may not \
+         write there: rustbalance in the XDG state directory, ~/.local/state.",
+    ),
+    (
+        "admin.sock",
+        "In the state directory, the socket on which the running service answers. Only its own \
+         user and root may ask.",
+    ),
+];
+
+/// Variables, for these commands, or for all where none is named.
+const ENVIRONMENT: &[(&[&str], Meaning)] = &[
+    (
+        &[],
+        ("XDG_STATE_HOME", "Where the state directory is for users who may not write to /var/lib."),
+    ),
+    (
+        &["run"],
+        ("RUSTBALANCE_LOG", "The log's level, in place of [log] level of the configuration."),
+    ),
+    (
+        &["run", "check"],
+        ("CREDENTIALS_DIRECTORY", "Where systemd puts credentials; keys may stand there."),
+    ),
+    (
+        &["run"],
+        ("NOTIFY_SOCKET, WATCHDOG_USEC", "Set by systemd, which is told how the service is."),
+    ),
+    (&["run"], ("LISTEN_FDS, LISTEN_PID", "Set by systemd, for sockets that it has bound.")),
+    (&["top"], ("NO_COLOR", "If it is set and not empty, colours are left out.")),
+    (&["top"], ("TERM", "Colours are left out as well where the terminal has none.")),
+];
+
+/// Run the command.
+pub fn run(args: &ManArgs) -> ExitCode {
+    match write(&args.directory) {
+        Ok(_) => ExitCode::SUCCESS,
+        Err((path, error)) => {
+            eprintln!("rustbalance: cannot write {}: {error}", path.display());
+            ExitCode::from(EXIT_FAILED)
+        }
+    }
+}
+
+/// Write every page; returns their paths.
+///
+/// # Errors
+/// The file that could not be written, and what the system said.
+fn write(directory: &Path) -> Result<Vec<PathBuf>, (PathBuf, io::Error)> {
+    let mut root = Cli::command().disable_help_subcommand(true);
+    root.build();
+    let mut paths = Vec::new();
+    let mut commands = vec![(root, None)];
+    while let Some((command, above)) = commands.pop() {
+        let path = directory.join(format!("{}.1", name(&command)));
+        let page = page(&command, above.as_deref()).map_err(|error| (path.clone(), error))?;
+        let written =
+            no_follow::create(&path, 0o666).and_then(|mut file| file.write_all(page.as_bytes()));
+        written.map_err(|error| (path.clone(), error))?;
+        paths.push(path);
+        let above = Some(name(&command).to_owned());
+        commands.extend(shown(&command).map(|one| (one.clone(), above.clone())));
+    }
+    Ok(paths)
+}
+
+/// A command's name as its page has it: `rustbalance-turbo-set`.
+fn name(command: &Command) -> &str {
+    command.get_display_name().unwrap_or_else(|| command.get_name())
+}
+
+fn shown(command: &Command) -> impl Iterator<Item = &Command> {
+    command.get_subcommands().filter(|one| !one.is_hide_set())
+}
+
+/// The page of a command below the one whose page is called `above`.
+fn page(command: &Command, above: Option<&str>) -> io::Result<String> {
+    let man = Man::new(command.clone())
+        .title(name(command).to_uppercase())
+        .date(date(std::env::var("SOURCE_DATE_EPOCH").ok().as_deref()))
+        .source(concat!("RustBalance ", env!("CARGO_PKG_VERSION")))
+        .manual("RustBalance Manual");
+    let mut page = Vec::new();
+    man.render_title(&mut page)?;
+    man.render_name_section(&mut page)?;
+    man.render_synopsis_section(&mut page)?;
+    man.render_description_section(&mut page)?;
+    man.render_options_section(&mut page)?;
+    if shown(command).next().is_some() {
+        man.render_subcommands_section(&mut page)?;
+    }
+    let mut rest = Roff::new();
+    after_help(&mut rest, command);
+    meanings(&mut rest, "EXIT STATUS", EXIT_CODES.iter());
+    meanings(&mut rest, "FILES", FILES.iter());
+    let words: Vec<&str> = name(command).split('-').collect();
+    let is_meant = |names: &[&str]| names.is_empty() || words.iter().any(|one| names.contains(one));
+    let variables = ENVIRONMENT.iter().filter(|(names, _)| words.len() == 1 || is_meant(names));
+    meanings(&mut rest, "ENVIRONMENT", variables.map(|(_, meaning)| meaning));
+    see_also(&mut rest, command, above);
+    rest.to_writer(&mut page)?;
+    let page = String::from_utf8_lossy(&page);
+    // Empty lines would be more blank space, and end a line that has just been ended.
+    let mut lines: Vec<&str> =
+        page.lines().map(str::trim_end).filter(|line| !line.is_empty()).collect();
+    lines.dedup_by(|one, before| one == before && *one == ".br");
+    Ok(lines.join("\n") + "\n")
+}
+
+/// The day that pages are made on. Builds that can be repeated set `SOURCE_DATE_EPOCH`, in seconds.
+fn date(epoch: Option<&str>) -> String {
+    let seconds = epoch.and_then(|seconds| seconds.parse().ok()).map(Duration::from_secs);
+    let time = seconds.and_then(|seconds| SystemTime::UNIX_EPOCH.checked_add(seconds));
+    let mut date = rfc3339(time.unwrap_or_else(SystemTime::now));
+    date.truncate("2026-01-01".len());
+    date
+}
+
+/// What stands below the options in `--help`: examples in a section of their own, the rest as
+/// notes.
+fn after_help(page: &mut Roff, command: &Command) {
+    let text = command.get_after_long_help().or_else(|| command.get_after_help());
+    let text = text.map(ToString::to_string).unwrap_or_default();
+    let (examples, notes): (Vec<_>, Vec<_>) =
+        text.split("\n\n").partition(|block| block.starts_with("Examples:"));
+    for block in examples {
+        page.control("SH", ["EXAMPLES"]);
+        as_it_is(page, block.lines().skip(1));
+    }
+    // They have a section of their own.
+    let notes = notes.into_iter().filter(|note| !note.starts_with("Exit codes:"));
+    for (number, note) in notes.filter(|note| !note.trim().is_empty()).enumerate() {
+        match number {
+            0 => page.control("SH", ["NOTES"]),
+            _ => page.control("PP", []),
+        };
+        // Columns are made with blanks.
+        match note.contains("   ") {
+            true => as_it_is(page, note.lines()),
+            false => {
+                page.text([roman(note)]);
+            }
+        }
+    }
+}
+
+/// Lines that are not joined.
+fn as_it_is<'a>(page: &mut Roff, lines: impl Iterator<Item = &'a str>) {
+    page.control("nf", []);
+    for line in lines {
+        page.text([roman(line.trim())]);
+    }
+    page.control("fi", []);
+}
+
+/// A section of terms.
+fn meanings<'a>(page: &mut Roff, title: &str, all: impl Iterator<Item = &'a Meaning>) {
+    page.control("SH", [title]);
+    for (term, meaning) in all {
+        page.control("TP", []);
+        page.text([bold(*term)]);
+        page.text([roman(*meaning)]);
+    }
+}
+
+fn see_also(page: &mut Roff, command: &Command, above: Option<&str>) {
+    let below = shown(command).map(|one| name(one).to_owned());
+    let pages: Vec<String> =
+        above.map(str::to_owned).into_iter().chain(below).map(|one| format!("{one}(1)")).collect();
+    if !pages.is_empty() {
+        page.control("SH", ["SEE ALSO"]);
+        page.text([roman(pages.join(", "))]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use super::{date, write};
+
+    /// Proves that groff and mandoc, which show them, have nothing to complain about.
+    #[test]
+    fn pages_are_made_for_every_command_and_are_read_without_a_warning() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let pages = write(directory.path()).expect("it is ours");
+        let names: Vec<_> = pages.iter().filter_map(|path| path.file_name()?.to_str()).collect();
+        for name in ["rustbalance.1", "rustbalance-turbo.1", "rustbalance-backend-drain.1"] {
+            assert!(names.contains(&name), "{name} is not in {names:?}");
+        }
+        for path in &pages {
+            let shown = Command::new("groff")
+                .args(["-man", "-Tutf8", "-ww", "-rLL=100n", "-P-cbou"])
+                .arg(path)
+                .output();
+            let shown = match shown {
+                Ok(shown) => shown,
+                Err(error) => return rustbalance_lab::skipped(format!("no groff: {error}")),
+            };
+            let warnings = String::from_utf8_lossy(&shown.stderr);
+            assert!(shown.status.success() && warnings.is_empty(), "{path:?}: {warnings}");
+            if let Ok(found) =
+                Command::new("mandoc").args(["-T", "lint", "-W", "warning"]).arg(path).output()
+            {
+                let found = String::from_utf8_lossy(&found.stdout);
+                assert!(found.is_empty(), "{found}");
+            }
+            let text = String::from_utf8_lossy(&shown.stdout);
+            for title in ["NAME", "SYNOPSIS", "DESCRIPTION", "OPTIONS", "EXIT STATUS", "FILES"] {
+                assert!(text.lines().any(|line| line == title), "{path:?} has no {title}:\n{text}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_build_that_can_be_repeated_says_its_day() {
+        assert_eq!(date(Some("1000000000")), "2001-09-09");
+        assert_eq!(date(None).len(), 10);
+    }
+
+    #[test]
+    fn a_page_has_examples_as_they_are_typed_and_its_own_environment() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        write(directory.path()).expect("it is ours");
+        let read = |name: &str| {
+            let page = std::fs::read_to_string(directory.path().join(name)).expect("it is there");
+            page.replace("\\-", "-")
+        };
+        let turbo = read("rustbalance-turbo.1");
+        assert!(turbo.contains("\nrustbalance turbo status\n"), "{turbo}");
+        assert!(read("rustbalance-top.1").contains("NO_COLOR"));
+        assert!(!turbo.contains("NO_COLOR"));
+        let whole = read("rustbalance.1");
+        assert!(whole.contains("RUSTBALANCE_LOG") && whole.contains("rustbalance-turbo(1)"));
+    }
+}

@@ -1,0 +1,77 @@
+//! Passphrases of sealed keys: typed on the terminal without being shown, or read from a
+//! descriptor. None is ever an argument, in the environment or in the log.
+
+use std::fs::File;
+use std::os::fd::RawFd;
+use std::path::Path;
+
+use anyhow::Context as _;
+use rustbalance_types::secret::{self, SecretText};
+use rustbalance_vault::config::Unlock;
+use rustbalance_vault::error::SealedError;
+use rustbalance_vault::sealed::Passphrase;
+use rustbalance_vault::unlock::Unlocker;
+use zeroize::Zeroizing;
+
+use crate::limits::KEY_FILE_BYTES_MAX;
+
+/// Opens sealed files as `unlock` says, and may ask on the terminal.
+pub(crate) fn unlocker(unlock: &Unlock) -> Unlocker {
+    Unlocker::new(unlock.clone()).with_prompt(ask)
+}
+
+/// [`unlocker`]; with the passphrase in a descriptor, if one is given.
+pub(crate) fn unlocker_with(unlock: &Unlock, fd: Option<RawFd>) -> anyhow::Result<Unlocker> {
+    match fd {
+        // A wrong passphrase is an error: the calling program cannot answer a prompt.
+        Some(fd) => Ok(Unlocker::new(unlock.clone()).with_passphrase(from_fd(fd)?)),
+        None => Ok(unlocker(unlock)),
+    }
+}
+
+fn ask(path: &Path) -> Result<Passphrase, SealedError> {
+    let typed = typed(&format!("Passphrase of {}: ", path.display()))?;
+    Passphrase::from_bytes(typed.as_bytes())
+}
+
+pub(crate) fn ask_new() -> anyhow::Result<Passphrase> {
+    let first = typed("New passphrase: ")?;
+    let second = typed("Once more: ")?;
+    anyhow::ensure!(*first == *second, "the passphrases differ; nothing was written");
+    Ok(Passphrase::from_bytes(first.as_bytes())?)
+}
+
+/// What is typed after a prompt.
+pub(crate) fn typed(prompt: &str) -> Result<Zeroizing<String>, SealedError> {
+    rpassword::prompt_password(prompt).map(Zeroizing::new).map_err(|_| SealedError::NoTerminal)
+}
+
+/// The passphrase in a descriptor that this process was started with, up to its end.
+pub(crate) fn from_fd(fd: RawFd) -> anyhow::Result<Passphrase> {
+    Passphrase::from_bytes(&read(fd)?).with_context(|| format!("--passphrase-fd {fd}"))
+}
+
+/// [`from_fd`], as text for the process that runs.
+pub(crate) fn text_from_fd(fd: RawFd) -> anyhow::Result<SecretText> {
+    let bytes = read(fd)?;
+    let text = std::str::from_utf8(&bytes).ok().filter(|text| !text.trim_end().is_empty());
+    let text =
+        text.ok_or(SealedError::NoPassphrase).with_context(|| format!("--passphrase-fd {fd}"))?;
+    Ok(SecretText::new(text.to_owned()))
+}
+
+/// What comes from a descriptor, which is closed then: no child of this process gets it.
+fn read(fd: RawFd) -> anyhow::Result<Zeroizing<Vec<u8>>> {
+    let failed = || format!("--passphrase-fd: cannot read the descriptor {fd}");
+    let file = File::open(format!("/proc/self/fd/{fd}")).with_context(failed)?;
+    let bytes = secret::read(file, KEY_FILE_BYTES_MAX + 1).with_context(failed)?;
+    anyhow::ensure!(
+        bytes.len() <= KEY_FILE_BYTES_MAX,
+        "--passphrase-fd {fd}: the passphrase has more than {KEY_FILE_BYTES_MAX} bytes"
+    );
+    if fd > 2 {
+        // Closed already, at worst.
+        let _ = nix::unistd::close(fd);
+    }
+    Ok(bytes)
+}

@@ -1,0 +1,100 @@
+//! What the binary does to its own process and a library must not do: it switches core dumps off,
+//! raises the limit of open files, installs a TLS provider, and starts a successor.
+
+use std::ffi::OsString;
+use std::process::Command;
+
+use nix::sys::prctl::set_dumpable;
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use nix::sys::stat::{Mode, umask};
+use rustbalance_node::{PassedSockets, Running};
+use rustbalance_runtime::memory::with_huge_pages;
+
+use crate::passed;
+
+/// Switch core dumps off: one would hold the master key. Before any command reads a key.
+///
+/// # Errors
+/// When the kernel refuses: then no key may be read.
+pub fn no_core_dumps() -> std::io::Result<()> {
+    // The limit stops the kernel's own file; the flag also stops a handler named in core_pattern,
+    // and ptrace by others.
+    setrlimit(Resource::RLIMIT_CORE, 0, 0)?;
+    set_dumpable(false)?;
+    Ok(())
+}
+
+/// Prepare the process to serve: private files, the limit of open files, a TLS provider.
+pub fn prepare() {
+    umask(Mode::S_IRWXG | Mode::S_IRWXO);
+    if let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE)
+        && soft < hard
+        && let Err(error) = setrlimit(Resource::RLIMIT_NOFILE, hard, hard)
+    {
+        tracing::warn!("cannot raise the limit of open files from {soft} to {hard}: {error}");
+    }
+    // An embedding program may have installed its own.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+}
+
+/// Start the program that lies at our path now, with the same arguments, to take over from this
+/// process: with the sockets that were passed to this one, and with the sealed keys that are open.
+pub fn start_successor(running: &Running, sockets: &PassedSockets) {
+    let mut arguments = std::env::args_os();
+    let program = arguments.next().unwrap_or_else(|| "rustbalance".into());
+    let mut command = Command::new(&program);
+    command
+        .args(for_successor(arguments))
+        .arg(TAKE_OVER)
+        // systemd's watchdog gets its signals from the process that serves.
+        .env_remove("WATCHDOG_PID");
+    let given = running.open_keys().and_then(|keys| passed::give(&mut command, sockets, keys));
+    let started = given.and_then(|()| with_huge_pages(|| command.spawn()));
+    let mut child = match started {
+        Ok(child) => child,
+        Err(error) => {
+            return tracing::error!("cannot start {}: {error}; going on", program.display());
+        }
+    };
+    // It outlives this process, unless it fails.
+    let waiting = std::thread::Builder::new().name("successor".to_owned()).spawn(move || {
+        if let Ok(status) = child.wait() {
+            tracing::warn!("the process that was started to take over has ended: {status}");
+        }
+    });
+    if let Err(error) = waiting {
+        tracing::warn!("no thread waits for the new process: {error}");
+    }
+}
+
+/// The arguments for a successor: without the descriptor of a passphrase, which has been read.
+fn for_successor(arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
+    let mut is_value = false;
+    let is_wanted = |argument: &OsString| {
+        let was_value = std::mem::replace(&mut is_value, argument == PASSPHRASE_FD);
+        let with_value = argument.as_encoded_bytes().starts_with(b"--passphrase-fd=");
+        !(was_value || is_value || with_value || argument == TAKE_OVER)
+    };
+    arguments.filter(is_wanted).collect()
+}
+
+/// The argument with the descriptor of a passphrase.
+const PASSPHRASE_FD: &str = "--passphrase-fd";
+const TAKE_OVER: &str = "--take-over";
+
+#[cfg(test)]
+mod tests {
+    use super::for_successor;
+
+    #[test]
+    fn a_successor_gets_no_descriptor_of_a_passphrase() {
+        let pass = |text: &str| {
+            let arguments = for_successor(text.split(' ').map(Into::into));
+            let text = arguments.iter().map(|one| one.to_string_lossy().into_owned());
+            text.collect::<Vec<_>>().join(" ")
+        };
+        assert_eq!(pass("run --config a --take-over"), "run --config a");
+        assert_eq!(pass("run --passphrase-fd 3 --config a"), "run --config a");
+        assert_eq!(pass("run --passphrase-fd=3 --config a"), "run --config a");
+    }
+}

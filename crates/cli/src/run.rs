@@ -1,0 +1,261 @@
+//! `rustbalance run`: serve until told to stop.
+//!
+//! Everything that can be refused is refused before anything is written: configuration, key files,
+//! state directory, arti's tables. Standard output carries two facts, a line each: `onion ADDRESS`
+//! and `ready`; where it is the journal, the address is redacted as in the log. Everything else
+//! goes to standard error.
+
+use std::io::Write as _;
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use rustbalance_config::Config;
+use rustbalance_node::{Changes, Launch, LaunchError, Notice, PassedSockets, Progress, Running};
+use rustbalance_types::redact::REDACTED;
+
+use crate::args::{EXIT_CONFIG, EXIT_FAILED, RunArgs};
+use crate::logging::{self, STDOUT, is_journal, tell, warn};
+use crate::signals::{BlockedSignals, SignalCommand, Signals};
+use crate::systemd::{Notifier, feed_watchdog, hung_bound};
+use crate::{allocator, log_book, log_writer, passed, passphrase};
+
+enum Failure {
+    /// The configuration is wrong: one sentence each.
+    Config(Vec<String>),
+    Failed(String),
+}
+
+/// Run the command. Signals are `held` until they can be served.
+pub fn run(args: &RunArgs, held: Option<BlockedSignals>) -> ExitCode {
+    let end = serve(args, held);
+    log_writer::flush();
+    match end {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(Failure::Config(errors)) => {
+            for error in errors {
+                logging::say(&error);
+            }
+            ExitCode::from(EXIT_CONFIG)
+        }
+        Err(Failure::Failed(error)) => {
+            logging::say(&error);
+            ExitCode::FAILURE
+        }
+    }
+}
+
+/// Check everything, start, and wait for the end.
+fn serve(args: &RunArgs, held: Option<BlockedSignals>) -> Result<(), Failure> {
+    // Before a thread runs, and before a file is opened.
+    let passed::Passed { sockets, keys, useless } =
+        passed::take(args.take_over).map_err(Failure::Failed)?;
+    let failed =
+        |error: std::io::Error| Failure::Failed(format!("cannot listen for signals: {error}"));
+    let driver =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
+    let signals = {
+        let _context = driver.enter();
+        Signals::new().map_err(failed)?
+    };
+    drop(held);
+    let config = args.config().map_err(Failure::Config)?;
+    logging::check(&config.log).map_err(|error| Failure::Config(vec![error]))?;
+    logging::init(&config.log).map_err(Failure::Failed)?;
+    for warning in config.warnings.iter().chain(&useless) {
+        warn(warning);
+    }
+    crate::process::prepare();
+    let drain = config.drain;
+    let unlocker = passphrase::unlocker_with(&config.vault.unlock, args.passphrase_fd)
+        .and_then(|unlocker| match keys {
+            Some(keys) => unlocker.with_inherited(keys).context("cannot read the open keys"),
+            None => Ok(unlocker),
+        })
+        .map_err(|error| Failure::Failed(format!("{error:#}")))?;
+    let launch = Launch::new(config)
+        .io(args.io)
+        .sockets(sockets.clone())
+        .trim(allocator::trim)
+        .log_book(Arc::new(log_book::OfProcess))
+        .unlocker(unlocker)
+        .take_over(args.take_over);
+    let running = launch.start(|notice| report("", notice)).map_err(|error| match error {
+        LaunchError::Config(errors) => Failure::Config(errors),
+        LaunchError::Failed(error) => Failure::Failed(error),
+    })?;
+    let following = async {
+        let signals = signals.with_interrupt().map_err(failed)?;
+        follow(&running, signals, drain, &sockets, args).await.map_err(Failure::Failed)
+    };
+    driver.block_on(following)
+}
+
+/// Report a fact about a start or a change, after `prefix`.
+fn report(prefix: &str, notice: Notice) {
+    match notice {
+        Notice::Warning(warning) => warn(&format_args!("{prefix}{warning}")),
+        Notice::NewKey(path) => tell(&format_args!("{prefix}made a new key: {}", path.display())),
+    }
+}
+
+/// Read the configuration again, and apply it. A wrong configuration changes nothing.
+fn reload(running: &Running, args: &RunArgs) {
+    let refused = |errors: Vec<String>| {
+        warn(&"SIGHUP: the configuration is wrong, and nothing has changed");
+        errors.iter().for_each(|error| warn(error));
+    };
+    let config = match read_again(args) {
+        Ok(config) => config,
+        Err(errors) => return refused(errors),
+    };
+    let changes = match running.apply(&config, |notice| report("SIGHUP: ", notice)) {
+        Ok(changes) => changes,
+        Err(LaunchError::Config(errors)) => return refused(errors),
+        Err(LaunchError::Failed(error)) => return refused(vec![error]),
+    };
+    logging::set_level(&config.log);
+    let Changes { added, changed, removed, listeners } = changes;
+    for (names, what) in [(added, "comes"), (changed, "changes"), (removed, "goes")] {
+        names.iter().for_each(|name| tell(&format_args!("SIGHUP: service {name:?} {what}")));
+    }
+    if listeners {
+        tell(&"SIGHUP: listeners come or go");
+    }
+    tell(&"SIGHUP: services, listeners and the log's level are as the configuration says now");
+}
+
+fn read_again(args: &RunArgs) -> Result<Config, Vec<String>> {
+    let config = args.config()?;
+    logging::check(&config.log).map_err(|error| vec![error])?;
+    Ok(config)
+}
+
+/// Report progress and handle signals until the service ends.
+async fn follow(
+    running: &Running,
+    mut signals: Signals,
+    drain: Duration,
+    sockets: &PassedSockets,
+    args: &RunArgs,
+) -> Result<(), String> {
+    let mut progress = running.progress();
+    let mut printer = ProgressPrinter::new();
+    let mut systemd = Notifier::default();
+    let mut watchdog = std::pin::pin!(feed_watchdog(running));
+    let mut hung = std::pin::pin!(running.hung_cores(hung_bound()));
+    let mut ends = 0;
+    loop {
+        let now = progress.borrow_and_update().clone();
+        printer.tell(&now);
+        if !now.handed_over {
+            systemd.tell(&now, args.take_over);
+        }
+        if let Some(ended) = now.ended {
+            return if ended.is_empty() { Ok(()) } else { Err(ended) };
+        }
+        tokio::select! {
+            () = tokio::time::sleep(TELL_INTERVAL), if printer.owes(&now) => {}
+            changed = progress.changed() => {
+                changed.map_err(|_| "the control core died".to_owned())?;
+            }
+            () = &mut watchdog, if !now.handed_over => {}
+            hung = &mut hung => end_hung(&hung),
+            asked = signals.next() => {
+                match asked {
+                    SignalCommand::End => {}
+                    SignalCommand::Reload => {
+                        systemd.reloading();
+                        reload(running, args);
+                        systemd.reloaded();
+                        continue;
+                    }
+                    SignalCommand::Upgrade => {
+                        crate::process::start_successor(running, sockets);
+                        continue;
+                    }
+                }
+                ends += 1;
+                if ends > 1 {
+                    // The second signal ends the process at once. The descriptors go with the
+                    // process.
+                    log_writer::flush();
+                    std::process::exit(0);
+                }
+                tell(&"draining; a second signal ends the process at once");
+                systemd.stopping(drain);
+                running.drain();
+            }
+        }
+    }
+}
+
+/// End the process because these cores hang: its supervisor starts it again. A thread that hangs
+/// cannot be ended by itself.
+fn end_hung(cores: &[String]) -> ! {
+    let cores = cores.join(", ");
+    let seconds = hung_bound().as_secs();
+    tracing::error!(
+        "not alive for {seconds} s: {cores}; the process exits, so that its supervisor restarts it"
+    );
+    log_writer::flush();
+    std::process::exit(EXIT_FAILED.into());
+}
+
+/// Prints each address, `ready` and each new progress text once.
+struct ProgressPrinter {
+    /// Whether standard output is the journal, which is kept and read by others.
+    in_journal: bool,
+    started: Instant,
+    told_onions: Vec<String>,
+    told_ready: bool,
+    /// The last text that was told, and when.
+    last: (String, Instant),
+}
+
+/// Progress is told at most this often.
+const TELL_INTERVAL: Duration = Duration::from_secs(2);
+
+impl ProgressPrinter {
+    fn new() -> ProgressPrinter {
+        let now = Instant::now();
+        ProgressPrinter {
+            in_journal: is_journal(STDOUT),
+            started: now,
+            told_onions: Vec::new(),
+            told_ready: false,
+            last: (String::new(), now),
+        }
+    }
+
+    /// Whether there is something that was not told yet.
+    fn owes(&self, progress: &Progress) -> bool {
+        !progress.text.is_empty() && self.last.0 != progress.text
+    }
+
+    fn tell(&mut self, progress: &Progress) {
+        let mut facts = std::io::stdout().lock();
+        for onion in &progress.onions {
+            if !self.told_onions.contains(onion) {
+                match self.in_journal {
+                    true => drop(writeln!(facts, "onion {REDACTED}")),
+                    false => drop(writeln!(facts, "onion {onion}")),
+                }
+            }
+        }
+        self.told_onions.clone_from(&progress.onions);
+        if progress.ready && !self.told_ready {
+            self.told_ready = true;
+            let _ = writeln!(facts, "ready");
+            let seconds = self.started.elapsed().as_secs_f32();
+            tell(&format_args!("ready after {seconds:.1} s"));
+        }
+        // Standard output may be closed; that is no reason to stop serving.
+        let _ = facts.flush();
+        if self.owes(progress) && self.last.1.elapsed() >= TELL_INTERVAL {
+            tell(&format_args!("{:?}: {}", progress.state, progress.text));
+            self.last = (progress.text.clone(), Instant::now());
+        }
+    }
+}

@@ -1,0 +1,110 @@
+//! What the process reports to systemd (`sd_notify(3)`); without `NOTIFY_SOCKET`, nothing.
+//!
+//! * `STATUS=` the present step, or the present obstacle, in words.
+//! * `READY=1` once every service's descriptor has been on its HSDirs, or waits only for the
+//!   cluster that this process is a node of; with `MAINPID=` where this process took over from
+//!   another, which reports nothing more from then on. Until then the other one may go on, and
+//!   systemd would end it with a main process that has died.
+//! * `RELOADING=1` at SIGHUP, and `READY=1` when the configuration was read again.
+//! * `STOPPING=1` when a drain begins, with the time that it may take.
+//! * `WATCHDOG=1` three times in `WatchdogSec=`, if every core has run a task since the last time.
+//!   If a core hangs, it is not sent, and systemd starts the whole process again. For a core that
+//!   died it is sent: the process itself starts that core again.
+
+use std::time::Duration;
+
+use rustbalance_node::{Progress, Running};
+use rustbalance_types::redact::scrub;
+use sd_notify::NotifyState;
+
+use crate::limits;
+
+/// How much longer than a drain the end may take.
+const STOP_MARGIN: Duration = Duration::from_secs(10);
+
+/// Sends each state to systemd once.
+#[derive(Debug, Default)]
+pub(crate) struct Notifier {
+    ready: bool,
+    /// The last `STATUS=`.
+    status: String,
+}
+
+impl Notifier {
+    pub(crate) fn tell(&mut self, progress: &Progress, took_over: bool) {
+        let status = match (progress.text.as_str(), progress.ready) {
+            ("", true) => "serving".to_owned(),
+            ("", false) => "starting".to_owned(),
+            (text, _) => text.to_owned(),
+        };
+        // It is in the journal as well.
+        let status = scrub(&status).into_owned();
+        if status != self.status {
+            send(&[NotifyState::Status(&status)]);
+            self.status = status;
+        }
+        let is_there = (progress.ready || progress.stands_by) && !progress.takes_over;
+        if is_there && !self.ready {
+            self.ready = true;
+            let main = took_over.then(|| NotifyState::MainPid(std::process::id()));
+            send(&main.into_iter().chain([NotifyState::Ready]).collect::<Vec<_>>());
+        }
+    }
+
+    /// The configuration is about to be read again. During the start systemd is told nothing of
+    /// that: the end of a reload would be taken for the end of the start.
+    pub(crate) fn reloading(&self) {
+        if !self.ready {
+            return;
+        }
+        match NotifyState::monotonic_usec_now() {
+            Ok(now) => send(&[NotifyState::Reloading, now]),
+            Err(error) => tracing::debug!("no monotonic clock: {error}"),
+        }
+    }
+
+    pub(crate) fn reloaded(&self) {
+        if self.ready {
+            send(&[NotifyState::Ready]);
+        }
+    }
+
+    /// A drain begins, which may last for `drain`.
+    pub(crate) fn stopping(&mut self, drain: Duration) {
+        let microseconds = u32::try_from((drain + STOP_MARGIN).as_micros()).unwrap_or(u32::MAX);
+        self.status = "draining".to_owned();
+        send(&[
+            NotifyState::Stopping,
+            NotifyState::Status(&self.status),
+            NotifyState::ExtendTimeoutUsec(microseconds),
+        ]);
+    }
+}
+
+/// Feed the watchdog for as long as the future is polled; it never ends.
+pub(crate) async fn feed_watchdog(running: &Running) {
+    let Some(period) = sd_notify::watchdog_enabled() else { return std::future::pending().await };
+    loop {
+        let stuck = running.stuck_cores(period / 4).await;
+        match stuck.as_slice() {
+            [] => send(&[NotifyState::Watchdog]),
+            // systemd says in its own log what follows.
+            stuck => tracing::error!("not alive for {:?}: {}", period / 4, stuck.join(", ")),
+        }
+        tokio::time::sleep(period / 3).await;
+    }
+}
+
+/// How long a core may hang before the process ends by itself; systemd's watchdog, where there is
+/// one, comes first.
+pub(crate) fn hung_bound() -> Duration {
+    let own = Duration::from_secs(limits::CORE_HUNG_SECONDS_MAX);
+    sd_notify::watchdog_enabled().map_or(own, |period| own.max(period * 2))
+}
+
+/// Tell systemd something. It may have been restarted or be gone: no reason to stop serving.
+fn send(states: &[NotifyState<'_>]) {
+    if let Err(error) = sd_notify::notify(states) {
+        tracing::debug!("systemd cannot be told: {error}");
+    }
+}

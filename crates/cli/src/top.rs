@@ -1,0 +1,182 @@
+//! `rustbalance top`: the running service, live on a terminal.
+//!
+//! The loop takes events, has `view::View` apply them, and draws what has changed. It asks the
+//! admin socket alone, as `rustbalance status` does, so it costs a data core nothing.
+
+mod cells;
+mod draw;
+mod palette;
+mod poller;
+mod rows;
+mod sample;
+mod screen;
+#[cfg(test)]
+mod tests;
+mod text;
+mod view;
+
+use std::io::{self, IsTerminal as _, Write as _};
+use std::path::Path;
+use std::process::ExitCode;
+use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
+use std::time::{Duration, Instant};
+
+use ratatui_core::buffer::Buffer;
+use ratatui_core::layout::Rect;
+use ratatui_crossterm::crossterm::event::{self, KeyEventKind};
+use ratatui_crossterm::crossterm::terminal;
+use rustbalance_admin::BackendRequest;
+use rustbalance_admin::client::AskError;
+
+use self::palette::Palette;
+use self::poller::StatusPoller;
+use self::screen::Screen;
+use self::view::{Task, TopEvent, View};
+use crate::args::{EXIT_CONFIG, EXIT_FAILED, TopArgs};
+use crate::limits;
+use crate::status::socket;
+
+/// How long a sample waits for the loop, which waits for keys.
+const TICK: Duration = Duration::from_millis(200);
+
+/// How old a picture may be: it tells how long the service has been silent.
+const PICTURE_AGE_MAX: Duration = Duration::from_secs(1);
+
+/// Columns of `--once` where standard output is no terminal.
+const COLUMNS: u16 = 120;
+
+/// Run the command.
+pub fn run(args: &TopArgs) -> ExitCode {
+    let socket = match socket(&args.target) {
+        Ok(socket) => socket,
+        Err(error) => {
+            eprintln!("{error}");
+            return ExitCode::from(EXIT_CONFIG);
+        }
+    };
+    let every = Duration::from_secs(args.every);
+    let palette = Palette::of(|name| std::env::var(name).ok());
+    let done = match args.once {
+        true => once(&socket, every, palette).map_err(|error| error.to_string()),
+        false => watch(&socket, every, palette),
+    };
+    match done {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("rustbalance: {error}");
+            ExitCode::from(EXIT_FAILED)
+        }
+    }
+}
+
+/// Print one picture with every row.
+fn once(socket: &Path, every: Duration, palette: Palette) -> Result<(), AskError> {
+    let mut poller = StatusPoller::new(socket);
+    let mut view = View::new();
+    view.apply(TopEvent::Polled(Ok(Box::new(poller.poll()?))));
+    // Rates need two samples.
+    std::thread::sleep(every);
+    view.apply(TopEvent::Polled(Ok(Box::new(poller.poll()?))));
+    let columns = match io::stdout().is_terminal() {
+        true => terminal::size().map_or(COLUMNS, |(columns, _)| columns),
+        false => COLUMNS,
+    };
+    // A reader that has gone wants no more.
+    let _ = io::stdout().write_all(picture(&mut view, palette, columns).as_bytes());
+    Ok(())
+}
+
+/// The state as text, with every row.
+fn picture(view: &mut View, palette: Palette, columns: u16) -> String {
+    let lines = draw::lines_of_all(view).min(limits::TOP_ONCE_LINES_MAX);
+    let area = Rect::new(0, 0, columns, u16::try_from(lines).unwrap_or(u16::MAX));
+    let mut buffer = Buffer::empty(area);
+    draw::draw(view, palette, Instant::now(), &mut buffer);
+    // The last line has the keys.
+    let lines = buffer.content().chunks(usize::from(columns).max(1)).take(lines - 1);
+    let line = |cells: &[ratatui_core::buffer::Cell]| {
+        let mut text = String::new();
+        let mut hidden = 0;
+        for cell in cells {
+            // What follows a wide letter belongs to it.
+            if hidden == 0 {
+                text.push_str(cell.symbol());
+                hidden = text::width(cell.symbol()).max(1);
+            }
+            hidden -= 1;
+        }
+        text.trim_end().to_owned()
+    };
+    let text = lines.map(line).collect::<Vec<_>>().join("\n");
+    text.trim_end().to_owned() + "\n"
+}
+
+/// Run the interactive screen until the user quits.
+fn watch(socket: &Path, every: Duration, palette: Palette) -> Result<(), String> {
+    if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
+        return Err("top needs a terminal; use --once to print one screen as text".to_owned());
+    }
+    if std::env::var("TERM").is_ok_and(|terminal| terminal == "dumb") {
+        return Err("this terminal cannot move its cursor (TERM=dumb); write --once".to_owned());
+    }
+    let failed = |error: io::Error| format!("the terminal fails: {error}");
+    let (sender, events) = sync_channel(limits::TOP_EVENTS_WAITING_MAX);
+    screen::catch_signals(sender.clone()).map_err(failed)?;
+    let commands = poller::start(StatusPoller::new(socket), every, sender).map_err(failed)?;
+    let mut screen = Screen::take().map_err(failed)?;
+    let ended = follow(&mut screen, palette, &events, &commands);
+    drop(screen);
+    ended.map_err(failed)
+}
+
+fn follow(
+    screen: &mut Screen,
+    palette: Palette,
+    events: &Receiver<TopEvent>,
+    commands: &SyncSender<BackendRequest>,
+) -> io::Result<()> {
+    let mut view = View::new();
+    let mut drawn: Option<Instant> = None;
+    let mut has_changed = true;
+    loop {
+        let now = Instant::now();
+        if has_changed || drawn.is_none_or(|drawn| now - drawn >= PICTURE_AGE_MAX) {
+            let frame = |frame: &mut ratatui_core::terminal::Frame<'_>| {
+                draw::draw(&mut view, palette, now, frame.buffer_mut());
+            };
+            screen.terminal.draw(frame)?;
+            drawn = Some(now);
+        }
+        let Some(next) = next(events, &mut has_changed)? else { continue };
+        match view.apply(next) {
+            Task::Nothing => {}
+            Task::Redraw => screen.terminal.clear()?,
+            Task::Send(request) => {
+                if commands.try_send(request).is_err() {
+                    let busy = "the service has not answered the last command yet".to_owned();
+                    view.apply(TopEvent::Answered(Err(busy)));
+                }
+            }
+            Task::End => return Ok(()),
+        }
+    }
+}
+
+/// The next event, if one comes soon. Sets whether there is something new to draw.
+fn next(events: &Receiver<TopEvent>, has_changed: &mut bool) -> io::Result<Option<TopEvent>> {
+    *has_changed = true;
+    match events.try_recv() {
+        Ok(event) => return Ok(Some(event)),
+        Err(TryRecvError::Empty) => {}
+        Err(TryRecvError::Disconnected) => return Err(io::ErrorKind::BrokenPipe.into()),
+    }
+    if event::poll(TICK)? {
+        return Ok(match event::read()? {
+            event::Event::Key(key) if key.kind != KeyEventKind::Release => Some(TopEvent::Key(key)),
+            // The next picture has the new size.
+            _ => None,
+        });
+    }
+    *has_changed = false;
+    Ok(None)
+}

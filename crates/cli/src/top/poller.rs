@@ -1,0 +1,101 @@
+//! Asks the service, on a thread of its own: an answer may take seconds, and keys shall not wait.
+//!
+//! ```text
+//!   poller  -- samples, results of commands -->  loop of `top`  <--  signal thread
+//!           <----------- commands ------------
+//! ```
+
+use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
+use std::time::{Duration, Instant};
+
+use rustbalance_admin::client::{self, AskError};
+use rustbalance_admin::status::EventStatus;
+use rustbalance_admin::{BackendCommand, BackendRequest};
+
+use super::sample::StatusSample;
+use super::view::TopEvent;
+
+/// As many events as a screen has room for.
+const EVENTS: u64 = 50;
+
+pub(super) struct StatusPoller {
+    socket: PathBuf,
+    /// The number of the newest event so far.
+    newest: u64,
+}
+
+impl StatusPoller {
+    pub(super) fn new(socket: &Path) -> StatusPoller {
+        StatusPoller { socket: socket.to_owned(), newest: 0 }
+    }
+
+    /// Ask now.
+    ///
+    /// # Errors
+    /// [`AskError`].
+    pub(super) fn poll(&mut self) -> Result<StatusSample, AskError> {
+        let status = client::status(&self.socket)?;
+        // A service of an earlier version has none.
+        let events = self.events().unwrap_or_default();
+        Ok(StatusSample { at: Instant::now(), status, events })
+    }
+
+    /// The newest events. None where the numbers have begun anew: the next sample has them.
+    fn events(&mut self) -> Result<Vec<EventStatus>, AskError> {
+        let events = client::events(&self.socket, self.newest.saturating_sub(EVENTS))?;
+        self.newest = events.last().map_or(0, |last| last.number);
+        Ok(events)
+    }
+
+    /// Poll every `every`, and at once after a command, until nothing listens any more.
+    pub(super) fn run(
+        mut self,
+        every: Duration,
+        commands: &Receiver<BackendRequest>,
+        events: &SyncSender<TopEvent>,
+    ) {
+        loop {
+            let begun = Instant::now();
+            let sample = self.poll().map(Box::new).map_err(|error| error.to_string());
+            if events.send(TopEvent::Polled(sample)).is_err() {
+                return;
+            }
+            match commands.recv_timeout(every.saturating_sub(begun.elapsed())) {
+                Ok(command) => {
+                    if events.send(TopEvent::Answered(self.send(&command))).is_err() {
+                        return;
+                    }
+                }
+                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Disconnected) => return,
+            }
+        }
+    }
+
+    /// Have the service carry out a command; says what came of it.
+    fn send(&self, request: &BackendRequest) -> Result<String, String> {
+        client::order_backend(&self.socket, request).map_err(|error| error.to_string())?;
+        let state = match request.order {
+            BackendCommand::Ready => "gets streams",
+            BackendCommand::Drain => "gets no new stream",
+            BackendCommand::Maintenance => "gets no new stream and is not checked",
+        };
+        Ok(format!("{} {state}", request.address))
+    }
+}
+
+/// Start the polling thread; returns its queue of commands. It ends once either queue is dropped.
+///
+/// # Errors
+/// When no thread can be started.
+pub(super) fn start(
+    poller: StatusPoller,
+    every: Duration,
+    events: SyncSender<TopEvent>,
+) -> std::io::Result<SyncSender<BackendRequest>> {
+    let (command, commands) = sync_channel(1);
+    let thread = std::thread::Builder::new().name("poller".to_owned());
+    thread.spawn(move || poller.run(every, &commands, &events))?;
+    Ok(command)
+}

@@ -1,0 +1,240 @@
+//! `rustbalance turbo`: turns Turbo on or off, sets the number of instances, and waits for the
+//! effect.
+
+use std::io::Write as _;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use rustbalance_admin::TurboCommand;
+use rustbalance_admin::client::{self, AskError};
+use rustbalance_admin::status::{ChosenBy, TurboStatus};
+
+use crate::args::{EXIT_CONFIG, EXIT_FAILED, Target, TurboArgs, TurboChange, TurboSubcommand};
+use crate::limits;
+use crate::status::{json, show, socket};
+
+/// Run the command.
+pub fn run(args: &TurboArgs) -> ExitCode {
+    match &args.command {
+        TurboSubcommand::On(change) => send(TurboCommand::On, change),
+        TurboSubcommand::Off(change) => send(TurboCommand::Off, change),
+        TurboSubcommand::Set { instances, change } => send(TurboCommand::Set(*instances), change),
+        TurboSubcommand::Reset(change) => send(TurboCommand::Reset, change),
+        TurboSubcommand::Status { json: as_json, target } => status(target, *as_json),
+    }
+}
+
+fn status(target: &Target, as_json: bool) -> ExitCode {
+    let ask = |socket: &Path| client::status(socket).map(|status| status.turbo_status);
+    show(target, ask, |turbo| match as_json {
+        true => json(turbo),
+        false => Ok(human(turbo)),
+    })
+}
+
+fn wanted(turbo: &TurboStatus) -> u16 {
+    if turbo.enabled { turbo.instances } else { 1 }
+}
+
+fn human(turbo: &TurboStatus) -> String {
+    if turbo.instances_max == 0 {
+        return "this process runs no instance that Turbo controls\n".to_owned();
+    }
+    let mut text = format!("{}\n{}\n", choice(turbo), reached(turbo));
+    text.push_str(match turbo.chosen_by {
+        ChosenBy::Configuration => "chosen by the configuration\n",
+        ChosenBy::Operator => {
+            "chosen at run time; `rustbalance turbo reset` returns to the configuration\n"
+        }
+    });
+    text
+}
+
+/// What was chosen, and what it leads to.
+fn choice(turbo: &TurboStatus) -> String {
+    let TurboStatus { enabled, instances, cores, .. } = *turbo;
+    match (enabled, instances) {
+        (false, _) => "Turbo is off: one instance on one core".to_owned(),
+        (true, 1) => "Turbo is on: 1 instance".to_owned(),
+        (true, _) if instances > cores && cores > 0 => {
+            format!("Turbo is on: {instances} instances, which share {cores} cores")
+        }
+        (true, _) => format!("Turbo is on: {instances} instances, each on a core of its own"),
+    }
+}
+
+/// The progress of a change.
+fn reached(turbo: &TurboStatus) -> String {
+    let (serving, wanted) = (turbo.serving, wanted(turbo));
+    let mut text = match (serving == wanted, serving) {
+        (true, 1) => "1 serves".to_owned(),
+        (true, _) => format!("{serving} serve"),
+        (false, _) => format!("{serving} serving, {wanted} wanted"),
+    };
+    if turbo.leaving > 0 {
+        text.push_str(&format!("; {} leave as soon as their streams end", turbo.leaving));
+    }
+    if !turbo.settled {
+        text.push_str("; the descriptors are not updated yet");
+    }
+    text
+}
+
+/// Send a command, and wait until it has taken effect.
+fn send(command: TurboCommand, change: &TurboChange) -> ExitCode {
+    let socket = match socket(&change.target) {
+        Ok(socket) => socket,
+        Err(error) => {
+            eprintln!("{error}");
+            return ExitCode::from(EXIT_CONFIG);
+        }
+    };
+    let answered = match client::order_turbo(&socket, command) {
+        Ok(answered) => answered,
+        Err(error) => {
+            eprintln!("rustbalance: {error}");
+            return ExitCode::from(EXIT_FAILED);
+        }
+    };
+    let patience = match change.no_wait {
+        true => Duration::ZERO,
+        false => Duration::from_secs(limits::TURBO_SECONDS_WAIT_MAX),
+    };
+    let mut wait = Wait::new(&answered, Instant::now() + patience);
+    let end = wait_for(&socket, &mut wait);
+    let text = match change.json {
+        true => json(&wait.last).unwrap_or_else(|error| error.to_string()),
+        false => human(&wait.last),
+    };
+    // A reader that has gone wants no more.
+    let _ = write!(std::io::stdout(), "{text}");
+    match end {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(_) if change.no_wait => ExitCode::SUCCESS,
+        Err(reason) => {
+            eprintln!("rustbalance: {reason}");
+            ExitCode::from(EXIT_FAILED)
+        }
+    }
+}
+
+fn wait_for(socket: &Path, wait: &mut Wait) -> Result<(), String> {
+    let mut polled = Ok(wait.last.clone());
+    loop {
+        let before = wait.told.clone();
+        if let Some(end) = wait.apply(polled, Instant::now()) {
+            return end;
+        }
+        if wait.told != before {
+            eprintln!("{}", wait.told);
+        }
+        std::thread::sleep(Duration::from_millis(limits::WATCH_MS));
+        polled = client::status(socket).map(|status| status.turbo_status);
+    }
+}
+
+/// A wait until a command is done.
+struct Wait {
+    wanted: u16,
+    deadline: Instant,
+    /// The result of the last poll.
+    last: TurboStatus,
+    /// The last line of progress.
+    told: String,
+}
+
+impl Wait {
+    /// `answered` is the status that the command returned.
+    fn new(answered: &TurboStatus, deadline: Instant) -> Wait {
+        Wait { wanted: wanted(answered), deadline, last: answered.clone(), told: String::new() }
+    }
+
+    /// Take the result of a poll; says how the wait ends, if it does.
+    fn apply(
+        &mut self,
+        polled: Result<TurboStatus, AskError>,
+        now: Instant,
+    ) -> Option<Result<(), String>> {
+        match polled {
+            Ok(turbo) => {
+                self.told = reached(&turbo);
+                self.last = turbo;
+            }
+            // It may be restarting: the choice holds in the new process as well.
+            Err(error) => self.told = error.to_string(),
+        }
+        let now_wanted = wanted(&self.last);
+        if now_wanted != self.wanted {
+            return Some(Err(format!(
+                "another command has set the number of instances to {now_wanted} meanwhile"
+            )));
+        }
+        if self.last.settled {
+            return Some(Ok(()));
+        }
+        let seconds = limits::TURBO_SECONDS_WAIT_MAX;
+        (now >= self.deadline)
+            .then(|| Err(format!("the change is still running after {seconds} s: {}", self.told)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use rustbalance_admin::client::AskError;
+    use rustbalance_admin::status::{ChosenBy, TurboStatus};
+
+    use super::{Wait, human};
+
+    /// `serving` of `instances` on two cores.
+    fn turbo(instances: u16, serving: u16) -> TurboStatus {
+        TurboStatus {
+            enabled: true,
+            instances,
+            instances_max: 256,
+            cores: 2,
+            chosen_by: ChosenBy::Operator,
+            serving,
+            leaving: 0,
+            settled: instances == serving,
+        }
+    }
+
+    #[test]
+    fn a_wait_ends_when_it_is_so_also_over_a_restart() {
+        let begun = Instant::now();
+        let mut wait = Wait::new(&turbo(4, 1), begun + Duration::from_secs(60));
+        assert_eq!(wait.apply(Ok(turbo(4, 1)), begun), None);
+        assert_eq!(wait.told, "1 serving, 4 wanted; the descriptors are not updated yet");
+        let silent = AskError::Silent { path: "s".into(), seconds: 10 };
+        assert_eq!(wait.apply(Err(silent), begun), None);
+        assert!(wait.told.contains("no answer"), "{}", wait.told);
+        assert_eq!(wait.apply(Ok(turbo(4, 4)), begun), Some(Ok(())));
+    }
+
+    #[test]
+    fn a_wait_ends_with_the_reason_when_time_is_up_or_another_command_came() {
+        let begun = Instant::now();
+        let mut wait = Wait::new(&turbo(4, 1), begun + Duration::from_secs(60));
+        let late = wait.apply(Ok(turbo(4, 3)), begun + Duration::from_secs(60));
+        let late = late.expect("it ends").expect_err("it is not so");
+        assert!(late.contains("3 serving, 4 wanted"), "{late}");
+        let other = wait.apply(Ok(turbo(2, 2)), begun).expect("it ends").expect_err("not ours");
+        assert!(other.contains("another command"), "{other}");
+    }
+
+    #[test]
+    fn people_read_what_was_chosen_how_far_it_is_and_who_said_so() {
+        let text = human(&turbo(4, 3));
+        let expected = "Turbo is on: 4 instances, which share 2 cores\n\
+            3 serving, 4 wanted; the descriptors are not updated yet\n\
+            chosen at run time; `rustbalance turbo reset` returns to the configuration\n";
+        assert_eq!(text, expected);
+        let off =
+            TurboStatus { enabled: false, serving: 1, leaving: 2, settled: true, ..turbo(4, 1) };
+        assert!(human(&off).starts_with("Turbo is off: one instance on one core\n1 serves; 2 "));
+        assert!(human(&TurboStatus::default()).contains("no instance"));
+    }
+}

@@ -1,0 +1,159 @@
+//! `rustbalance vault`: the keys of a running service.
+
+use std::os::fd::RawFd;
+use std::path::Path;
+use std::process::ExitCode;
+
+use rustbalance_admin::client::{self, AskError};
+use rustbalance_admin::status::{ProcessStatus, VaultStatus};
+use rustbalance_admin::{
+    ClusterVaultAnswer, ClusterVaultCommand, SecretText, VaultAnswer, VaultCommand,
+};
+
+use crate::args::{EXIT_FAILED, Target, VaultArgs, VaultSubcommand};
+use crate::passphrase;
+use crate::status::{json, show, show_and_judge, table};
+
+/// Run the command.
+pub fn run(args: &VaultArgs) -> ExitCode {
+    match &args.command {
+        VaultSubcommand::Status { json: as_json, target } => status(target, *as_json),
+        VaultSubcommand::Lock { all, target } => {
+            let ask =
+                |socket: &Path| client::order_vault(socket, &VaultCommand::Lock { all: *all });
+            show(target, ask, |answer| Ok(changed("locked", answer)))
+        }
+        VaultSubcommand::Unlock { passphrase_fd, target } => unlock(target, *passphrase_fd),
+        VaultSubcommand::Wipe { target, .. } => {
+            let ask = |socket: &Path| client::order_vault(socket, &VaultCommand::Wipe);
+            show(target, ask, |answer| Ok(wiped(answer)))
+        }
+    }
+}
+
+/// Lock or wipe all nodes, or approve a node's request. Fails unless every node has obeyed.
+pub(crate) fn run_for_cluster(command: &ClusterVaultCommand, target: &Target) -> ExitCode {
+    let done = match command {
+        ClusterVaultCommand::Lock { .. } => "locked",
+        ClusterVaultCommand::Wipe => "wiped",
+        ClusterVaultCommand::Approve { .. } => "has the keys",
+    };
+    let render = |answer: &ClusterVaultAnswer| {
+        let lists = [
+            (&answer.nodes, done),
+            (&answer.unsealed, "has keys that are NOT SEALED, which stay open and on its disk"),
+            (&answer.files_left, "locked, but a FILE IS LEFT; its log names the file"),
+            (&answer.unreached, "NOT REACHED; the node obeys when it hears of this"),
+        ];
+        let lines =
+            lists.map(|(nodes, text)| nodes.iter().map(move |node| format!("{node}: {text}\n")));
+        Ok(lines.into_iter().flatten().collect())
+    };
+    let is_whole = |it: &ClusterVaultAnswer| {
+        [&it.unreached, &it.unsealed, &it.files_left].iter().all(|nodes| nodes.is_empty())
+    };
+    show_and_judge(
+        target,
+        |socket| client::command_cluster_vault(socket, command),
+        render,
+        is_whole,
+    )
+}
+
+/// Open what is locked: without a passphrase if that is enough, else with one.
+fn unlock(target: &Target, fd: Option<RawFd>) -> ExitCode {
+    let given = match fd.map(passphrase::text_from_fd).transpose() {
+        Ok(given) => given,
+        Err(error) => {
+            eprintln!("rustbalance: {error:#}");
+            return ExitCode::from(EXIT_FAILED);
+        }
+    };
+    let ask = |socket: &Path| -> Result<VaultAnswer, AskError> {
+        let answer = client::order_vault(socket, &VaultCommand::Unlock { passphrase: given })?;
+        if !answer.wants_passphrase {
+            return Ok(answer);
+        }
+        match passphrase::typed("Passphrase: ") {
+            Ok(typed) => {
+                let passphrase = Some(SecretText::new(typed.as_str().to_owned()));
+                client::order_vault(socket, &VaultCommand::Unlock { passphrase })
+            }
+            Err(_) => Ok(answer),
+        }
+    };
+    let render = |answer: &VaultAnswer| match answer.wants_passphrase {
+        true => Ok("a passphrase is needed: give it with --passphrase-fd\n".to_owned()),
+        false => Ok(changed("open", answer)),
+    };
+    show_and_judge(target, ask, render, |answer| !answer.wants_passphrase)
+}
+
+/// The services that are so now.
+fn changed(state: &str, answer: &VaultAnswer) -> String {
+    answer.services.iter().map(|name| format!("{name}: {state}\n")).collect()
+}
+
+/// What is gone, and what cannot be promised.
+fn wiped(answer: &VaultAnswer) -> String {
+    let gone = answer.files.iter().map(|file| format!("removed {}\n", file.display()));
+    let mut text: String = gone.collect();
+    text.push_str(
+        "The files were overwritten first. SSDs, and file systems that copy on write, may keep the \
+         old bytes: they are worth as much as the passphrase.\n",
+    );
+    text
+}
+
+fn status(target: &Target, as_json: bool) -> ExitCode {
+    show(target, client::status, |status| match as_json {
+        true => {
+            let services = status.services.iter();
+            let all: serde_json::Map<_, _> = services
+                .map(|one| Ok((one.name.clone(), serde_json::to_value(&one.vault)?)))
+                .collect::<serde_json::Result<_>>()?;
+            json(&all)
+        }
+        false => Ok(human(&keys(status))),
+    })
+}
+
+fn keys(status: &ProcessStatus) -> Vec<(&str, &VaultStatus)> {
+    status.services.iter().map(|one| (one.name.as_str(), &one.vault)).collect()
+}
+
+fn human(services: &[(&str, &VaultStatus)]) -> String {
+    let word = |value: &dyn std::fmt::Debug| format!("{value:?}").to_lowercase();
+    let mut rows = vec![["SERVICE", "KEYS", "STATE", "MEMORY", "END"].map(str::to_owned).to_vec()];
+    for (name, VaultStatus { kind, state, memory, until, days_left, .. }) in services {
+        let end = match (until, days_left) {
+            (Some(until), Some(days)) => format!("{until}, {days} days left"),
+            _ => "none".to_owned(),
+        };
+        rows.push(vec![(*name).to_owned(), word(kind), word(state), word(memory), end]);
+    }
+    let mut text = table(&rows);
+    for (name, vault) in services {
+        if let Some(reason) = &vault.reason {
+            text.push_str(&format!("{name}: {reason}\n"));
+        }
+    }
+    text
+}
+
+#[cfg(test)]
+mod tests {
+    use rustbalance_admin::status::VaultStatus;
+
+    use super::human;
+
+    #[test]
+    fn each_service_has_a_line_and_a_reason_if_there_is_one() {
+        let until = Some("2026-01-31T12:00:00Z".to_owned());
+        let reason = Some("they are locked".to_owned());
+        let locked = VaultStatus { reason, ..VaultStatus::default() };
+        let ending = VaultStatus { until, days_left: Some(29), ..VaultStatus::default() };
+        let text = human(&[("a", &locked), ("b", &ending)]);
+        assert!(text.contains("29 days left") && text.ends_with("a: they are locked\n"), "{text}");
+    }
+}

@@ -1,0 +1,109 @@
+//! The draw of the publisher: the one member that uploads descriptors. The leader calls it through
+//! [`crate::rotation`]. Roulette's draw is in [`rustbalance_policy::roulette`].
+
+use std::collections::BTreeSet;
+
+use rand::{CryptoRng, RngExt as _};
+
+use crate::command::MemberId;
+use crate::state::{MemberRecord, State};
+
+/// With this many able members the leader does not draw itself, so that one crash never takes both
+/// the leader and the publisher.
+pub(crate) const MEMBERS_WITHOUT_LEADER: usize = 3;
+
+/// Draw one of the members that are `able` to publish, by their weights: not the `leader` while
+/// there are three or more, and not the machine that published last while there is another. `None`
+/// where none is able.
+pub fn draw(
+    state: &State,
+    able: &BTreeSet<MemberId>,
+    leader: MemberId,
+    rng: &mut dyn CryptoRng,
+) -> Option<MemberId> {
+    let mut cards: Vec<(MemberId, &MemberRecord)> = state
+        .members()
+        .iter()
+        .filter(|(id, _)| able.contains(id))
+        .map(|(id, member)| (*id, member))
+        .collect();
+    let mut without = |drop: &dyn Fn(&(MemberId, &MemberRecord)) -> bool| {
+        if cards.iter().any(|card| !drop(card)) {
+            cards.retain(|card| !drop(card));
+        }
+    };
+    if able.len() >= MEMBERS_WITHOUT_LEADER {
+        without(&|(id, _)| *id == leader);
+    }
+    without(&|(_, member)| Some(member.machine) == state.published_before());
+    // A weight of 0 is drawn only where there is nothing else.
+    without(&|(_, member)| member.weight == 0);
+    let weight = |member: &MemberRecord| u32::from(member.weight.max(1));
+    let all: u32 = cards.iter().map(|(_, member)| weight(member)).sum();
+    let mut at = rng.random_range(0..all.max(1));
+    cards.into_iter().find_map(|(id, member)| match at.checked_sub(weight(member)) {
+        Some(rest) => {
+            at = rest;
+            None
+        }
+        None => Some(id),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use rand::SeedableRng as _;
+    use rand::rngs::StdRng;
+
+    use super::draw;
+    use crate::state::State;
+    use crate::state::tests::{admit, apply, assign};
+
+    /// A cluster of so many members, and their numbers.
+    fn cluster(members: u8) -> (State, BTreeSet<u64>) {
+        let mut state = State::default();
+        let ids = (1..=u64::from(members)).zip(1..);
+        let ids = ids.map(|(index, machine)| {
+            apply(&mut state, index, &admit(machine));
+            index
+        });
+        let ids = ids.collect();
+        (state, ids)
+    }
+
+    /// How often each is drawn in so many draws, each of which is committed.
+    fn draws(members: u8, count: u32) -> BTreeMap<u64, u32> {
+        let (mut state, able) = cluster(members);
+        let mut rng = StdRng::seed_from_u64(1);
+        let (mut drawn, mut last) = (BTreeMap::new(), None);
+        for index in 100..100 + u64::from(count) {
+            let to = draw(&state, &able, 1, &mut rng).expect("all are able");
+            assert!(members < 2 || Some(to) != last, "twice in a row");
+            last = Some(to);
+            *drawn.entry(to).or_default() += 1;
+            let expect = state.publisher().map(|grant| grant.token);
+            apply(&mut state, index, &assign(expect, to));
+        }
+        drawn
+    }
+
+    #[test]
+    fn nobody_is_drawn_twice_in_a_row_and_the_leader_only_where_it_has_to_be() {
+        assert_eq!(draws(1, 10), BTreeMap::from([(1, 10)]));
+        assert_eq!(draws(2, 10), BTreeMap::from([(1, 5), (2, 5)]));
+        let drawn = draws(5, 4000);
+        assert!(!drawn.contains_key(&1), "the leader");
+        assert!(drawn.len() == 4 && drawn.values().all(|count| (900..1100).contains(count)));
+    }
+
+    #[test]
+    fn who_is_not_able_is_not_drawn() {
+        let (state, _) = cluster(4);
+        let mut rng = StdRng::seed_from_u64(2);
+        assert_eq!(draw(&state, &BTreeSet::new(), 1, &mut rng), None);
+        assert_eq!(draw(&state, &BTreeSet::from([3]), 3, &mut rng), Some(3));
+        assert_eq!(draw(&state, &BTreeSet::from([9]), 1, &mut rng), None, "it is no member");
+    }
+}

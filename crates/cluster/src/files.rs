@@ -1,0 +1,218 @@
+//! A machine's cluster files in the state directory. They hold no secret of the cluster or of a
+//! service.
+//!
+//! | file | what |
+//! |---|---|
+//! | `node.key` | the machine's Ed25519 key (PKCS#8 in PEM), for its own user alone |
+//! | `cluster.json` | the cluster, and keys and addresses of its members |
+//!
+//! With `cluster.json`, a restarted process rejoins without a ticket.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use rustbalance_types::file_version;
+use rustbalance_vault::{KeyError, file};
+use rustls::pki_types::PrivatePkcs8KeyDer;
+use rustls::pki_types::pem::PemObject as _;
+use serde::{Deserialize, Serialize};
+use zeroize::Zeroizing;
+
+use crate::command::{Away, Name32};
+use crate::link::{ClusterId, Identity, pkcs8};
+use crate::ticket::PeerEndpoint;
+
+/// The machine's key, in the state directory.
+const KEY_FILE: &str = "node.key";
+
+/// An Ed25519 key in PEM has 119 bytes.
+const KEY_BYTES_MAX: usize = 1024;
+
+/// Why a file cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum FileError {
+    /// It cannot be read or written.
+    #[error("cannot {action} {path}: {source}")]
+    Io {
+        /// What was done.
+        action: &'static str,
+        /// The file.
+        path: PathBuf,
+        /// What the system said.
+        #[source]
+        source: io::Error,
+    },
+    /// The machine's key file. A reader of that file can impersonate the machine.
+    #[error(transparent)]
+    Key(#[from] KeyError),
+    /// Its contents.
+    #[error("{0} is damaged: remove the file, and join again with a new ticket")]
+    Damaged(PathBuf),
+}
+
+impl FileError {
+    fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> FileError {
+        let path = path.to_owned();
+        move |source| FileError::Io { action, path, source }
+    }
+}
+
+/// The machine's identity; made when there is none.
+///
+/// # Errors
+/// [`FileError`].
+pub fn identity(state_dir: &Path) -> Result<Identity, FileError> {
+    let path = state_dir.join(KEY_FILE);
+    let damaged = || FileError::Damaged(path.clone());
+    let text = match file::read(&path, KEY_BYTES_MAX) {
+        Ok((text, _)) => text,
+        Err(KeyError::Missing { .. }) => {
+            let seed: Zeroizing<[u8; 32]> = Zeroizing::new(rand::random());
+            let body = Zeroizing::new(STANDARD.encode(&*pkcs8(&seed)));
+            let text = ["-----BEGIN PRIVATE KEY-----", &body, "-----END PRIVATE KEY-----", ""];
+            let text = Zeroizing::new(text.join("\n").into_bytes());
+            file::create_new(&path, &text)?;
+            text
+        }
+        Err(error) => return Err(error.into()),
+    };
+    let der = PrivatePkcs8KeyDer::from_pem_slice(&text).map_err(|_| damaged())?;
+    Identity::from_pkcs8(der.secret_pkcs8_der()).map_err(|_| damaged())
+}
+
+/// Whether the machine's identity can be read, if it has one.
+///
+/// # Errors
+/// [`FileError`].
+pub fn check_identity(state_dir: &Path) -> Result<(), FileError> {
+    match state_dir.join(KEY_FILE).exists() {
+        true => identity(state_dir).map(drop),
+        false => Ok(()),
+    }
+}
+
+/// Where this machine was a member.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredMembership {
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// The log index of the last change of members or voters.
+    pub changed: u64,
+    /// Its machines, also those that are away and come back without a ticket. Each member among
+    /// them lets this machine in again.
+    pub doors: Vec<PeerEndpoint>,
+    /// Machines that rejoin without a ticket, with or without a known endpoint.
+    #[serde(default)]
+    pub known: Vec<Name32>,
+    /// The machines of the voters.
+    pub voters: Vec<Name32>,
+    /// The machines' names.
+    #[serde(default)]
+    pub names: Vec<Away>,
+    /// Machines that were lost when the cluster was founded anew, and not heard since.
+    #[serde(default)]
+    pub lost: Vec<Away>,
+}
+
+impl StoredMembership {
+    /// Machines that rejoin without a ticket. An earlier version stored only their endpoints.
+    pub fn known(&self) -> BTreeSet<Name32> {
+        self.doors
+            .iter()
+            .map(|endpoint| endpoint.machine)
+            .chain(self.known.iter().copied())
+            .collect()
+    }
+
+    /// Read the file, if it exists.
+    ///
+    /// # Errors
+    /// [`FileError`].
+    pub fn load(state_dir: &Path) -> Result<Option<StoredMembership>, FileError> {
+        let path = path(state_dir);
+        match file_version::read(&path) {
+            Ok(text) => {
+                serde_json::from_slice(&text).map(Some).map_err(|_| FileError::Damaged(path))
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(FileError::io("read", &path)(error)),
+        }
+    }
+
+    /// Replace the file.
+    ///
+    /// # Errors
+    /// [`FileError`]; what was kept before is still there.
+    pub fn store(&self, state_dir: &Path) -> Result<(), FileError> {
+        let path = path(state_dir);
+        let text = serde_json::to_vec_pretty(self).map_err(io::Error::from);
+        let written = text.and_then(|text| file_version::replace(&path, &text));
+        written.map_err(FileError::io("write", &path))
+    }
+
+    /// Remove the file: this machine has left, or was evicted.
+    ///
+    /// # Errors
+    /// [`FileError`].
+    pub fn forget(state_dir: &Path) -> Result<(), FileError> {
+        let path = path(state_dir);
+        file_version::remove(&path).map_err(FileError::io("remove", &path))
+    }
+}
+
+fn path(state_dir: &Path) -> PathBuf {
+    state_dir.join("cluster.json")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::Permissions;
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use super::{FileError, StoredMembership, identity};
+    use crate::command::{Away, Name32};
+    use crate::ticket::PeerEndpoint;
+
+    #[test]
+    fn a_machine_keeps_its_identity_and_nobody_else_can_read_it() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let first = identity(directory.path()).expect("it is made").public();
+        assert_eq!(identity(directory.path()).expect("it is read").public(), first);
+        let other = tempfile::tempdir().expect("a temporary directory");
+        assert_ne!(identity(other.path()).expect("it is made").public(), first);
+
+        let path = directory.path().join("node.key");
+        let exposed = std::fs::set_permissions(&path, Permissions::from_mode(0o640));
+        exposed.expect("it is ours");
+        assert!(matches!(identity(directory.path()), Err(FileError::Key(_))));
+        std::fs::remove_file(&path).expect("it is there");
+        std::fs::write(&path, "-----BEGIN PRIVATE KEY-----\nAAAA\n").expect("there is room");
+        std::fs::set_permissions(&path, Permissions::from_mode(0o600)).expect("it is ours");
+        assert!(matches!(identity(directory.path()), Err(FileError::Damaged(_))));
+    }
+
+    #[test]
+    fn where_it_was_a_member_is_kept_until_it_leaves() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        assert_eq!(StoredMembership::load(directory.path()).expect("there is none"), None);
+        let addresses = vec!["192.0.2.1:7000".to_owned()];
+        let doors = vec![PeerEndpoint { machine: Name32([1; 32]), addresses }];
+        let voters = vec![Name32([1; 32])];
+        let names = vec![Away { machine: Name32([1; 32]), name: "node-a".to_owned() }];
+        let lost = Vec::new();
+        let (cluster, changed, known) = ([7; 16], 3, vec![Name32([2; 32])]);
+        let membership = StoredMembership { cluster, changed, doors, known, voters, names, lost };
+        assert_eq!(membership.known().len(), 2);
+        membership.store(directory.path()).expect("there is room");
+        let read = StoredMembership::load(directory.path()).expect("it was just written");
+        assert_eq!(read, Some(membership));
+        StoredMembership::forget(directory.path()).expect("it is there");
+        StoredMembership::forget(directory.path()).expect("it may be gone");
+        assert_eq!(StoredMembership::load(directory.path()).expect("there is none"), None);
+        std::fs::write(directory.path().join("cluster.json"), "{").expect("there is room");
+        assert!(matches!(StoredMembership::load(directory.path()), Err(FileError::Damaged(_))));
+    }
+}

@@ -1,0 +1,48 @@
+//! Several machines that serve one onion address. One member publishes the descriptors; the
+//! publisher changes every few minutes, and when it dies.
+//!
+//! ```text
+//!   leader: rotation, draw ---Assign--> log (raft) --> state, the same on every member
+//!           policy::roulette --Name--'                  '--> publisher: Publish, then upload
+//! ```
+//!
+//! | question | module |
+//! |---|---|
+//! | What is replicated, and how? | [`state`], [`command`], [`ledger`]; [`raft`] |
+//! | Which member uploads descriptors? | [`draw`] draws the *publisher*, when [`rotation`] asks |
+//! | Whose points are published? | [`rustbalance_policy::roulette`] draws; [`node`] commits |
+//! | How do machines talk? | [`link`], [`protocol`], [`member`] |
+//! | How does a machine join? | [`ticket`], [`services`], [`membership`] |
+//! | How does it rejoin after a restart or a partition? | [`rediscovery`], [`files`] |
+//! | Where is a key handed to a joining node? | [`keys`]: `hand_out` |
+//! | Where is a key handed to a restarted node? | [`vault`]: `give` in `vault/exchange.rs` |
+//!
+//! A *machine* has an identity key. A *member* is one process of a machine in one cluster, and a
+//! [`node::Node`] runs it. `control::cluster` connects this crate to services and publishers.
+
+pub mod clock;
+pub mod command;
+pub mod draw;
+pub mod files;
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
+pub mod keys;
+pub mod ledger;
+pub mod limits;
+pub mod link;
+pub mod member;
+pub mod membership;
+pub mod node;
+pub mod pace;
+pub mod protocol;
+pub mod raft;
+pub mod rediscovery;
+#[cfg(test)]
+mod released;
+pub mod rotation;
+pub mod services;
+pub mod state;
+pub mod ticket;
+pub mod vault;
+#[cfg(test)]
+mod worlds;

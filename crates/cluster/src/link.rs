@@ -1,0 +1,513 @@
+//! Links between machines: TCP and TLS 1.3. Each side knows the other by its Ed25519 key alone
+//! (raw public keys, RFC 7250): there are no certificates, no names and no dates.
+//!
+//! ```text
+//!   frame: version 1 | cluster 16 | from 8 | to 8 | length 4 | JSON       (numbers big-endian)
+//! ```
+//!
+//! Any key may connect: the caller authorizes requests by [`Link::peer`]. A frame of another
+//! version or cluster, for another member, or above the size limit ends the link.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{fmt, io};
+
+use futures::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
+use futures_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+use rustls::client::AlwaysResolvesClientRawPublicKeys;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{CryptoProvider, ring, verify_tls13_signature_with_raw_key};
+use rustls::pki_types::{
+    CertificateDer, PrivatePkcs8KeyDer, ServerName, SubjectPublicKeyInfoDer, UnixTime,
+};
+use rustls::server::AlwaysResolvesServerRawPublicKeys;
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::sign::CertifiedKey;
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, ServerConfig,
+    SignatureScheme, version,
+};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::net::TcpStream;
+use tokio_util::compat::{Compat, TokioAsyncReadCompatExt as _};
+use zeroize::Zeroizing;
+
+use crate::command::{MemberId, Name32};
+use crate::limits::{CLUSTER_FRAME_BYTES_MAX, CLUSTER_HANDSHAKE_SECONDS_MAX};
+
+/// The version of frames that is read and written.
+const VERSION: u8 = 1;
+
+/// Bytes of a frame before its text.
+const HEADER_BYTES: usize = 1 + 16 + 8 + 8 + 4;
+
+/// What stands before the 32 bytes of an Ed25519 key as a SubjectPublicKeyInfo (RFC 8410).
+const ED25519_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 3, 0x21, 0];
+
+/// The name of a cluster: random, and drawn anew when it is founded anew.
+pub type ClusterId = [u8; 16];
+
+/// Why a link could not be made, or has ended.
+#[derive(Debug, thiserror::Error)]
+pub enum LinkError {
+    /// The machine's own key.
+    #[error("the machine's key is no Ed25519 key in PKCS#8")]
+    Key,
+    /// The system, the other side, or TLS.
+    #[error("{0}")]
+    Io(#[from] io::Error),
+    /// The other side took too long.
+    #[error("the other side does not answer within {CLUSTER_HANDSHAKE_SECONDS_MAX} s")]
+    Silent,
+    /// Another key.
+    #[error("another machine answers at this address")]
+    OtherMachine,
+    /// A frame.
+    #[error("a frame of version {0}: one of the two nodes runs a RustBalance that is too old")]
+    Version(u8),
+    /// A frame.
+    #[error("a frame of another cluster, or for another member")]
+    Astray,
+    /// A frame.
+    #[error("a frame of {0} bytes, which is too long")]
+    TooLong(u32),
+    /// A frame. The parser's message quotes the other side's text.
+    #[error("a frame that cannot be read: {}", .0.to_string().escape_debug())]
+    Text(#[from] serde_json::Error),
+}
+
+impl LinkError {
+    /// Whether the peer has sent an invalid or misaddressed frame.
+    pub fn is_of_frame(&self) -> bool {
+        use LinkError::{Astray, Text, TooLong, Version};
+        matches!(self, Version(_) | Astray | TooLong(_) | Text(_))
+    }
+}
+
+/// A machine's identity: its Ed25519 key. `Debug` prints the public half.
+#[derive(Clone)]
+pub struct Identity {
+    key: Arc<CertifiedKey>,
+    public: Name32,
+}
+
+impl Identity {
+    /// The identity with this key, in PKCS#8.
+    ///
+    /// # Errors
+    /// [`LinkError::Key`].
+    pub fn from_pkcs8(der: &[u8]) -> Result<Identity, LinkError> {
+        let der = PrivatePkcs8KeyDer::from(der);
+        let key = ring::sign::any_eddsa_type(&der).map_err(|_| LinkError::Key)?;
+        let public = key.public_key().ok_or(LinkError::Key)?;
+        let certificate = CertificateDer::from(public.to_vec());
+        let public = key_of(&certificate).ok_or(LinkError::Key)?;
+        Ok(Identity { key: Arc::new(CertifiedKey::new(vec![certificate], key)), public })
+    }
+
+    /// The public half.
+    pub fn public(&self) -> Name32 {
+        self.public
+    }
+
+    /// Sign a message.
+    ///
+    /// # Errors
+    /// When the key cannot, which no Ed25519 key does.
+    pub fn sign(&self, message: &[u8]) -> io::Result<Vec<u8>> {
+        let signer = self.key.key.choose_scheme(&[SignatureScheme::ED25519]);
+        let signer = signer.ok_or(io::ErrorKind::Unsupported)?;
+        signer.sign(message).map_err(io::Error::other)
+    }
+}
+
+/// An Ed25519 key as PKCS#8 (RFC 8410, section 7).
+pub(crate) fn pkcs8(seed: &[u8; 32]) -> Zeroizing<Vec<u8>> {
+    let prefix = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
+    Zeroizing::new([&prefix[..], seed].concat())
+}
+
+/// Whether this machine has signed the message.
+pub fn is_signed(machine: Name32, message: &[u8], signature: &[u8]) -> bool {
+    let all = ring::default_provider().signature_verification_algorithms.mapping;
+    let ed25519 = all.iter().filter(|(scheme, _)| *scheme == SignatureScheme::ED25519);
+    let mut ways = ed25519.flat_map(|(_, ways)| ways.iter());
+    ways.any(|way| way.verify_signature(&machine.0, message, signature).is_ok())
+}
+
+impl fmt::Debug for Identity {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "Identity({})", String::from(self.public))
+    }
+}
+
+/// The key that the other side has shown; `None` for anything but an Ed25519 key.
+fn key_of(shown: &CertificateDer<'_>) -> Option<Name32> {
+    let key = shown.strip_prefix(&ED25519_PREFIX)?;
+    key.try_into().ok().map(Name32)
+}
+
+/// Takes any Ed25519 key, and proves that the other side has its secret half.
+#[derive(Debug)]
+struct AnyMachine(CryptoProvider);
+
+impl AnyMachine {
+    fn new() -> Arc<AnyMachine> {
+        Arc::new(AnyMachine(ring::default_provider()))
+    }
+
+    fn check(&self, shown: &CertificateDer<'_>) -> Result<(), Error> {
+        let refusal = Error::InvalidCertificate(CertificateError::BadEncoding);
+        key_of(shown).map(|_| ()).ok_or(refusal)
+    }
+
+    /// Whether the key has signed the handshake.
+    fn check_signature(
+        &self,
+        message: &[u8],
+        shown: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        let key = SubjectPublicKeyInfoDer::from(shown.as_ref());
+        let algorithms = &self.0.signature_verification_algorithms;
+        verify_tls13_signature_with_raw_key(message, &key, signature, algorithms)
+    }
+}
+
+fn no_tls12<T>() -> Result<T, Error> {
+    Err(Error::General("TLS 1.2 is not spoken here".to_owned()))
+}
+
+impl ServerCertVerifier for AnyMachine {
+    fn verify_server_cert(
+        &self,
+        shown: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        self.check(shown).map(|()| ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        no_tls12()
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        shown: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.check_signature(message, shown, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        vec![SignatureScheme::ED25519]
+    }
+
+    fn requires_raw_public_keys(&self) -> bool {
+        true
+    }
+}
+
+impl ClientCertVerifier for AnyMachine {
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        &[]
+    }
+
+    fn verify_client_cert(
+        &self,
+        shown: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        self.check(shown).map(|()| ClientCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        _: &[u8],
+        _: &CertificateDer<'_>,
+        _: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        no_tls12()
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        shown: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.check_signature(message, shown, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        vec![SignatureScheme::ED25519]
+    }
+
+    fn requires_raw_public_keys(&self) -> bool {
+        true
+    }
+}
+
+/// A link to another machine.
+pub struct Link {
+    stream: TlsStream<Compat<TcpStream>>,
+    peer: Name32,
+}
+
+/// Where a frame belongs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Route {
+    /// The cluster.
+    pub cluster: ClusterId,
+    /// The sender; 0 for a machine that is not a member yet.
+    pub from: MemberId,
+    /// The recipient.
+    pub to: MemberId,
+}
+
+impl Link {
+    /// Connect to the machine with this key; `address` is an IP address with a port.
+    ///
+    /// # Errors
+    /// [`LinkError`].
+    pub async fn connect(
+        address: &str,
+        identity: &Identity,
+        machine: Name32,
+    ) -> Result<Link, LinkError> {
+        let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+            .with_protocol_versions(&[&version::TLS13])
+            .map_err(io::Error::other)?
+            .dangerous()
+            .with_custom_certificate_verifier(AnyMachine::new())
+            .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(
+                Arc::clone(&identity.key),
+            )));
+        let connected = async {
+            // A name would have to be looked up, which tells others of it.
+            let address: SocketAddr = address.parse().map_err(io::Error::other)?;
+            let stream = TcpStream::connect(address).await?;
+            stream.set_nodelay(true)?;
+            // No name is sent for an address.
+            let unnamed = ServerName::from(std::net::IpAddr::from([0, 0, 0, 0]));
+            let connector = TlsConnector::from(Arc::new(config));
+            let stream = connector.connect(unnamed, stream.compat()).await?;
+            Link::new(TlsStream::Client(stream))
+        };
+        let link = patiently(connected).await?;
+        if link.peer == machine { Ok(link) } else { Err(LinkError::OtherMachine) }
+    }
+
+    /// Accept a machine that has connected, whatever its key.
+    ///
+    /// # Errors
+    /// [`LinkError`].
+    pub async fn accept(stream: TcpStream, identity: &Identity) -> Result<Link, LinkError> {
+        let key = Arc::clone(&identity.key);
+        let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+            .with_protocol_versions(&[&version::TLS13])
+            .map_err(io::Error::other)?
+            .with_client_cert_verifier(AnyMachine::new())
+            .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(key)));
+        let accepted = async {
+            stream.set_nodelay(true)?;
+            let acceptor = TlsAcceptor::from(Arc::new(config));
+            Link::new(TlsStream::Server(acceptor.accept(stream.compat()).await?))
+        };
+        patiently(accepted).await
+    }
+
+    /// The link on this stream, once the handshake is done.
+    fn new(stream: TlsStream<Compat<TcpStream>>) -> Result<Link, LinkError> {
+        let (_, state) = stream.get_ref();
+        let shown = state.peer_certificates().and_then(|all| all.first());
+        let peer = shown.and_then(key_of).ok_or(LinkError::OtherMachine)?;
+        Ok(Link { stream, peer })
+    }
+
+    /// The machine at the other end.
+    pub fn peer(&self) -> Name32 {
+        self.peer
+    }
+
+    /// Write a frame.
+    ///
+    /// # Errors
+    /// [`LinkError`].
+    pub async fn write(&mut self, route: Route, body: &impl Serialize) -> Result<(), LinkError> {
+        self.stream.write_all(&frame(route, body)?).await?;
+        Ok(self.stream.flush().await?)
+    }
+
+    /// Read a frame, and where it belongs. After an error the link is of no use.
+    ///
+    /// # Errors
+    /// [`LinkError`].
+    pub async fn read<T: DeserializeOwned>(&mut self) -> Result<(Route, T), LinkError> {
+        self.read_up_to(CLUSTER_FRAME_BYTES_MAX).await
+    }
+
+    /// [`Link::read`], for a machine that may send only so many bytes.
+    ///
+    /// # Errors
+    /// [`LinkError`].
+    pub async fn read_up_to<T: DeserializeOwned>(
+        &mut self,
+        bytes_max: u32,
+    ) -> Result<(Route, T), LinkError> {
+        read_frame(&mut self.stream, bytes_max).await
+    }
+}
+
+pub(crate) fn frame(route: Route, body: &impl Serialize) -> Result<Vec<u8>, LinkError> {
+    let body = serde_json::to_vec(body)?;
+    let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
+    if length > CLUSTER_FRAME_BYTES_MAX {
+        return Err(LinkError::TooLong(length));
+    }
+    let mut frame = Vec::with_capacity(HEADER_BYTES + body.len());
+    frame.push(VERSION);
+    frame.extend_from_slice(&route.cluster);
+    frame.extend_from_slice(&route.from.to_be_bytes());
+    frame.extend_from_slice(&route.to.to_be_bytes());
+    frame.extend_from_slice(&length.to_be_bytes());
+    frame.extend_from_slice(&body);
+    Ok(frame)
+}
+
+/// Read a frame whose text has at most so many bytes.
+pub(crate) async fn read_frame<T: DeserializeOwned>(
+    stream: &mut (impl AsyncRead + Unpin),
+    bytes_max: u32,
+) -> Result<(Route, T), LinkError> {
+    let mut header = [0; HEADER_BYTES];
+    stream.read_exact(&mut header).await?;
+    let (route, length) = parse(&header)?;
+    if length > bytes_max {
+        return Err(LinkError::TooLong(length));
+    }
+    let mut body = vec![0; usize::try_from(length).unwrap_or(usize::MAX)];
+    stream.read_exact(&mut body).await?;
+    Ok((route, serde_json::from_slice(&body)?))
+}
+
+/// Where a frame belongs, and how long its text is.
+fn parse(header: &[u8; HEADER_BYTES]) -> Result<(Route, u32), LinkError> {
+    let (version, rest) = header.split_first().unwrap_or((&0, &[]));
+    if *version != VERSION {
+        return Err(LinkError::Version(*version));
+    }
+    let number = |at: usize| {
+        let bytes = rest[at..].first_chunk().copied().unwrap_or_default();
+        u64::from_be_bytes(bytes)
+    };
+    let cluster = rest.first_chunk().copied().unwrap_or_default();
+    let length = rest.last_chunk().copied().unwrap_or_default();
+    let length = u32::from_be_bytes(length);
+    match length > CLUSTER_FRAME_BYTES_MAX {
+        true => Err(LinkError::TooLong(length)),
+        false => Ok((Route { cluster, from: number(16), to: number(24) }, length)),
+    }
+}
+
+/// Apply the handshake's timeout.
+async fn patiently<T>(work: impl Future<Output = Result<T, LinkError>>) -> Result<T, LinkError> {
+    let longest = Duration::from_secs(CLUSTER_HANDSHAKE_SECONDS_MAX);
+    tokio::time::timeout(longest, work).await.unwrap_or(Err(LinkError::Silent))
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use tokio::io::AsyncWriteExt as _;
+    use tokio::net::{TcpListener, TcpStream};
+
+    use super::{Identity, Link, LinkError, Route, pkcs8};
+
+    /// The identity of a machine with this number.
+    pub fn identity(number: u8) -> Identity {
+        Identity::from_pkcs8(&pkcs8(&[number; 32])).expect("it is a key")
+    }
+
+    /// Run this with a listener.
+    fn run<F: Future<Output = ()>>(test: impl FnOnce(TcpListener) -> F) {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        runtime.expect("there is a runtime").block_on(async {
+            test(TcpListener::bind("127.0.0.1:0").await.expect("loopback is there")).await;
+        });
+    }
+
+    const ROUTE: Route = Route { cluster: [7; 16], from: 3, to: 9 };
+
+    #[test]
+    fn both_sides_know_each_other_by_their_keys() {
+        run(|listener| async move {
+            let address = listener.local_addr().expect("it is bound").to_string();
+            let (ours, theirs) = (identity(1), identity(2));
+            let server = async {
+                let (stream, _) = listener.accept().await.expect("it comes");
+                let mut link = Link::accept(stream, &theirs).await.expect("it has a key");
+                assert_eq!(link.peer(), ours.public());
+                let (route, text): (Route, String) = link.read().await.expect("it is a frame");
+                link.write(route, &format!("{text}!")).await.expect("it reads");
+            };
+            let client = async {
+                let mut link =
+                    Link::connect(&address, &ours, theirs.public()).await.expect("it is the one");
+                link.write(ROUTE, &"hello").await.expect("it reads");
+                let (route, text): (Route, String) = link.read().await.expect("it answers");
+                assert_eq!((route, text.as_str()), (ROUTE, "hello!"));
+            };
+            futures::future::join(server, client).await;
+        });
+    }
+
+    #[test]
+    fn another_machine_at_the_address_is_not_talked_to() {
+        run(|listener| async move {
+            let address = listener.local_addr().expect("it is bound").to_string();
+            let server = async {
+                let (stream, _) = listener.accept().await.expect("it comes");
+                drop(Link::accept(stream, &identity(3)).await);
+            };
+            let ours = identity(1);
+            let client = Link::connect(&address, &ours, identity(2).public());
+            let (_, linked) = futures::future::join(server, client).await;
+            assert!(matches!(linked, Err(LinkError::OtherMachine)));
+        });
+    }
+
+    #[test]
+    fn what_is_no_handshake_or_no_frame_ends_the_link() {
+        run(|listener| async move {
+            let address = listener.local_addr().expect("it is bound");
+            let noise = async {
+                let mut stream = TcpStream::connect(address).await.expect("it listens");
+                stream.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("it reads");
+                stream
+            };
+            let server = async {
+                let (stream, _) = listener.accept().await.expect("it comes");
+                Link::accept(stream, &identity(2)).await
+            };
+            let (_stream, linked) = futures::future::join(noise, server).await;
+            assert!(matches!(linked, Err(LinkError::Io(_))));
+        });
+        let mut header = [0; super::HEADER_BYTES];
+        assert!(matches!(super::parse(&header), Err(LinkError::Version(0))));
+        header[0] = 1;
+        header[33..].copy_from_slice(&u32::MAX.to_be_bytes());
+        assert!(matches!(super::parse(&header), Err(LinkError::TooLong(u32::MAX))));
+    }
+}

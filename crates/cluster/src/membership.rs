@@ -1,0 +1,567 @@
+//! A machine's membership over time. The machine becomes a new member after each restart, and each
+//! time it has lost the others.
+//!
+//! ```text
+//!   outside --init, join--> member --the others are lost--> rediscovery --found--> member
+//!      ^                      |                                 |
+//!      '---- left, evicted ---'------------- evicted -----------'
+//! ```
+
+mod evicting;
+mod storing;
+
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use rustbalance_policy::roulette::Level;
+use tokio::sync::{mpsc, oneshot, watch};
+
+use self::storing::{Closed, KeptNames, keep, keep_last, keep_rounds, keep_up};
+use crate::command::{DocumentName, Name32, Rejection};
+use crate::files::{FileError, StoredMembership};
+use crate::keys::{Handed, NotGiven};
+use crate::ledger::Rounds;
+use crate::limits::CLUSTER_SILENCE_MS;
+use crate::member::{Founding, Host, Member, MemberError, RETRY};
+use crate::node::{End, Node, Waits};
+use crate::rediscovery::{find_better, gather, share, without_the_others};
+use crate::state::State;
+use crate::ticket::{Grant, PeerEndpoint, Ticket, TicketError};
+
+/// The stage of a machine's membership.
+#[derive(Clone, Default)]
+pub enum MembershipStage {
+    /// In no cluster: the operator founds one, or lets it into one.
+    #[default]
+    Outside,
+    /// The machine searches for the other nodes.
+    Gathering,
+    /// It is a member.
+    Member(Arc<Node>),
+}
+
+/// Why an operator's command failed.
+#[derive(Debug, thiserror::Error)]
+pub enum CommandError {
+    /// The machine is in a cluster.
+    #[error("this node is in a cluster already: `rustbalance cluster leave` takes it out")]
+    Inside,
+    /// The machine has lost its cluster.
+    #[error(
+        "this node has lost the others of its cluster, and looks for them: `rustbalance cluster \
+         init --refound` goes on without them, `cluster leave` forgets them"
+    )]
+    Lost,
+    /// The machine is in no cluster.
+    #[error(
+        "this node is in no cluster: `rustbalance cluster init` founds one, `cluster join` enters \
+         one"
+    )]
+    Outside,
+    /// The machine searches for the other nodes.
+    #[error("this node has lost the others, and looks for them: try again when they are back")]
+    Gathering,
+    /// No node has this name.
+    #[error("there is no node {0:?} in the cluster")]
+    NoNode(String),
+    /// Several nodes have this name.
+    #[error(
+        "several nodes have the name {0:?}: give the member's number, or the identity of one that \
+         was lost"
+    )]
+    SeveralNodes(String),
+    /// The argument of `--for` is no identity.
+    #[error("{0}: `rustbalance cluster identity` prints it on the other machine")]
+    NoIdentity(crate::command::NotHex32),
+    /// The ticket.
+    #[error(transparent)]
+    Ticket(#[from] TicketError),
+    /// The members.
+    #[error(transparent)]
+    Member(#[from] MemberError),
+    /// What is kept.
+    #[error(transparent)]
+    File(#[from] FileError),
+    /// No descriptors were published after the change.
+    #[error(
+        "the nodes have agreed, but no publisher has reported that HSDirs have descriptors without \
+         the node: `rustbalance cluster status` shows which node publishes"
+    )]
+    NotPublished,
+    /// It takes too long.
+    #[error("the command timed out: see the log of this node")]
+    TooLong,
+    /// The process ends.
+    #[error("this process is about to end")]
+    Ending,
+}
+
+/// The operator's command for a machine that is in no cluster, or has lost it.
+enum MembershipCommand {
+    /// Found a cluster.
+    Found,
+    /// Refound the lost cluster without the other nodes.
+    Refound,
+    /// Join a cluster with this ticket.
+    Join(String),
+    /// End the rediscovery.
+    Forget,
+}
+
+/// A command, and the channel for its result.
+type PendingCommand = (MembershipCommand, oneshot::Sender<Result<(), CommandError>>);
+
+/// Runs one member after another on this machine, and takes the operator's commands.
+pub struct Membership {
+    host: Host,
+    waits: Waits,
+    state_dir: PathBuf,
+    stage: watch::Sender<MembershipStage>,
+    commands: mpsc::Sender<PendingCommand>,
+    receiver: tokio::sync::Mutex<mpsc::Receiver<PendingCommand>>,
+    /// How often the other nodes were lost.
+    islands: AtomicU64,
+    /// Whether the operator takes the machine out.
+    leaves: AtomicBool,
+    /// What was published lately, for the next cluster; written by [`Membership::run`].
+    rounds: watch::Sender<Rounds>,
+    /// The names of machines that are away.
+    names: KeptNames,
+}
+
+impl Membership {
+    /// Nothing is done before [`Membership::run`].
+    pub fn new(host: Host, waits: Waits, state_dir: PathBuf) -> Membership {
+        let (commands, receiver) = mpsc::channel(1);
+        let (stage, islands) = (watch::Sender::default(), AtomicU64::new(0));
+        let receiver = tokio::sync::Mutex::new(receiver);
+        let leaves = AtomicBool::new(false);
+        let rounds = watch::Sender::default();
+        let names = KeptNames::default();
+        Membership {
+            host,
+            waits,
+            state_dir,
+            stage,
+            commands,
+            receiver,
+            islands,
+            leaves,
+            rounds,
+            names,
+        }
+    }
+
+    /// The current stage.
+    pub fn stage(&self) -> watch::Receiver<MembershipStage> {
+        self.stage.subscribe()
+    }
+
+    /// How often the others were lost.
+    pub fn islands_total(&self) -> u64 {
+        self.islands.load(Ordering::Relaxed)
+    }
+
+    /// Invalid or misaddressed frames so far. Each has ended its link.
+    pub fn wrong_frames_total(&self) -> u64 {
+        self.host.wrong_frames.load(Ordering::Relaxed)
+    }
+
+    /// The machine's key, by which tickets name it.
+    pub fn identity(&self) -> Name32 {
+        self.host.identity.public()
+    }
+
+    /// The operator's name for the machine.
+    pub fn name(&self) -> &str {
+        &self.host.arrival.name
+    }
+
+    /// Be a member whenever that is possible. `listener` is where the host is reached.
+    ///
+    /// # Errors
+    /// [`CommandError`], where it cannot go on.
+    pub async fn run(&self, listener: &std::net::TcpListener) -> Result<(), CommandError> {
+        // Another process of this machine may have been a member until now.
+        let kept = Rounds::load(&self.state_dir);
+        self.rounds.send_modify(|rounds| rounds.join(kept));
+        tokio::select! {
+            end = self.be_member(listener) => end,
+            () = self.write_rounds() => Ok(()),
+        }
+    }
+
+    /// Store the rounds each time they change. Never returns.
+    async fn write_rounds(&self) {
+        let mut rounds = self.rounds.subscribe();
+        while rounds.changed().await.is_ok() {
+            let (now, state_dir) = (rounds.borrow_and_update().clone(), self.state_dir.clone());
+            // A slow disk holds up no heartbeat.
+            let _ = tokio::task::spawn_blocking(move || now.write(&state_dir)).await;
+        }
+    }
+
+    async fn be_member(&self, listener: &std::net::TcpListener) -> Result<(), CommandError> {
+        let mut receiver = self.receiver.lock().await;
+        loop {
+            let member = match StoredMembership::load(&self.state_dir)? {
+                None => {
+                    self.stage.send_replace(MembershipStage::Outside);
+                    let Some(command) = receiver.recv().await else { return Ok(()) };
+                    self.begin(command, listener).await
+                }
+                Some(membership) => {
+                    self.stage.send_replace(MembershipStage::Gathering);
+                    let place = (listener, self.waits.refound);
+                    tokio::select! {
+                        found = gather(&self.host, &membership, place) => self.found(found)?,
+                        Some(command) = receiver.recv() => self.begin(command, listener).await,
+                    }
+                }
+            };
+            if let Some(member) = member {
+                Box::pin(self.live(member, &mut receiver)).await?;
+            }
+        }
+    }
+
+    /// Handle the result of a rediscovery.
+    fn found(&self, found: Result<Member, MemberError>) -> Result<Option<Member>, CommandError> {
+        match found {
+            Ok(member) => Ok(Some(member)),
+            Err(error @ MemberError::Refused(Rejection::Stranger)) => {
+                tracing::warn!(
+                    "this node was removed from its cluster, and needs a ticket: {error}"
+                );
+                StoredMembership::forget(&self.state_dir)?;
+                Ok(None)
+            }
+            Err(error) => {
+                tracing::warn!("cannot look for the other nodes: {error}");
+                Ok(None)
+            }
+        }
+    }
+
+    /// Run a command that may start a member.
+    async fn begin(
+        &self,
+        (command, told): PendingCommand,
+        listener: &std::net::TcpListener,
+    ) -> Option<Member> {
+        if told.is_closed() {
+            // The caller has given up.
+            return None;
+        }
+        let (member, answer) = match self.make(command, listener).await {
+            Ok(member) => (member, Ok(())),
+            Err(error) => (None, Err(error)),
+        };
+        if let Err(Err(error)) = told.send(answer) {
+            tracing::warn!("{error} (the command is no longer waiting for this result)");
+        }
+        member
+    }
+
+    async fn make(
+        &self,
+        command: MembershipCommand,
+        listener: &std::net::TcpListener,
+    ) -> Result<Option<Member>, CommandError> {
+        let member = match command {
+            MembershipCommand::Found if StoredMembership::load(&self.state_dir)?.is_some() => {
+                return Err(CommandError::Lost);
+            }
+            MembershipCommand::Found => {
+                Member::found(self.host.clone(), Founding::default(), share(listener)?).await?
+            }
+            MembershipCommand::Refound => {
+                let before =
+                    StoredMembership::load(&self.state_dir)?.ok_or(CommandError::Outside)?;
+                let me = self.identity();
+                let founding = without_the_others(&before, |one| one.machine == me);
+                Member::found(self.host.clone(), founding, share(listener)?).await?
+            }
+            MembershipCommand::Join(ticket) => self.join(ticket, listener).await?,
+            MembershipCommand::Forget => {
+                StoredMembership::forget(&self.state_dir)?;
+                return Ok(None);
+            }
+        };
+        match keep(&member, &self.state_dir) {
+            Ok(()) => Ok(Some(member)),
+            Err(error) => {
+                member.end().await;
+                Err(error.into())
+            }
+        }
+    }
+
+    async fn join(
+        &self,
+        ticket: String,
+        listener: &std::net::TcpListener,
+    ) -> Result<Member, MemberError> {
+        let endpoints = Ticket::read(&ticket)?.doors;
+        let mut host = self.host.clone();
+        host.arrival.ticket = Some(ticket);
+        host.arrival.services = host.keeper.services();
+        Member::join(host, &endpoints, share(listener)?).await
+    }
+
+    /// Run this member until it ends.
+    async fn live(
+        &self,
+        member: Member,
+        receiver: &mut mpsc::Receiver<PendingCommand>,
+    ) -> Result<(), CommandError> {
+        let node = Arc::new(Node::new(member, self.waits));
+        tracing::info!("this node is member {} of its cluster", node.member().id());
+        self.stage.send_replace(MembershipStage::Member(Arc::clone(&node)));
+        let refuse = async {
+            while let Some((_, told)) = receiver.recv().await {
+                let _ = told.send(Err(CommandError::Inside));
+            }
+            std::future::pending().await
+        };
+        let closed = Closed::default();
+        let end = tokio::select! {
+            end = node.run() => end,
+            () = keep_up(&node, &self.state_dir, &closed) => End::Failed,
+            () = keep_rounds(&node, &self.rounds) => End::Failed,
+            () = refuse => End::Failed,
+            () = find_better(&self.host, node.member(), || self.endpoints()) => End::Merges,
+        };
+        self.stage.send_replace(MembershipStage::Gathering);
+        *closed.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        keep_last(&node, &self.state_dir);
+        node.member().end().await;
+        if self.leaves.swap(false, Ordering::Relaxed) && end == End::Removed {
+            StoredMembership::forget(&self.state_dir)?;
+        }
+        match end {
+            End::Removed => tracing::info!("this node is no longer a member of its cluster"),
+            End::Alone => {
+                self.islands.fetch_add(1, Ordering::Relaxed);
+                tracing::warn!("more than half of the cluster's nodes do not answer");
+            }
+            End::Resumed => {
+                tracing::warn!(
+                    "the clock has jumped, as after resuming a snapshot: rejoining the cluster"
+                );
+            }
+            End::Merges => {
+                tracing::warn!("there are two clusters of these nodes: joining the other one");
+            }
+            End::Failed => tracing::error!("the cluster's log has failed on this node: rejoining"),
+        }
+        Ok(())
+    }
+
+    /// All machines of the cluster that are known, also those that are away.
+    fn endpoints(&self) -> Vec<PeerEndpoint> {
+        StoredMembership::load(&self.state_dir)
+            .ok()
+            .flatten()
+            .map(|one| one.doors)
+            .unwrap_or_default()
+    }
+
+    /// Record documents that this machine publishes without a cluster, for its next cluster.
+    pub fn publishes_alone(&self, key: Name32, counter: u64, documents: Vec<DocumentName>) {
+        self.rounds.send_modify(|rounds| rounds.note(key, counter, documents));
+    }
+
+    /// The machine's position, from 0, among the last voters; among all machines if it was no
+    /// voter.
+    pub fn rank(&self) -> u64 {
+        let Ok(Some(kept)) = StoredMembership::load(&self.state_dir) else { return 0 };
+        let me = self.identity();
+        let machines = kept.doors.iter().map(|endpoint| endpoint.machine);
+        let all = if kept.voters.contains(&me) { kept.voters.clone() } else { machines.collect() };
+        all.iter().filter(|machine| **machine < me).count() as u64
+    }
+
+    /// Send a command to [`Membership::run`], and wait for its result.
+    async fn command(&self, command: MembershipCommand) -> Result<(), CommandError> {
+        let (tell, told) = oneshot::channel();
+        self.commands.send((command, tell)).await.map_err(|_| CommandError::Ending)?;
+        told.await.unwrap_or(Err(CommandError::Ending))
+    }
+
+    /// Found a cluster, with this machine as its only member.
+    ///
+    /// # Errors
+    /// [`CommandError`].
+    pub async fn found_cluster(&self) -> Result<(), CommandError> {
+        self.command(MembershipCommand::Found).await
+    }
+
+    /// Refound the cluster that this machine has lost. The other nodes may still run: until they
+    /// rejoin or are evicted, the new cluster publishes only what HSDirs do not have.
+    ///
+    /// # Errors
+    /// [`CommandError`].
+    pub async fn refound_cluster(&self) -> Result<(), CommandError> {
+        self.command(MembershipCommand::Refound).await
+    }
+
+    /// Enter the cluster of this ticket.
+    ///
+    /// # Errors
+    /// [`CommandError`].
+    pub async fn join_cluster(&self, ticket: &str) -> Result<(), CommandError> {
+        Ticket::read(ticket)?;
+        self.command(MembershipCommand::Join(Ticket::unwrapped(ticket))).await
+    }
+
+    /// Check a ticket for this node, which is a member already; returns whether the ticket was
+    /// used.
+    ///
+    /// # Errors
+    /// [`CommandError`].
+    pub fn check_ticket(&self, ticket: &Ticket) -> Result<bool, CommandError> {
+        let node = self.node()?;
+        let (cluster, me) = node.member().whose();
+        let state = Arc::clone(&node.member().state().borrow());
+        let checked = ticket.check(cluster, &state, me, SystemTime::now())?;
+        Ok(state.was_used(checked.nonce))
+    }
+
+    /// Ask the node that has made this ticket for the keys of these services, once this machine is
+    /// a member.
+    ///
+    /// # Errors
+    /// [`CommandError`].
+    pub async fn ask_for_keys(
+        &self,
+        ticket: &str,
+        services: Vec<String>,
+    ) -> Result<Vec<Result<Handed, NotGiven>>, CommandError> {
+        Ok(self.new_node().await?.member().ask_for_keys(ticket, services).await?)
+    }
+
+    /// [`Self::node`], for a machine that has just joined.
+    pub async fn new_node(&self) -> Result<Arc<Node>, CommandError> {
+        let mut stage = self.stage.subscribe();
+        let member = stage.wait_for(|stage| matches!(stage, MembershipStage::Member(_)));
+        drop(tokio::time::timeout(RETRY * 10, member).await);
+        self.node()
+    }
+
+    /// The member that this machine is now.
+    ///
+    /// # Errors
+    /// [`CommandError::Outside`], [`CommandError::Gathering`].
+    pub fn node(&self) -> Result<Arc<Node>, CommandError> {
+        match &*self.stage.borrow() {
+            MembershipStage::Outside => Err(CommandError::Outside),
+            MembershipStage::Gathering => Err(CommandError::Gathering),
+            MembershipStage::Member(node) => Ok(Arc::clone(node)),
+        }
+    }
+
+    /// Make a ticket for another machine.
+    ///
+    /// # Errors
+    /// [`CommandError`].
+    pub fn ticket(
+        &self,
+        lifetime: Duration,
+        grant: Grant,
+        holder: Option<Name32>,
+    ) -> Result<String, CommandError> {
+        let node = self.node()?;
+        let member = node.member();
+        let place = (member.doors(), member.state().borrow().last());
+        let now = SystemTime::now();
+        let ticket = Ticket::new(member.whose(), lifetime, (grant, holder), place, now)?;
+        let signed = ticket.sign(&self.host.identity);
+        signed.map_err(|error| CommandError::Member(MemberError::Link(error.into())))
+    }
+
+    /// Take this machine out of its cluster. Another one publishes first, if one can.
+    ///
+    /// # Errors
+    /// [`CommandError`].
+    pub async fn leave(&self) -> Result<(), CommandError> {
+        let node = match self.node() {
+            Ok(node) => node,
+            Err(CommandError::Gathering) => return self.command(MembershipCommand::Forget).await,
+            Err(error) => return Err(error),
+        };
+        self.leaves.store(true, Ordering::Relaxed);
+        let left = node.leave(false).await;
+        if left.is_err() {
+            self.leaves.store(false, Ordering::Relaxed);
+        }
+        Ok(left?)
+    }
+
+    /// Leave so that the machine's next process can rejoin without a ticket. Another machine
+    /// publishes meanwhile, if one can. If the others would lack a majority, this member just ends,
+    /// as in a crash: the others refound the cluster with the next process, and need its vote for
+    /// that.
+    pub async fn make_room(&self) {
+        let Ok(node) = self.node() else { return };
+        if node.member().state().borrow().members().len() < 2 {
+            return;
+        }
+        let is_spared = async {
+            while !node.can_be_spared() {
+                tokio::time::sleep(RETRY).await;
+            }
+        };
+        // Another member may have just left, which the log will show soon.
+        let soon = node.member().pace().ms(CLUSTER_SILENCE_MS);
+        if tokio::time::timeout(soon, is_spared).await.is_ok() {
+            match node.leave(true).await {
+                // An absent voter would count against the remaining ones.
+                Ok(()) => node.be_voted_out().await,
+                Err(error) => tracing::debug!("the other nodes were not told: {error}"),
+            }
+        }
+    }
+
+    /// End the member, if there is one: nothing is answered any more. [`Membership::run`] is over.
+    pub async fn end(&self) {
+        if let MembershipStage::Member(node) = self.stage.send_replace(MembershipStage::Gathering) {
+            node.member().end().await;
+        }
+    }
+
+    /// Machines that are away, not lost, and may rejoin: by names that [`Self::evict`] accepts.
+    pub fn away(&self, state: &State) -> Vec<String> {
+        self.names.away(&self.state_dir, state)
+    }
+
+    /// Replace a published node, given by name or member number, with a standby.
+    ///
+    /// # Errors
+    /// [`CommandError`].
+    pub async fn replace(&self, name: &str) -> Result<u64, CommandError> {
+        let node = self.node()?;
+        let state = Arc::clone(&node.member().state().borrow());
+        let mut named = state.members().iter().filter(|(_, one)| one.name == name);
+        let by_number = name.parse().ok().filter(|id| state.members().contains_key(id));
+        let id = match (named.next(), named.next()) {
+            (Some((id, _)), None) => *id,
+            (None, _) => by_number.ok_or_else(|| CommandError::NoNode(name.to_owned()))?,
+            (Some(_), Some(_)) => return Err(CommandError::SeveralNodes(name.to_owned())),
+        };
+        Ok(node.replace(id).await?)
+    }
+
+    /// Set Roulette's level.
+    ///
+    /// # Errors
+    /// [`CommandError`].
+    pub async fn set_level(&self, level: Level) -> Result<(), CommandError> {
+        Ok(self.node()?.set_level(level).await?)
+    }
+}
+
+#[cfg(test)]
+mod tests;

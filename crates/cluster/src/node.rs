@@ -1,0 +1,573 @@
+//! A running member. It reports its status to the others, assigns the publish permit while it
+//! leads, and renews the permit while it holds it.
+//!
+//! ```text
+//!   every member --Report--> every other one
+//!   the leader:    who is heard and able --> Rotation --Assign--> log
+//!   the publisher: Renew --> log --> Tenure: the permit, until the lease ends by its own clock
+//!                                       '--> Publish{counter, digests} --> log --> upload
+//! ```
+
+mod selection;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use rustbalance_policy::roulette::{Rules, Scheduler};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use self::selection::SeenSelection;
+pub use self::selection::SeenSwap;
+use crate::clock;
+use crate::command::{Command, DocumentName, FencingToken, MemberId, Name32, Rejection};
+use crate::limits::{
+    CLUSTER_EVICT_SECONDS_DEFAULT, CLUSTER_ISLAND_SECONDS_DEFAULT, CLUSTER_LEAVE_SECONDS_MAX,
+    CLUSTER_POINTS_SILENCE_MS, CLUSTER_POLL_MS, CLUSTER_REFOUND_SECONDS_DEFAULT,
+    CLUSTER_ROTATION_SECONDS_DEFAULT, CLUSTER_SILENCE_MS, CLUSTER_VOTER_SILENCE_SECONDS,
+};
+use crate::member::{Member, MemberError, RETRY, Serves};
+use crate::protocol::{Report, Served, Unable};
+use crate::rotation::{Rotation, Tenure, Times};
+use crate::state::State;
+
+const POLL: Duration = Duration::from_millis(CLUSTER_POLL_MS);
+
+/// How long each step of leaving may take.
+const LEAVE: Duration = Duration::from_secs(CLUSTER_LEAVE_SECONDS_MAX);
+
+/// What the operator has configured.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Waits {
+    /// How long one member publishes.
+    pub rotation: Duration,
+    /// Time without a majority of voters, after which a member starts rediscovery.
+    pub island: Duration,
+    /// Time of silence after which a member is removed.
+    pub evict: Duration,
+    /// Time of rediscovery without a majority, after which machines refound the cluster.
+    pub refound: Duration,
+    /// The rules for selecting the published nodes.
+    pub naming: Rules,
+}
+
+impl Default for Waits {
+    fn default() -> Waits {
+        Waits {
+            rotation: Duration::from_secs(CLUSTER_ROTATION_SECONDS_DEFAULT),
+            island: Duration::from_secs(CLUSTER_ISLAND_SECONDS_DEFAULT),
+            evict: Duration::from_secs(CLUSTER_EVICT_SECONDS_DEFAULT),
+            refound: Duration::from_secs(CLUSTER_REFOUND_SECONDS_DEFAULT),
+            naming: Rules::default(),
+        }
+    }
+}
+
+/// Why a member has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum End {
+    /// The others have removed it, or it has left.
+    Removed,
+    /// More than half of the members that vote are not heard any more.
+    Alone,
+    /// Another cluster of the same machines has more members.
+    Merges,
+    /// The machine was resumed, and its memory may be older than the cluster's.
+    Resumed,
+    /// Its log has failed.
+    Failed,
+}
+
+/// The publisher as it was seen last, by this machine's clocks.
+#[derive(Clone, Copy, Debug)]
+struct SeenPublisher {
+    token: FencingToken,
+    at: Duration,
+    wall: SystemTime,
+    /// How often a publisher was replaced before the end of its turn.
+    takeovers: u64,
+}
+
+/// A [`Member`] with its loops of reports, leadership and renewals.
+pub struct Node {
+    member: Member,
+    waits: Waits,
+    times: Times,
+    report: watch::Sender<Report>,
+    serves: watch::Sender<Serves>,
+    /// Whether it may publish.
+    tenure: watch::Sender<Tenure>,
+    seen: Mutex<Option<SeenPublisher>>,
+    seen_selection: Mutex<SeenSelection>,
+    /// Changes the selection while this member leads.
+    scheduler: Mutex<Scheduler>,
+}
+
+impl Node {
+    /// The node is idle until [`Node::run`].
+    pub fn new(member: Member, waits: Waits) -> Node {
+        let times = Times { lease: member.pace().lease(), rotation: waits.rotation };
+        Node {
+            member,
+            waits,
+            times,
+            report: watch::Sender::new(Report { hands_in: true, ..Report::default() }),
+            serves: watch::Sender::default(),
+            tenure: watch::Sender::default(),
+            seen: Mutex::default(),
+            seen_selection: Mutex::default(),
+            scheduler: Mutex::new(Scheduler::new(waits.naming)),
+        }
+    }
+
+    /// The member.
+    pub fn member(&self) -> &Member {
+        &self.member
+    }
+
+    /// Report why this member cannot publish, so that another does. [`Unable::Leaves`] is kept.
+    pub fn note_unable(&self, why: Option<Unable>) {
+        self.report.send_if_modified(|report| {
+            let before = report.cannot_publish;
+            if before != Some(Unable::Leaves) {
+                report.cannot_publish = why;
+            }
+            report.cannot_publish != before
+        });
+    }
+
+    /// Set a field of the report. A change is sent to the other members.
+    fn note<T: Copy + PartialEq>(&self, field: impl FnOnce(&mut Report) -> &mut T, now: T) {
+        self.report.send_if_modified(|report| std::mem::replace(field(report), now) != now);
+    }
+
+    /// Say for how many services this member can sign descriptors of this time.
+    pub fn note_signs(&self, services: u16) {
+        self.note(|report| &mut report.signs, services);
+    }
+
+    /// A member's last report; the default for a silent member.
+    pub fn report(&self, id: MemberId) -> Report {
+        if id == self.member.id() {
+            return self.report.borrow().clone();
+        }
+        let lately = self.member.pace().ms(CLUSTER_SILENCE_MS);
+        self.member.heard(lately).remove(&id).unwrap_or_default()
+    }
+
+    /// Report whether this member's introduction points are flooded, so that a standby replaces it.
+    pub fn note_flooded(&self, flooded: bool) {
+        self.note(|report| &mut report.flooded, flooded);
+    }
+
+    /// Say what this member serves.
+    pub fn note_serves(&self, served: Vec<Served>) {
+        self.serves.send_if_modified(|now| {
+            let changed = **now != served;
+            if changed {
+                *now = Arc::new(served);
+            }
+            changed
+        });
+    }
+
+    /// What this member serves.
+    pub fn serves(&self) -> Serves {
+        Arc::clone(&self.serves.borrow())
+    }
+
+    /// Whether it leads the log.
+    pub fn leads(&self) -> bool {
+        self.member.log().is_leader()
+    }
+
+    /// Whether it votes.
+    pub fn votes(&self) -> bool {
+        self.member.log().votes(self.member.id())
+    }
+
+    /// What the live peers serve.
+    pub fn sisters(&self) -> BTreeMap<MemberId, Serves> {
+        let lately = self.member.pace().ms(CLUSTER_POINTS_SILENCE_MS);
+        let heard = self.member.heard(lately);
+        let all = self.member.served();
+        let all = all.borrow();
+        let live = all.iter().filter(|(id, _)| heard.contains_key(id));
+        live.map(|(id, serves)| (*id, Arc::clone(serves))).collect()
+    }
+
+    /// This member has reported what it published in an earlier cluster.
+    pub fn note_handed_in(&self) {
+        self.note(|report| &mut report.hands_in, false);
+    }
+
+    /// Whether every member is heard and has reported its earlier rounds, and no machine is lost.
+    /// Then a descriptor that no member knows was made with a stolen key.
+    pub fn hears_all(&self) -> bool {
+        let lately = self.member.pace().ms(CLUSTER_POINTS_SILENCE_MS);
+        let (heard, state) = (self.member.heard(lately), self.member.state());
+        let state = state.borrow();
+        let is_known = |report: &Report| !report.hands_in;
+        let is_here = |id: &MemberId| match *id == self.member.id() {
+            true => is_known(&self.report.borrow()),
+            false => heard.get(id).is_some_and(is_known),
+        };
+        state.lost().is_empty() && state.members().keys().all(is_here)
+    }
+
+    /// When the publisher's turn ends, and how often a publisher was replaced early.
+    pub fn turns(&self) -> (Option<SystemTime>, u64) {
+        let seen = *self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let next = seen.map(|seen| seen.wall + self.waits.rotation);
+        (next, seen.map_or(0, |seen| seen.takeovers))
+    }
+
+    /// Whether more than half of the members that vote are heard.
+    pub fn has_quorum(&self) -> bool {
+        self.member.has_quorum()
+    }
+
+    /// Whether a majority of the other voters is heard.
+    pub fn can_be_spared(&self) -> bool {
+        let (mut others, state) = (self.member.log().voters(), self.member.state());
+        others.remove(&self.member.id());
+        // A member that has left cleanly is about to lose its vote.
+        others.retain(|id| state.borrow().members().contains_key(id));
+        let heard = self.member.heard(self.member.pace().ms(CLUSTER_SILENCE_MS));
+        others.iter().filter(|id| heard.contains_key(id)).count() * 2 > others.len()
+    }
+
+    /// Wait until the others go on without this member's vote, if they do so soon.
+    pub async fn be_voted_out(&self) {
+        let votes = async {
+            while self.member.log().votes(self.member.id()) {
+                tokio::time::sleep(RETRY).await;
+            }
+        };
+        let _ = tokio::time::timeout(LEAVE, votes).await;
+    }
+
+    /// Whether this member may publish now, as far as it knows: [`Node::announce`] is what counts.
+    pub fn is_publisher(&self) -> bool {
+        self.tenure.borrow().token(clock::now()).is_some()
+    }
+
+    /// Notifies when [`Node::is_publisher`] may have changed, except when the permit expires.
+    pub fn tenure(&self) -> watch::Receiver<Tenure> {
+        self.tenure.subscribe()
+    }
+
+    /// Whether machines were lost that may be a cluster of their own, and publish.
+    pub fn has_lost_some(&self) -> bool {
+        !self.member.state().borrow().lost().is_empty()
+    }
+
+    /// Announce documents before they are uploaded. Their counter has to be above all that were
+    /// announced for this blinded key; a repeated call for the same documents is a success.
+    ///
+    /// # Errors
+    /// [`MemberError`]: upload nothing.
+    pub async fn announce(
+        &self,
+        key: Name32,
+        counter: u64,
+        documents: Vec<DocumentName>,
+    ) -> Result<(), MemberError> {
+        let token = self.tenure.borrow().token(clock::now()).ok_or(Rejection::OldToken)?;
+        let first = documents.first().copied();
+        match self.member.propose(&Command::Publish { token, key, counter, documents }).await {
+            Err(MemberError::Refused(Rejection::OldCounter))
+                if self.has_announced(key, counter, first) =>
+            {
+                Ok(())
+            }
+            done => done.map(drop),
+        }
+    }
+
+    /// Whether documents were announced: the answer to that may have been lost.
+    fn has_announced(&self, key: Name32, counter: u64, document: Option<DocumentName>) -> bool {
+        let state = Arc::clone(&self.member.state().borrow());
+        let known = state.published().of(key);
+        document.zip(known).is_some_and(|(document, known)| {
+            known.counter == counter && known.documents.contains(&document)
+        })
+    }
+
+    /// Run until this member is removed and voted out, or has lost the others.
+    pub async fn run(&self) -> End {
+        let end = tokio::select! {
+            end = self.tell() => end,
+            () = self.lead() => End::Failed,
+            () = self.hold() => End::Failed,
+            () = self.be_alone() => End::Alone,
+            () = clock::jumped() => End::Resumed,
+        };
+        self.tenure.send_modify(Tenure::lost);
+        if end == End::Removed {
+            self.be_voted_out().await;
+        }
+        end
+    }
+
+    /// Returns after [`Waits::island`] without a majority of voters, or with too few members to
+    /// publish.
+    async fn be_alone(&self) {
+        let mut since = None;
+        loop {
+            tokio::time::sleep(clock::until_next(POLL)).await;
+            let lacks_members = self.member.state().borrow().lacks_members();
+            if self.has_quorum() && !lacks_members {
+                since = None;
+            } else if clock::now().saturating_sub(*since.get_or_insert_with(clock::now))
+                >= self.waits.island
+            {
+                return;
+            }
+        }
+    }
+
+    /// Report to every other member, until this member is removed.
+    async fn tell(&self) -> End {
+        let mut state = self.member.state();
+        let mut told = BTreeSet::from([self.member.id()]);
+        // A task ends when its member, or this one, is removed.
+        let mut tellers = JoinSet::new();
+        loop {
+            let now = Arc::clone(&state.borrow_and_update());
+            if now.has_removed(self.member.id()) {
+                return End::Removed;
+            }
+            for id in now.members().keys().filter(|id| told.insert(**id)) {
+                tellers.spawn(self.member.clone().tell(
+                    *id,
+                    self.report.subscribe(),
+                    self.serves.subscribe(),
+                ));
+            }
+            tokio::select! {
+                changed = state.changed() => if changed.is_err() { return End::Failed },
+                Some(ended) = tellers.join_next() => if ended.is_ok_and(|removed| removed) {
+                    return End::Removed;
+                },
+            }
+        }
+    }
+
+    /// As the leader, keep the publish permit with an able member, and the votes with live members.
+    async fn lead(&self) {
+        let mut rotation = Rotation::new(self.times);
+        let me = self.member.id();
+        let (mut silent, mut heard_before) = (BTreeMap::new(), BTreeSet::new());
+        loop {
+            tokio::time::sleep(clock::until_next(POLL)).await;
+            self.check_epoch();
+            self.member.log_silence(&mut heard_before);
+            if !self.member.log().is_leader() {
+                rotation = Rotation::new(self.times);
+                silent.clear();
+                self.note_decision(None, false);
+                continue;
+            }
+            let mut heard = self.member.heard(self.member.pace().ms(CLUSTER_SILENCE_MS));
+            heard.insert(me, self.report.borrow().clone());
+            self.settle_voters(&heard).await;
+            self.remove_silent(&mut silent).await;
+            let state = Arc::clone(&self.member.state().borrow());
+            if let Some(command) = self.decide(&mut rotation, &state, &heard) {
+                match self.member.propose(&command).await {
+                    Ok(_) => tracing::debug!("another member publishes: {command:?}"),
+                    Err(error) => tracing::debug!("no member was given the right: {error}"),
+                }
+            }
+            self.select(&state, &heard).await;
+        }
+    }
+
+    /// Remove a member after [`Waits::evict`] of silence. `silent` has the start of each silence.
+    async fn remove_silent(&self, silent: &mut BTreeMap<MemberId, Duration>) {
+        let (now, me) = (clock::now(), self.member.id());
+        let heard = self.member.heard(self.waits.evict);
+        let state = Arc::clone(&self.member.state().borrow());
+        silent.retain(|id, _| state.members().contains_key(id) && !heard.contains_key(id));
+        let unheard = state.members().keys().filter(|id| **id != me && !heard.contains_key(id));
+        for id in unheard {
+            silent.entry(*id).or_insert(now);
+        }
+        let is_over = |since: &Duration| now.saturating_sub(*since) >= self.waits.evict;
+        if let Some((id, _)) = silent.iter().find(|(_, since)| is_over(since)) {
+            // The next poll retries.
+            let _ = self.member.propose(&Command::Remove { member: *id }).await;
+        }
+    }
+
+    async fn settle_voters(&self, heard: &BTreeMap<MemberId, Report>) {
+        let silence = Duration::from_secs(CLUSTER_VOTER_SILENCE_SECONDS);
+        let alive = self.member.heard(silence);
+        let is_lost = |id: &MemberId| !alive.contains_key(id) && !heard.contains_key(id);
+        let state = Arc::clone(&self.member.state().borrow());
+        let lost = state.members().keys().copied().filter(is_lost).collect();
+        // A member that is heard but unreachable gets no vote.
+        let reached = heard.keys().copied().filter(|id| self.member.reaches(*id)).collect();
+        self.member.log().settle_voters(&reached, &lost).await;
+    }
+
+    fn decide(
+        &self,
+        rotation: &mut Rotation,
+        state: &State,
+        heard: &BTreeMap<MemberId, Report>,
+    ) -> Option<Command> {
+        // A cluster that was founded anew needs its votes as well.
+        if self.member.log().voters().len() < state.members_min() {
+            return None;
+        }
+        let (now, me) = (clock::now(), self.member.id());
+        let (mut able, mut given_up): (BTreeSet<MemberId>, BTreeSet<MemberId>) =
+            heard.keys().partition(|id| heard[id].cannot_publish.is_none());
+        // An unreachable member would not learn that it was drawn.
+        let is_told = |id: &MemberId| *id == me || self.member.reaches(*id);
+        able.retain(is_told);
+        if able.is_empty() {
+            // A slow clock disqualifies a member only beside one with a good clock.
+            let is_behind = |id: &MemberId| heard[id].cannot_publish == Some(Unable::Behind);
+            able = given_up.extract_if(.., |id| is_told(id) && is_behind(id)).collect();
+        }
+        if able.is_empty() {
+            // The remaining keys still sign some descriptors, and only a publisher finds out
+            // whether its disk has room again.
+            let may_try = |id: &MemberId| {
+                use Unable::{Disk, NoCredentials, NoKeys};
+                is_told(id)
+                    && heard[id].signs > 0
+                    && matches!(heard[id].cannot_publish, Some(NoCredentials | Disk | NoKeys))
+            };
+            let signs = |id: &MemberId| heard[id].signs;
+            let most = given_up.iter().filter(|id| may_try(id)).map(signs).max();
+            let is_best = |id: &MemberId| may_try(id) && Some(signs(id)) == most;
+            able = given_up.extract_if(.., |id| is_best(id)).collect();
+        }
+        given_up.extend(self.member.gone());
+        rotation.decide(now, state, (&able, &given_up), me, &mut rand::rng())
+    }
+
+    /// Renew the publish permit three times per lease, while this member holds it.
+    async fn hold(&self) {
+        let mut state = self.member.state();
+        let holder = |now: &State| now.publisher().map(|grant| (grant.token, grant.holder));
+        loop {
+            let seen = holder(&state.borrow_and_update());
+            if let Some((token, _)) = seen {
+                self.note_publisher(token);
+            }
+            let pause = match seen.filter(|(_, holder)| *holder == self.member.id()) {
+                Some((token, _)) if self.renew(token).await => self.times.lease / 3,
+                Some(_) => RETRY,
+                None => {
+                    self.tenure
+                        .send_if_modified(|tenure| std::mem::take(tenure) != Tenure::default());
+                    self.times.lease
+                }
+            };
+            let has_changed = state.wait_for(|now| holder(now) != seen);
+            if let Ok(Err(_)) = tokio::time::timeout(pause, has_changed).await {
+                // The log has ended.
+                return;
+            }
+        }
+    }
+
+    /// Record the permit that the log shows.
+    fn note_publisher(&self, token: FencingToken) {
+        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        if seen.is_some_and(|seen| seen.token == token) {
+            return;
+        }
+        let at = clock::now();
+        let takeovers = seen.map_or(0, |before| {
+            // The leader's clock may be a little ahead.
+            let is_early = at.saturating_sub(before.at) + POLL * 4 < self.waits.rotation;
+            before.takeovers + u64::from(is_early)
+        });
+        *seen = Some(SeenPublisher { token, at, wall: SystemTime::now(), takeovers });
+    }
+
+    /// Renew the permit once; returns whether that succeeded.
+    async fn renew(&self, token: FencingToken) -> bool {
+        let (asked, renew) = (clock::now(), Command::Renew { token });
+        let renewed = self.member.propose(&renew);
+        // If another member has the permit, the state will say so.
+        let done = tokio::time::timeout(self.times.lease / 3, renewed).await;
+        let is_done = done.is_ok_and(|done| done.is_ok());
+        let is_new = self.tenure.send_if_modified(|tenure| {
+            let had = tenure.token(asked) == Some(token);
+            if is_done {
+                tenure.renewed(token, asked, self.times.lease);
+            }
+            is_done && !had
+        });
+        if is_new {
+            tracing::info!("this node publishes from now on");
+        }
+        is_done
+    }
+
+    /// Have other members serve clients of an onion address, which this one has introduced. Returns
+    /// those that none has taken.
+    pub async fn refer(&self, onion: &str, clients: Vec<String>) -> Vec<String> {
+        let serves = |all: &Serves| {
+            let mut all = all.iter();
+            all.any(|one| one.onion == onion && one.percent > 0 && !one.points.is_empty())
+        };
+        let able = self.sisters().into_iter().filter(|(_, all)| serves(all)).map(|(id, _)| id);
+        self.member.refer(&able.collect(), onion, clients).await
+    }
+
+    /// Leave the cluster, after handing over publishing and leadership if possible. Unless the
+    /// machine `returns`, it needs a new ticket to rejoin.
+    ///
+    /// # Errors
+    /// [`MemberError`]: this is a member still.
+    pub async fn leave(&self, returns: bool) -> Result<(), MemberError> {
+        self.note_unable(Some(Unable::Leaves));
+        let left = self.be_removed(returns).await;
+        if left.is_err() {
+            self.report.send_modify(|report| report.cannot_publish = None);
+        }
+        left
+    }
+
+    async fn be_removed(&self, returns: bool) -> Result<(), MemberError> {
+        let (me, log) = (self.member.id(), self.member.log());
+        let command = match returns {
+            true => Command::Remove { member: me },
+            false => Command::Evict { member: me },
+        };
+        let mut state = self.member.state();
+        let publishes = |now: &Arc<State>| now.publisher().is_some_and(|grant| grant.holder == me);
+        let _ = tokio::time::timeout(LEAVE, state.wait_for(|now| !publishes(now))).await;
+        if let Some(next) = self
+            .member
+            .heard(self.member.pace().ms(CLUSTER_SILENCE_MS))
+            .into_keys()
+            .find(|id| log.votes(*id))
+            && log.is_leader()
+        {
+            log.hand_over(next).await;
+        }
+        let begun = clock::now();
+        loop {
+            match self.member.propose(&command).await {
+                // An answer was lost.
+                Ok(_) | Err(MemberError::Refused(Rejection::NoMember)) => return Ok(()),
+                Err(error) if clock::now().saturating_sub(begun) > LEAVE => return Err(error),
+                // The next leader is not known yet.
+                Err(_) => tokio::time::sleep(RETRY).await,
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,278 @@
+//! Runs Roulette and swaps of nodes: feeds the [`Scheduler`], and commits its selections.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use rustbalance_policy::roulette::{
+    Kept, Level, MEMBERS_MIN, PointCounts, Pool, Scheduler, Selection,
+};
+
+use super::{Node, POLL};
+use crate::clock;
+use crate::command::{Command, MemberId, Name32, Rejection};
+use crate::limits::{HYDRA_FRESH_POINTS_SECONDS_MAX, HYDRA_UPLOADS_SECONDS_MAX};
+use crate::member::MemberError;
+use crate::protocol::{Report, Served};
+use crate::state::State;
+
+/// What this member has seen of the selection.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct SeenSelection {
+    /// The last epoch, and when it was new.
+    epoch: Option<(u64, SystemTime)>,
+    /// The last swap, if there was one while this was a member.
+    swap: Option<SeenSwap>,
+    swaps: Option<u64>,
+    /// The log index of the last change, and when it was first seen, by [`clock::now`].
+    change: Option<(u64, Duration)>,
+}
+
+/// A standby has replaced a published machine.
+#[derive(Clone, Copy, Debug)]
+pub struct SeenSwap {
+    /// The log index of the swap.
+    pub index: u64,
+    /// When it was seen.
+    pub at: SystemTime,
+}
+
+impl SeenSelection {
+    fn follow(&mut self, selection: &Selection, at: SystemTime) {
+        if self.epoch.is_none_or(|(before, _)| before != selection.epoch) {
+            self.epoch = Some((selection.epoch, at));
+        }
+        if self.change.map_or(0, |(before, _)| before) != selection.changed {
+            self.change = Some((selection.changed, clock::now()));
+        }
+        if self.swaps.replace(selection.swaps).is_some_and(|before| before < selection.swaps) {
+            self.swap = Some(SeenSwap { index: selection.changed, at });
+        }
+    }
+}
+
+fn machines(state: &State) -> BTreeSet<Name32> {
+    state.members().values().map(|one| one.machine).collect()
+}
+
+impl Node {
+    /// The number of introduction points of each live machine that has any; and those of these
+    /// machines that have finished setting up points for all services.
+    fn able(&self, state: &State) -> (PointCounts, BTreeSet<Name32>) {
+        let mut serves = self.sisters();
+        serves.insert(self.member.id(), self.serves());
+        let (mut points, mut ready) = (PointCounts::new(), BTreeSet::new());
+        for (id, member) in state.members() {
+            let Some(all) = serves.get(id) else { continue };
+            let count = all.iter().filter(|one| one.percent > 0).map(|one| one.points.len()).sum();
+            if count > 0 {
+                points.insert(member.machine, count);
+                if !all.iter().any(|one| one.lacks_points) {
+                    ready.insert(member.machine);
+                }
+            }
+        }
+        (points, ready)
+    }
+
+    fn scheduler(&self) -> MutexGuard<'_, Scheduler> {
+        self.scheduler.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Record when the current epoch began.
+    pub(super) fn check_epoch(&self) {
+        let state = self.member.state().borrow().clone();
+        let members = machines(&state);
+        self.scheduler().look(clock::now(), (state.naming(), &members), &mut rand::rng());
+        self.see_selection(&state);
+    }
+
+    /// Update what this member has seen of the selection from `state`.
+    fn see_selection(&self, state: &State) -> SeenSelection {
+        let mut seen = self.seen_selection.lock().unwrap_or_else(PoisonError::into_inner);
+        if self.member.is_in(state) {
+            let selection = state.naming();
+            if seen.epoch.is_some_and(|(before, _)| before != selection.epoch) {
+                let named = state.members().values().filter(|one| selection.names(one.machine));
+                let named: Vec<&str> = named.map(|one| one.name.as_str()).collect();
+                tracing::info!("Roulette has drawn {named:?} for epoch {}", selection.epoch);
+            }
+            seen.follow(selection, SystemTime::now());
+        }
+        *seen
+    }
+
+    /// The last swap that this member has seen.
+    pub fn last_swap(&self) -> Option<SeenSwap> {
+        let state = self.member.state().borrow().clone();
+        self.see_selection(&state).swap
+    }
+
+    /// Whether a live member reports that HSDirs have descriptors of `onion` for the selection at
+    /// log index `index`, or for a later one.
+    pub fn is_accepted(&self, onion: &str, index: u64) -> bool {
+        let says_so = |one: &Served| one.onion == onion && one.accepted >= Some(index);
+        self.sisters().into_values().chain([self.serves()]).any(|all| all.iter().any(says_so))
+    }
+
+    /// Whether the next selection waits for HSDirs to accept the last one, which it does for
+    /// [`HYDRA_UPLOADS_SECONDS_MAX`] at most.
+    fn is_switching(&self) -> bool {
+        let state = self.member.state().borrow().clone();
+        self.see_selection(&state).change.is_some_and(|(index, at)| {
+            clock::now() < at + Duration::from_secs(HYDRA_UPLOADS_SECONDS_MAX)
+                && !self.serves().iter().all(|one| self.is_accepted(&one.onion, index))
+        })
+    }
+
+    /// Why a flooded member is still published, as the leader reports.
+    pub fn kept(&self) -> Option<Kept> {
+        let state = self.member.state().borrow().clone();
+        state.members().keys().find_map(|id| self.report(*id).kept)
+    }
+
+    /// Whether the next epoch waits for members that can be drawn, as the leader reports.
+    pub fn is_put_off(&self) -> bool {
+        let state = self.member.state().borrow().clone();
+        state.members().keys().any(|id| self.report(*id).puts_off)
+    }
+
+    /// As the leader, report why a flooded member stays published, and whether the epoch waits.
+    pub(super) fn note_decision(&self, kept: Option<Kept>, puts_off: bool) {
+        self.note(|report| &mut report.kept, kept);
+        self.note(|report| &mut report.puts_off, puts_off);
+    }
+
+    /// As the leader, commit a new selection when one is due.
+    pub(super) async fn select(&self, state: &State, heard: &BTreeMap<MemberId, Report>) {
+        let (points, ready) = &self.able(state);
+        let able = points.keys().copied().collect();
+        let members = machines(state);
+        let is_flooded = |id: &MemberId| heard.get(id).is_some_and(|report| report.flooded);
+        let flooded = state.members().iter().filter(|(id, _)| is_flooded(id));
+        let flooded = flooded.map(|(_, one)| one.machine).collect();
+        let pool = Pool { members: &members, able: &able, ready, flooded: &flooded, points };
+        let (before, decided, kept, puts_off) = {
+            let mut scheduler = self.scheduler();
+            let before = scheduler.kept();
+            let decided = scheduler.decide(clock::now(), state.naming(), pool, &mut rand::rng());
+            (before, decided, scheduler.kept(), scheduler.is_put_off())
+        };
+        if puts_off && !self.report(self.member.id()).puts_off {
+            let lacking = state.members().values().filter(|one| !ready.contains(&one.machine));
+            tracing::warn!(
+                lacking = ?lacking.map(|one| &one.name).collect::<Vec<_>>(),
+                flooded = pool.flooded.len(),
+                "the next draw of nodes is put off: the introduction points of some nodes are \
+                 late, down or flooded"
+            );
+        }
+        self.note_decision(kept, puts_off);
+        if let Some(why) = kept.filter(|why| Some(*why) != before) {
+            let why = match why {
+                Kept::All => "all published nodes are flooded",
+                Kept::NoStandby => "no healthy standby has as many introduction points",
+                Kept::Exhausted => "the limit of swaps is reached for now",
+                Kept::Other => "for another reason",
+            };
+            tracing::warn!("a node stays in the descriptors though it is flooded: {why}");
+        }
+        let Some(selection) = decided else { return };
+        // The next poll decides again. A dead machine is replaced at once.
+        if self.is_switching() && state.naming().named.iter().all(|one| able.contains(one)) {
+            return;
+        }
+        match self.commit_selection(state, selection).await {
+            Ok(_) => tracing::debug!("descriptors name other nodes"),
+            Err(error) => tracing::debug!("descriptors name the same nodes as before: {error}"),
+        }
+    }
+
+    /// Commit a selection. Returns its log index.
+    async fn commit_selection(
+        &self,
+        state: &State,
+        selection: Selection,
+    ) -> Result<u64, MemberError> {
+        let (expect, selection) = (state.naming().changed, selection.among(&machines(state)));
+        self.member
+            .propose(&Command::Name { expect, naming: selection })
+            .await
+            .map(|(index, _)| index)
+    }
+
+    /// How many members Roulette needs, if there are fewer.
+    pub fn members_needed(&self) -> Option<usize> {
+        let needed = MEMBERS_MIN.max(2 * self.waits.naming.draw);
+        (self.member.state().borrow().members().len() < needed).then_some(needed)
+    }
+
+    /// Set Roulette's level.
+    ///
+    /// # Errors
+    /// [`MemberError`]; nothing has changed then.
+    pub async fn set_level(&self, level: Level) -> Result<(), MemberError> {
+        let state = self.member.state().borrow().clone();
+        self.commit_selection(&state, state.naming().at(level, self.waits.naming.level))
+            .await
+            .map(drop)
+    }
+
+    /// Replace a member with a standby, and return the swap's log index. Waits for a change under
+    /// way, and, without another standby, for the fresh points of the machine replaced last.
+    ///
+    /// # Errors
+    /// [`MemberError`]; nothing has changed then.
+    pub async fn replace(&self, id: MemberId) -> Result<u64, MemberError> {
+        loop {
+            if !self.is_switching() {
+                match self.replace_now(id).await {
+                    Err(MemberError::NoStandby) if self.expects_standby(id) => {}
+                    result => return result,
+                }
+            }
+            tokio::time::sleep(POLL).await;
+        }
+    }
+
+    /// Whether a member is published, and a machine just replaced without a flood may soon stand
+    /// by.
+    fn expects_standby(&self, id: MemberId) -> bool {
+        let state = self.member.state().borrow().clone();
+        let (selection, members) = (state.naming(), state.members());
+        let longest = Duration::from_secs(HYDRA_FRESH_POINTS_SECONDS_MAX);
+        let mut replaced =
+            members.iter().filter(|(_, one)| selection.replaced.contains(&one.machine));
+        self.see_selection(&state).change.is_some_and(|(_, at)| clock::now() < at + longest)
+            && members.get(&id).is_some_and(|one| selection.names(one.machine))
+            && replaced.any(|(other, _)| !self.report(*other).flooded)
+    }
+
+    /// [`Self::replace`], by a machine that stands by now.
+    async fn replace_now(&self, id: MemberId) -> Result<u64, MemberError> {
+        let state = self.member.state().borrow().clone();
+        let machine = state.members().get(&id).ok_or(Rejection::NoMember)?.machine;
+        let (points, _) = self.able(&state);
+        let mut able: BTreeSet<Name32> = points.keys().copied().collect();
+        // A machine that was just replaced still has its flooded points.
+        for (_, one) in state.members().iter().filter(|(id, _)| self.report(**id).flooded) {
+            able.remove(&one.machine);
+        }
+        let selection = state.naming().without(machine, (&able, &points), &mut rand::rng());
+        let selection = selection.ok_or(MemberError::NoStandby)?;
+        self.check_epoch();
+        if !self.scheduler().may_replace(clock::now()) {
+            return Err(MemberError::TooManySwaps);
+        }
+        self.commit_selection(&state, selection).await
+    }
+
+    /// The current level, and the latest time of the next draw, unless the draw is postponed.
+    pub fn level(&self) -> (Level, Option<SystemTime>) {
+        let state = self.member.state().borrow().clone();
+        let (level, length) = self.waits.naming.level(state.naming());
+        let seen = self.see_selection(&state).epoch;
+        let length = length.filter(|_| !state.naming().named.is_empty() && !self.is_put_off());
+        (level, length.zip(seen).map(|(length, (_, since))| since + length.mul_f64(1.1)))
+    }
+}

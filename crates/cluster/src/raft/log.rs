@@ -1,0 +1,132 @@
+//! The log of a member, in memory.
+
+use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::io;
+use std::ops::RangeBounds;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use openraft::OptionalSend;
+use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
+use openraft::type_config::alias::{EntryOf, LogIdOf, VoteOf};
+
+use super::RaftTypes;
+
+/// Raft's log storage. Clones share it.
+// rustdoc 1.95 panics when it derives the auto traits of this type.
+#[doc(hidden)]
+pub struct MemoryLog<C: RaftTypes>(Arc<Mutex<Contents<C>>>);
+
+// As for `MemoryLog`.
+#[doc(hidden)]
+struct Contents<C: RaftTypes> {
+    vote: Option<VoteOf<C>>,
+    /// The last entry that was dropped.
+    dropped: Option<LogIdOf<C>>,
+    entries: BTreeMap<u64, EntryOf<C>>,
+}
+
+impl<C: RaftTypes> Default for MemoryLog<C> {
+    fn default() -> MemoryLog<C> {
+        let contents = Contents { vote: None, dropped: None, entries: BTreeMap::new() };
+        MemoryLog(Arc::new(Mutex::new(contents)))
+    }
+}
+
+impl<C: RaftTypes> Clone for MemoryLog<C> {
+    fn clone(&self) -> MemoryLog<C> {
+        MemoryLog(Arc::clone(&self.0))
+    }
+}
+
+impl<C: RaftTypes> MemoryLog<C> {
+    fn lock(&self) -> MutexGuard<'_, Contents<C>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<C: RaftTypes> RaftLogReader<C> for MemoryLog<C> {
+    async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
+        &mut self,
+        range: RB,
+    ) -> io::Result<Vec<EntryOf<C>>> {
+        Ok(self.lock().entries.range(range).map(|(_, entry)| entry.clone()).collect())
+    }
+
+    async fn read_vote(&mut self) -> io::Result<Option<VoteOf<C>>> {
+        Ok(self.lock().vote)
+    }
+}
+
+impl<C: RaftTypes> RaftLogStorage<C> for MemoryLog<C> {
+    type LogReader = MemoryLog<C>;
+
+    async fn get_log_state(&mut self) -> io::Result<LogState<C>> {
+        let contents = self.lock();
+        let last = contents.entries.last_key_value().map(|(_, entry)| entry.log_id);
+        let last_purged_log_id = contents.dropped;
+        Ok(LogState { last_purged_log_id, last_log_id: last.or(last_purged_log_id) })
+    }
+
+    async fn get_log_reader(&mut self) -> MemoryLog<C> {
+        self.clone()
+    }
+
+    async fn save_vote(&mut self, vote: &VoteOf<C>) -> io::Result<()> {
+        self.lock().vote = Some(*vote);
+        Ok(())
+    }
+
+    async fn append<I>(&mut self, entries: I, callback: IOFlushed<C>) -> io::Result<()>
+    where
+        I: IntoIterator<Item = C::Entry> + OptionalSend,
+        I::IntoIter: OptionalSend,
+    {
+        let entries = entries.into_iter().map(|entry| (entry.log_id.index(), entry));
+        self.lock().entries.extend(entries);
+        callback.io_completed(Ok(()));
+        Ok(())
+    }
+
+    async fn truncate_after(&mut self, last: Option<LogIdOf<C>>) -> io::Result<()> {
+        let first = last.map_or(0, |last| last.index() + 1);
+        drop(self.lock().entries.split_off(&first));
+        Ok(())
+    }
+
+    async fn purge(&mut self, upto: LogIdOf<C>) -> io::Result<()> {
+        let mut contents = self.lock();
+        contents.entries = contents.entries.split_off(&(upto.index() + 1));
+        contents.dropped = Some(upto);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::StorageError;
+    use openraft::testing::log::{StoreBuilder, Suite};
+
+    use super::MemoryLog;
+    use crate::raft::Types;
+    use crate::raft::machine::StateMachine;
+
+    /// Makes an empty log and an empty state.
+    struct Empty;
+
+    impl StoreBuilder<Types, MemoryLog<Types>, StateMachine<Types>> for Empty {
+        async fn build(
+            &self,
+        ) -> Result<((), MemoryLog<Types>, StateMachine<Types>), StorageError<Types>> {
+            Ok(((), MemoryLog::default(), StateMachine::new().0))
+        }
+    }
+
+    /// Proves that the log and the state keep what `openraft` asks of them, by its own tests.
+    #[test]
+    fn it_is_what_raft_needs() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let tested = runtime.expect("there is a runtime").block_on(Suite::test_all(Empty));
+        tested.expect("all of them pass");
+    }
+}

@@ -1,0 +1,124 @@
+//! Applies committed entries to the [`State`], and lets the rest of the program see it.
+
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use futures::{Stream, TryStreamExt as _};
+use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
+use openraft::{EntryPayload, OptionalSend};
+use tokio::sync::watch;
+
+use super::RaftTypes;
+use crate::command::Outcome;
+use crate::state::State;
+
+/// Raft's state machine, around a [`State`].
+// rustdoc 1.95 panics when it derives the auto traits of this type.
+#[doc(hidden)]
+pub struct StateMachine<C: RaftTypes> {
+    /// The state, as the rest of the process sees it.
+    state: watch::Sender<Arc<State>>,
+    /// The last entry in it.
+    applied: Option<LogIdOf<C>>,
+    /// Voters and learners, as Raft has them.
+    membership: StoredMembershipOf<C>,
+    /// The last snapshot, made here or received.
+    snapshot: LastSnapshot<C>,
+}
+
+impl<C: RaftTypes> StateMachine<C> {
+    /// Nothing is agreed on yet. Also the reading end of the state.
+    pub fn new() -> (StateMachine<C>, watch::Receiver<Arc<State>>) {
+        let (state, reader) = watch::channel(Arc::default());
+        let membership = StoredMembershipOf::<C>::default();
+        (StateMachine { state, applied: None, membership, snapshot: Arc::default() }, reader)
+    }
+}
+
+type LastSnapshot<C> = Arc<Mutex<Option<SnapshotOf<C, Vec<u8>>>>>;
+
+/// Keep this snapshot in place of the last one.
+fn keep<C: RaftTypes>(kept: &LastSnapshot<C>, snapshot: &SnapshotOf<C, Vec<u8>>) {
+    *kept.lock().unwrap_or_else(PoisonError::into_inner) = Some(snapshot.clone());
+}
+
+/// Builds a snapshot.
+// rustdoc 1.95 panics when it derives the auto traits of this type.
+#[doc(hidden)]
+pub struct Writer<C: RaftTypes> {
+    kept: LastSnapshot<C>,
+    state: Arc<State>,
+    meta: SnapshotMetaOf<C>,
+}
+
+impl<C: RaftTypes> RaftSnapshotBuilder<C> for Writer<C> {
+    type SnapshotData = Vec<u8>;
+
+    async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<C, Vec<u8>>> {
+        let snapshot = serde_json::to_vec(&*self.state)?;
+        let snapshot = SnapshotOf::<C, Vec<u8>> { meta: self.meta.clone(), snapshot };
+        keep::<C>(&self.kept, &snapshot);
+        Ok(snapshot)
+    }
+}
+
+impl<C: RaftTypes> RaftStateMachine<C> for StateMachine<C> {
+    type SnapshotData = Vec<u8>;
+    type SnapshotBuilder = Writer<C>;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<LogIdOf<C>>, StoredMembershipOf<C>)> {
+        Ok((self.applied, self.membership.clone()))
+    }
+
+    async fn apply<Strm>(&mut self, mut entries: Strm) -> io::Result<()>
+    where
+        Strm: Stream<Item = io::Result<EntryResponder<C>>> + Unpin + OptionalSend,
+    {
+        // Readers see the state only after the whole batch.
+        let mut state = Arc::clone(&self.state.borrow());
+        while let Some((entry, responder)) = entries.try_next().await? {
+            let outcome = match entry.payload {
+                EntryPayload::Blank => Outcome::Done,
+                EntryPayload::Normal(command) => {
+                    Arc::make_mut(&mut state).apply(entry.log_id.index(), &command)
+                }
+                EntryPayload::Membership(membership) => {
+                    Arc::make_mut(&mut state).note_votes(entry.log_id.index());
+                    self.membership = StoredMembershipOf::<C>::new(Some(entry.log_id), membership);
+                    Outcome::Done
+                }
+            };
+            self.applied = Some(entry.log_id);
+            if let Some(responder) = responder {
+                responder.send(outcome);
+            }
+        }
+        self.state.send_replace(state);
+        Ok(())
+    }
+
+    async fn get_snapshot_builder(&mut self) -> Writer<C> {
+        let meta = SnapshotMetaOf::<C> {
+            last_log_id: self.applied,
+            last_membership: self.membership.clone(),
+        };
+        Writer { kept: Arc::clone(&self.snapshot), state: Arc::clone(&self.state.borrow()), meta }
+    }
+
+    async fn install_snapshot(
+        &mut self,
+        meta: &SnapshotMetaOf<C>,
+        snapshot: Vec<u8>,
+    ) -> io::Result<()> {
+        let state: State = serde_json::from_slice(&snapshot)?;
+        (self.applied, self.membership) = (meta.last_log_id, meta.last_membership.clone());
+        self.state.send_replace(Arc::new(state));
+        keep::<C>(&self.snapshot, &SnapshotOf::<C, Vec<u8>> { meta: meta.clone(), snapshot });
+        Ok(())
+    }
+
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<C, Vec<u8>>>> {
+        Ok(self.snapshot.lock().unwrap_or_else(PoisonError::into_inner).clone())
+    }
+}

@@ -1,0 +1,314 @@
+//! Raft's requests between members. Each [`MemberClient`] has its own [`Link`], and sends one
+//! request at a time.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::RPCOption;
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use openraft::type_config::alias::{SnapshotMetaOf, SnapshotOf, VoteOf};
+use openraft::{OptionalSend, Raft, RaftNetworkFactory, RaftNetworkV2};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinHandle;
+
+use super::machine::StateMachine;
+use super::{Peer, Types};
+use crate::clock;
+use crate::command::MemberId;
+use crate::limits::CLUSTER_LINK_IDLE_SECONDS_MAX;
+use crate::link::{ClusterId, Identity, Link, LinkError, Route};
+
+/// A link that was not used for so long is not used again.
+const IDLE: Duration = Duration::from_secs(CLUSTER_LINK_IDLE_SECONDS_MAX / 2);
+
+/// An append's timeout, in heartbeats. Heartbeats continue meanwhile on a link of their own.
+const HEARTBEATS_PER_APPEND: u32 = 5;
+
+/// What a member's Raft asks another's.
+#[derive(Serialize, Deserialize)]
+pub enum RaftQuestion {
+    /// Take in these entries.
+    Append(AppendEntriesRequest<Types>),
+    /// Vote for us.
+    Vote(VoteRequest<Types>),
+    /// Would you vote for us?
+    PreVote(VoteRequest<Types>),
+    /// The leader wants to leave.
+    Transfer(TransferLeaderRequest<Types>),
+    /// The state in place of the log.
+    Snapshot(VoteOf<Types>, SnapshotMetaOf<Types>, Vec<u8>),
+}
+
+impl RaftQuestion {
+    /// Answer it on the link that it came by.
+    ///
+    /// # Errors
+    /// [`LinkError`]. Where our Raft has ended, nothing is answered, and the link is to be closed.
+    pub async fn answer(
+        self,
+        raft: &Raft<Types, StateMachine<Types>>,
+        link: &mut Link,
+        route: Route,
+    ) -> Result<(), LinkError> {
+        match self {
+            RaftQuestion::Append(request) => {
+                reply(link, route, raft.append_entries(request).await).await
+            }
+            RaftQuestion::Vote(request) => reply(link, route, raft.vote(request).await).await,
+            RaftQuestion::PreVote(request) => {
+                reply(link, route, raft.pre_vote(request).await).await
+            }
+            RaftQuestion::Transfer(request) => {
+                reply(link, route, raft.handle_transfer_leader(request).await).await
+            }
+            RaftQuestion::Snapshot(vote, meta, snapshot) => {
+                let snapshot = SnapshotOf::<Types, Vec<u8>> { meta, snapshot };
+                reply(link, route, raft.install_full_snapshot(vote, snapshot).await).await
+            }
+        }
+    }
+}
+
+/// Write Raft's answer; an error says that it has ended.
+async fn reply<T: Serialize, E>(
+    link: &mut Link,
+    route: Route,
+    answer: Result<T, E>,
+) -> Result<(), LinkError> {
+    let ended = |_| LinkError::Io(std::io::ErrorKind::NotConnected.into());
+    link.write(route, &answer.map_err(ended)?).await
+}
+
+/// Serializes like the same variant of `protocol::Request`.
+#[derive(Serialize)]
+enum RaftRequest {
+    Raft(RaftQuestion),
+}
+
+/// The sender of requests.
+#[derive(Clone)]
+pub struct Asker {
+    /// The machine.
+    pub identity: Identity,
+    /// Its cluster.
+    pub cluster: ClusterId,
+    /// Its number; 0 also for a machine that is not let in yet.
+    pub id: MemberId,
+}
+
+/// A connection to one member, made on demand.
+pub struct MemberClient {
+    asker: Arc<Asker>,
+    to: MemberId,
+    peer: Peer,
+    /// The link, once there is one, and when it was used last.
+    link: Option<(Link, Duration)>,
+    /// A connection attempt under way. A cancelled request leaves it to the next request.
+    next: Option<JoinHandle<Result<Link, LinkError>>>,
+}
+
+impl Drop for MemberClient {
+    fn drop(&mut self) {
+        if let Some(next) = &self.next {
+            next.abort();
+        }
+    }
+}
+
+impl MemberClient {
+    /// No link yet.
+    pub fn new(asker: Arc<Asker>, to: MemberId, peer: Peer) -> MemberClient {
+        MemberClient { asker, to, peer, link: None, next: None }
+    }
+
+    /// Ask, on the link that there is or on a new one.
+    ///
+    /// # Errors
+    /// [`LinkError`]. The next question has a new link.
+    pub async fn ask<T: DeserializeOwned>(
+        &mut self,
+        question: &impl Serialize,
+        patience: Duration,
+    ) -> Result<T, LinkError> {
+        let Asker { identity, cluster, id } = &*self.asker;
+        let (ours, theirs) = (
+            Route { cluster: *cluster, from: *id, to: self.to },
+            Route { cluster: *cluster, from: self.to, to: *id },
+        );
+        // A cancelled request drops its link, or the next request would read this one's answer.
+        let kept = self.link.take();
+        // The other side closes a link that was idle for long.
+        let kept = kept.filter(|(_, used)| clock::now().saturating_sub(*used) <= IDLE);
+        let asked = async {
+            let mut link = match kept {
+                Some((link, _)) => link,
+                None => {
+                    let next = self.next.get_or_insert_with(|| {
+                        let (peer, identity) = (self.peer.clone(), identity.clone());
+                        tokio::spawn(async move { connect(&peer, &identity).await })
+                    });
+                    let made = next.await;
+                    self.next = None;
+                    made.map_err(|error| LinkError::Io(error.into()))??
+                }
+            };
+            let begun = clock::now();
+            link.write(ours, question).await?;
+            let (route, answer) = link.read().await?;
+            if route != theirs {
+                return Err(LinkError::Astray);
+            }
+            self.link = Some((link, begun));
+            Ok(answer)
+        };
+        tokio::time::timeout(patience, asked).await.unwrap_or(Err(LinkError::Silent))
+    }
+
+    async fn ask_for_raft<T: DeserializeOwned>(
+        &mut self,
+        question: RaftQuestion,
+        patience: Duration,
+    ) -> Result<T, Unreachable<Types>> {
+        let asked = self.ask(&RaftRequest::Raft(question), patience).await;
+        asked.map_err(|error| Unreachable::new(&error))
+    }
+}
+
+/// Connect to the first address at which the machine answers.
+async fn connect(peer: &Peer, identity: &Identity) -> Result<Link, LinkError> {
+    let mut last = LinkError::Io(std::io::ErrorKind::AddrNotAvailable.into());
+    for address in &peer.addresses {
+        match Link::connect(address, identity, peer.machine).await {
+            Ok(link) => return Ok(link),
+            Err(error) => last = error,
+        }
+    }
+    Err(last)
+}
+
+/// Makes [`MemberClient`]s for Raft.
+pub struct MemberClients(pub Arc<Asker>);
+
+impl RaftNetworkFactory<Types> for MemberClients {
+    type Network = MemberClient;
+
+    async fn new_client(&mut self, to: MemberId, peer: &Peer) -> MemberClient {
+        MemberClient::new(Arc::clone(&self.0), to, peer.clone())
+    }
+}
+
+impl RaftNetworkV2<Types> for MemberClient {
+    type SnapshotData = Vec<u8>;
+
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<Types>,
+        option: RPCOption,
+    ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
+        // `openraft` would give entries no more time than a heartbeat: a member that has much to
+        // take in, or a busy machine, would never have them.
+        let patience = match request.entries.is_empty() {
+            true => option.hard_ttl(),
+            false => option.hard_ttl() * HEARTBEATS_PER_APPEND,
+        };
+        Ok(self.ask_for_raft(RaftQuestion::Append(request), patience).await?)
+    }
+
+    async fn vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        Ok(self.ask_for_raft(RaftQuestion::Vote(request), option.hard_ttl()).await?)
+    }
+
+    async fn pre_vote(
+        &mut self,
+        request: VoteRequest<Types>,
+        option: RPCOption,
+    ) -> Result<VoteResponse<Types>, RPCError<Types>> {
+        Ok(self.ask_for_raft(RaftQuestion::PreVote(request), option.hard_ttl()).await?)
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: VoteOf<Types>,
+        snapshot: SnapshotOf<Types, Vec<u8>>,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        option: RPCOption,
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        let question = RaftQuestion::Snapshot(vote, snapshot.meta, snapshot.snapshot);
+        tokio::select! {
+            answer = self.ask_for_raft(question, option.hard_ttl()) => Ok(answer?),
+            closed = cancel => Err(closed.into()),
+        }
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<Types>,
+        option: RPCOption,
+    ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
+        Ok(self.ask_for_raft(RaftQuestion::Transfer(request), option.hard_ttl()).await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use tokio::net::TcpListener;
+    use tokio::sync::Notify;
+
+    use super::{Asker, Link, MemberClient, Peer, Route};
+    use crate::link::tests::identity;
+
+    /// Answers each number with the same number; the first one when it is told to.
+    async fn echo(listener: TcpListener, asked: Arc<Notify>, answer: Arc<Notify>) {
+        let mut is_first = true;
+        while let Ok((stream, _)) = listener.accept().await {
+            let Ok(mut link) = Link::accept(stream, &identity(2)).await else { continue };
+            while let Ok((route, number)) = link.read::<u32>().await {
+                if std::mem::take(&mut is_first) {
+                    asked.notify_one();
+                    answer.notified().await;
+                }
+                let back = Route { from: route.to, to: route.from, ..route };
+                if link.write(back, &number).await.is_err() {
+                    break;
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn the_answer_to_a_question_that_was_given_up_is_never_that_to_the_next_one() {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        runtime.expect("there is a runtime").block_on(async {
+            let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback is there");
+            let addresses = vec![listener.local_addr().expect("it is bound").to_string()];
+            let peer = Peer { machine: identity(2).public(), addresses };
+            let (asked, answer) = (Arc::<Notify>::default(), Arc::<Notify>::default());
+            drop(tokio::spawn(echo(listener, Arc::clone(&asked), Arc::clone(&answer))));
+            let asker = Asker { identity: identity(1), cluster: [7; 16], id: 1 };
+            let mut line = MemberClient::new(asker.into(), 2, peer);
+            let patience = Duration::from_secs(30);
+            // The caller gives it up, as `openraft` does with heartbeats.
+            tokio::select! {
+                answer = line.ask::<u32>(&1, patience) => panic!("{answer:?}"),
+                () = asked.notified() => {}
+            }
+            answer.notify_one();
+            for number in 2..5 {
+                assert_eq!(line.ask::<u32>(&number, patience).await.expect("it answers"), number);
+            }
+        });
+    }
+}

@@ -1,0 +1,357 @@
+//! Every kind of frame, as release 17311ff encodes it. Raft's frames are `openraft`'s own serde
+//! types, so an update of that crate can change them while the version of frames stays.
+//!
+//! `frames-17311ff.txt` has a line for each frame: its name, its header in hexadecimal, its text.
+//! The values below made the lines, with the `src/cluster` and the `openraft` (0.10.0-alpha.37) of
+//! that release. **The file never changes.** Where a test here fails, keep the old form on the
+//! wire, with types of our own if need be.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::FutureExt as _;
+use futures::io::Cursor;
+use openraft::impls::leader_id_adv::LeaderId;
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, StoredMembershipOf, VoteOf};
+use openraft::vote::RaftLeaderId as _;
+use openraft::{Entry, EntryPayload, Membership};
+use rustbalance_policy::roulette::{Kept, Level, Selection};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{from_value, json};
+
+use super::network::RaftQuestion;
+use super::{Peer, Types};
+use crate::command::{Away, Command, Name32, Outcome, Rejection, UsedTicket, Written};
+use crate::keys::{NotGiven, Sealed};
+use crate::link::{Route, frame, read_frame};
+use crate::protocol::{
+    Answer, Arrival, Committed, MemberList, Met, Report, Request, Served, Standing, Unable, Welcome,
+};
+use crate::services::Configured;
+use crate::state::State;
+
+/// The route of every frame.
+const ROUTE: Route = Route { cluster: *b"0123456789abcdef", from: 3, to: 260 };
+
+/// Bytes of a frame before its text.
+const HEADER_BYTES: usize = 37;
+
+/// The release's frames of one group.
+struct StoredFrames {
+    /// By name; each is taken out when it is compared.
+    frames: BTreeMap<String, Vec<u8>>,
+    /// The lines of frames that the file lacks.
+    missing: Vec<String>,
+}
+
+impl StoredFrames {
+    /// Those whose names begin with `group`.
+    fn of(group: &str) -> StoredFrames {
+        let parse = |line: &str| {
+            let (name, rest) = line.split_once(' ').expect("a name");
+            let (header, text) = rest.split_once(' ').expect("a header");
+            let byte = |at: usize| u8::from_str_radix(&header[at..at + 2], 16).expect("hex");
+            let bytes = (0..header.len()).step_by(2).map(byte).chain(text.bytes());
+            (name.to_owned(), bytes.collect())
+        };
+        let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/raft/frames-17311ff.txt");
+        let text = std::fs::read_to_string(path).expect("it is in the repository");
+        let frames = text.lines().filter(|line| line.starts_with(group)).map(parse).collect();
+        StoredFrames { frames, missing: Vec::new() }
+    }
+
+    /// Assert that `value` is encoded as the stored frame, and that decoding the stored frame loses
+    /// nothing. Returns what was decoded.
+    fn pin<T: Serialize + DeserializeOwned>(&mut self, name: &str, value: &T) -> T {
+        let ours = frame(ROUTE, value).expect("it is short");
+        let stored = self.frames.remove(name).unwrap_or_else(|| {
+            self.missing.push(line(name, &ours));
+            ours.clone()
+        });
+        let read = read_frame::<T>(&mut Cursor::new(&stored), u32::MAX).now_or_never();
+        let read = read.expect("all bytes are there");
+        let (route, decoded) = read.unwrap_or_else(|error| panic!("{name}: {error}"));
+        let again = frame(route, &decoded).expect("it is short");
+        assert_eq!(line(name, &again), line(name, &stored), "decoded and encoded again");
+        assert_eq!(line(name, &ours), line(name, &stored), "encoded");
+        decoded
+    }
+
+    /// Assert that the frames that were compared are the stored ones.
+    fn end(self) {
+        assert!(self.missing.is_empty(), "not stored:\n{}", self.missing.join("\n"));
+        assert!(self.frames.is_empty(), "not compared: {:?}", self.frames.keys());
+    }
+}
+
+/// A frame as a line of the file.
+fn line(name: &str, frame: &[u8]) -> String {
+    let (header, text) = frame.split_at(HEADER_BYTES);
+    let header: String = header.iter().map(|byte| format!("{byte:02x}")).collect();
+    format!("{name} {header} {}", String::from_utf8_lossy(text))
+}
+
+/// The identity of a machine.
+fn machine(number: u8) -> Name32 {
+    Name32([number; 32])
+}
+
+/// Where a machine is reached.
+fn peer(number: u8) -> Peer {
+    Peer { machine: machine(number), addresses: vec![format!("192.0.2.{number}:7400")] }
+}
+
+/// A place in the log of term 5, which member 3 leads.
+fn log_id(index: u64) -> LogIdOf<Types> {
+    LogIdOf::<Types>::new(LeaderId::new(5, 3), index)
+}
+
+/// The vote of that leader.
+fn vote() -> VoteOf<Types> {
+    VoteOf::<Types>::new_committed(5, 3)
+}
+
+/// A joint configuration, with one member that does not vote.
+fn membership() -> Membership<u64, Peer> {
+    let voters = vec![BTreeSet::from([0]), BTreeSet::from([0, 2])];
+    let nodes = BTreeMap::from([(0, peer(1)), (2, peer(2)), (3, peer(3))]);
+    Membership::new(voters, nodes).expect("each voter is a node")
+}
+
+/// Every kind of command, for the places of the log from 1 on; none is refused.
+fn commands() -> Vec<Command> {
+    let admit = |number: u8| Command::Admit {
+        machine: machine(number),
+        name: format!("node-{number}"),
+        addresses: peer(number).addresses,
+        weight: number.into(),
+        ticket: Some(UsedTicket { nonce: machine(number + 16), until: 900, at: 300, after: 1 }),
+        replaces: Vec::new(),
+    };
+    let lost = [8, 9].map(|one| Away { machine: machine(one), name: format!("node-{one}") });
+    let naming = Selection {
+        level: Some(Level::Calm),
+        epoch: 4,
+        named: vec![machine(1)],
+        next: vec![machine(2)],
+        played: vec![machine(1)],
+        ..Selection::default()
+    };
+    vec![
+        Command::Found {
+            machine: machine(1),
+            name: "node-1".to_owned(),
+            addresses: peer(1).addresses,
+            weight: 1,
+            known: vec![machine(7)],
+            members_min: 2,
+            lost: lost.to_vec(),
+        },
+        admit(2),
+        admit(3),
+        admit(4),
+        Command::Remove { member: 3 },
+        Command::Evict { member: 4 },
+        Command::GiveUp { machine: machine(9) },
+        Command::Assign { expect: None, to: 0 },
+        Command::Assign { expect: Some(8), to: 2 },
+        Command::Renew { token: 9 },
+        Command::Publish { token: 9, key: machine(32), counter: 70, documents: vec![u128::MAX] },
+        Command::Confess { key: machine(33), counter: 71, documents: vec![1, 2] },
+        Command::Name { expect: 0, naming },
+    ]
+}
+
+/// A command as the log has it.
+fn written(command: &Command) -> Written {
+    Written::new(command).expect("it is JSON")
+}
+
+#[test]
+fn entries_of_the_log_are_those_of_the_release() {
+    let mut stored = StoredFrames::of("log/");
+    let append = |entries| {
+        let (prev_log_id, leader_commit) = (Some(log_id(0)), Some(log_id(1)));
+        let request = AppendEntriesRequest { vote: vote(), prev_log_id, entries, leader_commit };
+        Request::Raft(RaftQuestion::Append(request))
+    };
+    stored.pin("log/heartbeat", &append(Vec::new()));
+    let payloads = commands().into_iter().map(|one| EntryPayload::Normal(written(&one)));
+    let payloads = payloads.chain([EntryPayload::Blank, EntryPayload::Membership(membership())]);
+    let entries = payloads.zip(1..).map(|(payload, at)| Entry { log_id: log_id(at), payload });
+    let Request::Raft(RaftQuestion::Append(read)) =
+        stored.pin("log/entries", &append(entries.collect()))
+    else {
+        panic!("it is another request")
+    };
+    let command = |entry: Entry<_, _>| match entry.payload {
+        EntryPayload::<Written, u64, Peer>::Normal(written) => written.read(),
+        _ => None,
+    };
+    assert_eq!(read.entries.into_iter().filter_map(command).collect::<Vec<_>>(), commands());
+    for (name, answer) in [
+        ("log/success", AppendEntriesResponse::<Types>::Success),
+        ("log/partial", AppendEntriesResponse::PartialSuccess(Some(log_id(2)))),
+        ("log/conflict", AppendEntriesResponse::Conflict),
+        ("log/higher-vote", AppendEntriesResponse::HigherVote(vote())),
+    ] {
+        stored.pin(name, &answer);
+    }
+    stored.end();
+}
+
+/// Proves also that the same commands lead to the same state as in the release.
+#[test]
+fn a_snapshot_is_that_of_the_release() {
+    let mut stored = StoredFrames::of("snapshot/");
+    let mut state = State::default();
+    for (command, index) in commands().iter().zip(1..) {
+        let outcome = state.apply(index, &written(command));
+        assert!(!matches!(outcome, Outcome::Refused(_)), "{command:?}: {outcome:?}");
+    }
+    state.note_votes(15);
+    let meta = SnapshotMetaOf::<Types> {
+        last_log_id: Some(log_id(15)),
+        last_membership: StoredMembershipOf::<Types>::new(Some(log_id(15)), membership()),
+    };
+    let bytes = serde_json::to_vec(&state).expect("it is JSON");
+    let request = Request::Raft(RaftQuestion::Snapshot(vote(), meta, bytes));
+    let Request::Raft(RaftQuestion::Snapshot(_, _, read)) =
+        stored.pin("snapshot/request", &request)
+    else {
+        panic!("it is another request")
+    };
+    assert_eq!(serde_json::from_slice::<State>(&read).expect("it is a state"), state);
+    stored.pin("snapshot/answer", &SnapshotResponse::<Types>::new(vote()));
+    stored.end();
+}
+
+#[test]
+fn elections_are_those_of_the_release() {
+    let mut stored = StoredFrames::of("election/");
+    let (candidate, last) = (VoteOf::<Types>::new(6, 2), Some(log_id(15)));
+    let transferred =
+        VoteRequest { leadership_transfer: true, ..VoteRequest::new(candidate, last) };
+    for (name, question) in [
+        ("election/vote", RaftQuestion::Vote(transferred)),
+        ("election/pre-vote", RaftQuestion::PreVote(VoteRequest::new(candidate, None))),
+        ("election/transfer", RaftQuestion::Transfer(TransferLeaderRequest::new(vote(), 2, last))),
+    ] {
+        stored.pin(name, &Request::Raft(question));
+    }
+    stored.pin("election/granted", &VoteResponse::<Types>::new(candidate, last, true));
+    let changed = TransferLeaderError::VoteChanged { expected: vote(), actual: candidate };
+    let behind = TransferLeaderError::LogNotFlushed { expected: last, actual: None };
+    for (name, answer) in [
+        ("election/transferred", Ok(())),
+        ("election/vote-changed", Err(changed)),
+        ("election/log-not-flushed", Err(behind)),
+    ] {
+        assert_eq!(stored.pin::<TransferLeaderResponse<Types>>(name, &answer), answer);
+    }
+    stored.end();
+}
+
+#[test]
+fn requests_are_those_of_the_release() {
+    let mut stored = StoredFrames::of("request/");
+    let onion = || "example.onion".to_owned();
+    let served = Served {
+        onion: onion(),
+        instances: 2,
+        percent: 50,
+        congestion_control: true,
+        usual_introductions: 4,
+        accepted: Some(13),
+        lacks_points: true,
+        pow_effort: None,
+        points: vec!["point".to_owned()],
+    };
+    let settings = BTreeMap::from([("intro_points".to_owned(), "3".to_owned())]);
+    let arrival = Arrival {
+        ticket: Some("ticket".to_owned()),
+        name: "node-2".to_owned(),
+        addresses: peer(2).addresses,
+        weight: 2,
+        services: vec![Configured { name: "main".to_owned(), onion: Some(onion()), settings }],
+    };
+    let keys = json!({"ticket": "t", "to": machine(5), "nonce": machine(6), "services": ["main"]});
+    for (name, request) in [
+        ("request/propose", Request::Propose(written(&Command::Renew { token: 9 }))),
+        ("request/lives", Request::Lives),
+        ("request/serves", Request::Serves(vec![served])),
+        ("request/meet", Request::Meet),
+        ("request/join", Request::Join(arrival)),
+        ("request/ready", Request::Ready { id: 2, peer: peer(2), passed_on: true }),
+        ("request/keys", Request::Keys(from_value(keys).expect("it is a request for keys"))),
+        ("request/clients", Request::Clients { onion: onion(), clients: vec!["one".to_owned()] }),
+    ] {
+        stored.pin(name, &request);
+    }
+    use Unable::{Behind, Clock, Disk, Leaves, NoCredentials, NoKeys, Offline};
+    let unable = [Leaves, Clock, Behind, Offline, NoCredentials, NoKeys, Disk];
+    let kept = [Kept::All, Kept::NoStandby, Kept::Exhausted];
+    for (at, unable) in unable.into_iter().enumerate() {
+        let (cannot_publish, kept) = (Some(unable), kept.get(at).copied());
+        let (flooded, hands_in, puts_off) = (at == 0, at == 1, at == 2);
+        let report = Report { cannot_publish, signs: 2, flooded, hands_in, kept, puts_off };
+        let request =
+            Request::Report { report, last: 13, clock_ms: 14, clients: 15, traffic: None };
+        stored.pin(&format!("request/report-{at}"), &request);
+    }
+    stored.end();
+}
+
+#[test]
+fn answers_are_those_of_the_release() {
+    let mut stored = StoredFrames::of("answer/");
+    let told = || MemberList { at: 13, members: [(0, machine(1)), (2, machine(2))].into() };
+    let (cluster, why) = (ROUTE.cluster, || "why".to_owned());
+    stored.pin("answer/unit", &());
+    stored.pin("answer/ready", &true);
+    stored.pin("answer/clients", &vec![true, false]);
+    stored.pin("answer/member", &Standing::Member);
+    stored.pin("answer/removed", &Standing::Removed);
+    stored.pin("answer/behind", &Standing::Behind(told()));
+    stored.pin("answer/welcome", &Answer::Welcome(Welcome { id: 2, cluster, told: told() }));
+    stored.pin("answer/refused", &Answer::Refused(why()));
+    stored.pin("answer/stranger", &Answer::Stranger);
+    stored.pin("answer/later", &Answer::Later(why()));
+    stored.pin("answer/met-member", &Met::Member { cluster, members: 2 });
+    stored.pin("answer/met-waits", &Met::Waits { cluster, changed: 7 });
+    stored.pin("answer/met-stranger", &Met::Stranger(cluster));
+    stored.pin("answer/met-nothing", &Met::Nothing);
+    let sealed = |kind: &str| {
+        let sealed = json!({"service": "main", "kind": kind, "sealed": "AAAA"});
+        Ok(from_value::<Sealed>(sealed).expect("these are sealed keys"))
+    };
+    let keys = Ok(vec![sealed("master"), sealed("credentials"), Err(NotGiven(why()))]);
+    for (name, keys) in [("answer/keys", keys), ("answer/no-keys", Err(NotGiven(why())))] {
+        assert_eq!(stored.pin(name, &keys).err(), keys.err());
+    }
+    let rejections = [
+        Rejection::Full,
+        Rejection::TooLong,
+        Rejection::TicketUsed,
+        Rejection::TicketExpired,
+        Rejection::TicketTooOld,
+        Rejection::TooManyTickets,
+        Rejection::Stranger,
+        Rejection::AlreadyThere,
+        Rejection::NoMember,
+        Rejection::TooFew,
+        Rejection::OldToken,
+        Rejection::Changed,
+        Rejection::OldCounter,
+    ];
+    let outcomes = [Outcome::Done, Outcome::Admitted(2), Outcome::Assigned(9), Outcome::Unknown];
+    for (at, outcome) in outcomes.into_iter().chain(rejections.map(Outcome::Refused)).enumerate() {
+        stored.pin::<Option<Committed>>(&format!("answer/committed-{at}"), &Some((13, outcome)));
+    }
+    stored.pin::<Option<Committed>>("answer/not-committed", &None);
+    stored.end();
+}

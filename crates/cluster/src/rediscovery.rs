@@ -1,0 +1,318 @@
+//! Former members of a cluster find each other again.
+//!
+//! ```text
+//!   a member that has a leader answers -------------------> join it, without a ticket
+//!   none does, and more than half of the machines that
+//!   voted wait as this one does: the one that knows most
+//!   of the cluster founds it anew ------------------------> the others join it
+//!   fewer wait -------------------------------------------> go on looking, for a time
+//! ```
+//!
+//! After that time the waiting machines refound the cluster anyway ([`Founding::lost`]). The others
+//! may be gone for good or may still be a cluster, so the new cluster publishes only what HSDirs do
+//! not have.
+//!
+//! A waiting machine is no member, and later joins at most one cluster. A refounded cluster
+//! publishes nothing until a majority of the former voters has joined ([`Founding::members_min`]).
+//! Machines that remember different voters may found two clusters: members search for another
+//! cluster (`find_better`), and the smaller one joins the larger.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::net::{TcpListener, TcpStream};
+
+use crate::clock;
+use crate::command::{Away, Name32, Rejection};
+use crate::files::StoredMembership;
+use crate::limits::{
+    CLUSTER_ADDRESSES_MAX, CLUSTER_GATHER_MS, CLUSTER_LINK_IDLE_SECONDS_MAX, CLUSTER_OTHERS_SECONDS,
+};
+use crate::link::{ClusterId, Link, LinkError, Route};
+use crate::member::answering::{LinkSlot, answer_each, answer_vault, frame_bytes_max};
+use crate::member::{Founding, Host, Member, MemberError};
+use crate::protocol::{Met, Request};
+use crate::ticket::PeerEndpoint;
+
+const POLL: Duration = Duration::from_millis(CLUSTER_GATHER_MS);
+
+/// Addresses that machines have reported since the membership was stored.
+#[derive(Clone, Default)]
+struct Moves(Arc<Mutex<BTreeMap<Name32, Vec<String>>>>);
+
+impl Moves {
+    fn note(&self, machine: Name32, mut addresses: Vec<String>) {
+        addresses.truncate(CLUSTER_ADDRESSES_MAX);
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(machine, addresses);
+    }
+
+    fn endpoint(&self, kept: &PeerEndpoint) -> PeerEndpoint {
+        let told = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let addresses = told.get(&kept.machine).unwrap_or(&kept.addresses).clone();
+        PeerEndpoint { machine: kept.machine, addresses }
+    }
+}
+
+/// What a machine that waits does next.
+enum Step<'a> {
+    /// Ask this member to let it in.
+    Join(&'a PeerEndpoint),
+    /// Refound the cluster.
+    Found(Founding),
+    /// The members do not know this machine any more.
+    Stay,
+}
+
+/// Rejoin the cluster of `membership` or its successor; tries until the future is dropped.
+/// `listener` has the host's address. After `refound` the waiting machines go on alone.
+///
+/// # Errors
+/// [`Rejection::Stranger`]: the others have evicted this machine, and it needs a ticket. What the
+/// system says about the listener.
+pub async fn gather(
+    host: &Host,
+    membership: &StoredMembership,
+    (listener, refound): (&std::net::TcpListener, Duration),
+) -> Result<Member, MemberError> {
+    let (refound_at, mut told, moves) = (clock::now() + refound, None, Moves::default());
+    let me = host.identity.public();
+    let others: Vec<&PeerEndpoint> =
+        membership.doors.iter().filter(|endpoint| endpoint.machine != me).collect();
+    loop {
+        let shared = share(listener)?;
+        // The machine stops answering once the step is known.
+        let step = tokio::select! {
+            step = poll(host, membership, &others, &moves, refound_at) => step,
+            never = wait_for_others(host, membership, &moves, shared) => match never {},
+        };
+        match step {
+            Step::Join(endpoint) => {
+                match Member::join(host.clone(), &[moves.endpoint(endpoint)], share(listener)?)
+                    .await
+                {
+                    Ok(member) => return Ok(member),
+                    Err(error @ MemberError::Refused(Rejection::Stranger)) => return Err(error),
+                    Err(MemberError::NotLetIn(why)) if told.as_ref() != Some(&why) => {
+                        tracing::warn!("the cluster does not let this node in: {why}");
+                        told = Some(why);
+                    }
+                    Err(error) => tracing::debug!("this machine is not let in yet: {error}"),
+                }
+            }
+            Step::Found(founding) => {
+                return Member::found(host.clone(), founding, share(listener)?).await;
+            }
+            Step::Stay => return Err(Rejection::Stranger.into()),
+        }
+    }
+}
+
+/// Poll the other machines until there is a step to take.
+async fn poll<'a>(
+    host: &Host,
+    membership: &StoredMembership,
+    others: &[&'a PeerEndpoint],
+    moves: &Moves,
+    refound_at: Duration,
+) -> Step<'a> {
+    let me = host.identity.public();
+    let own = membership.doors.iter().find(|endpoint| endpoint.machine == me);
+    let has_moved = own.is_some_and(|endpoint| endpoint.addresses != host.arrival.addresses);
+    let meet = |endpoint: PeerEndpoint| async move {
+        if has_moved {
+            host.tell_address(&endpoint).await;
+        }
+        host.meet(&endpoint).await
+    };
+    loop {
+        tokio::time::sleep(POLL).await;
+        let met = join_all(others.iter().map(|endpoint| meet(moves.endpoint(endpoint)))).await;
+        let met: Vec<(&PeerEndpoint, Met)> = others
+            .iter()
+            .zip(met)
+            .filter_map(|(endpoint, met)| Some((*endpoint, met.ok()?)))
+            .collect();
+        if let Some(step) = decide(me, membership, &met, clock::now() >= refound_at) {
+            return step;
+        }
+    }
+}
+
+/// The next step, given the machines that were `met`; `None`: poll again. `is_over`: whether the
+/// wait for absent machines has ended.
+fn decide<'a>(
+    me: Name32,
+    membership: &StoredMembership,
+    met: &[(&'a PeerEndpoint, Met)],
+    is_over: bool,
+) -> Option<Step<'a>> {
+    let found = met.iter().filter_map(|(endpoint, met)| match met {
+        Met::Member { cluster, members } => Some((*members, Reverse(*cluster), *endpoint)),
+        _ => None,
+    });
+    // More members win, then the lower number of the cluster.
+    if let Some((_, _, endpoint)) = found.max_by_key(|(members, cluster, _)| (*members, *cluster)) {
+        return Some(Step::Join(endpoint));
+    }
+    // Another cluster that does not know this machine says nothing of the one that it was in,
+    // unless most of those that voted there are in it by now.
+    let refuses = |(endpoint, met): &&(&PeerEndpoint, Met)| {
+        matches!(met, Met::Stranger(_)) && membership.voters.contains(&endpoint.machine)
+    };
+    let voters = membership.voters.iter().filter(|voter| **voter != me).count();
+    let is_evicted = met.iter().any(|(_, met)| *met == Met::Stranger(membership.cluster));
+    if is_evicted || met.iter().filter(refuses).count() > voters / 2 {
+        return Some(Step::Stay);
+    }
+    let waiting = met.iter().filter_map(|(endpoint, met)| match met {
+        Met::Waits { cluster, changed } if *cluster == membership.cluster => {
+            Some((*changed, Reverse(endpoint.machine)))
+        }
+        _ => None,
+    });
+    // The machine with the newest state knows the last voters and the evicted machines.
+    let waiting: BTreeSet<(u64, Reverse<Name32>)> =
+        waiting.chain([(membership.changed, Reverse(me))]).collect();
+    if waiting.last().is_none_or(|(_, best)| best.0 != me) {
+        return None;
+    }
+    let is_there = |voter: &&Name32| waiting.iter().any(|(_, there)| there.0 == **voter);
+    let voted = membership.voters.iter().filter(is_there).count();
+    let majority = membership.voters.len() / 2 + 1;
+    if voted >= majority {
+        let known = membership.known().into_iter().collect();
+        let members_min = u16::try_from(majority).unwrap_or(u16::MAX);
+        return Some(Step::Found(Founding { known, members_min, lost: membership.lost.clone() }));
+    }
+    let is_there = |one: &Away| waiting.iter().any(|(_, there)| there.0 == one.machine);
+    is_over.then(|| Step::Found(without_the_others(membership, is_there)))
+}
+
+/// Found the cluster anew without those of its machines that are not there.
+pub(crate) fn without_the_others(
+    membership: &StoredMembership,
+    is_there: impl Fn(&Away) -> bool,
+) -> Founding {
+    Founding {
+        known: membership.known().into_iter().collect(),
+        members_min: 0,
+        lost: known_and_lost(membership).filter(|one| !is_there(one)).collect(),
+    }
+}
+
+/// Machines that may form another cluster: all that rejoin without a ticket, voters or not, and
+/// those that were lost earlier.
+fn known_and_lost(membership: &StoredMembership) -> impl Iterator<Item = Away> {
+    let StoredMembership { names, lost, .. } = membership;
+    let all = membership.known();
+    let before = lost.iter().filter(|one| !all.contains(&one.machine)).cloned().collect::<Vec<_>>();
+    let known = all.into_iter().map(|machine| {
+        let named = names.iter().find(|one| one.machine == machine);
+        // An earlier version has kept no names.
+        named.cloned().unwrap_or_else(|| Away { machine, name: String::from(machine) })
+    });
+    known.chain(before)
+}
+
+/// Returns when one of `endpoints` is in a cluster that this machine should join: one with more
+/// members, or with as many and a lower number.
+pub(crate) async fn find_better(
+    host: &Host,
+    member: &Member,
+    endpoints: impl Fn() -> Vec<PeerEndpoint>,
+) {
+    loop {
+        tokio::time::sleep(Duration::from_secs(CLUSTER_OTHERS_SECONDS)).await;
+        let machines: BTreeSet<Name32> =
+            member.state().borrow().members().values().map(|one| one.machine).collect();
+        let ours = (member.whose().0, machines.len() as u64);
+        let away: Vec<PeerEndpoint> = endpoints()
+            .into_iter()
+            .filter(|endpoint| !machines.contains(&endpoint.machine))
+            .collect();
+        let is_better =
+            |met: &Result<Met, LinkError>| met.as_ref().is_ok_and(|met| is_better(met, ours));
+        if join_all(away.iter().map(|endpoint| host.meet(endpoint))).await.iter().any(is_better) {
+            return;
+        }
+    }
+}
+
+/// Whether `met` is in a better cluster than `cluster`, which has so many `members`.
+fn is_better(met: &Met, (cluster, members): (ClusterId, u64)) -> bool {
+    match *met {
+        Met::Member { cluster: other, members: more } if other != cluster => {
+            (more, Reverse(other)) > (members, Reverse(cluster))
+        }
+        _ => false,
+    }
+}
+
+/// A duplicate of the listener, which members and rediscovery use in turn.
+///
+/// # Errors
+/// What the system says.
+pub(crate) fn share(listener: &std::net::TcpListener) -> Result<TcpListener, MemberError> {
+    let shared = listener.try_clone().and_then(TcpListener::from_std);
+    shared.map_err(|error| MemberError::Link(LinkError::Io(error)))
+}
+
+/// Tell the other machines that this one waits, for as long as the future is polled.
+async fn wait_for_others(
+    host: &Host,
+    membership: &StoredMembership,
+    moves: &Moves,
+    listener: TcpListener,
+) -> Infallible {
+    let known: BTreeSet<Name32> =
+        membership.doors.iter().map(|endpoint| endpoint.machine).collect();
+    let known = Arc::new(known);
+    let waits = Met::Waits { cluster: membership.cluster, changed: membership.changed };
+    let attend = |stream, slot| {
+        let (host, known, moves) = (host.clone(), Arc::clone(&known), moves.clone());
+        async move {
+            let _held: LinkSlot = slot;
+            say_that_we_wait(stream, &host, &known, &moves, waits).await
+        }
+    };
+    answer_each(listener, |_| false, attend).await
+}
+
+/// Answer one question, or those of a vault.
+async fn say_that_we_wait(
+    stream: TcpStream,
+    host: &Host,
+    known: &BTreeSet<Name32>,
+    moves: &Moves,
+    waits: Met,
+) -> Result<(), LinkError> {
+    let mut link = Link::accept(stream, &host.identity).await?;
+    if !known.contains(&link.peer()) {
+        return Err(LinkError::Astray);
+    }
+    let bytes_max = frame_bytes_max(&*host.keeper, link.peer(), false);
+    let mut patience = POLL * 4;
+    loop {
+        let read = tokio::time::timeout(patience, link.read_up_to(bytes_max)).await;
+        let (route, request): (Route, Request) = read.unwrap_or(Err(LinkError::Silent))?;
+        let back = Route { from: route.to, to: route.from, ..route };
+        match request {
+            Request::Meet => return link.write(back, &waits).await,
+            Request::Moved(addresses) => {
+                moves.note(link.peer(), addresses);
+                return link.write(back, &()).await;
+            }
+            Request::Vault(call) => answer_vault(&*host.keeper, call, &mut link, back).await?,
+            _ => return Err(LinkError::Io(io::ErrorKind::NotConnected.into())),
+        }
+        patience = Duration::from_secs(CLUSTER_LINK_IDLE_SECONDS_MAX);
+    }
+}
+
+#[cfg(test)]
+mod tests;

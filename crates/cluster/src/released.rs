@@ -1,0 +1,87 @@
+//! What a node of release 17311ff has stored, and its ticket. Its frames are in `raft::released`.
+
+use std::path::{Path, PathBuf};
+
+use rustbalance_types::whole_file;
+
+use crate::command::{Command, Name32};
+use crate::files::StoredMembership;
+use crate::ledger::{Ledger, Rounds};
+use crate::ticket::{Grant, Ticket};
+
+/// The identities of the two machines.
+const MACHINES: [&str; 2] = [
+    "d49126ba0ec9cef2bc718ba3a8a848cefa35ba83250a871fb061dda1d3a33d58",
+    "68beabc6af5b88ff89f1e5f635a4339d33fb1763a1b8d1a1da139fa34b424146",
+];
+
+/// A file of the second machine.
+fn fixture(name: &str) -> PathBuf {
+    let all = rustbalance_lab::repository().join("tests/no_network/released/stored");
+    all.join("17311ff/node").join(name)
+}
+
+/// What a file says.
+fn text(path: &Path) -> String {
+    std::fs::read_to_string(path).expect("it is there")
+}
+
+/// [`MACHINES`], read.
+fn machines() -> [Name32; 2] {
+    MACHINES.map(|name| Name32::try_from(name.to_owned()).expect("it is hex"))
+}
+
+#[test]
+fn the_members_that_a_release_has_stored_are_read_and_written_alike() {
+    let kept = StoredMembership::load(&fixture("state")).expect("it is read").expect("it is there");
+    assert_eq!(u128::from_be_bytes(kept.cluster), 0x030e_67e6_37ab_b56a_be48_ced1_c4c6_945b);
+    assert_eq!((kept.changed, &kept.voters[..]), (10, &machines()[..]));
+    let names: Vec<_> = kept.names.iter().map(|one| (one.machine, &*one.name)).collect();
+    assert_eq!(names, [(machines()[0], "node-a"), (machines()[1], "node-b")]);
+    assert_eq!(kept.doors[0].addresses, ["127.0.0.1:47821"]);
+    let ours = tempfile::tempdir().expect("a temporary directory");
+    kept.store(ours.path()).expect("there is room");
+    assert_eq!(text(&ours.path().join("cluster.json")), text(&fixture("state/cluster.json")));
+}
+
+#[test]
+fn the_rounds_that_a_release_has_stored_are_read_and_written_alike() {
+    let rounds = Rounds::load(&fixture("state"));
+    let confessed = rounds.all().map(|round| match round.unknown_to(&Ledger::default()) {
+        Some(Command::Confess { counter, documents, .. }) => (counter, documents),
+        other => panic!("{other:?}"),
+    });
+    let expected = [
+        (15_308_782, vec![273_074_560_457_587_825_300_820_875_510_185_480_477]),
+        (6_817_104, vec![129_081_809_026_199_112_330_055_219_711_118_683_014]),
+    ];
+    assert_eq!(confessed.collect::<Vec<_>>(), expected);
+    let ours = tempfile::tempdir().expect("a temporary directory");
+    rounds.write(ours.path());
+    assert_eq!(text(&ours.path().join("published.json")), text(&fixture("state/published.json")));
+}
+
+#[test]
+fn a_ticket_of_a_release_is_read() {
+    let ticket = Ticket::read(&text(&fixture("ticket"))).expect("its signature holds");
+    let [signer, holder] = machines();
+    assert_eq!((ticket.signer, ticket.holder), (signer, Some(holder)));
+    assert_eq!((ticket.grant, ticket.until), (Grant::Credentials, 1_798_328_012));
+}
+
+#[test]
+fn files_that_get_a_later_version_while_a_node_runs_are_not_written() {
+    let ours = tempfile::tempdir().expect("a temporary directory");
+    let paths = ["cluster.json", "published.json"].map(|name| ours.path().join(name));
+    let later = "{\"version\":2}";
+    for path in &paths {
+        whole_file::replace(path, later.as_bytes()).expect("there is room");
+    }
+    let kept = StoredMembership::load(&fixture("state")).expect("it is read").expect("it is there");
+    for result in [kept.store(ours.path()), StoredMembership::forget(ours.path())] {
+        let error = result.expect_err("it has version 2").to_string();
+        assert!(error.contains("cluster.json: it has version 2"), "{error}");
+    }
+    Rounds::default().write(ours.path());
+    assert_eq!(paths.map(|path| text(&path)), [later; 2]);
+}

@@ -1,0 +1,167 @@
+//! Checks `[admin]`, and the service that is the dashboard.
+
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use rustbalance_proxy::config::{BackendAddress, PortConfig, PortTarget};
+
+use super::check::{Checker, has_instances};
+use super::{ADMIN_SOCKET_DEFAULT, Admin, DASHBOARD_SERVICE, DASHBOARD_SOCKET, Service};
+use crate::address;
+use crate::keys::{RawAdmin, RawConfig};
+use crate::problem::Problem;
+use crate::reader::At;
+
+pub(super) fn check_admin(raw: &RawAdmin, state_dir: &Path, checker: &mut Checker<'_>) -> Admin {
+    if let (None, Err(error)) =
+        (&raw.socket, address::check_unix_path(&state_dir.join(ADMIN_SOCKET_DEFAULT)))
+        && !checker.reported("state_dir")
+    {
+        let fix = "use a shorter state_dir, or write a path for the socket";
+        checker.problems.push(Problem::nowhere("admin.socket", error.reason(), fix));
+    }
+    for place in [raw.socket.as_ref(), raw.onionbalance_socket.as_ref()].into_iter().flatten() {
+        if place.value.is_empty() {
+            let fix = "write a path or remove the key";
+            checker.problems.push(place.problem("the path is empty", fix));
+        }
+        if let Err(error) = address::check_unix_path(&state_dir.join(&place.value)) {
+            let fix = "use a shorter path; it is below state_dir unless it begins with a slash";
+            checker.problems.push(place.problem(error.reason(), fix));
+        }
+    }
+    let socket = raw.socket().value();
+    let onionbalance_socket = raw.onionbalance_socket.as_ref();
+    if let Some(other) = onionbalance_socket.filter(|other| other.value == socket) {
+        let fix = "give each socket a path of its own";
+        checker.problems.push(other.problem("the admin socket has this path", fix));
+    }
+    Admin {
+        listen: check_listen(&raw.listen().at, checker),
+        hosts: raw
+            .hosts
+            .iter()
+            .flat_map(|all| &all.value)
+            .map(|one| check_host(one, checker))
+            .collect(),
+        onionbalance_socket: onionbalance_socket.map(|typed| PathBuf::from(&typed.value)),
+        onion: raw.onion().value(),
+        socket: PathBuf::from(socket),
+    }
+}
+
+/// One of `admin.hosts`, in lower case.
+fn check_host(typed: &At<String>, checker: &mut Checker<'_>) -> String {
+    let name = typed.value.to_ascii_lowercase();
+    let of_a_name = |one: char| one.is_ascii_alphanumeric() || "-._".contains(one);
+    if name.is_empty() || !name.chars().all(of_a_name) {
+        let fix = "write a name without scheme and port, as in \"tor.example.org\"";
+        checker.problems.push(typed.problem("this is not a host name", fix));
+    } else if name.ends_with(".onion") {
+        let reason = "an answer to this name would show that its onion service runs here";
+        checker.problems.push(typed.problem(reason, "use [admin] onion = true"));
+    }
+    name
+}
+
+fn check_listen(typed: &At<String>, checker: &mut Checker<'_>) -> Option<SocketAddr> {
+    if typed.value.is_empty() {
+        return None;
+    }
+    let address = typed.value.parse::<SocketAddr>().ok().filter(|address| address.port() != 0);
+    let Some(address) = address else {
+        let reason = format!("\"{}\" is not an address with a port", typed.value.escape_debug());
+        let fix = "write IP:PORT or [IPV6]:PORT, as in \"127.0.0.1:9180\"";
+        checker.problems.push(typed.problem(reason, fix));
+        return None;
+    };
+    if !address.ip().is_loopback() {
+        checker.warnings.push(format!(
+            "admin.listen: {address} is not a loopback address: plain HTTP exposes the token, and \
+             with it the service, to the network; write 127.0.0.1:{} and use an ssh tunnel",
+            address.port()
+        ));
+    }
+    Some(address)
+}
+
+/// The service that is the dashboard, if `onion = true`. It has its own key and address.
+pub(super) fn dashboard_service(
+    raw: &RawConfig,
+    admin: &Admin,
+    state_dir: &Path,
+    services: &[Service],
+    checker: &mut Checker<'_>,
+) -> Option<Service> {
+    let typed = raw.admin.onion.as_ref().filter(|typed| typed.value)?;
+    if admin.listen.is_none() {
+        let fix = "write an address for `listen` as well, as in \"127.0.0.1:9180\"";
+        checker.problems.push(typed.problem("there is no dashboard", fix));
+        return None;
+    }
+    if let Err(error) = address::check_unix_path(&state_dir.join(DASHBOARD_SOCKET)) {
+        checker.problems.push(typed.problem(error.reason(), "use a shorter state_dir"));
+    }
+    if services.iter().any(|service| service.settings.name == DASHBOARD_SERVICE) {
+        let reason = format!("a service has the name \"{DASHBOARD_SERVICE}\" already");
+        checker.problems.push(typed.problem(reason, "give that service another name"));
+        return None;
+    }
+    if !has_instances(raw) {
+        let reason = "no instance on this machine can carry the dashboard's service";
+        checker.problems.push(typed.problem(reason, "set turbo.instances to 1 or more"));
+        return None;
+    }
+    Some(Service::with_defaults(DASHBOARD_SERVICE, dashboard_port(state_dir)))
+}
+
+/// Where the dashboard's service leads.
+pub(super) fn dashboard_port(state_dir: &Path) -> PortConfig {
+    let backend = BackendAddress::Unix(state_dir.join(DASHBOARD_SOCKET));
+    PortConfig::new(80, PortTarget::backends([backend]))
+}
+
+/// Refuse a backend that is a socket of this process: the service's visitors could give admin
+/// commands, or see the dashboard at the site's address.
+pub(super) fn socket_problem(
+    admin: &Admin,
+    state_dir: &Path,
+    services: &[Service],
+) -> Option<Problem> {
+    let own = [state_dir.join(&admin.socket), state_dir.join(DASHBOARD_SOCKET)];
+    let is_own = |address: &BackendAddress| match address {
+        BackendAddress::Unix(path) => own.iter().any(|own| {
+            let real = |path: &Path| std::fs::canonicalize(path).ok();
+            own == path || real(path).is_some_and(|path| Some(path) == real(own))
+        }),
+        _ => false,
+    };
+    let mut others = services.iter().filter(|one| one.settings.name != DASHBOARD_SERVICE);
+    let service = others.find(|one| one.ports.iter().any(|port| port.target.any(is_own)))?;
+    let reason =
+        format!("service \"{}\" leads to a socket of RustBalance itself", service.settings.name);
+    Some(Problem::nowhere("backends", reason, "name the application's socket"))
+}
+
+/// Refuse services that lead to the dashboard: it has to have an onion address of its own, which
+/// no client of a site learns.
+pub(super) fn check_backends(admin: &Admin, services: &[Service], checker: &mut Checker<'_>) {
+    let Some(listen) = admin.listen else { return };
+    let here = listen.ip();
+    let is_dashboard = |address: &BackendAddress| match address {
+        BackendAddress::Tcp(tcp) => {
+            tcp.port() == listen.port() && (tcp.ip() == here || here.is_unspecified())
+        }
+        BackendAddress::Localhost { port } => {
+            *port == listen.port() && (here.is_loopback() || here.is_unspecified())
+        }
+        _ => false,
+    };
+    for service in
+        services.iter().filter(|one| one.ports.iter().any(|port| port.target.any(is_dashboard)))
+    {
+        let reason = format!("service \"{}\" leads to the dashboard", service.settings.name);
+        let fix = "write `onion = true` below [admin]: the dashboard gets an address of its own";
+        checker.problems.push(Problem::nowhere("admin.listen", reason, fix));
+    }
+}

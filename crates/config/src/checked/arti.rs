@@ -1,0 +1,49 @@
+//! What `[arti]` means beside the other tables. `tor::ArtiSettings` checks its keys.
+
+use rustbalance_tor::config::without_effect;
+
+use super::{Config, Service};
+use crate::problem::Problem;
+
+/// A warning for each key of `[arti]` without effect, and each parameter of the circuit timeout.
+pub(super) fn warnings(arti: &toml::Table) -> impl Iterator<Item = String> {
+    let params = arti.get("override_net_params").and_then(toml::Value::as_table);
+    let names = params.into_iter().flat_map(toml::Table::keys);
+    let timeouts = names.filter(|name| name.starts_with("cbt")).map(|name| {
+        format!(
+            "[arti.override_net_params] {name:?}: remove the key; RustBalance switches arti's \
+             circuit timeout off, because with a short one load makes arti give up guards"
+        )
+    });
+    timeouts.chain(without_effect(arti).map(|why| format!("[arti] {why}; remove the key")))
+}
+
+/// The problem of a backend that is an onion service where `[arti]` forbids onion addresses: the
+/// key would not keep streams from it.
+pub(super) fn onion_backend_problem(arti: &toml::Table, services: &[Service]) -> Option<Problem> {
+    let is_allowed = arti.get("address_filter")?.get("allow_onion_addrs")?.as_bool()?;
+    let mut ports = services.iter().flat_map(|service| &service.ports);
+    (!is_allowed && ports.any(|port| port.target.is_far())).then(|| Problem {
+        line: None,
+        key: "arti.address_filter.allow_onion_addrs".to_owned(),
+        reason: "the key is false, but a backend is an onion service".to_owned(),
+        fix: "remove the key, or that backend".to_owned(),
+    })
+}
+
+impl Config {
+    /// What is wrong with C tor daemons that have these further lines in their `torrc`: arti's
+    /// links go through a proxy, and theirs would not.
+    #[doc(hidden)]
+    pub fn proxy_problem(&self, torrc: &str) -> Option<String> {
+        let proxy = self.arti.get("channel")?.get("outbound_proxy")?.as_str()?;
+        let is_proxy = |option: &str| {
+            let known = ["Socks4Proxy", "Socks5Proxy", "HTTPSProxy", "TCPProxy"];
+            known.iter().any(|known| known.eq_ignore_ascii_case(option))
+        };
+        let mut options = torrc.lines().filter_map(|line| line.split_whitespace().next());
+        let problem = "C tor does not read [arti.channel] outbound_proxy, and would dial guards \
+                       directly; write Socks5Proxy, Socks4Proxy or HTTPSProxy into this file";
+        (!proxy.trim().is_empty() && !options.any(is_proxy)).then(|| problem.to_owned())
+    }
+}

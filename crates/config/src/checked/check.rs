@@ -1,0 +1,458 @@
+//! Checks the top of the file, `[turbo]` and `[log]`.
+
+use std::collections::HashMap;
+use std::net::Ipv4Addr;
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use rustbalance_proxy::config::BackendAddress;
+use rustbalance_vault::config::Unlock;
+
+use super::admin::{self, check_admin};
+use super::cluster::check_cluster;
+use super::defence::check_defence;
+use super::hydra::{check_hydra, join_thresholds};
+use super::service::{CLUSTERS_KEY, check_service};
+use super::single_onion::check_single_onion;
+use super::{
+    CircuitEngine, Config, InstanceCount, LOG_LEVEL_DEFAULT, Log, LogFormat, Service, StackCount,
+    Turbo, Vault, listen,
+};
+use crate::keys::{RawConfig, RawLog, RawTurbo, RawVault};
+use crate::kinds::Scalar;
+use crate::limits::{
+    CPU_NUMBER_MAX, CREDENTIALS_WARN_DAYS_MAX, DRAIN_SECONDS_MAX, INSTANCES_MAX, MEMORY_BYTES_MIN,
+    SERVICES_MAX, SPIN_MICROSECONDS_MAX, STORED_PERIODS_MAX,
+};
+use crate::memory::MemoryMax;
+use crate::problem::Problem;
+use crate::reader::At;
+use crate::value::KeyValue;
+use crate::{address, place};
+
+/// What the checks of all tables share.
+pub(super) struct Checker<'a> {
+    /// The directory of the configuration file.
+    pub base: PathBuf,
+    /// What is wrong so far.
+    pub problems: &'a mut Vec<Problem>,
+    /// What looks wrong so far.
+    pub warnings: Vec<String>,
+    /// Whether clients come to this machine: then every service needs a port.
+    pub serves: bool,
+}
+
+impl Checker<'_> {
+    /// A key's number, in its range.
+    pub(super) fn within<T>(&mut self, key: KeyValue<i64>, range: RangeInclusive<T>) -> T
+    where
+        T: Copy + PartialOrd + TryFrom<i64> + std::fmt::Display,
+    {
+        // After a problem the check goes on with the default, which causes no further one.
+        let default = T::try_from(key.default).unwrap_or(*range.start());
+        self.number(Some(&key.at), range, default)
+    }
+
+    /// A number in its range, or `default` where none was typed.
+    pub(super) fn number<T>(
+        &mut self,
+        typed: Option<&At<i64>>,
+        range: RangeInclusive<T>,
+        default: T,
+    ) -> T
+    where
+        T: Copy + PartialOrd + TryFrom<i64> + std::fmt::Display,
+    {
+        let Some(typed) = typed else { return default };
+        match T::try_from(typed.value) {
+            Ok(number) if range.contains(&number) => number,
+            _ => {
+                self.problems.push(typed.problem(
+                    format!("{} is out of range", typed.value),
+                    format!("write a number from {} to {}", range.start(), range.end()),
+                ));
+                default
+            }
+        }
+    }
+
+    /// Whether this key, or one below it, has a problem already: then it is not reported as missing
+    /// too.
+    pub(super) fn reported(&self, key: &str) -> bool {
+        // Among so many, one more would not be printed; and the search would be quadratic.
+        self.problems.len() > crate::limits::PROBLEMS_PRINTED_MAX
+            || self.problems.iter().any(|problem| problem.key.starts_with(key))
+    }
+
+    /// An address to connect to or listen at, below the configuration file's directory where it is
+    /// a relative path; a host name only where it is `allowed`.
+    pub(super) fn address(
+        &mut self,
+        typed: &At<String>,
+        allowed: &[String],
+    ) -> Option<BackendAddress> {
+        match address::parse_backend(&typed.value, &self.base, allowed) {
+            Ok(address) => Some(address),
+            Err(error) => {
+                let typed_text = typed.value.escape_debug();
+                let reason = format!("\"{typed_text}\": {}", error.reason());
+                self.problems.push(typed.problem(reason, error.fix()));
+                None
+            }
+        }
+    }
+
+    /// A path below the configuration file's directory, where it is relative.
+    pub(super) fn path(&mut self, typed: &At<String>) -> PathBuf {
+        if typed.value.is_empty() {
+            let fix = "write a path or remove the key";
+            self.problems.push(typed.problem("the path is empty", fix));
+        }
+        if typed.value.contains(char::is_control) {
+            self.problems.push(typed.problem("the path has a control character", "remove it"));
+        }
+        self.base.join(&typed.value)
+    }
+}
+
+/// Check a whole file; `None` where a problem left nothing to go on with.
+pub(super) fn check(
+    mut raw: RawConfig,
+    file: &Path,
+    problems: &mut Vec<Problem>,
+) -> Option<Config> {
+    // Absolute, so that what is printed means the same wherever it is read.
+    let base = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
+    let base = base.parent().map(Path::to_owned).unwrap_or_default();
+    let serves = serves(&raw);
+    let mut checker = Checker { base, problems, warnings: Vec::new(), serves };
+    let state_dir = match &raw.state_dir {
+        Some(typed) => checker.path(typed),
+        None => place::default_state_dir(),
+    };
+    let drain = checker.within(raw.drain_s(), 0..=DRAIN_SECONDS_MAX);
+    let memory_max = check_memory(&raw.memory_max().at, &mut checker);
+    let admin = check_admin(&raw.admin, &state_dir, &mut checker);
+    let mut services = check_services(&raw, &mut checker);
+    let listens = match &services {
+        Some(services) => listen::check_listens(&raw, services, &mut checker),
+        None => Vec::new(),
+    };
+    if let Some(services) = &mut services {
+        admin::check_backends(&admin, services, &mut checker);
+        let own_socket = admin::socket_problem(&admin, &state_dir, services);
+        checker.problems.extend(own_socket);
+        services.extend(admin::dashboard_service(&raw, &admin, &state_dir, services, &mut checker));
+    }
+    let defence = check_defence(&raw.defence, &mut checker);
+    let served = services.as_deref().unwrap_or_default();
+    let ctor = super::ctor::check_ctor(&raw.ctor, &state_dir, served, &mut checker);
+    super::pow::check_verifiers(&raw, ctor.instances, &mut checker);
+    let remotes = raw.services.iter().all(|service| !service.remotes.is_empty());
+    let has_externals = ctor.instances > 0 || remotes;
+    let turbo = check_turbo(&raw.turbo, !raw.services.is_empty(), has_externals, &mut checker);
+    join_thresholds(&mut raw, &mut checker);
+    let hydra = check_hydra(&raw.hydra, turbo.as_ref(), &mut checker);
+    let vault = check_vault(&raw.vault, &mut checker);
+    let cluster = check_cluster(&raw.cluster, &mut checker);
+    match cluster.enabled {
+        true => refuse_nodes_names(&raw, &mut checker),
+        false => refuse_clusters_keys(&raw, &mut checker),
+    }
+    let log = check_log(&raw.log, &mut checker);
+    let single_onion = check_single_onion(&raw, turbo.as_ref(), &mut checker);
+    checker.problems.extend(super::arti::onion_backend_problem(&raw.arti, served));
+    checker.warnings.extend(super::arti::warnings(&raw.arti));
+    let warnings = std::mem::take(&mut checker.warnings);
+    for service in services.iter_mut().flatten() {
+        (service.settings.defence, service.settings.single_onion) = (defence, single_onion.clone());
+    }
+    Some(Config {
+        file: Some(file.to_owned()),
+        state_dir,
+        drain: Duration::from_secs(drain),
+        memory_max,
+        services: services?,
+        listens,
+        vault,
+        turbo: turbo?,
+        hydra,
+        ctor,
+        cluster,
+        arti: raw.arti,
+        admin,
+        log,
+        warnings,
+    })
+}
+
+/// Refuse service names whose files would collide with a node's own in the state directory.
+fn refuse_nodes_names(raw: &RawConfig, checker: &mut Checker<'_>) {
+    let names = raw.services.iter().filter_map(|service| service.name.as_ref());
+    for typed in names.filter(|typed| ["node", "cluster"].contains(&typed.value.as_str())) {
+        let reason =
+            format!("the name \"{}\" is reserved for a cluster node's own files", typed.value);
+        checker.problems.push(typed.problem(reason, "give the service another name"));
+    }
+}
+
+/// Refuse `key = "cluster"` outside a cluster.
+fn refuse_clusters_keys(raw: &RawConfig, checker: &mut Checker<'_>) {
+    let keys = raw.services.iter().filter_map(|service| service.key.as_ref());
+    for typed in keys.filter(|typed| typed.value == CLUSTERS_KEY) {
+        let reason = "the key is to come from a cluster, and [cluster] is not enabled";
+        let fix = "write [cluster] enabled = true; or, if the node has received the key already, \
+                   name its file in state_dir as `key` (NAME.key) or `credentials` (NAME.periods)";
+        checker.problems.push(typed.problem(reason, fix));
+    }
+}
+
+/// Whether there is an instance on this machine, or a listener.
+fn serves(raw: &RawConfig) -> bool {
+    has_instances(raw) || !raw.listens.is_empty()
+}
+
+/// Whether there is an instance on this machine.
+pub(super) fn has_instances(raw: &RawConfig) -> bool {
+    // Without turbo there is one instance, whatever else is written.
+    let single = !raw.turbo.enabled().value();
+    let in_process = single || raw.turbo.instances().value() != Scalar::Integer(0);
+    in_process || raw.ctor.instances().value() != 0
+}
+
+fn check_memory(typed: &At<String>, checker: &mut Checker<'_>) -> MemoryMax {
+    MemoryMax::parse(&typed.value).unwrap_or_else(|| {
+        let reason = format!("\"{}\" is not an amount of memory", typed.value);
+        let fix = format!(
+            "write a percentage, as in \"75 %\", or an amount of at least {} MiB, as in \
+             \"2 GiB\"",
+            MEMORY_BYTES_MIN >> 20
+        );
+        checker.problems.push(typed.problem(reason, fix));
+        MemoryMax::default()
+    })
+}
+
+/// `[[service]]`; no two may share a name or a key.
+fn check_services(raw: &RawConfig, checker: &mut Checker<'_>) -> Option<Vec<Service>> {
+    if raw.services.is_empty() {
+        let (reason, fix) = ("there is no service", "add a [[service]] with a [[service.port]]");
+        if !checker.reported("service") {
+            checker.problems.push(Problem::nowhere("service", reason, fix));
+        }
+        return None;
+    }
+    if let Some(beyond) = raw.services.get(SERVICES_MAX) {
+        let fix = format!("keep {SERVICES_MAX} of them");
+        checker.problems.push(beyond.place.problem("there are too many services", fix));
+        return None;
+    }
+    let services: Vec<_> =
+        raw.services.iter().map(|service| check_service(service, checker)).collect();
+    let mut names = HashMap::new();
+    let mut keys = HashMap::new();
+    for (typed, service) in raw.services.iter().zip(&services) {
+        let Some(service) = service else { continue };
+        let place = typed.name.as_ref().map_or(typed.place.clone(), |name| name.with(()));
+        if let Some(line) = names.insert(service.settings.name.clone(), place.line) {
+            let reason = format!(
+                "the service of line {line} has the name \"{}\" too",
+                service.settings.name
+            );
+            checker.problems.push(place.problem(reason, "give each service a name of its own"));
+        }
+        let (Some(typed), Some(path)) = (&typed.key, &service.key_path) else { continue };
+        // The same file by two names is found here if it exists.
+        let path = path.canonicalize().unwrap_or_else(|_| path.clone());
+        if let Some(line) = keys.insert(path, typed.line) {
+            let reason = format!("the service of line {line} has this key too");
+            checker.problems.push(typed.problem(reason, "give each service a key of its own"));
+        }
+    }
+    services.into_iter().collect()
+}
+
+pub(super) fn check_vault(raw: &RawVault, checker: &mut Checker<'_>) -> Vault {
+    let warn_days = checker.within(raw.warn_days(), 0..=CREDENTIALS_WARN_DAYS_MAX);
+    let warn_before = Duration::from_secs(warn_days * 24 * 3600);
+    let memory = raw.memory().at;
+    let requires_memory = memory.value == "require";
+    if !requires_memory && memory.value != "auto" {
+        checker.problems.push(memory.problem("the value is unknown", "write auto or require"));
+    }
+    let typed = raw.unlock().at;
+    let unlock = unlock(&typed.value, &checker.base).unwrap_or_else(|| {
+        let fix = "write \"prompt\", \"wait\", \"file:PATH\", \"identity:PATH\" or \
+                   \"credential:NAME\"";
+        checker.problems.push(typed.problem("the unlock method is unknown", fix));
+        Unlock::Prompt
+    });
+    let stored_periods = checker.within(raw.stored_periods(), 0..=STORED_PERIODS_MAX);
+    let rejoin = raw.rejoin().at;
+    let requires_approval = rejoin.value == "approve";
+    if !requires_approval && rejoin.value != "auto" {
+        checker.problems.push(rejoin.problem("the value is unknown", "write auto or approve"));
+    }
+    Vault { warn_before, unlock, requires_memory, stored_periods, requires_approval }
+}
+
+/// `[vault] unlock`, with paths below `base`; `None` where it makes no sense.
+fn unlock(text: &str, base: &Path) -> Option<Unlock> {
+    match text.split_once(':') {
+        None if text == "prompt" => Some(Unlock::Prompt),
+        None if text == "wait" => Some(Unlock::Wait),
+        Some(("file", path)) if !path.is_empty() => Some(Unlock::File(base.join(path))),
+        Some(("identity", path)) if !path.is_empty() => Some(Unlock::Identity(base.join(path))),
+        Some(("credential", name)) if !name.is_empty() && !name.contains('/') => {
+            Some(Unlock::Credential(name.to_owned()))
+        }
+        _ => None,
+    }
+}
+
+pub(super) fn check_log(raw: &RawLog, checker: &mut Checker<'_>) -> Log {
+    let typed = raw.format().at;
+    let known = LogFormat::ALL.iter().find(|(name, _)| *name == typed.value);
+    let format = known.map(|(_, format)| *format).unwrap_or_else(|| {
+        let reason = format!("\"{}\" is not a log format", typed.value);
+        let fix = "write \"auto\", \"human\", \"json\" or \"journald\"";
+        checker.problems.push(typed.problem(reason, fix));
+        LogFormat::Auto
+    });
+    let level = raw.level.as_ref().map_or(LOG_LEVEL_DEFAULT, |typed| &typed.value).to_owned();
+    Log { level, format }
+}
+
+/// `has_externals`: there are instances outside this process, so it may have none itself.
+pub(super) fn check_turbo(
+    raw: &RawTurbo,
+    has_services: bool,
+    has_externals: bool,
+    checker: &mut Checker<'_>,
+) -> Option<Turbo> {
+    let instances = check_instances(&raw.instances().at, has_externals, checker)?;
+    let stacks = check_stacks(&raw.stacks().at, instances, checker)?;
+    let source_addresses = raw.source_addresses.as_ref();
+    let source_addresses =
+        source_addresses.map(|typed| check_sources(typed, checker)).unwrap_or_default();
+    let cores = raw.cores.as_ref().map(|typed| check_cores(typed, checker));
+    let spin_us = checker.within(raw.spin_us(), 0..=SPIN_MICROSECONDS_MAX);
+    let enabled = raw.enabled().value();
+    if !enabled && has_services && matches!(instances, InstanceCount::Fixed(2..)) {
+        let warning =
+            "turbo.enabled is false, so turbo.instances has no effect and one instance runs";
+        checker.warnings.push(warning.to_owned());
+    }
+    let spin = Duration::from_micros(spin_us.into());
+    let circuits = check_circuits(&raw.circuits().at, checker);
+    let pin = raw.pin().value();
+    if !pin && cores.is_some() {
+        let warning = "turbo.pin is false, so no thread is pinned to the CPUs of turbo.cores";
+        checker.warnings.push(warning.to_owned());
+    }
+    Some(Turbo { enabled, instances, stacks, source_addresses, cores, pin, spin, circuits })
+}
+
+fn check_circuits(typed: &At<String>, checker: &mut Checker<'_>) -> CircuitEngine {
+    let mut engines = [CircuitEngine::Native, CircuitEngine::Arti].into_iter();
+    engines.find(|engine| engine.to_string() == typed.value).unwrap_or_else(|| {
+        let reason = format!("there is no circuit engine \"{}\"", typed.value.escape_debug());
+        checker.problems.push(typed.problem(reason, "write \"native\" or \"arti\""));
+        CircuitEngine::default()
+    })
+}
+
+fn check_instances(
+    typed: &At<Scalar>,
+    has_externals: bool,
+    checker: &mut Checker<'_>,
+) -> Option<InstanceCount> {
+    match &typed.value {
+        Scalar::Text(text) if text == "auto" => Some(InstanceCount::Auto),
+        Scalar::Integer(0) if has_externals => Some(InstanceCount::Fixed(0)),
+        Scalar::Integer(0) => {
+            let reason = "0 instances serve no client: a service has no remote instance";
+            let fix = "write \"auto\" or a number from 1, or run daemons ([ctor]), or add a \
+                 [[service.remote]] to each service";
+            checker.problems.push(typed.problem(reason, fix));
+            None
+        }
+        Scalar::Integer(number) => {
+            let number = checker.number(Some(&typed.with(*number)), 1..=INSTANCES_MAX, 1);
+            Some(InstanceCount::Fixed(number))
+        }
+        Scalar::Text(text) => {
+            let fix = format!("write \"auto\" or a number from 1 to {INSTANCES_MAX}");
+            checker.problems.push(typed.problem(format!("\"{text}\" is not a number"), fix));
+            None
+        }
+    }
+}
+
+fn check_stacks(
+    typed: &At<Scalar>,
+    instances: InstanceCount,
+    checker: &mut Checker<'_>,
+) -> Option<StackCount> {
+    match &typed.value {
+        Scalar::Text(text) if text == "per-instance" => Some(StackCount::PerInstance),
+        Scalar::Integer(number) => {
+            let number = checker.number(Some(&typed.with(*number)), 1..=INSTANCES_MAX, 1);
+            if let InstanceCount::Fixed(instances) = instances
+                && number > instances.max(1)
+            {
+                let reason = format!("{number} stacks are more than the {instances} instances");
+                let fix = "write \"per-instance\" or a smaller number";
+                checker.problems.push(typed.problem(reason, fix));
+            }
+            Some(StackCount::Number(number))
+        }
+        Scalar::Text(text) => {
+            let fix = "write \"per-instance\" or a number from 1";
+            checker.problems.push(typed.problem(format!("\"{text}\" is not a number"), fix));
+            None
+        }
+    }
+}
+
+fn check_sources(typed: &At<Vec<At<String>>>, checker: &mut Checker<'_>) -> Vec<Ipv4Addr> {
+    let mut sources = Vec::new();
+    for typed in &typed.value {
+        let address = typed.value.parse::<Ipv4Addr>().ok();
+        let usable = address.filter(|address| {
+            !(address.is_unspecified() || address.is_multicast() || address.is_broadcast())
+        });
+        match usable {
+            Some(address) if !sources.contains(&address) => sources.push(address),
+            Some(address) => {
+                let reason = format!("{address} is in the list already");
+                checker.problems.push(typed.problem(reason, "name each address once"));
+            }
+            None => {
+                let reason = format!("\"{}\" is not a unicast IPv4 address", typed.value);
+                let fix = "write addresses of this machine, as in [\"192.0.2.1\", \"192.0.2.2\"]";
+                checker.problems.push(typed.problem(reason, fix));
+            }
+        }
+    }
+    sources
+}
+
+fn check_cores(typed: &At<Vec<At<i64>>>, checker: &mut Checker<'_>) -> Vec<usize> {
+    if typed.value.is_empty() && !checker.reported(&typed.key) {
+        let fix = "name at least one CPU or remove the key";
+        checker.problems.push(typed.problem("there is no CPU in the list", fix));
+    }
+    let mut cores = Vec::new();
+    for typed in &typed.value {
+        let core = usize::from(checker.number(Some(typed), 0..=CPU_NUMBER_MAX, 0));
+        let in_range = usize::try_from(typed.value) == Ok(core);
+        if cores.contains(&core) && in_range {
+            let reason = format!("CPU {core} is in the list already");
+            checker.problems.push(typed.problem(reason, "name each CPU once"));
+        }
+        cores.push(core);
+    }
+    cores
+}

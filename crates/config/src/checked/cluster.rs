@@ -1,0 +1,149 @@
+//! Checks `[cluster]`.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use super::check::Checker;
+use super::hydra::{check_mode, check_swaps};
+use super::{Cluster, ClusterPace, HydraMode, PACES};
+use crate::keys::{RawCluster, RawRoulette};
+use crate::limits::{
+    CLUSTER_MEMBERS_MAX, CLUSTER_ROTATION_SECONDS_MAX, CLUSTER_ROTATION_SECONDS_MIN,
+    CLUSTER_WAIT_SECONDS_MAX, CLUSTER_WEIGHT_MAX, ROULETTE_DRAW_MAX, ROULETTE_EPOCH_SECONDS_MAX,
+    ROULETTE_EPOCH_SECONDS_MIN,
+};
+use crate::reader::At;
+
+/// Nodes that stand by.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClusterHydra {
+    /// Whether swaps are off, manual or automatic.
+    pub mode: HydraMode,
+    /// How many.
+    pub standby: u16,
+    /// Flooded nodes that are replaced in an hour at most.
+    pub swaps_per_hour: u32,
+}
+
+/// Roulette: the selection of published nodes changes every few minutes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Roulette {
+    /// The level, until the operator sets another.
+    pub level: RouletteLevel,
+    /// Nodes that are published at a time.
+    pub draw: u16,
+    /// How long one selection lasts at the level `Calm`.
+    pub epoch: Duration,
+    /// Whether a node keeps its introduction points for its next turn.
+    pub reuse_points: bool,
+    /// How long points that are not used again still answer; `None`: the level decides.
+    pub grace: Option<Duration>,
+}
+
+/// How often the selection changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RouletteLevel {
+    /// Never.
+    Off,
+    /// After each epoch.
+    Calm,
+    /// As often as clients can follow.
+    Panic,
+}
+
+impl RouletteLevel {
+    /// All of them, with their names.
+    pub const ALL: [(&'static str, RouletteLevel); 3] = [
+        ("off", RouletteLevel::Off),
+        ("calm", RouletteLevel::Calm),
+        ("panic", RouletteLevel::Panic),
+    ];
+}
+
+/// Letters of a node's name.
+const NAME_CHARS_MAX: usize = 64;
+
+pub(super) fn check_cluster(raw: &RawCluster, checker: &mut Checker<'_>) -> Cluster {
+    let rotation = CLUSTER_ROTATION_SECONDS_MIN..=CLUSTER_ROTATION_SECONDS_MAX;
+    let seconds = [
+        (raw.rotation_s(), rotation),
+        (raw.island_after_s(), 5..=CLUSTER_WAIT_SECONDS_MAX),
+        (raw.refound_after_s(), 60..=CLUSTER_WAIT_SECONDS_MAX),
+        (raw.evict_s(), 10..=CLUSTER_WAIT_SECONDS_MAX),
+    ];
+    let [rotation, island_after, refound_after, evict_after] =
+        seconds.map(|(key, range)| Duration::from_secs(checker.within(key, range)));
+    Cluster {
+        enabled: raw.enabled().value(),
+        name: raw.name.as_ref().map(|typed| check_name(typed, checker)),
+        listen: raw.listen.as_ref().and_then(|typed| check_address(typed, checker)),
+        advertise: raw.advertise.as_ref().and_then(|typed| check_address(typed, checker)),
+        pace: check_pace(&raw.profile().at, checker),
+        weight: checker.within(raw.weight(), 0..=CLUSTER_WEIGHT_MAX),
+        rotation,
+        island_after,
+        refound_after,
+        evict_after,
+        hydra: ClusterHydra {
+            mode: check_mode(&raw.hydra.mode().at, checker),
+            standby: checker.within(raw.hydra.standby(), 0..=STANDBY_MAX),
+            swaps_per_hour: check_swaps(raw.hydra.swaps_per_hour(), checker),
+        },
+        roulette: check_roulette(&raw.roulette, checker),
+    }
+}
+
+/// At least one node is published.
+const STANDBY_MAX: u16 = CLUSTER_MEMBERS_MAX as u16 - 1;
+
+fn check_roulette(raw: &RawRoulette, checker: &mut Checker<'_>) -> Roulette {
+    let typed = raw.level().at;
+    let known = RouletteLevel::ALL.iter().find(|(name, _)| *name == typed.value);
+    let level = known.map(|(_, level)| *level).unwrap_or_else(|| {
+        let reason = format!("there is no level \"{}\"", typed.value.escape_debug());
+        checker.problems.push(typed.problem(reason, "write \"off\", \"calm\" or \"panic\""));
+        RouletteLevel::Off
+    });
+    let epoch = ROULETTE_EPOCH_SECONDS_MIN..=ROULETTE_EPOCH_SECONDS_MAX;
+    let epoch = checker.within(raw.epoch_s(), epoch);
+    let draw = checker.within(raw.draw(), 1..=ROULETTE_DRAW_MAX);
+    let reuse_points = raw.reuse_points().value();
+    let grace = raw.grace_s.as_ref().map(|typed| {
+        Duration::from_secs(checker.number(Some(typed), 1..=ROULETTE_EPOCH_SECONDS_MAX, epoch))
+    });
+    Roulette { level, draw, epoch: Duration::from_secs(epoch), reuse_points, grace }
+}
+
+fn check_name(typed: &At<String>, checker: &mut Checker<'_>) -> String {
+    let simple = |one: char| one.is_ascii_alphanumeric() || "-_.".contains(one);
+    let name = &typed.value;
+    if name.is_empty() || name.len() > NAME_CHARS_MAX || !name.chars().all(simple) {
+        let reason = format!("\"{}\" is not a valid node name", name.escape_debug());
+        let fix = format!("use 1 to {NAME_CHARS_MAX} letters, digits, dots, hyphens, underscores");
+        checker.problems.push(typed.problem(reason, fix));
+    }
+    name.clone()
+}
+
+/// `cluster.profile`
+fn check_pace(typed: &At<String>, checker: &mut Checker<'_>) -> ClusterPace {
+    let known = PACES.iter().find(|(name, _)| *name == typed.value);
+    known.map_or_else(
+        || {
+            let reason = format!("there is no profile \"{}\"", typed.value.escape_debug());
+            checker.problems.push(typed.problem(reason, "write \"lan\" or \"wan\""));
+            ClusterPace::Lan
+        },
+        |(_, pace)| *pace,
+    )
+}
+
+fn check_address(typed: &At<String>, checker: &mut Checker<'_>) -> Option<SocketAddr> {
+    let address = typed.value.parse::<SocketAddr>().ok().filter(|address| address.port() != 0);
+    if address.is_none() {
+        let reason = format!("\"{}\" is not an address with a port", typed.value.escape_debug());
+        let fix = "write IP:PORT or [IPV6]:PORT, as in \"192.0.2.1:7400\"";
+        checker.problems.push(typed.problem(reason, fix));
+    }
+    address
+}

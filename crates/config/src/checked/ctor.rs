@@ -1,0 +1,52 @@
+//! Checks `[ctor]`.
+
+use std::path::{Path, PathBuf};
+
+use super::check::Checker;
+use super::{Ctor, Service};
+use crate::address::{self, AddressError};
+use crate::keys::RawCtor;
+use crate::limits::{CTOR_INSTANCES_MAX, SOCKET_SUFFIX_BYTES_MAX};
+
+/// Check the table. Where daemons have their sockets depends on `state_dir`.
+pub(super) fn check_ctor(
+    raw: &RawCtor,
+    state_dir: &Path,
+    services: &[Service],
+    checker: &mut Checker<'_>,
+) -> Ctor {
+    let instances = checker.within(raw.instances(), 0..=CTOR_INSTANCES_MAX);
+    let binary = match raw.binary().at {
+        // A name alone is looked for in the directories of `PATH`.
+        typed if !typed.value.is_empty() && !typed.value.contains('/') => {
+            PathBuf::from(typed.value)
+        }
+        typed => checker.path(&typed),
+    };
+    let extra = raw.extra_torrc().at;
+    let extra_torrc = (!extra.value.is_empty()).then(|| checker.path(&extra));
+    let ctor = Ctor { instances, binary, extra_torrc };
+    if let (Some(typed), Err(error)) = (&raw.instances, check_sockets(&ctor, state_dir, services)) {
+        let fix = "use a shorter state_dir or a shorter name for the service";
+        checker.problems.push(typed.problem(error.reason(), fix));
+    }
+    ctor
+}
+
+/// Whether the system can name the daemons' sockets in this state directory.
+pub(super) fn check_sockets(
+    ctor: &Ctor,
+    state_dir: &Path,
+    services: &[Service],
+) -> Result<(), AddressError> {
+    if ctor.instances == 0 {
+        return Ok(());
+    }
+    let directory = Ctor::daemon_dir(state_dir, ctor.instances);
+    services.iter().try_for_each(|service| {
+        let mut longest = Ctor::socket(&directory, &service.settings.name).into_os_string();
+        // The socket is made under another, longer name first.
+        longest.push("x".repeat(SOCKET_SUFFIX_BYTES_MAX));
+        address::check_unix_path(Path::new(&longest))
+    })
+}

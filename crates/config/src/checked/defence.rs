@@ -1,0 +1,31 @@
+//! Checks `[defence]`, which each service's settings carry.
+
+use std::time::Duration;
+
+use rustbalance_onion::config::DefenceSettings;
+
+use super::Config;
+use super::check::Checker;
+use crate::keys::RawDefence;
+use crate::limits::DEFENCE_SECONDS_MAX;
+
+pub(super) fn check_defence(raw: &RawDefence, checker: &mut Checker<'_>) -> DefenceSettings {
+    let bytes = 0..=i64::MAX.unsigned_abs();
+    let mut time = |key| Duration::from_secs(checker.within(key, 0..=DEFENCE_SECONDS_MAX));
+    DefenceSettings {
+        circuit_age_max: time(raw.circuit_age_max_s()),
+        no_link: time(raw.no_link_s()),
+        circuits_failing: time(raw.circuits_failing_s()),
+        rendezvous_use_ratio: checker.within(raw.rendezvous_use_ratio(), 0..=1000),
+        closes_overused: raw.close_overused().value(),
+        hsdir_bytes_max: checker.within(raw.hsdir_bytes_max(), bytes.clone()),
+        circuit_bytes_max: checker.within(raw.circuit_bytes_max(), bytes),
+    }
+}
+
+impl Config {
+    /// What `[defence]` has set for the services.
+    pub(crate) fn defence(&self) -> DefenceSettings {
+        self.services.first().map(|service| service.settings.defence).unwrap_or_default()
+    }
+}

@@ -1,0 +1,40 @@
+//! Checks `[service.pow]`.
+
+use rustbalance_onion::config::PowSettings;
+
+use super::check::Checker;
+use crate::keys::{RawConfig, RawService};
+use crate::limits::{POW_QUEUE_BURST_SECONDS, POW_QUEUE_RATE_MAX};
+
+pub(super) fn check_pow(raw: &RawService, checker: &mut Checker<'_>) -> PowSettings {
+    let queue_rate = checker.within(raw.pow.queue_rate(), 1..=POW_QUEUE_RATE_MAX);
+    let bursts = queue_rate..=POW_QUEUE_RATE_MAX * POW_QUEUE_BURST_SECONDS;
+    let default = queue_rate * POW_QUEUE_BURST_SECONDS;
+    let queue_burst = checker.number(raw.pow.queue_burst.as_ref(), bursts, default);
+    PowSettings { enabled: raw.pow.enabled().value(), queue_rate, queue_burst }
+}
+
+/// Refuse proof of work where an instance could not verify it.
+pub(super) fn check_verifiers(raw: &RawConfig, daemons: u16, checker: &mut Checker<'_>) {
+    for service in &raw.services {
+        let Some(typed) = service.pow.enabled.as_ref().filter(|typed| typed.value) else {
+            continue;
+        };
+        let mut refuse = |reason: &str, fix: &str| {
+            checker.problems.push(typed.problem(reason, format!("{fix}, or remove [service.pow]")));
+        };
+        if !cfg!(feature = "pow") {
+            refuse("this program was built without proof of work", "build with the feature `pow`");
+        }
+        if daemons > 0 {
+            let reason = "C tor daemons know only their own seeds, and would refuse the clients \
+                          that solve this service's puzzle";
+            refuse(reason, "write [ctor] instances = 0");
+        }
+        if !service.remotes.is_empty() {
+            let reason = "remote instances know only their own seeds, and would refuse the clients \
+                          that solve this service's puzzle";
+            refuse(reason, "use nodes of a cluster in place of [[service.remote]]");
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! Checks `[[service]]`.
+
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use rustbalance_onion::config::{IntroDos, ServiceSettings};
+use rustbalance_proxy::config::{CircuitLimits, OverLimit, PortConfig, Rate};
+
+use super::Service;
+use super::check::Checker;
+use super::port::{self, check_choice};
+use super::remote::{check_interval, check_remotes};
+use crate::keys::RawService;
+use crate::limits::{
+    CIRCUIT_RATE_MAX, INTRO_DOS_BURST_DEFAULT, INTRO_DOS_MAX, INTRO_POINTS_MAX,
+    PORTS_PER_SERVICE_MAX, SERVICE_NAME_CHARS_MAX, STREAMS_PER_CIRCUIT_MAX,
+    THEFT_CHECK_SECONDS_MAX, THEFT_CHECK_SECONDS_MIN, VERIFY_SECONDS_MAX, VERIFY_SECONDS_MIN,
+};
+use crate::reader::At;
+use crate::value::KeyValue;
+
+/// The value of `key` for a key that comes from another node of the cluster.
+pub(crate) const CLUSTERS_KEY: &str = "cluster";
+
+impl Service {
+    /// A service with one port, and with the defaults for everything else.
+    pub(super) fn with_defaults(name: &str, port: PortConfig) -> Service {
+        Service {
+            settings: ServiceSettings::new(name),
+            key_path: None,
+            credentials_path: None,
+            has_clusters_key: false,
+            is_declared_public: false,
+            circuit_limits: CircuitLimits::default(),
+            ports: vec![port],
+        }
+    }
+}
+
+/// Check one `[[service]]`; `None` where a problem left nothing to go on with.
+pub(super) fn check_service(raw: &RawService, checker: &mut Checker<'_>) -> Option<Service> {
+    let name = check_name(&raw.name().at, checker);
+    let intro_points_per_instance =
+        checker.within(raw.intro_points_per_instance(), 1..=INTRO_POINTS_MAX);
+    let intro_points_max = checker.within(raw.intro_points_max(), 1..=INTRO_POINTS_MAX);
+    let verify = VERIFY_SECONDS_MIN..=VERIFY_SECONDS_MAX;
+    let verify_interval = check_interval_or_0(raw.verify_interval_s(), verify, checker);
+    let theft = THEFT_CHECK_SECONDS_MIN..=THEFT_CHECK_SECONDS_MAX;
+    let theft_check_interval = check_interval_or_0(raw.theft_check_s(), theft, checker);
+    let intro_dos = check_intro_dos(raw, checker);
+    let streams_per_circuit_max =
+        checker.within(raw.streams_per_circuit_max(), 1..=STREAMS_PER_CIRCUIT_MAX);
+    let circuit_limits = CircuitLimits {
+        // By default the circuit's own limit is enough, which only circuits of instances have.
+        streams_max: raw.streams_per_circuit_max.as_ref().map(|_| streams_per_circuit_max),
+        streams: check_rate(
+            raw.streams_per_circuit_per_second.as_ref(),
+            raw.streams_per_circuit_burst.as_ref(),
+            checker,
+        ),
+        bytes: check_rate(
+            raw.bytes_per_circuit_per_second.as_ref(),
+            raw.bytes_per_circuit_burst.as_ref(),
+            checker,
+        ),
+        over: check_choice(&raw.over_limit().at, &OVER_LIMIT, checker).unwrap_or_default(),
+        allow_unknown_ports: raw.allow_unknown_ports().value(),
+    };
+    let (each, all) = (intro_points_per_instance, intro_points_max);
+    if each > all {
+        let typed = raw.intro_points_per_instance.as_ref().or(raw.intro_points_max.as_ref());
+        let place = typed.map_or(raw.place.clone(), |typed| typed.with(()));
+        let reason = format!("one instance would keep {each} introduction points of {all} in all");
+        let fix = "write at most intro_points_max for intro_points_per_instance";
+        checker.problems.push(place.problem(reason, fix));
+    }
+    let has_clusters_key = raw.key.as_ref().is_some_and(|typed| typed.value == CLUSTERS_KEY);
+    let key_path = raw.key.as_ref().filter(|_| !has_clusters_key).map(|typed| checker.path(typed));
+    let credentials_path = check_credentials(raw, checker);
+    let settings = ServiceSettings {
+        intro_points_per_instance,
+        intro_points_max,
+        distinct_descriptors: raw.distinct_descriptors().value(),
+        verify_interval,
+        theft_check_interval,
+        intro_dos,
+        streams_per_circuit_max,
+        clients_directory: check_clients(raw, checker),
+        remotes: check_remotes(raw, checker),
+        remote_interval: check_interval(raw, checker),
+        pow: super::pow::check_pow(raw, checker),
+        ..ServiceSettings::new(&name)
+    };
+    let ports = check_ports(raw, checker)?;
+    Some(Service {
+        settings,
+        key_path,
+        credentials_path,
+        has_clusters_key,
+        is_declared_public: raw.clients.public().value(),
+        circuit_limits,
+        ports,
+    })
+}
+
+/// The directory of authorized clients; a public service has none.
+fn check_clients(raw: &RawService, checker: &mut Checker<'_>) -> Option<PathBuf> {
+    let typed = raw.clients.directory.as_ref()?;
+    if raw.clients.public().value() {
+        let fix = "remove `public`, or `directory`";
+        checker.problems.push(typed.problem("the service is public, and has clients", fix));
+    }
+    Some(checker.path(typed))
+}
+
+/// The file of credentials: only in place of a key.
+fn check_credentials(raw: &RawService, checker: &mut Checker<'_>) -> Option<PathBuf> {
+    let typed = raw.credentials.as_ref()?;
+    if raw.key.is_some() {
+        let fix = "remove `key` and move the master key off this machine, or remove `credentials`";
+        checker.problems.push(typed.problem("the service has a key and credentials", fix));
+    }
+    Some(checker.path(typed))
+}
+
+/// An interval within its bounds, or 0: never without a command.
+fn check_interval_or_0(
+    key: KeyValue<i64>,
+    range: RangeInclusive<u64>,
+    checker: &mut Checker<'_>,
+) -> Option<Duration> {
+    (key.at.value != 0).then(|| Duration::from_secs(checker.within(key, range)))
+}
+
+/// What follows when a circuit goes over a limit.
+pub(crate) const OVER_LIMIT: [(&str, OverLimit); 2] =
+    [("end", OverLimit::End), ("close", OverLimit::Close)];
+
+/// A rate; the default burst is ten seconds' worth.
+fn check_rate(
+    per_second: Option<&At<i64>>,
+    burst: Option<&At<i64>>,
+    checker: &mut Checker<'_>,
+) -> Option<Rate> {
+    let Some(typed) = per_second else {
+        if let Some(burst) = burst {
+            let reason = "a burst does nothing without a rate";
+            let fix = "write the key that ends with per_second as well, or remove this one";
+            checker.problems.push(burst.problem(reason, fix));
+        }
+        return None;
+    };
+    let per_second = checker.number(Some(typed), 1..=CIRCUIT_RATE_MAX, 1);
+    let burst = checker.number(burst, 1..=CIRCUIT_RATE_MAX, per_second.saturating_mul(10));
+    Some(Rate { per_second, burst })
+}
+
+/// A name is part of file names in the state directory, so it is kept simple.
+fn check_name(typed: &At<String>, checker: &mut Checker<'_>) -> String {
+    let name = &typed.value;
+    let simple = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
+    let good = !name.is_empty()
+        && name.len() <= SERVICE_NAME_CHARS_MAX
+        && !name.starts_with('-')
+        && name.chars().all(simple);
+    if !good {
+        let fix = format!(
+            "write 1 to {SERVICE_NAME_CHARS_MAX} of the characters a-z, A-Z, 0-9, - and _, not \
+             starting with -"
+        );
+        checker
+            .problems
+            .push(typed.problem(format!("\"{name}\" is not a valid service name"), fix));
+    }
+    name.clone()
+}
+
+/// The DoS extension is on where a rate is configured.
+fn check_intro_dos(raw: &RawService, checker: &mut Checker<'_>) -> Option<IntroDos> {
+    let Some(typed) = &raw.dos_rate_per_second else {
+        if let Some(burst) = &raw.dos_burst {
+            let reason = "a burst does nothing without a rate";
+            let fix = "write dos_rate_per_second as well, or remove the key";
+            checker.problems.push(burst.problem(reason, fix));
+        }
+        return None;
+    };
+    let rate_per_second = checker.number(Some(typed), 1..=INTRO_DOS_MAX, 1);
+    let default = INTRO_DOS_BURST_DEFAULT.max(rate_per_second);
+    let burst = checker.number(raw.dos_burst.as_ref(), 1..=INTRO_DOS_MAX, default);
+    if let Some(typed) = &raw.dos_burst
+        && burst < rate_per_second
+    {
+        let reason = format!("the burst {burst} is below the rate of {rate_per_second} a second");
+        let fix = format!("write at least {rate_per_second}");
+        checker.problems.push(typed.problem(reason, fix));
+    }
+    Some(IntroDos { rate_per_second, burst })
+}
+
+/// The ports of a service, and that no two overlap.
+fn check_ports(raw: &RawService, checker: &mut Checker<'_>) -> Option<Vec<PortConfig>> {
+    if raw.ports.is_empty() {
+        if !checker.serves {
+            return Some(Vec::new());
+        }
+        let fix = "add a [[service.port]] with virtual and backends";
+        if !checker.reported(&format!("{}.port", raw.place.key)) {
+            checker.problems.push(raw.place.problem("the service has no port", fix));
+        }
+        return None;
+    }
+    if let Some(beyond) = raw.ports.get(PORTS_PER_SERVICE_MAX) {
+        let fix = format!("keep {PORTS_PER_SERVICE_MAX} of them; a range needs one table only");
+        checker.problems.push(beyond.place.problem("there are too many ports", fix));
+        return None;
+    }
+    let mut complete = true;
+    let mut ports: Vec<PortConfig> = Vec::new();
+    let mut taken: Vec<(u16, u16, usize)> = Vec::new();
+    for raw in &raw.ports {
+        let range = port::check_virtual(raw, checker);
+        if let (Some((first, last)), Some(typed)) = (range, &raw.virtual_ports) {
+            let other = taken.iter().find(|(from, to, _)| first <= *to && *from <= last);
+            if let Some((from, to, line)) = other {
+                let common = first.max(*from)..=last.min(*to);
+                let reason = match common.start() == common.end() {
+                    true => format!("port {} is taken by line {line}", common.start()),
+                    false => format!(
+                        "ports {} to {} are taken by line {line}",
+                        common.start(),
+                        common.end()
+                    ),
+                };
+                checker.problems.push(typed.problem(reason, "give each port once in a service"));
+            }
+            taken.push((first, last, typed.line));
+        }
+        match (range, port::check_target(raw, checker)) {
+            (Some(range), Some(target)) => {
+                ports.push(port::check_port(raw, range, target, checker))
+            }
+            _ => complete = false,
+        }
+    }
+    complete.then_some(ports)
+}

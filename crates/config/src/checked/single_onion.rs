@@ -1,0 +1,54 @@
+//! Checks `[single_onion]`, which each service's settings carry.
+
+use rustbalance_onion::config::SingleOnion;
+
+use super::check::Checker;
+use super::{CircuitEngine, Config, Turbo};
+use crate::keys::RawConfig;
+
+/// `[single_onion]`; `None` for anonymous services.
+pub(super) fn check_single_onion(
+    raw: &RawConfig,
+    turbo: Option<&Turbo>,
+    checker: &mut Checker<'_>,
+) -> Option<SingleOnion> {
+    let (enabled, is_public) = (raw.single_onion.enabled(), raw.single_onion.location_is_public());
+    let mut confirmed = Vec::new();
+    for typed in raw.single_onion.confirmed.iter().flat_map(|list| &list.value) {
+        match typed.value.parse() {
+            Ok(address) => confirmed.push(address),
+            Err(error) => {
+                let fix = "write the address as `rustbalance status` prints it";
+                checker.problems.push(typed.problem(format!("{error}"), fix));
+            }
+        }
+    }
+    let problem = match (enabled.at.value, is_public.at.value) {
+        (false, false) => return None,
+        (true, false) => enabled.at.problem(
+            "single onion mode reveals where this machine is",
+            "write location_is_public = true as well, or remove `enabled`",
+        ),
+        (false, true) => is_public.at.problem(
+            "single onion mode is not enabled",
+            "write enabled = true as well, or remove `location_is_public`",
+        ),
+        _ if turbo.is_some_and(|turbo| turbo.circuits == CircuitEngine::Arti) => {
+            enabled.at.problem("arti builds no circuits of one hop", "remove [turbo] circuits")
+        }
+        _ if raw.ctor.instances().value() != 0 => enabled
+            .at
+            .problem("managed C tor daemons do not run in this mode", "remove [ctor] instances"),
+        _ => return Some(SingleOnion { confirmed }),
+    };
+    checker.problems.push(problem);
+    None
+}
+
+impl Config {
+    /// Single onion mode, if all services are in it.
+    pub fn single_onion(&self) -> Option<&SingleOnion> {
+        let mut all = self.services.iter().map(|service| service.settings.single_onion.as_ref());
+        all.next()?.filter(|_| all.all(|other| other.is_some()))
+    }
+}

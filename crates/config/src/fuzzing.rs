@@ -1,0 +1,86 @@
+//! The entry of the fuzz target for a torrc.
+//!
+//! Called by `fuzz/` and by the test that replays its corpus. The entry panics when an invariant is
+//! broken, and returns whether the input was accepted. No input reaches a file of this machine:
+//! `%include` lines are dropped, and every path is moved below a directory that cannot exist.
+
+use std::path::Path;
+
+use crate::Config;
+use crate::import::torrc::import_text;
+
+/// No user can make a directory here, so the kernel ends each look-up before the input's part of
+/// the path, even if that part begins with `..`.
+const NOWHERE: &str = "/proc/no-such-directory/";
+
+/// The tables that an import writes.
+const TABLES: [&str; 4] = ["service", "single_onion", "turbo", "arti"];
+
+/// The text of a torrc, imported with `--without Sandbox`.
+pub fn torrc(data: &[u8]) -> bool {
+    let imported = import_text(&String::from_utf8_lossy(data), &["Sandbox".to_owned()], confined);
+    let (text, warnings) = match imported {
+        Ok(imported) => imported,
+        Err(refusal) => {
+            assert_printable(&refusal.to_string());
+            return false;
+        }
+    };
+    assert_printable(&text);
+    assert!(!warnings.iter().any(|warning| warning.contains(char::is_control)), "{warnings:?}");
+    let tables: toml::Table = text.parse().expect("an import writes TOML");
+    assert!(tables.keys().all(|name| TABLES.contains(&name.as_str())), "{text}");
+    let services = tables["service"].as_array().expect("services are an array of tables");
+    let commands = text.lines().filter(|line| line.starts_with("#   rustbalance key import "));
+    assert_eq!(commands.count(), services.len(), "{text}");
+    match Config::from_text(&text, &Path::new(NOWHERE).join("rustbalance.toml")) {
+        Ok(config) => {
+            assert_eq!(config.services.len(), services.len());
+            true
+        }
+        Err(error) => {
+            assert_printable(&error.to_string());
+            false
+        }
+    }
+}
+
+/// An option's value, with its paths below [`NOWHERE`].
+fn confined(name: &str, value: &str) -> String {
+    if name.eq_ignore_ascii_case("HiddenServiceDir") {
+        return format!("{NOWHERE}{value}");
+    }
+    let Some((before, path)) = value.split_once("unix:") else { return value.to_owned() };
+    match path.strip_prefix('"') {
+        Some(quoted) => format!("{before}unix:\"{NOWHERE}{quoted}"),
+        None => format!("{before}unix:{NOWHERE}{path}"),
+    }
+}
+
+/// A text for a terminal says something, and has no control character but line ends.
+fn assert_printable(text: &str) {
+    assert!(
+        !text.is_empty() && !text.contains(|one: char| one.is_control() && one != '\n'),
+        "{text:?}"
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{NOWHERE, confined, import_text};
+
+    #[test]
+    fn the_corpus_of_torrcs_breaks_no_invariant() {
+        rustbalance_lab::replay_corpus("torrc", super::torrc);
+    }
+
+    #[test]
+    fn no_path_of_an_input_is_used() {
+        let torrc = "%include /missing\n+hiddenservicedir /a\nHiddenServicePort 1 unix:/b\n\
+                     HiddenServicePort 2 unix:\"/c\"\n";
+        let (text, _) = import_text(torrc, &[], confined).expect("the torrc is valid");
+        for name in ["a", "b", "c"] {
+            assert!(text.contains(&format!("{NOWHERE}/{name}")), "{text}");
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! The onion services of a C tor's torrc, as a configuration of ours.
+//!
+//! ```text
+//!   files --include, syntax--> options --+-- service, ports --> [[service]], with comments
+//!                                        '-- process ---------> proxy, source address, errors
+//! ```
+//!
+//! Called by the commands `import` and `check`. Writes nothing and reads no key: the configuration
+//! names the copies that `key import` makes, since tor's directories belong to tor's user.
+
+mod include;
+mod ports;
+mod process;
+mod report;
+mod service;
+mod syntax;
+
+use std::path::Path;
+
+pub use self::report::TorrcRefusal;
+use self::report::{TorrcLine, TorrcReport};
+use self::service::{DIRECTORY, TorrcService};
+use super::escape::shown_path;
+use crate::limits::{CONFIG_FILE_BYTES_MAX, SERVICES_MAX, TORRC_BYTES_MAX};
+
+/// What stands above the commands that copy the keys.
+const HEAD: &str = "\
+# Made from a torrc by `rustbalance import torrc`. RustBalance takes over the onion services, and
+# is no SOCKS proxy, control port or relay. Options from tor's command line or from its defaults
+# file were not read. Stop tor's services before the start: two publishers replace each other's
+# descriptors.
+#
+# Copy each key and its authorized clients, as root, in the directory of this file:
+#
+";
+
+/// The configuration for a torrc, and warnings. The options named in `without` are left out, at the
+/// operator's wish.
+///
+/// # Errors
+/// A file cannot be read; or every line that is wrong, and every protection that would be lost.
+pub fn import(file: &Path, without: &[String]) -> Result<(String, Vec<String>), TorrcRefusal> {
+    let mut report = TorrcReport::default();
+    let lines = include::read(file, &mut report)?;
+    convert(file, &lines, without, report)
+}
+
+/// [`import`], of a text whose `%include` lines are dropped. `value_for` gets each option's name
+/// and value, and returns the value to use.
+#[cfg(any(test, fuzzing))]
+pub(crate) fn import_text(
+    text: &str,
+    without: &[String],
+    value_for: impl Fn(&str, &str) -> String,
+) -> Result<(String, Vec<String>), TorrcRefusal> {
+    let entries = syntax::entries(text)
+        .map_err(|(line, error)| TorrcRefusal::at(&format!("torrc:{line}"), error))?;
+    let lines = entries.into_iter().map(|entry| include::placed(entry, "torrc"));
+    let lines: Vec<TorrcLine> = lines
+        .filter(|line| !line.is("%include"))
+        .map(|line| TorrcLine { value: value_for(&line.name, &line.value), ..line })
+        .collect();
+    convert(Path::new("torrc"), &lines, without, TorrcReport::default())
+}
+
+/// The configuration for the options of a torrc and of the files that it includes.
+fn convert(
+    file: &Path,
+    lines: &[TorrcLine],
+    without: &[String],
+    mut report: TorrcReport,
+) -> Result<(String, Vec<String>), TorrcRefusal> {
+    let (left_out, lines): (Vec<_>, Vec<_>) =
+        lines.iter().partition(|line| without.iter().any(|name| line.is(name)));
+    let (of_process, of_services): (Vec<_>, Vec<_>) =
+        lines.into_iter().partition(|line| process::has(line));
+    let refused = |problem: &str| Err(TorrcRefusal::at(&shown_path(file), problem));
+    if of_services.is_empty() {
+        return refused("there is no HiddenServiceDir; give the torrc of an onion service");
+    }
+
+    let services = services(&of_services, &mut report);
+    let mut text = HEAD.to_owned();
+    text.extend(services.iter().map(|service| format!("#   {}\n", service.key_import)));
+    text.extend(services.iter().map(|service| format!("\n{}", service.text)));
+    let mut rest = String::new();
+    for line in left_out {
+        report.warn(line, "left out by --without");
+        rest.push_str(&line.comment("left out by --without"));
+    }
+    rest.push_str(&process::convert(&of_process, &mut report));
+    if !rest.is_empty() {
+        text.push_str(&format!("\n{rest}"));
+    }
+    let warnings = report.finish()?;
+    if text.len() > CONFIG_FILE_BYTES_MAX {
+        return refused("its configuration would be too large to be read; import fewer lines");
+    }
+    Ok((text, warnings))
+}
+
+/// Whether a file has a line that only a torrc has.
+pub fn is_one(file: &Path) -> bool {
+    const BEGINNINGS: [&str; 5] =
+        ["hiddenservice", "%include", "socksport", "controlport", "datadirectory"];
+    let is_option = |line: &str| {
+        let line = line.trim_start_matches([' ', '\t', '\u{feff}']).to_ascii_lowercase();
+        let is_assignment = line.split_whitespace().nth(1).is_none_or(|word| word.starts_with('='));
+        BEGINNINGS.iter().any(|beginning| line.starts_with(beginning)) && !is_assignment
+    };
+    include::text_of(file, TORRC_BYTES_MAX).is_ok_and(|(text, _)| text.lines().any(is_option))
+}
+
+/// The services that the `HiddenService*` lines make.
+fn services(lines: &[&TorrcLine], report: &mut TorrcReport) -> Vec<TorrcService> {
+    for line in lines.iter().filter(|line| line.clears) {
+        report.refuse(line, "a / before an option of a service is not read; remove the line");
+    }
+    let mut services = Vec::new();
+    for (index, lines) in lines.chunk_by(|_, next| !next.is(DIRECTORY)).enumerate() {
+        let Some(first) = lines.first() else { continue };
+        if index == SERVICES_MAX {
+            let reason = format!("there are more than {SERVICES_MAX} services");
+            report.refuse(first, format_args!("{reason}; split them over several processes"));
+            break;
+        }
+        match first.is(DIRECTORY) {
+            true => services.extend(TorrcService::new(lines, &services, report)),
+            false => report.refuse(first, "no HiddenServiceDir stands above it; write one first"),
+        }
+    }
+    services
+}

@@ -1,0 +1,165 @@
+//! `HiddenServicePort VIRTPORT [TARGET]` as `[[service.port]]`. Looks up no host name.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
+
+use rustbalance_proxy::config::BackendAddress;
+
+use super::report::{TorrcLine, TorrcReport};
+use crate::address::{AddressError, parse_backend};
+use crate::explain::quoted;
+use crate::import::escape::{is_plain, shown};
+use crate::limits::{
+    BACKEND_WEIGHT_MAX, BACKENDS_PER_PORT_MAX, HOST_NAME_CHARS_MAX, PORTS_PER_SERVICE_MAX,
+};
+
+/// The ports of one service: for each virtual port, its targets in the order of the file.
+#[derive(Default)]
+pub(super) struct TorrcPorts(BTreeMap<u16, Vec<TorrcTarget>>);
+
+/// Where streams go.
+struct TorrcTarget {
+    /// What it means.
+    address: BackendAddress,
+    /// As a configuration writes it.
+    text: String,
+    /// Lines that name it: tor draws one of a port's lines for each stream.
+    weight: u16,
+}
+
+/// Why a line is no port.
+#[derive(Debug, thiserror::Error)]
+enum TorrcPortError {
+    /// Neither of the forms.
+    #[error(
+        "write a port from 1 to 65535, then nothing, a port, ADDRESS, ADDRESS:PORT or unix:PATH"
+    )]
+    Form,
+    /// A socket below tor's working directory.
+    #[error("the socket's path is relative to where tor was started; write an absolute path")]
+    Relative,
+    /// No address of a backend.
+    #[error("{}; {}", shown(&.0.reason()), shown(&.0.fix()))]
+    Address(AddressError),
+    /// A bound.
+    #[error("there are more than {0} {1}; keep {0} of them")]
+    TooMany(usize, &'static str),
+}
+
+impl TorrcPorts {
+    /// Add a line; returns what became of it.
+    pub(super) fn add(&mut self, line: &TorrcLine, report: &mut TorrcReport) -> String {
+        self.try_add(&line.value).unwrap_or_else(|error| {
+            report.refuse(line, error);
+            String::new()
+        })
+    }
+
+    pub(super) fn write(&self, has_proxy_protocol: bool, out: &mut String) {
+        for (port, targets) in &self.0 {
+            let backend = |target: &TorrcTarget| match target.weight {
+                1 => quoted(&target.text),
+                weight => format!("{{ address = {}, weight = {weight} }}", quoted(&target.text)),
+            };
+            let backends = targets.iter().map(backend).collect::<Vec<_>>().join(", ");
+            out.push_str(&format!("\n[[service.port]]\nvirtual = {port}\n"));
+            out.push_str(&format!("backends = [{backends}]\n"));
+            let names = targets.iter().filter_map(|target| match &target.address {
+                BackendAddress::Name { host, .. } => Some(quoted(host)),
+                _ => None,
+            });
+            let names = Vec::from_iter(names.collect::<BTreeSet<_>>()).join(", ");
+            if !names.is_empty() {
+                out.push_str(&format!("allow_hostnames = [{names}]\n"));
+            }
+            if has_proxy_protocol {
+                out.push_str("proxy_protocol = \"v1\"\n");
+            }
+        }
+    }
+
+    /// [`Self::add`], of a value.
+    fn try_add(&mut self, value: &str) -> Result<String, TorrcPortError> {
+        let value = value.trim_ascii();
+        let (port, target) = value.split_once([' ', '\t']).unwrap_or((value, ""));
+        let port = port_number(port)?;
+        let target = self::target(target.trim_ascii(), port)?;
+        let looked_up = match target.address {
+            BackendAddress::Name { .. } => "; its name is looked up past Tor, as tor does",
+            _ => "",
+        };
+        let fate = format!("virtual = {port}, backend {}{looked_up}", shown(&target.text));
+        if self.0.len() == PORTS_PER_SERVICE_MAX && !self.0.contains_key(&port) {
+            return Err(TorrcPortError::TooMany(PORTS_PER_SERVICE_MAX, "ports in the service"));
+        }
+        let targets = self.0.entry(port).or_default();
+        let is_full = targets.len() == BACKENDS_PER_PORT_MAX;
+        match targets.iter_mut().find(|other| other.address == target.address) {
+            Some(same) if same.weight < BACKEND_WEIGHT_MAX => same.weight += 1,
+            Some(_) => {
+                return Err(TorrcPortError::TooMany(BACKEND_WEIGHT_MAX.into(), "such lines"));
+            }
+            None if is_full => {
+                return Err(TorrcPortError::TooMany(BACKENDS_PER_PORT_MAX, "targets of the port"));
+            }
+            None => targets.push(target),
+        }
+        Ok(fate)
+    }
+}
+
+/// A port, which is never 0.
+fn port_number(text: &str) -> Result<u16, TorrcPortError> {
+    text.parse().ok().filter(|port| *port > 0).ok_or(TorrcPortError::Form)
+}
+
+fn target(typed: &str, virtual_port: u16) -> Result<TorrcTarget, TorrcPortError> {
+    if !is_plain(typed) {
+        return Err(TorrcPortError::Form);
+    }
+    let read = |text: String, allowed: &[String]| {
+        let address = parse_backend(&text, Path::new(""), allowed);
+        Ok(TorrcTarget { address: address.map_err(TorrcPortError::Address)?, text, weight: 1 })
+    };
+    if let Some(path) = typed.strip_prefix("unix:") {
+        if !path.starts_with('"') && path.contains(' ') {
+            return Err(TorrcPortError::Form);
+        }
+        // tor has no abstract sockets: `unix:@name` is a relative path there.
+        let target = read(typed.to_owned(), &[])?;
+        let is_absolute = matches!(&target.address, BackendAddress::Unix(path) if path.has_root());
+        return if is_absolute { Ok(target) } else { Err(TorrcPortError::Relative) };
+    }
+    if !typed.contains([':', '.']) {
+        let port = if typed.is_empty() { virtual_port } else { port_number(typed)? };
+        return read(format!("127.0.0.1:{port}"), &[]);
+    }
+    if let Some(address) = socket_address(typed, virtual_port) {
+        return read(address.to_string(), &[]);
+    }
+    let (host, port) = match typed.rsplit_once(':') {
+        Some((host, port)) => (host.to_ascii_lowercase(), port_number(port)?),
+        None => (typed.to_ascii_lowercase(), virtual_port),
+    };
+    let is_name = host.len() <= HOST_NAME_CHARS_MAX
+        && host.starts_with(|one: char| one.is_ascii_alphanumeric())
+        && host.contains(|one: char| one.is_ascii_alphabetic())
+        && host.chars().all(|one| one.is_ascii_alphanumeric() || "-._".contains(one));
+    if !is_name {
+        return Err(TorrcPortError::Form);
+    }
+    let target = read(format!("{host}:{port}"), &[host])?;
+    match target.address {
+        BackendAddress::Name { .. } | BackendAddress::Localhost { .. } => Ok(target),
+        // `handler:80` and onion addresses, which mean something else to tor.
+        _ => Err(TorrcPortError::Form),
+    }
+}
+
+/// An IP address, with or without brackets and a port.
+pub(super) fn socket_address(text: &str, default_port: u16) -> Option<SocketAddr> {
+    let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
+    let without_port = || Some(SocketAddr::new(bare.parse::<IpAddr>().ok()?, default_port));
+    text.parse().ok().or_else(without_port)
+}

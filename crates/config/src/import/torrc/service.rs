@@ -1,0 +1,286 @@
+//! A `HiddenServiceDir` and the `HiddenService*` lines below it, as one `[[service]]` with a
+//! comment for each line. Lists the service's `authorized_clients`, and opens none of its files.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+
+use super::ports::TorrcPorts;
+use super::report::{TorrcLine, TorrcReport};
+use crate::DASHBOARD_SERVICE;
+use crate::import::escape::{is_plain, shell_word};
+use crate::import::{AUTHORIZED_CLIENTS, client_files};
+use crate::limits::{
+    INTRO_DOS_MAX, INTRO_POINTS_DEFAULT, POW_QUEUE_BURST_SECONDS, POW_QUEUE_RATE_MAX,
+    STREAMS_PER_CIRCUIT_DEFAULT, TORRC_PATH_BYTES_MAX,
+};
+
+/// The option that begins a service.
+pub(super) const DIRECTORY: &str = "HiddenServiceDir";
+const PORT: &str = "HiddenServicePort";
+const CIRCUIT_ID: &str = "HiddenServiceExportCircuitID";
+const VERSION: &str = "HiddenServiceVersion";
+const GROUP_READABLE: &str = "HiddenServiceDirGroupReadable";
+const UNKNOWN_PORTS: &str = "HiddenServiceAllowUnknownPorts";
+const STREAMS: &str = "HiddenServiceMaxStreams";
+const STREAMS_CLOSE: &str = "HiddenServiceMaxStreamsCloseCircuit";
+const POINTS: &str = "HiddenServiceNumIntroductionPoints";
+const DOS: &str = "HiddenServiceEnableIntroDoSDefense";
+const DOS_RATE: &str = "HiddenServiceEnableIntroDoSRatePerSec";
+const DOS_BURST: &str = "HiddenServiceEnableIntroDoSBurstPerSec";
+const POW: &str = "HiddenServicePoWDefensesEnabled";
+const POW_RATE: &str = "HiddenServicePoWQueueRate";
+const POW_BURST: &str = "HiddenServicePoWQueueBurst";
+const INSTANCE: &str = "HiddenServiceOnionBalanceInstance";
+
+/// The largest number that tor takes.
+const NUMBER_MAX: u32 = INTRO_DOS_MAX;
+
+/// The options with one value, each with tor's range and default. [`CIRCUIT_ID`] is 1 for
+/// `haproxy`.
+const SETTINGS: [(&str, RangeInclusive<u32>, u32); 14] = [
+    (CIRCUIT_ID, 0..=1, 0),
+    (VERSION, 3..=3, 3),
+    (GROUP_READABLE, 0..=1, 0),
+    (UNKNOWN_PORTS, 0..=1, 0),
+    (STREAMS, 0..=65_535, 0),
+    (STREAMS_CLOSE, 0..=1, 0),
+    (POINTS, 3..=20, 3),
+    (DOS, 0..=1, 0),
+    (DOS_RATE, 0..=NUMBER_MAX, 25),
+    (DOS_BURST, 0..=NUMBER_MAX, 200),
+    (POW, 0..=1, 0),
+    (POW_RATE, 0..=NUMBER_MAX, 250),
+    (POW_BURST, 0..=NUMBER_MAX, 2500),
+    (INSTANCE, 0..=1, 0),
+];
+
+/// Characters of a directory's name that becomes the service's: too few for an onion address, which
+/// must not stand in the log.
+const NAME_CHARS_MAX: usize = 40;
+
+/// The values of [`SETTINGS`] that a service's lines give, each with the last of its lines.
+struct TorrcSettings<'lines>(BTreeMap<&'static str, (u32, &'lines TorrcLine)>);
+
+/// A service, as text.
+pub(super) struct TorrcService {
+    /// Its name, which is also that of the directory for its key.
+    pub name: String,
+    /// Its `HiddenServiceDir`, absolute.
+    directory: PathBuf,
+    /// The command that copies its key and its clients.
+    pub key_import: String,
+    /// Its tables.
+    pub text: String,
+}
+
+impl TorrcService {
+    /// Convert the lines of a service, of which the first is its `HiddenServiceDir`.
+    pub(super) fn new(
+        lines: &[&TorrcLine],
+        earlier: &[TorrcService],
+        report: &mut TorrcReport,
+    ) -> Option<TorrcService> {
+        let (first, lines) = lines.split_first()?;
+        let directory = directory(first, earlier, report)?;
+        let name = name(&directory, earlier);
+        let clients = clients(first, &directory, report);
+        let settings = TorrcSettings::read(lines, report);
+        if !lines.iter().any(|line| line.is(PORT)) {
+            report.refuse(first, "the service has no port; write a HiddenServicePort below it");
+        }
+
+        let key = format!("key = \"{name}/master.key\"");
+        let mut text = first.comment_with_value(format_args!("[[service]], {key}"));
+        let mut ports = TorrcPorts::default();
+        for line in lines {
+            let fate = if line.is(PORT) { ports.add(line, report) } else { settings.fate(line) };
+            text.push_str(&line.comment_with_value(fate));
+        }
+        text.push_str(&format!("[[service]]\nname = \"{name}\"\n{key}\n"));
+        for assignment in SETTINGS.iter().filter_map(|(option, ..)| settings.assignment(option)) {
+            text.push_str(&format!("{assignment}\n"));
+        }
+        if settings.get(POINTS) > u32::from(INTRO_POINTS_DEFAULT) {
+            text.push_str(&format!("intro_points_max = {}\n", settings.get(POINTS)));
+        }
+        if clients > 0 {
+            text.push_str(&format!(
+                "\n# Files in tor's {AUTHORIZED_CLIENTS}: {clients}. `key import` copies them.\n\
+                 [service.clients]\ndirectory = \"{name}/{AUTHORIZED_CLIENTS}\"\n"
+            ));
+        }
+        if settings.get(POW) == 1 {
+            text.push_str("\n[service.pow]\nenabled = true\n");
+            let (rate, burst) = settings.pow_queue();
+            text.push_str(&format!("queue_rate = {rate}\nqueue_burst = {burst}\n"));
+        }
+        ports.write(settings.get(CIRCUIT_ID) == 1, &mut text);
+        let source = shell_word(&directory.to_string_lossy());
+        let key_import = format!("rustbalance key import {source} {name}/master.key");
+        Some(TorrcService { name, directory, key_import, text })
+    }
+}
+
+impl<'lines> TorrcSettings<'lines> {
+    /// Check the lines that are no ports.
+    fn read(lines: &[&'lines TorrcLine], report: &mut TorrcReport) -> TorrcSettings<'lines> {
+        let mut settings = TorrcSettings(BTreeMap::new());
+        for &line in lines.iter().filter(|line| !line.is(PORT)) {
+            let Some((option, range, _)) = SETTINGS.iter().find(|(option, ..)| line.is(option))
+            else {
+                let reason = match line.is("HiddenServiceAuthorizeClient") {
+                    true => "it authorizes clients of version 2 services, which Tor has no more",
+                    false => "this is not the full name of an option of tor 0.4.9",
+                };
+                report.refuse_protection(line, reason);
+                continue;
+            };
+            let value = match *option {
+                CIRCUIT_ID => ["none", "haproxy"].iter().zip(0..).find_map(|(word, value)| {
+                    line.value.eq_ignore_ascii_case(word).then_some(value)
+                }),
+                _ => line.value.parse().ok().filter(|value| range.contains(value)),
+            };
+            match (value, *option, range.start(), range.end()) {
+                (Some(value), ..) => drop(settings.0.insert(option, (value, line))),
+                (_, CIRCUIT_ID, ..) => report.refuse(line, "write haproxy or none"),
+                (_, VERSION, ..) => report.refuse(line, "Tor has version 3 alone; remove the line"),
+                (_, _, 0, 1) => report.refuse(line, "write 0 or 1"),
+                (_, _, least, most) => {
+                    report.refuse(line, format_args!("write a number from {least} to {most}"));
+                }
+            }
+        }
+        for (switch, rate, burst) in [(DOS, DOS_RATE, DOS_BURST), (POW, POW_RATE, POW_BURST)] {
+            if let Some((1, line)) = settings.0.get(switch)
+                && settings.get(burst) < settings.get(rate)
+            {
+                report.refuse(line, format_args!("{burst} is below {rate}; raise the burst"));
+            }
+        }
+        if let Some((1, line)) = settings.0.get(INSTANCE) {
+            let problem = "RustBalance cannot be an instance of another publisher; leave this tor \
+                           running, and convert the frontend by \
+                           `rustbalance import onionbalance`";
+            report.refuse(line, problem);
+        }
+        settings
+    }
+
+    /// The value in force.
+    fn get(&self, option: &str) -> u32 {
+        let default = || SETTINGS.iter().find(|one| one.0 == option).map_or(0, |one| one.2);
+        self.0.get(option).map_or_else(default, |(value, _)| *value)
+    }
+
+    /// Rate and burst of `[service.pow]`. tor's rate of 0, no limit, becomes the largest.
+    fn pow_queue(&self) -> (u32, u32) {
+        let rate = match self.get(POW_RATE) {
+            0 => POW_QUEUE_RATE_MAX,
+            rate => rate.min(POW_QUEUE_RATE_MAX),
+        };
+        (rate, self.get(POW_BURST).clamp(rate, POW_QUEUE_RATE_MAX * POW_QUEUE_BURST_SECONDS))
+    }
+
+    /// The line of `[[service]]` that stands for an option.
+    fn assignment(&self, option: &str) -> Option<String> {
+        let value = self.get(option);
+        let limits_introductions = self.get(DOS) == 1 && self.get(DOS_RATE) > 0;
+        Some(match option {
+            UNKNOWN_PORTS if value == 1 => "allow_unknown_ports = true".to_owned(),
+            STREAMS if value > 0 => format!("streams_per_circuit_max = {value}"),
+            STREAMS_CLOSE if value == 1 && self.get(STREAMS) > 0 => {
+                "over_limit = \"close\"".to_owned()
+            }
+            POINTS if self.0.contains_key(POINTS) => format!("intro_points_per_instance = {value}"),
+            DOS_RATE if limits_introductions => format!("dos_rate_per_second = {value}"),
+            DOS_BURST if limits_introductions => format!("dos_burst = {value}"),
+            _ => return None,
+        })
+    }
+
+    /// What became of a line that is no port.
+    fn fate(&self, line: &TorrcLine) -> String {
+        let Some((&option, &(value, last))) = self.0.iter().find(|(option, _)| line.is(option))
+        else {
+            return String::new();
+        };
+        if !std::ptr::eq(line, last) {
+            return format!("nothing: {} replaces it", last.place);
+        }
+        self.assignment(option).unwrap_or_else(|| match (option, value) {
+            (CIRCUIT_ID, 1) => "proxy_protocol = \"v1\" for each port".to_owned(),
+            (VERSION, _) => "nothing: every service has version 3".to_owned(),
+            (GROUP_READABLE, _) => "nothing: `rustbalance status` prints the address".to_owned(),
+            (STREAMS, _) => format!("the default limit of {STREAMS_PER_CIRCUIT_DEFAULT} streams"),
+            (STREAMS_CLOSE, 1) => format!("nothing: it has no effect without {STREAMS}"),
+            (DOS, 1) if self.get(DOS_RATE) > 0 => "dos_rate_per_second and dos_burst".to_owned(),
+            (DOS, 1) => "nothing: with a rate of 0 tor sets no limit".to_owned(),
+            (DOS_RATE | DOS_BURST, _) => "nothing: the defence is off".to_owned(),
+            (POW, 1) => "[service.pow] enabled = true".to_owned(),
+            (POW_RATE | POW_BURST, _) if self.get(POW) == 0 => {
+                "nothing: proof of work is off".to_owned()
+            }
+            (POW_RATE, _) => format!("[service.pow] queue_rate = {}", self.pow_queue().0),
+            (POW_BURST, _) => format!("[service.pow] queue_burst = {}", self.pow_queue().1),
+            _ => "nothing: this is the default".to_owned(),
+        })
+    }
+}
+
+/// The directory of a `HiddenServiceDir`; a relative one is below the working directory, as with
+/// tor.
+fn directory(
+    line: &TorrcLine,
+    earlier: &[TorrcService],
+    report: &mut TorrcReport,
+) -> Option<PathBuf> {
+    let absolute = std::path::absolute(&line.value).ok().filter(|path| {
+        path.to_str().is_some_and(|text| text.len() <= TORRC_PATH_BYTES_MAX && is_plain(text))
+    });
+    let problem = match absolute {
+        None => "the path is empty, too long, or no printable UTF-8; rename the directory",
+        Some(path) if earlier.iter().any(|other| other.directory == path) => {
+            "another service has this directory; give each service its own"
+        }
+        Some(path) => return Some(path.components().collect()),
+    };
+    report.refuse(line, problem);
+    None
+}
+
+/// A name that no earlier service has: the directory's, where it is fit for one.
+fn name(directory: &Path, earlier: &[TorrcService]) -> String {
+    let own = directory.file_name().unwrap_or_default().to_string_lossy();
+    let own = own.replace(|one: char| !one.is_ascii_alphanumeric() && one != '_', "-");
+    let own = own.trim_matches('-');
+    let is_fit = (1..=NAME_CHARS_MAX).contains(&own.len()) && own != DASHBOARD_SERVICE;
+    let numbered = (earlier.len() + 1..).map(|number| format!("service-{number}"));
+    let mut names = is_fit.then(|| own.to_owned()).into_iter().chain(numbered);
+    let name = names.find(|name| earlier.iter().all(|other| other.name != *name));
+    name.expect("there are more numbers than services")
+}
+
+/// How many clients tor authorizes for a service; 0: it serves everybody.
+fn clients(line: &TorrcLine, directory: &Path, report: &mut TorrcReport) -> usize {
+    let found = client_files(directory);
+    match &found {
+        Ok(_) if directory.exists() => {}
+        Ok(_) => report.warn(
+            line,
+            format_args!(
+                "there is no such directory here, so its key and its {AUTHORIZED_CLIENTS} are \
+                 unknown; for a private service, import where the directory is"
+            ),
+        ),
+        Err(error) => report.refuse(
+            line,
+            format_args!(
+                "cannot list its {AUTHORIZED_CLIENTS} ({error}), so the service may be a private \
+                 one; import as root, or as tor's user"
+            ),
+        ),
+    }
+    found.map_or(0, |files| files.len())
+}

@@ -1,0 +1,126 @@
+//! The text of one torrc as options with values (tor(1), THE CONFIGURATION FILE FORMAT).
+//!
+//! Reads each line once. An error repeats nothing of the file, which may be no torrc at all.
+
+use crate::address::quoted::{QuotesError, unquote};
+
+/// An option as it is written.
+pub(super) struct TorrcEntry {
+    /// The line in which it begins, from 1.
+    pub line: usize,
+    /// Its name, with `+`, `/` or `%` if one stands before it.
+    pub name: String,
+    /// Its value, without quotes, comments and line ends.
+    pub value: String,
+}
+
+/// Why a line is no option.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TorrcSyntaxError {
+    /// A zero byte, at which tor stops reading.
+    #[error("this line has a zero byte, as UTF-16 and binary files do; save the torrc as UTF-8")]
+    Zero,
+    /// A carriage return within a line.
+    #[error("this line has a carriage return before its end; end every line with LF or CR LF")]
+    CarriageReturn,
+    /// A backslash before CR LF.
+    #[error(
+        "this line ends with a backslash and CR LF, which tor continues on Windows and not \
+         elsewhere; join the lines, or remove the backslash"
+    )]
+    Continuation,
+    #[error("this line does not begin with an option name; write a name, a space and a value")]
+    Name,
+    #[error("{0}; correct the value")]
+    Quotes(QuotesError),
+    #[error("text follows the quotes of the value; remove it")]
+    AfterQuotes,
+}
+
+/// White space, as tor has it.
+const SPACE: [char; 6] = [' ', '\t', '\n', '\r', '\x0b', '\x0c'];
+
+/// The options of a file, or its first wrong line.
+pub(super) fn entries(text: &str) -> Result<Vec<TorrcEntry>, (usize, TorrcSyntaxError)> {
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    if let Some(zero) = text.find('\0') {
+        return Err((text[..zero].matches('\n').count() + 1, TorrcSyntaxError::Zero));
+    }
+    let mut lines = text.split_inclusive('\n').zip(1..);
+    let mut entries = Vec::new();
+    while let Some((text, line)) = lines.next() {
+        let text = text.trim_start_matches(SPACE);
+        // With CR alone as the end of lines, one comment would hide all options.
+        if text.trim_end_matches(SPACE).contains('\r') {
+            return Err((line, TorrcSyntaxError::CarriageReturn));
+        }
+        if !text.is_empty() && !text.starts_with('#') {
+            let mut following = lines.by_ref().map(|(text, _)| text);
+            let (name, value) = entry(text, &mut following).map_err(|error| (line, error))?;
+            entries.push(TorrcEntry { line, name: name.to_owned(), value });
+        }
+    }
+    Ok(entries)
+}
+
+/// Name and value of the option that a line begins with.
+fn entry<'text>(
+    text: &'text str,
+    following: &mut impl Iterator<Item = &'text str>,
+) -> Result<(&'text str, String), TorrcSyntaxError> {
+    let end = text.find(|one| SPACE.contains(&one) || one == '#' || one == '\\');
+    let (name, rest) = text.split_at(end.unwrap_or(text.len()));
+    let bare = name.strip_prefix(['+', '/']).unwrap_or(name);
+    let is_name = bare.starts_with(|one: char| one.is_ascii_alphabetic() || one == '_')
+        && bare.chars().all(|one| one.is_ascii_alphanumeric() || one == '_');
+    if !is_name && name != "%include" {
+        return Err(TorrcSyntaxError::Name);
+    }
+    let rest = rest.trim_start_matches([' ', '\t']);
+    let value = if rest.starts_with('"') { quoted(rest)? } else { plain(rest, following)? };
+    Ok((name, value))
+}
+
+/// A value in quotes, which has one line.
+fn quoted(text: &str) -> Result<String, TorrcSyntaxError> {
+    let mut is_escaped = false;
+    let closing = text.bytes().skip(1).position(|byte| {
+        let closes = byte == b'"' && !is_escaped;
+        is_escaped = byte == b'\\' && !is_escaped;
+        closes
+    });
+    let closing = closing.ok_or(TorrcSyntaxError::Quotes(QuotesError::Open))?;
+    let (value, after) = text.split_at(closing + 2);
+    let after = after.trim_start_matches(SPACE);
+    if !after.is_empty() && !after.starts_with('#') {
+        return Err(TorrcSyntaxError::AfterQuotes);
+    }
+    let bytes = unquote(value).map_err(TorrcSyntaxError::Quotes)?;
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// A value without quotes. It goes on after a backslash at the end of a line, and from then on also
+/// after a line with a comment.
+fn plain<'text>(
+    first: &'text str,
+    following: &mut impl Iterator<Item = &'text str>,
+) -> Result<String, TorrcSyntaxError> {
+    let mut value = String::new();
+    for (index, text) in std::iter::once(first).chain(following).enumerate() {
+        let (part, goes_on) = match (text.split_once('#'), text.strip_suffix("\\\n")) {
+            (Some((part, _)), _) => (part, index > 0),
+            (None, Some(part)) => (part, true),
+            (None, None) if text.ends_with("\\\r\n") => return Err(TorrcSyntaxError::Continuation),
+            (None, None) => (text, false),
+        };
+        value.push_str(part);
+        if !goes_on {
+            break;
+        }
+    }
+    let value = value.trim_matches(SPACE);
+    match value.contains('\r') {
+        true => Err(TorrcSyntaxError::CarriageReturn),
+        false => Ok(value.to_owned()),
+    }
+}

@@ -1,0 +1,151 @@
+//! The keys of `[cluster]`, `[cluster.hydra]` and `[cluster.roulette]`.
+
+use crate::checked::{Config, HydraMode, PACES, RouletteLevel};
+use crate::explain::{Shown, word};
+use crate::kinds::{Number, Switch, Text};
+use crate::limits::{
+    CLUSTER_EVICT_SECONDS_DEFAULT, CLUSTER_ISLAND_SECONDS_DEFAULT, CLUSTER_REFOUND_SECONDS_DEFAULT,
+    CLUSTER_ROTATION_SECONDS_DEFAULT, HYDRA_SWAPS_PER_HOUR_DEFAULT, ROULETTE_DRAW_DEFAULT,
+    ROULETTE_EPOCH_SECONDS_DEFAULT,
+};
+use crate::schema::{absent, number, switch, table, text, unset};
+
+table! {
+    /// Several machines with one onion address. Each has this table, and the same `[[service]]`
+    /// with the same key. `rustbalance cluster init` founds the cluster on one of them; `cluster
+    /// ticket` there admits another.
+    RawCluster "[cluster]", Open, of Config {
+        /// `true`: this process is a node of a cluster. One of its nodes publishes at a time, and
+        /// the descriptor lists the introduction points of all.
+        ///
+        /// A node publishes nothing until it has founded or joined a cluster. See
+        /// [cluster](docs/cluster.md).
+        enabled: Switch = switch(false), Restart, |config| config.cluster.enabled;
+
+        /// This node's name in the log and status of all nodes, up to 64 letters, digits, dots,
+        /// hyphens and underscores.
+        name: Text = unset("the host's name", "\"node-a\""), Restart,
+            |config| config.cluster.name.as_deref();
+
+        /// `IP:port` or `[IPv6]:port`, where the other nodes reach this one. Nodes use TLS and
+        /// authenticate each other by key; no other machine needs access.
+        listen: Text = unset("needed with `enabled`", "\"192.0.2.1:7400\""), Restart,
+            |config| config.cluster.listen.map(|address| address.to_string());
+
+        /// The address at which other nodes reach this one, if it differs from `listen`, as behind
+        /// NAT.
+        advertise: Text = unset("`listen`", "\"198.51.100.7:7400\""), Restart,
+            |config| config.cluster.advertise.map(|address| address.to_string());
+
+        /// `"lan"` for round trips of a few milliseconds between nodes; `"wan"` for up to half a
+        /// second, which detects a dead publisher four times later. The same on all nodes.
+        profile: Text = text("lan"), Restart, |config| word(&PACES, &config.cluster.pace);
+
+        /// This node's weight in the draw for the publisher, 0 to 100; 0: it publishes only if no
+        /// other node can.
+        weight: Number = number(1), Restart, |config| config.cluster.weight;
+
+        /// Seconds after which another node publishes, 60 to 86400. Each change uploads all
+        /// descriptors anew, which the HSDirs see.
+        rotation_s: Number = number(CLUSTER_ROTATION_SECONDS_DEFAULT), Restart,
+            |config| config.cluster.rotation;
+
+        /// Seconds without a majority of the voting nodes, 5 to 86400, after which this node starts
+        /// to rediscover the others.
+        island_after_s: Number = number(CLUSTER_ISLAND_SECONDS_DEFAULT), Restart,
+            |config| config.cluster.island_after;
+
+        /// Seconds that rediscovery lasts, 60 to 86400. Then the node continues with the nodes that
+        /// it has found. It publishes only if clients find no descriptor, until the others return
+        /// or `rustbalance cluster evict` removes them.
+        refound_after_s: Number = number(CLUSTER_REFOUND_SECONDS_DEFAULT), Restart,
+            |config| config.cluster.refound_after;
+
+        /// Seconds of silence, 10 to 86400, after which a node is evicted. It rejoins
+        /// automatically.
+        evict_s: Number = number(CLUSTER_EVICT_SECONDS_DEFAULT), Restart,
+            |config| config.cluster.evict_after;
+
+        hydra: RawClusterHydra = absent(), Restart, |_| Shown::Nothing;
+        roulette: RawRoulette = absent(), Restart, |_| Shown::Nothing;
+    }
+}
+
+table! {
+    /// Standby nodes. The same on all nodes.
+    RawClusterHydra "[cluster.hydra]", Open, of Config {
+        /// Standby nodes, 0 to 63: their introduction points are not published. A standby replaces
+        /// a node that dies, or one that `rustbalance cluster swap` takes out.
+        ///
+        /// See [Hydra](docs/defences.md#standby-nodes).
+        standby: Number = number(0), Restart, |config| config.cluster.hydra.standby;
+
+        /// `"auto"`: a standby replaces a node whose introduction points are flooded, if that node
+        /// cannot recover by itself. `"manual"`: only on command.
+        ///
+        /// A node is flooded when one of its instances is.
+        mode: Text = text("manual"), Restart,
+            |config| word(&HydraMode::ALL, &config.cluster.hydra.mode);
+
+        /// Swaps in an hour, 1 to 48, automatic ones and `rustbalance cluster swap` together. Two
+        /// may follow each other, then one a minute. A restarted node counts from zero.
+        swaps_per_hour: Number = number(HYDRA_SWAPS_PER_HOUR_DEFAULT as u64), Restart,
+            |config| config.cluster.hydra.swaps_per_hour;
+
+        /// `rate_factor` of `[hydra]`, which may be written here instead.
+        rate_factor: Number = unset("that of `[hydra]`", "8"), Reload, |_| Shown::Nothing;
+
+        /// `rate_floor` of `[hydra]`, which may be written here instead.
+        rate_floor: Number = unset("that of `[hydra]`", "5"), Reload, |_| Shown::Nothing;
+
+        /// `half_life_s` of `[hydra]`, which may be written here instead.
+        half_life_s: Number = unset("that of `[hydra]`", "1800"), Reload, |_| Shown::Nothing;
+
+        /// `harm_percent` of `[hydra]`, which may be written here instead.
+        harm_percent: Number = unset("that of `[hydra]`", "50"), Reload, |_| Shown::Nothing;
+
+        /// `rendezvous_floor` of `[hydra]`, which may be written here instead.
+        rendezvous_floor: Number = unset("that of `[hydra]`", "50"), Reload, |_| Shown::Nothing;
+
+        /// `busy_percent` of `[hydra]`, which may be written here instead.
+        busy_percent: Number = unset("that of `[hydra]`", "90"), Reload, |_| Shown::Nothing;
+
+        /// `hold_s` of `[hydra]`, which may be written here instead.
+        hold_s: Number = unset("that of `[hydra]`", "5"), Reload, |_| Shown::Nothing;
+    }
+}
+
+table! {
+    /// Roulette: the descriptors list different nodes every few minutes. The same on all nodes.
+    RawRoulette "[cluster.roulette]", Open, of Config {
+        /// `"off"`; `"calm"`: a new selection of nodes after each epoch; `"panic"`: every five
+        /// minutes. `rustbalance cluster roulette` overrides this key.
+        ///
+        /// See [Roulette](docs/defences.md#roulette).
+        level: Text = text("off"), Restart,
+            |config| word(&RouletteLevel::ALL, &config.cluster.roulette.level);
+
+        /// Nodes that are published at a time, 1 to 32. With fewer than twice as many nodes, all
+        /// are published.
+        draw: Number = number(ROULETTE_DRAW_DEFAULT as u64), Restart,
+            |config| config.cluster.roulette.draw;
+
+        /// Seconds that a selection lasts at the level `calm`, 300 to 86400, plus up to a tenth at
+        /// random. Clients could not follow faster changes.
+        epoch_s: Number = number(ROULETTE_EPOCH_SECONDS_DEFAULT), Restart,
+            |config| config.cluster.roulette.epoch;
+
+        /// `true`: a node keeps its introduction points for its next turn. `false`: it has fresh
+        /// ones in each turn, and the old ones close after `grace_s`.
+        ///
+        /// Each fresh point is one more relay that sees circuits of the service: see
+        /// [Roulette](docs/defences.md#fresh-points).
+        reuse_points: Switch = switch(true), Restart,
+            |config| config.cluster.roulette.reuse_points;
+
+        /// Seconds, 1 to 86400, for which retired introduction points still answer after the HSDirs
+        /// have descriptors without them; at most one epoch, and at most three hours.
+        grace_s: Number = unset("one epoch; 60 at the level `panic`", "120"), Restart,
+            |config| config.cluster.roulette.grace;
+    }
+}

@@ -1,0 +1,45 @@
+//! The checks against guard discovery: `[defence]`.
+
+use crate::checked::Config;
+use crate::kinds::{Number, Switch};
+use crate::limits::{
+    CIRCUIT_AGE_SECONDS_DEFAULT, CIRCUITS_FAILING_SECONDS_DEFAULT, HSDIR_ANSWER_BYTES_DEFAULT,
+    NO_LINK_SECONDS_DEFAULT, RENDEZVOUS_USE_RATIO_DEFAULT,
+};
+use crate::schema::{number, switch, table};
+
+table! {
+    /// The checks of the vanguards add-on, for every service. A value of 0 switches a check off.
+    RawDefence "[defence]", Open, of Config {
+        /// A rendezvous point is overused when clients choose it more than this many times as often
+        /// as its share of the consensus weight predicts, 0 to 1000.
+        ///
+        /// See [guard discovery](docs/defences.md#guard-discovery).
+        rendezvous_use_ratio: Number = number(RENDEZVOUS_USE_RATIO_DEFAULT as u64), Reload,
+            |config| config.defence().rendezvous_use_ratio;
+
+        /// Build no circuit to an overused rendezvous point. An attacker can use this to shut out
+        /// the clients of a popular relay, so by default the log only warns.
+        close_overused: Switch = switch(false), Reload, |config| config.defence().closes_overused;
+
+        /// Bytes that an HSDir may answer with, unless the answer is the signed descriptor.
+        hsdir_bytes_max: Number = number(HSDIR_ANSWER_BYTES_DEFAULT), Reload,
+            |config| config.defence().hsdir_bytes_max;
+
+        /// A client's circuit closes when its streams have carried this many bytes. The add-on
+        /// suggests 100000000 for a service without large downloads.
+        circuit_bytes_max: Number = number(0), Reload, |config| config.defence().circuit_bytes_max;
+
+        /// A client's circuit closes at this age in seconds, also with open streams.
+        circuit_age_max_s: Number = number(CIRCUIT_AGE_SECONDS_DEFAULT), Reload,
+            |config| config.defence().circuit_age_max;
+
+        /// Warn after this many seconds without a link to any relay.
+        no_link_s: Number = number(NO_LINK_SECONDS_DEFAULT), Reload,
+            |config| config.defence().no_link;
+
+        /// Warn when every client's circuit has failed for this many seconds.
+        circuits_failing_s: Number = number(CIRCUITS_FAILING_SECONDS_DEFAULT), Reload,
+            |config| config.defence().circuits_failing;
+    }
+}

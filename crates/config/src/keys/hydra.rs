@@ -1,0 +1,64 @@
+//! What becomes of an instance that is flooded: `[hydra]`.
+
+use crate::checked::{Config, HydraMode};
+use crate::explain::word;
+use crate::kinds::{Number, Text};
+use crate::limits::{
+    HYDRA_BUSY_PERCENT_DEFAULT, HYDRA_HALF_LIFE_SECONDS_DEFAULT, HYDRA_HARM_PERCENT_DEFAULT,
+    HYDRA_HOLD_SECONDS_DEFAULT, HYDRA_RATE_FACTOR_DEFAULT, HYDRA_RATE_FLOOR_DEFAULT,
+    HYDRA_RENDEZVOUS_FLOOR_DEFAULT, HYDRA_SWAPS_PER_HOUR_DEFAULT,
+};
+use crate::schema::{number, table, text};
+
+table! {
+    /// Hydra: an instance whose introduction points are flooded leaves the descriptor, and a
+    /// standby takes its place. `rustbalance hydra status` shows the state.
+    RawHydra "[hydra]", Open, of Config {
+        /// `"auto"`: a flooded instance is replaced at once. `"manual"`: the log reports the flood,
+        /// and `rustbalance hydra swap` replaces an instance. `"off"`: no flood detection.
+        ///
+        /// See [Hydra](docs/defences.md#hydra).
+        mode: Text = text("manual"), Reload, |config| word(&HydraMode::ALL, &config.hydra.mode);
+
+        /// Standby instances in this process, fewer than all instances: their introduction points
+        /// are not published. They still serve clients that arrive at the other instances' points,
+        /// so only the number of published points is smaller.
+        standby: Number = number(0), Reload, |config| config.hydra.standby;
+
+        /// An instance counts as flooded when it gets more than this many times its baseline of
+        /// introductions, and they do harm. 2 to 1000, and at most `half_life_s` / (2 x `hold_s`).
+        rate_factor: Number = number(HYDRA_RATE_FACTOR_DEFAULT as u64), Reload,
+            |config| config.hydra.rate_factor;
+
+        /// Introductions a second that always count as normal, 1 to 100000.
+        rate_floor: Number = number(HYDRA_RATE_FLOOR_DEFAULT as u64), Reload,
+            |config| config.hydra.rate_floor;
+
+        /// The baseline is a moving average with this half-life in seconds, 300 to 86400.
+        half_life_s: Number = number(HYDRA_HALF_LIFE_SECONDS_DEFAULT), Reload,
+            |config| config.hydra.half_life;
+
+        /// Introductions do harm when this percentage of them is invalid, or of the rendezvous
+        /// fails, 1 to 100. A full queue and an overloaded core count as harm too.
+        harm_percent: Number = number(HYDRA_HARM_PERCENT_DEFAULT as u64), Reload,
+            |config| config.hydra.harm_percent;
+
+        /// Failed rendezvous count as harm only after this many attempts, 1 to 100000: a few always
+        /// fail.
+        rendezvous_floor: Number = number(HYDRA_RENDEZVOUS_FLOOR_DEFAULT as u64), Reload,
+            |config| config.hydra.rendezvous_floor;
+
+        /// A core is overloaded when it is busy for this percentage of the time, 1 to 100, while
+        /// its queues grow.
+        busy_percent: Number = number(HYDRA_BUSY_PERCENT_DEFAULT as u64), Reload,
+            |config| config.hydra.busy_percent;
+
+        /// Seconds that a flood has to last, 1 to 5.
+        hold_s: Number = number(HYDRA_HOLD_SECONDS_DEFAULT), Reload, |config| config.hydra.hold;
+
+        /// Swaps of each service in an hour, 1 to 48. An attacker who fetches the new descriptor
+        /// can follow, so that more swaps would help less and less.
+        swaps_per_hour: Number = number(HYDRA_SWAPS_PER_HOUR_DEFAULT as u64), Reload,
+            |config| config.hydra.swaps_per_hour;
+    }
+}

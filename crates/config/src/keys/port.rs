@@ -1,0 +1,216 @@
+//! The keys of `[[service.port]]`, its backends and its health checks.
+
+use rustbalance_proxy::config::{
+    BackendConfig, CheckConfig, CheckRequest, PortConfig, PortTarget, Verdict,
+};
+
+use crate::checked::{LANES, PROXY_PROTOCOLS};
+use crate::explain::{Shown, backends, names, word};
+use crate::kinds::{Number, PortOrRange, Switch, Text, Texts};
+use crate::limits::{
+    BACKEND_CONNECT_SECONDS_DEFAULT, BACKEND_QUEUE_DEFAULT, BACKEND_QUEUE_SECONDS_DEFAULT,
+    CHECK_FALL_DEFAULT, CHECK_INTERVAL_SECONDS_DEFAULT, CHECK_RISE_DEFAULT,
+    CHECK_TIMEOUT_SECONDS_DEFAULT, HALF_CLOSE_SECONDS_DEFAULT, RESOLVE_SECONDS_DEFAULT,
+};
+use crate::reader::{At, Document, TableReader, TextOrTable};
+use crate::schema::{KeyType, RawTable, Table, absent, needed, number, switch, table, text, unset};
+
+table! {
+    /// A virtual port is one that clients ask for: `http://<address>.onion:80`.
+    RawPort [place] "[[service.port]]", Open, of PortConfig {
+        /// A port, `80`, or a range, `"8000-8010"`, which all goes to the same backends.
+        virtual_ports as "virtual": PortOrRange = needed("needed", "80"), Reload,
+            |port| match port.virtual_first == port.virtual_last {
+                true => Shown::from(port.virtual_first),
+                false => Shown::from(format!("{}-{}", port.virtual_first, port.virtual_last)),
+            };
+
+        /// Which backend a new stream goes to, of those that are up: `"round_robin"` (each in turn,
+        /// as often as its weight says), `"least_connections"` (the fewest for its weight),
+        /// `"random_two"` (the better of two that are drawn; cheaper with many), `"circuit"` (the
+        /// same one for all streams of a client's circuit, for servers that keep sessions in
+        /// memory).
+        balance: Text = text("round_robin"), Reload, |port| match &port.target {
+            PortTarget::Hello => Shown::Nothing,
+            PortTarget::Backends(_) => Shown::from(port.balance.name()),
+        };
+
+        /// List of servers, 1 to 256: addresses, or tables. Host names are refused unless they are
+        /// allowed below: the DNS query would show others what this service talks to.
+        backends: Backends = needed("needed, unless `hello`", "[\"127.0.0.1:8080\"]"), Reload,
+            |port| backends(port);
+
+        /// Host names that backends may have, at most 256. Use them only with your own resolver:
+        /// they are looked up outside Tor, when the configuration is read, at each interval, and
+        /// sooner while the backend is down.
+        ///
+        /// See [Host names](docs/backends.md#host-names).
+        allow_hostnames: Texts = unset("none", "[\"app.internal\"]"), "looked up past Tor", Reload,
+            |port| names(port);
+
+        ///
+        /// Seconds from one look-up of such a name to the next, 1 to 86400.
+        resolve_interval_s: Number = number(RESOLVE_SECONDS_DEFAULT), Reload,
+            |port| match names(port) {
+                Shown::Value(_) => Shown::from(port.resolve_interval),
+                _ => Shown::Nothing,
+            };
+
+        /// `true`: instead of `backends`, serve a built-in test page that names the instance.
+        hello: Switch = switch(false), "the built-in page", Reload,
+            |port| Shown::if_there((port.target == PortTarget::Hello).then_some(true));
+
+        /// Seconds that a backend has to accept a connection, 1 to 120. 5 is ample for a local
+        /// backend; a client whose stream is refused can try again.
+        connect_timeout_s: Number = number(BACKEND_CONNECT_SECONDS_DEFAULT)
+            .or_rather("5; 60 where a backend is an onion service"), Reload,
+            |port| port.connect_timeout;
+
+        /// Streams that may wait while every backend is at its `connections_max`, 0 to 65536, and
+        /// for how many seconds each. A waiting client holds one stream of its circuit and little
+        /// else. Circuits take turns; in a full queue, the circuit with the most streams loses its
+        /// newest.
+        ///
+        /// Free connections go to the circuits in turn, so a circuit with many streams delays
+        /// another by only one place. When the queue is full, the newest stream of the circuit with
+        /// the most is refused in favour of a circuit with at least two fewer. Clients of a
+        /// `[[listen]]` without a PROXY header count as one circuit.
+        queue_max: Number = number(BACKEND_QUEUE_DEFAULT as u64), "streams", Reload,
+            |port| port.queue_max;
+
+        ///
+        /// Seconds that a stream may wait in the queue, 1 to 120; then the client is refused.
+        queue_timeout_s: Number = number(BACKEND_QUEUE_SECONDS_DEFAULT), Reload,
+            |port| port.queue_timeout;
+
+        /// Seconds that a stream may be idle in both directions, 0 to 86400; 0: no limit, as with C
+        /// tor. Onion clients keep connections open for long, so think of hours. The stream ends
+        /// with a reset, since an answer may be incomplete. A listener's client that is still
+        /// draining the kernel's send buffer is not idle.
+        idle_timeout_s: Number = number(0), "0: never", Reload,
+            |port| port.idle_timeout.unwrap_or_default();
+
+        /// Seconds, 1 to 86400, that a stream may be idle once one side has ended it, for example
+        /// while a backend finishes its answer to a complete request.
+        ///
+        /// A side that has not been told the other's end by then is reset.
+        half_close_timeout_s: Number = number(HALF_CLOSE_SECONDS_DEFAULT), Reload,
+            |port| port.half_close_timeout;
+
+        /// Seconds, 0 to 3600, in which the share of a recovered backend grows from a tenth to its
+        /// full weight: for servers with caches to fill.
+        slow_start_s: Number = number(0), Reload, |port| port.slow_start;
+
+        /// `"v1"` or `"v2"`: send a PROXY protocol header whose source address stands for the
+        /// client's circuit. The backends must expect it. Empty: no header.
+        ///
+        /// A backend gets it before the client's first byte, see below.
+        proxy_protocol: Text = text(""), Reload,
+            |port| word(&PROXY_PROTOCOLS, &port.proxy_protocol);
+
+        ///
+        /// The table `[service.port.check]`, below. Without it no backend is checked.
+        check: Option<RawCheck> = absent(), Reload, |_| Shown::Nothing;
+    }
+}
+
+table! {
+    /// A backend may also be a table, as in
+    RawBackend [place] "backends", Inline, of BackendConfig {
+        /// `IP:port`, `[IPv6]:port`, `localhost:port` (both loopback addresses),
+        /// `unix:/path` (at most 107 bytes), `unix:@name` (an abstract socket), or
+        /// `<56 characters>.onion:port` for another onion service, reached through the same Tor
+        /// stack; or `name:port` with a name of `allow_hostnames`.
+        address: Text = needed("needed", "\"[::1]:8080\""), Reload,
+            |backend| backend.address.to_string();
+
+        /// Share of the streams beside those of the others, 1 to 100.
+        weight: Number = number(1), Reload, |backend| backend.weight;
+
+        /// `true`: used only while no other backend is up.
+        backup: Switch = switch(false), Reload, |backend| backend.backup;
+
+        /// Connections at a time, 1 to 1000000. When all backends are at their limit,
+        /// new streams wait.
+        connections_max: Number = unset("no limit", "500"), Reload,
+            |backend| backend.connections_max;
+
+        /// `"preferred"` or `"banned"`: it gets the streams of such circuits and no other
+        /// (`rustbalance circuit`).
+        ///
+        /// See [Circuits](docs/defences.md#limits-and-bans-for-circuits).
+        lane: Text = text("normal"), Reload, |backend| match backend.lane {
+            Verdict::Normal => Shown::Nothing,
+            lane => Shown::from(word(&LANES, &lane)),
+        };
+    }
+}
+
+table! {
+    /// Health checks. Without them a backend is down when it refuses a stream, which then goes to
+    /// another.
+    RawCheck "[service.port.check]", Commented, of CheckConfig {
+        /// `"tcp"`: a connection is accepted. `"http"`: `GET` is answered with a status from 200 to
+        /// 399.
+        ///
+        /// The status line of the final response decides (`100` and `103` are passed over); headers
+        /// are ignored.
+        kind: Text = text("http").or_rather("`\"http\"` with `path` or `host`, else `\"tcp\"`"),
+            Reload, |check| match check.request {
+                CheckRequest::Tcp => "tcp",
+                CheckRequest::Http { .. } => "http",
+            };
+
+        /// The path in the `GET` request.
+        path: Text = text("/"), Reload, |check| match &check.request {
+            CheckRequest::Tcp => Shown::Nothing,
+            CheckRequest::Http { path, .. } => Shown::from(path.as_str()),
+        };
+
+        /// The `Host` header.
+        host: Text = text("localhost"), Reload, |check| match &check.request {
+            CheckRequest::Tcp => Shown::Nothing,
+            CheckRequest::Http { host, .. } => Shown::from(host.as_str()),
+        };
+
+        /// Seconds from one check to the next, give or take a tenth, 1 to 3600.
+        interval_s: Number = number(CHECK_INTERVAL_SECONDS_DEFAULT)
+            .or_rather("2; 60 where a backend is an onion service"), Reload,
+            |check| check.interval;
+
+        /// Seconds that a backend has to answer, 1 to 120.
+        timeout_s: Number = number(CHECK_TIMEOUT_SECONDS_DEFAULT)
+            .or_rather("2; 60 where a backend is an onion service"), Reload,
+            |check| check.timeout;
+
+        /// Good checks in a row until a backend is up, 1 to 100.
+        rise: Number = number(CHECK_RISE_DEFAULT as u64), "good checks in a row", Reload,
+            |check| check.rise;
+
+        /// Bad checks in a row until a backend is down, 1 to 100.
+        fall: Number = number(CHECK_FALL_DEFAULT as u64), "bad checks in a row", Reload,
+            |check| check.fall;
+    }
+}
+
+/// A list of addresses, and of tables in their place.
+pub(crate) struct Backends;
+
+impl KeyType for Backends {
+    type Raw = Option<At<Vec<RawBackend>>>;
+
+    const INNER: Option<&'static Table> = Some(RawBackend::TABLE);
+
+    fn read<'i>(table: &TableReader<'_, 'i>, name: &str, document: &mut Document<'i>) -> Self::Raw {
+        let list = table.texts_or_tables(name, RawBackend::TABLE, document)?;
+        let backends = list.value.into_iter().map(|backend| match backend {
+            TextOrTable::Text(address) => RawBackend {
+                place: address.with(()),
+                address: Some(address),
+                ..RawBackend::default()
+            },
+            TextOrTable::Table(table) => RawBackend::take(&table, document),
+        });
+        Some(At { value: backends.collect(), line: list.line, key: list.key })
+    }
+}

@@ -1,0 +1,24 @@
+//! Proof of work of one service: `[service.pow]`.
+
+use crate::checked::Service;
+use crate::kinds::{Number, Switch};
+use crate::limits::POW_QUEUE_RATE_DEFAULT;
+use crate::schema::{number, switch, table, unset};
+
+table! {
+    /// Proof of work: under a flood of introductions, clients that solve a puzzle are served first.
+    RawPow "[service.pow]", Open, of Service {
+        /// `true`: descriptors have a puzzle, whose effort is 0 until introductions queue up.
+        /// Cannot be combined with `[ctor]` or `[[service.remote]]`.
+        enabled: Switch = switch(false), Reload, |service| service.settings.pow.enabled;
+
+        /// Introductions a second that leave the queue for a rendezvous, on all cores of this
+        /// machine together, 1 to 1000000. The effort rises when more come.
+        queue_rate: Number = number(POW_QUEUE_RATE_DEFAULT as u64), Reload,
+            |service| service.settings.pow.queue_rate;
+
+        /// Introductions that leave the queue at once after a quiet time, at least the rate.
+        queue_burst: Number = unset("ten seconds' worth", "2500"), Reload,
+            |service| service.settings.pow.queue_burst;
+    }
+}

@@ -1,0 +1,207 @@
+//! The keys of `[[service]]`, `[service.clients]` and `[[service.remote]]`.
+
+use rustbalance_onion::config::RemoteConfig;
+use rustbalance_proxy::config::Rate;
+
+use super::{RawPort, RawPow};
+use crate::checked::{CLUSTERS_KEY, OVER_LIMIT, SERVICE_NAME_DEFAULT, Service};
+use crate::explain::{Shown, word};
+use crate::kinds::{Number, Switch, Text};
+use crate::limits::{
+    INTRO_POINTS_DEFAULT, INTRO_POINTS_PER_INSTANCE_DEFAULT, REMOTE_INTERVAL_SECONDS_MAX_DEFAULT,
+    REMOTE_INTERVAL_SECONDS_MIN_DEFAULT, STREAMS_PER_CIRCUIT_DEFAULT, THEFT_CHECK_SECONDS_DEFAULT,
+};
+use crate::schema::{absent, needed, number, switch, table, text, unset};
+
+table! {
+    /// One service is one onion address. There may be several of them.
+    RawService [place] "[[service]]", Open, of Service {
+        /// Name in log and status, and in file names: 1 to 64 of a-z, A-Z, 0-9, `-` and `_`, not
+        /// starting with `-`. Each service has its own.
+        name: Text = text(SERVICE_NAME_DEFAULT), Reload, |service| service.settings.name.as_str();
+
+        /// File of the master key: tor's hs_ed25519_secret_key or PKCS#8 PEM, mode 0600, where no
+        /// other user can write to any directory on the way; or a secret that systemd, Kubernetes
+        /// or Docker mounts. A file that is named here must exist. By default it is made at the
+        /// first start. Any machine with this file can serve the address: keep a copy offline.
+        ///
+        /// `"cluster"`: another node of the [cluster](docs/cluster.md) gives the key, and with it
+        /// the address, when this one joins. Until then the service does not run.
+        ///
+        /// See [Keys](docs/keys.md#key-files).
+        key: Text = text("/var/lib/rustbalance/main.key").or_rather("`<name>.key` in `state_dir`"),
+            Reload, |service| match service.credentials_path {
+                Some(_) => Shown::Nothing,
+                None if service.has_clusters_key => Shown::from(CLUSTERS_KEY),
+                None => Shown::from(service.key_path.as_deref()),
+            };
+
+        /// In place of `key`: a file of credentials for some time periods, which `rustbalance key
+        /// derive` makes where the master key is. Such a node serves and publishes like any other
+        /// until they expire, and the address cannot be stolen from it.
+        ///
+        /// See [offline master key](docs/keys.md#offline-master-key).
+        credentials: Text = unset("the master key is on this machine", "\"main.periods\""), Reload,
+            |service| service.credentials_path.as_deref();
+
+        /// Introduction points that each instance keeps, 1 to 20, at most `intro_points_max`. 3 is
+        /// what C tor has: one may fail, and one more, before clients notice.
+        intro_points_per_instance: Number = number(INTRO_POINTS_PER_INSTANCE_DEFAULT as u64),
+            Reload, |service| service.settings.intro_points_per_instance;
+
+        /// Introduction points in a published descriptor, all instances together, 1 to 20. C tor
+        /// clients reject a descriptor with 21. 16 keep it below 30 kB, where the vanguards add-on
+        /// begins to close circuits.
+        intro_points_max: Number = number(INTRO_POINTS_DEFAULT as u64), "in the descriptor",
+            Reload, |service| service.settings.intro_points_max;
+
+        /// With more points than that, the HSDirs that clients ask, six on the public network, get
+        /// different descriptors, up to 96 points in all, so that every instance is published.
+        /// `false`: all get the same one, with a share for every instance.
+        distinct_descriptors: Switch = switch(true), Reload,
+            |service| service.settings.distinct_descriptors;
+
+        /// Introductions a second that each introduction point's relay lets through, in cells,
+        /// where the relay supports it (DoS extension of ESTABLISH_INTRO), and in a burst.
+        /// Legitimate clients are dropped too, so set it under attack only.
+        dos_rate_per_second: Number = unset("the relays' own default", "25"), "INTRODUCE2 cells",
+            Reload, |service| service.settings.intro_dos.map(|dos| dos.rate_per_second);
+
+        ///
+        /// Introductions in a burst, at least the rate. Only with `dos_rate_per_second`.
+        dos_burst: Number = unset("200, or the rate where that is larger", "200"),
+            "INTRODUCE2 cells", Reload,
+            |service| Shown::if_there(service.settings.intro_dos.map(|dos| dos.burst));
+
+        /// Streams that one client circuit may have open, 1 to 65535. A browser needs some dozens;
+        /// the limit bounds what one client can hold.
+        streams_per_circuit_max: Number = number(STREAMS_PER_CIRCUIT_DEFAULT as u64), Reload,
+            |service| service.settings.streams_per_circuit_max;
+
+        /// New streams a second that one client circuit may open, and in a burst.
+        streams_per_circuit_per_second: Number = unset("no limit", "20"), Reload,
+            |service| service.circuit_limits.streams.map(|rate| rate.per_second);
+
+        ///
+        /// New streams in a burst, after a quiet time.
+        streams_per_circuit_burst: Number = unset("ten seconds' worth", "200"), Reload,
+            |service| burst(service.circuit_limits.streams);
+
+        /// Bytes a second that one client circuit may carry, both ways together, and in a burst.
+        bytes_per_circuit_per_second: Number = unset("no limit", "5000000"), Reload,
+            |service| service.circuit_limits.bytes.map(|rate| rate.per_second);
+
+        ///
+        /// Bytes in a burst, after a quiet time.
+        bytes_per_circuit_burst: Number = unset("ten seconds' worth", "50000000"), Reload,
+            |service| burst(service.circuit_limits.bytes);
+
+        /// What happens when a circuit exceeds one of these limits, or is banned (`rustbalance
+        /// circuit ban`): `"end"`, its stream ends or is refused; `"close"`, the circuit closes
+        /// with all its streams.
+        over_limit: Text = text("end"), Reload,
+            |service| word(&OVER_LIMIT, &service.circuit_limits.over);
+
+        /// What happens when a client asks for a port that has no `[[service.port]]`: `false`, its
+        /// circuit closes with all its streams, as with C tor and arti, so that a client that scans
+        /// for open ports needs a circuit for each; `true`, that stream ends alone.
+        ///
+        /// C tor's `HiddenServiceAllowUnknownPorts` is 0 by default as well.
+        allow_unknown_ports: Switch = switch(false), Reload,
+            |service| service.circuit_limits.allow_unknown_ports;
+
+        /// About how often all HSDirs are asked what they hold, in seconds, 60 to 86400; 0: only
+        /// when the operator asks (`rustbalance descriptor verify`). It costs a circuit and up to
+        /// 30 kB for each of 16 HSDirs, and tells their operators that RustBalance serves the
+        /// address.
+        ///
+        /// See [descriptors](docs/reference/descriptors.md).
+        verify_interval_s: Number = number(0), "0: only when asked", Reload,
+            |service| service.settings.verify_interval.unwrap_or_default();
+
+        /// About how often one HSDir, chosen at random, is asked whether it holds a descriptor that
+        /// the key has signed and that was not published here, in seconds, 60 to 604800, half of it
+        /// random; 0: never. The HSDir sees one more fetch.
+        ///
+        /// See [the alarm](docs/keys.md#the-theft-alarm).
+        theft_check_s: Number = number(THEFT_CHECK_SECONDS_DEFAULT), "0: never", Reload,
+            |service| service.settings.theft_check_interval.unwrap_or_default();
+
+        /// Seconds between two probes of remote instances' introduction points, and between two
+        /// fetches of their descriptors after a change, 1 to 3600; and between two fetches while
+        /// nothing changes. A value below 15 brings a warning.
+        remote_interval_min_s: Number = number(REMOTE_INTERVAL_SECONDS_MIN_DEFAULT), Reload,
+            |service| of_remotes(service, service.settings.remote_interval.min);
+
+        ///
+        /// Seconds between two fetches while nothing changes, up to 3600.
+        remote_interval_max_s: Number = number(REMOTE_INTERVAL_SECONDS_MAX_DEFAULT), Reload,
+            |service| of_remotes(service, service.settings.remote_interval.max);
+
+        /// The table `[service.clients]`.
+        clients: RawClients = absent(), Reload, |_| Shown::Nothing;
+
+        /// The table `[service.pow]`.
+        pow: RawPow = absent(), Reload, |_| Shown::Nothing;
+
+        /// Tables `[[service.port]]`, at least one, at most 256.
+        ports as "port": Vec<RawPort> = absent(), Reload, |_| Shown::Nothing;
+
+        /// Tables `[[service.remote]]`, at most 64.
+        remotes as "remote": Vec<RawRemote> = absent(), Reload, |_| Shown::Nothing;
+    }
+}
+
+table! {
+    /// Who may reach the service: without `directory`, everybody who knows the address.
+    RawClients "[service.clients]", Open, of Service {
+        /// Makes the service private: only clients with a file `NAME.auth` in this directory, as C
+        /// tor has them, can read its descriptor. With an empty directory no client can.
+        /// `rustbalance client` adds and removes clients.
+        directory: Text = unset("none: the service is public", "\"clients\""), Reload,
+            |service| service.settings.clients_directory.as_deref();
+
+        /// `true`: serve everybody although `authorized_clients/*.auth` lies beside the key, with
+        /// which C tor serves those clients only. `false`: such a key is refused.
+        ///
+        /// RustBalance looks beside the file of `key` or `credentials`, and beside each file that
+        /// it is a symbolic link to. A copy of the key elsewhere is not recognised.
+        public: Switch = switch(false), Reload, |service| service.is_declared_public;
+    }
+}
+
+table! {
+    /// An instance on another machine: C tor with HiddenServiceOnionBalanceInstance 1 and an
+    /// ob_config that names this service's address. Its introduction points go into the same
+    /// descriptor.
+    RawRemote [place] "[[service.remote]]", Commented, of RemoteConfig {
+        /// The instance's own onion address.
+        address: Text = needed("needed", "\"<56 characters>.onion\""), Reload,
+            |remote| remote.address.to_string();
+
+        /// Its name in log and status.
+        name: Text = unset("`\"remote-N\"`, from 0", "\"remote-0\""), Reload,
+            |remote| remote.name.as_str();
+
+        /// Its share of the introduction points beside those of the others, 1 to 100.
+        weight: Number = number(1), Reload, |remote| remote.weight;
+
+        /// `false`: relays are not asked whether its points are still there.
+        probe: Switch = switch(true), Reload, |remote| remote.probe;
+
+        /// A file `.auth_private`, protected like a key file, if the instance has authorized
+        /// clients.
+        client_key: Text = unset("none", "\"remote-0.auth_private\""), Reload,
+            |remote| remote.client_key.as_deref();
+    }
+}
+
+/// The burst of a rate, where there is one.
+fn burst(rate: Option<Rate>) -> Shown {
+    Shown::if_there(rate.map(|rate| rate.burst))
+}
+
+/// What is of use only where there are remote instances.
+fn of_remotes(service: &Service, interval: std::time::Duration) -> Shown {
+    Shown::if_there((!service.settings.remotes.is_empty()).then_some(interval))
+}

@@ -1,0 +1,29 @@
+//! Services that do not hide where they run: `[single_onion]`.
+
+use crate::checked::Config;
+use crate::explain::Shown;
+use crate::kinds::{Switch, Texts};
+use crate::schema::{switch, table, written};
+
+table! {
+    /// Single onion mode: circuits to clients have one hop, so no guard limits the rate. **Any
+    /// relay, and any client that runs one, learns this machine's address.** Clients stay
+    /// anonymous.
+    RawSingleOnion "[single_onion]", Open, of Config {
+        /// For all services of the process and all nodes of a cluster. Needs `location_is_public`.
+        ///
+        /// See [Single onion mode](docs/single-onion.md).
+        enabled: Switch = switch(false), Restart, |config| config.single_onion().is_some();
+
+        /// Confirms that this machine's location may become public. Each of the two keys needs the
+        /// other.
+        location_is_public: Switch = switch(false), Restart,
+            |config| config.single_onion().is_some();
+
+        /// Onion addresses that were served anonymously, and whose location may become public.
+        confirmed: Texts = written("[]"), Reload, |config| {
+            let all = config.single_onion().into_iter().flat_map(|mode| &mode.confirmed);
+            Shown::Value(format!("{:?}", all.map(ToString::to_string).collect::<Vec<_>>()))
+        };
+    }
+}

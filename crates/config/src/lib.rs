@@ -1,0 +1,49 @@
+//! The configuration: reads and checks it, prints it, and converts it from and to other programs'.
+//!
+//! ```text
+//!                        keys (each declared once: name, type, default, text, effect)
+//!                          |
+//!   file, builder, import --> raw (as typed, with lines) --checked--> Config --> explain
+//!                          |                                 |           '-----> generate
+//!                          '-- ConfigError: file, line, key, reason, fix
+//! ```
+//!
+//! A new key is declared in `keys`, checked in [`checked`], and used in the crate that it concerns.
+//! The crates below this one get only their own settings, in their own types.
+//!
+//! Only [`generate`] writes files. Nothing here looks up a host name; an error text may look up the
+//! number of a network interface.
+
+pub mod address;
+pub mod builder;
+mod characters;
+pub mod checked;
+mod compat;
+pub mod explain;
+#[cfg(feature = "import")]
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
+pub mod generate;
+#[cfg(feature = "import")]
+pub mod import;
+mod keys;
+mod kinds;
+pub mod limits;
+pub mod memory;
+pub mod place;
+pub mod problem;
+mod raw;
+mod reader;
+pub mod restart;
+mod schema;
+mod value;
+
+#[cfg(test)]
+mod tests;
+
+pub use self::checked::{
+    Admin, CircuitEngine, Cluster, ClusterHydra, ClusterPace, Config, Ctor, DASHBOARD_SERVICE,
+    DASHBOARD_SOCKET, Hydra, HydraMode, InstanceCount, Log, LogFormat, Overrides, Roulette,
+    RouletteLevel, Service, StackCount, Turbo,
+};
+pub use self::problem::{ConfigError, Problem};

@@ -1,0 +1,51 @@
+//! The settings that a running process keeps until its next start; SIGHUP reports their changes.
+
+use crate::checked::Config;
+use crate::keys::{
+    RawAdmin, RawCluster, RawClusterHydra, RawConfig, RawCtor, RawHydra, RawLog, RawRoulette,
+    RawSingleOnion, RawTurbo, RawVault,
+};
+use crate::schema::{Effect, ExampleLine, Key, RawTable, Table};
+
+/// The changes that take effect only at the next start: their keys, or the table's heading if that
+/// holds for all of its keys.
+pub fn differences(before: &Config, now: &Config) -> Vec<String> {
+    let mut found = differing::<RawConfig>(before, now);
+    found.extend(differing::<RawTurbo>(before, now));
+    found.extend(differing::<RawHydra>(before, now));
+    found.extend(differing::<RawSingleOnion>(before, now));
+    found.extend(differing::<RawCtor>(before, now));
+    found.extend(differing::<RawCluster>(before, now));
+    found.extend(differing::<RawClusterHydra>(before, now));
+    found.extend(differing::<RawRoulette>(before, now));
+    found.extend(differing::<RawAdmin>(before, now));
+    found.extend(differing::<RawLog>(before, now));
+    found.extend(differing::<RawVault>(before, now));
+    // It is printed without its secrets, so the printed text cannot be compared.
+    if before.arti != now.arti {
+        found.push("[arti]".to_owned());
+    }
+    found
+}
+
+/// What differs in one table.
+fn differing<T: RawTable<Means = Config>>(before: &Config, now: &Config) -> Vec<String> {
+    let keys = T::TABLE.keys.iter().zip(T::SHOWN);
+    let differ = keys
+        .filter(|(key, shown)| key.effect == Effect::Restart && shown(before) != shown(now))
+        .map(|(key, _)| name(T::TABLE, key));
+    let mut names: Vec<String> = differ.collect();
+    names.dedup();
+    names
+}
+
+/// The name of a key that holds from the next start on, in a message.
+pub(crate) fn name(table: &Table, key: &Key) -> String {
+    let whole = table.keys.iter().all(|key| key.effect == Effect::Restart);
+    match (table.heading, whole) {
+        ("", _) if key.default.line == ExampleLine::Foreign => format!("[{}]", key.name),
+        ("", _) => key.name.to_owned(),
+        (heading, true) => heading.to_owned(),
+        (heading, false) => format!("{heading} {}", key.name),
+    }
+}

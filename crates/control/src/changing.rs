@@ -1,0 +1,73 @@
+//! Whether the services of the process may change: one change at a time, none once the process
+//! ends, and none while a new process, which has a configuration of its own, takes over.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use rustbalance_onion::publish::revision::RevisionError;
+use tokio::sync::watch;
+
+use crate::command::RunCommand;
+
+/// Why the set of services was not changed.
+#[derive(Debug, thiserror::Error)]
+pub enum ChangeError {
+    /// The process is draining or stopping.
+    #[error("the process is ending")]
+    Ending,
+    /// A new process, with its own configuration, is taking over.
+    #[error("a new process is taking over; it has its own configuration")]
+    HandingOver,
+    /// The change would remove every service.
+    #[error("no service would be left")]
+    NoService,
+    /// The revision counters of a new service cannot be read.
+    #[doc(hidden)]
+    #[error(transparent)]
+    Revisions(#[from] RevisionError),
+}
+
+/// The lock on changes of services.
+pub struct Changing {
+    /// Held while services change.
+    one_at_a_time: Mutex<()>,
+    /// Whether a new process takes over. Written by the control core, the first time with the lock
+    /// held.
+    pub handing_over: AtomicBool,
+    /// The command to the whole process.
+    command: watch::Receiver<RunCommand>,
+}
+
+impl Changing {
+    /// No change is under way.
+    pub fn new(command: watch::Receiver<RunCommand>) -> Changing {
+        let (one_at_a_time, handing_over) = (Mutex::default(), AtomicBool::new(false));
+        Changing { one_at_a_time, handing_over, command }
+    }
+
+    /// Whether the process ends, or a new one takes over.
+    #[cfg_attr(not(feature = "cluster"), expect(dead_code, reason = "only nodes ask"))]
+    pub(crate) fn is_ending(&self) -> bool {
+        *self.command.borrow() != RunCommand::Serve || self.handing_over.load(Ordering::Relaxed)
+    }
+
+    /// Wait until no service changes; none does while the guard lives.
+    pub fn lock(&self) -> MutexGuard<'_, ()> {
+        self.one_at_a_time.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// As [`Self::lock`], to change services.
+    ///
+    /// # Errors
+    /// When the process is ending or handing over.
+    pub fn begin(&self) -> Result<MutexGuard<'_, ()>, ChangeError> {
+        let guard = self.lock();
+        if *self.command.borrow() != RunCommand::Serve {
+            return Err(ChangeError::Ending);
+        }
+        if self.handing_over.load(Ordering::Relaxed) {
+            return Err(ChangeError::HandingOver);
+        }
+        Ok(guard)
+    }
+}

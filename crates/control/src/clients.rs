@@ -1,0 +1,94 @@
+//! Client authorization for the whole process: the checks at a start, and the operator's commands.
+
+#[cfg(feature = "admin")]
+use rustbalance_admin::{AuthorizedClient, ClientsAnswer, ClientsCommand, ClientsRefused};
+use rustbalance_config::{Config, Service};
+use rustbalance_onion::service::clients::ClientBook;
+use rustbalance_vault::client_keys::{read_directory, read_private};
+
+use crate::registry::ServiceRegistry;
+
+/// A sentence for each file of a service's client authorization that cannot be used.
+pub fn problems(config: &Config, service: &Service) -> Vec<String> {
+    let (settings, mut problems) = (&service.settings, Vec::new());
+    if let Some(directory) = &settings.clients_directory {
+        problems.extend(read_directory(directory).err().map(|error| error.to_string()));
+        let book = ClientBook::load(&ClientBook::path(&config.state_dir, &settings.name));
+        let kept = book.as_ref().ok().and_then(Option::as_ref);
+        problems.extend(
+            kept.and_then(|it| it.check_directory(directory).err()).map(|it| it.to_string()),
+        );
+        problems.extend(book.err().map(|error| format!("{error}; put a copy back, or remove it")));
+    }
+    let keys = settings.remotes.iter().filter_map(|remote| remote.client_key.as_ref());
+    problems.extend(keys.filter_map(|path| read_private(path).err()).map(|it| it.to_string()));
+    problems
+}
+
+/// Read the clients of all services again. Blocks.
+pub fn read_all(registry: &ServiceRegistry) {
+    for one in registry.all() {
+        if let Err(error) = one.service.read_clients(&registry.common().state_dir) {
+            tracing::error!(service = one.name(), "{error}");
+        }
+    }
+}
+
+/// List, add or remove authorized clients. Blocks.
+#[cfg(feature = "admin")]
+pub fn command(
+    registry: &ServiceRegistry,
+    command: &ClientsCommand,
+) -> Result<ClientsAnswer, ClientsRefused> {
+    use rustbalance_onion::service::clients::ClientsError;
+    use rustbalance_onion::status::Engine;
+
+    let refused = |error: &dyn std::fmt::Display| ClientsRefused(error.to_string());
+    let (ClientsCommand::List { service }
+    | ClientsCommand::Add { service, .. }
+    | ClientsCommand::Remove { service, .. }) = command;
+    let mut meant = registry.served();
+    meant.retain(|one| match service {
+        Some(name) => one.name() == name,
+        None => one.service.settings.clients_directory.is_some(),
+    });
+    let one = match (&meant[..], service) {
+        ([one], _) => one,
+        ([], Some(_)) => return Err(refused(&"there is no service of this name")),
+        ([], None) => return Err(refused(&ClientsError::Off)),
+        _ => return Err(refused(&"several services have clients; name one with --service")),
+    };
+    let changed = match command {
+        ClientsCommand::List { .. } => Ok(()),
+        ClientsCommand::Add { name, key, .. } => {
+            let is_simple =
+                |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "_-".contains(c);
+            if !(1..=64).contains(&name.len()) || !name.chars().all(is_simple) {
+                return Err(refused(&"a client's name has 1 to 64 of a-z, 0-9, - and _"));
+            }
+            one.service.add_client(name, key.parse().map_err(|error| refused(&error))?)
+        }
+        ClientsCommand::Remove { name, disconnect, .. } => {
+            one.service.remove_client(name, *disconnect)
+        }
+    };
+    let mut warnings = Vec::new();
+    match changed {
+        Err(error @ ClientsError::Book(..)) => {
+            warnings.push(format!("{error}; a restart may undo this"))
+        }
+        changed => changed.map_err(|error| refused(&error))?,
+    }
+    // Update the service's other forms, which still serve for a while.
+    read_all(registry);
+    let has_others =
+        one.service.external_instances().iter().any(|it| it.config.engine != Engine::Node);
+    if has_others && matches!(command, ClientsCommand::Remove { .. }) {
+        let text = "the client can use the introduction points of C tor instances until these \
+                    replace them; restart those instances";
+        warnings.push(text.to_owned());
+    }
+    let clients = one.service.authorized_clients().ok_or_else(|| refused(&ClientsError::Off))?;
+    let clients = clients.into_iter().map(|(name, key)| AuthorizedClient { name, key: key.into() });
+    Ok(ClientsAnswer { onion: one.onion.clone(), clients: clients.collect(), warnings })
+}

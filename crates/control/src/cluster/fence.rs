@@ -1,0 +1,86 @@
+//! The cluster's side of the publisher's fence: who may upload, and with which revision counter.
+
+use std::sync::Arc;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use rustbalance_cluster::command::{Name32, Rejection};
+use rustbalance_cluster::member::MemberError;
+use rustbalance_cluster::membership::MembershipStage;
+use rustbalance_cluster::node::Node;
+use rustbalance_onion::Service;
+use rustbalance_onion::publish::fence::{Announced, Fence, NotAnnounced};
+
+use super::LocalNode;
+
+pub(super) struct NodeFence {
+    pub(super) local_node: Arc<LocalNode>,
+    pub(super) service: Arc<Service>,
+}
+
+impl NodeFence {
+    /// Whether the node has lost the others, and clients find no descriptor.
+    fn has_to_publish(&self) -> bool {
+        let is_alone =
+            matches!(*self.local_node.membership.stage().borrow(), MembershipStage::Gathering);
+        is_alone && self.service.publish_right.is_unpublished()
+    }
+}
+
+impl Fence for NodeFence {
+    fn is_open(&self) -> bool {
+        let may =
+            |node: Arc<Node>| node.is_publisher() && LocalNode::may_publish(&node, &self.service);
+        self.local_node.membership.node().is_ok_and(may) || self.has_to_publish()
+    }
+
+    fn hears_all(&self) -> bool {
+        self.local_node.membership.node().is_ok_and(|node| node.hears_all())
+    }
+
+    fn rank(&self) -> u64 {
+        self.local_node.membership.rank()
+    }
+
+    fn announced(&self, key: [u8; 32]) -> Announced {
+        let Ok(node) = self.local_node.membership.node() else { return Announced::default() };
+        let state = Arc::clone(&node.member().state().borrow());
+        let known = state.published().of(Name32(key));
+        known.map_or_else(Announced::default, |known| Announced {
+            counter: known.counter,
+            documents: known.documents.iter().copied().collect(),
+        })
+    }
+
+    fn announce(
+        &self,
+        key: [u8; 32],
+        counter: u64,
+        documents: Vec<u128>,
+    ) -> BoxFuture<'static, Result<(), NotAnnounced>> {
+        let later = |why: &dyn std::fmt::Display| NotAnnounced::NotNow(why.to_string());
+        if self.has_to_publish() {
+            self.local_node.membership.publishes_alone(Name32(key), counter, documents);
+            return futures::future::ready(Ok(())).boxed();
+        }
+        let (node, thread) = match (self.local_node.membership.node(), self.local_node.thread.get())
+        {
+            (Ok(node), Some(thread)) => (node, thread),
+            (Err(error), _) => return futures::future::ready(Err(later(&error))).boxed(),
+            (_, None) => return futures::future::ready(Err(later(&"no thread"))).boxed(),
+        };
+        let done =
+            thread.spawn(async move { node.announce(Name32(key), counter, documents).await });
+        async move {
+            match done.await {
+                Ok(Ok(())) => Ok(()),
+                Ok(Err(MemberError::Refused(Rejection::OldCounter))) => {
+                    Err(NotAnnounced::OldCounter)
+                }
+                Ok(Err(error)) => Err(NotAnnounced::NotNow(error.to_string())),
+                Err(error) => Err(NotAnnounced::NotNow(error.to_string())),
+            }
+        }
+        .boxed()
+    }
+}

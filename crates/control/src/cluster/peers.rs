@@ -1,0 +1,104 @@
+//! The other nodes as external instances of a service, whose descriptors list their points.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU8;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Instant;
+
+use rustbalance_cluster::command::MemberId;
+use rustbalance_cluster::member::Serves;
+use rustbalance_cluster::node::Node;
+use rustbalance_cluster::protocol::Served;
+use rustbalance_onion::external::point_text;
+use rustbalance_onion::status::Engine;
+use rustbalance_onion::{ExternalConfig, ExternalInstance};
+
+use super::{LocalNode, selection};
+use crate::registry::ServiceShared;
+
+pub(super) type PeerNodes = BTreeMap<MemberId, PeerNode>;
+
+/// Another node as an instance of a service.
+pub(super) struct PeerNode {
+    external: Arc<ExternalInstance>,
+    /// How many instances the node has.
+    instances: u16,
+    /// The node's last report that was copied into `external`.
+    told: Serves,
+}
+
+impl LocalNode {
+    /// Update a service's external instances from what the other nodes report.
+    pub(super) fn follow_peers(
+        &self,
+        service: &ServiceShared,
+        node: Option<&Node>,
+        externals: &mut PeerNodes,
+    ) {
+        selection::follow(&service.service, node, None);
+        let peers = node.map(Node::sisters).unwrap_or_default();
+        let names = node.map(|node| Arc::clone(&node.member().state().borrow()));
+        let keys = service.publisher.borrow().live_keys.clone();
+        if let Some((node, state)) = node.zip(names.as_ref())
+            && node.member().is_in(state)
+            && !keys.is_empty()
+        {
+            service.peer_state.note_round(state.published().last_round(&keys), Instant::now());
+        }
+        let mut all = peers.values().flat_map(|all| all.iter()).peekable();
+        if all.peek().is_some()
+            && all.all(|one| one.onion != service.onion)
+            && !self.warned.swap(true, Ordering::Relaxed)
+        {
+            tracing::warn!(
+                service = service.name(),
+                "no other node of the cluster serves this address: do they have the same key?"
+            );
+        }
+        let is_meant = |one: &&Served| one.onion == service.onion && !one.points.is_empty();
+        let now: BTreeMap<MemberId, (&Serves, &Served)> = peers
+            .iter()
+            .filter_map(|(id, all)| Some((*id, (all, all.iter().find(is_meant)?))))
+            .collect();
+        externals.retain(|id, peer| {
+            let stays = now.get(id).is_some_and(|(_, served)| served.instances == peer.instances);
+            if !stays {
+                service.service.remove_external(&peer.external);
+            }
+            stays
+        });
+        let usual = now.values().map(|(_, served)| served.usual_introductions).max();
+        if let Some(usual) = usual {
+            service.peer_state.note_usual(usual, Instant::now());
+        }
+        if let Some(pow) = &service.service.pow {
+            let efforts = now.values().filter_map(|(_, served)| served.pow_effort);
+            pow.set_others_effort(efforts.max().unwrap_or(0));
+        }
+        service.service.referrals.open(now.values().any(|(_, served)| served.percent > 0));
+        for (id, (all, served)) in now {
+            let name = names.as_ref().and_then(|state| state.members().get(&id));
+            let peer = externals.entry(id).or_insert_with(|| {
+                let label = name.map_or_else(|| id.to_string(), |member| member.name.clone());
+                let weight = served.instances.max(1);
+                let config = ExternalConfig { engine: Engine::Node, label, address: None, weight };
+                let external = service.service.add_external(config);
+                PeerNode { external, instances: served.instances, told: Serves::default() }
+            });
+            let external = &peer.external;
+            // Before the points are set: points of a node that is not selected must wake no
+            // publisher.
+            selection::follow(&service.service, node, Some((id, external)));
+            if Arc::ptr_eq(&peer.told, all) {
+                continue;
+            }
+            let points = served.points.iter().filter_map(|text| point_text::read(text)).collect();
+            // Both nodes take the SENDME increment from the consensus.
+            let congestion_control = served.congestion_control.then_some(NonZeroU8::MIN);
+            service.service.set_external_points(external, points, congestion_control);
+            service.service.set_external_percent(external, served.percent);
+            peer.told = Arc::clone(all);
+        }
+    }
+}

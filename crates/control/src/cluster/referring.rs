@@ -1,0 +1,53 @@
+//! Clients that this node cannot serve go to other nodes, and those of other nodes come here.
+
+use rustbalance_onion::Service;
+use rustbalance_onion::rendezvous::referral::Taken;
+
+use super::{LocalNode, is_shared};
+use crate::changing::Changing;
+use crate::limits::REFERRALS_AT_ONCE;
+use crate::registry::{ServiceRegistry, ServiceShared};
+
+/// On drop, takes back the clients that still wait for another node.
+struct ReferralGuard<'a>(&'a Service);
+
+impl Drop for ReferralGuard<'_> {
+    fn drop(&mut self) {
+        self.0.end_referrals();
+    }
+}
+
+impl LocalNode {
+    /// Have other nodes serve the clients of a service that this one cannot serve, for as long as
+    /// the future is polled.
+    pub(super) async fn refer(&self, service: &ServiceShared) {
+        let _ending = ReferralGuard(&service.service);
+        loop {
+            let clients = service.service.next_referrals(REFERRALS_AT_ONCE).await;
+            let left = match (self.membership.node(), self.thread.get()) {
+                (Ok(node), Some(thread)) => {
+                    let (onion, asked) = (service.onion.clone(), clients.clone());
+                    let left = thread.spawn(async move { node.refer(&onion, asked).await });
+                    // The thread ends with the process.
+                    left.await.unwrap_or(clients)
+                }
+                _ => clients,
+            };
+            left.iter().for_each(|client| service.service.take_back(client));
+        }
+    }
+}
+
+/// Serve a client that another node has referred; returns whether it was accepted. A process that
+/// is ending accepts none.
+pub(super) fn serve(
+    registry: &ServiceRegistry,
+    changing: &Changing,
+    onion: &str,
+    client: &str,
+) -> bool {
+    let served = registry.served();
+    let mut services = served.iter().filter(|one| is_shared(one) && one.onion == onion);
+    let service = services.next().filter(|_| !changing.is_ending());
+    service.is_some_and(|one| one.service.take_referral(client) != Taken::Unable)
+}

@@ -1,0 +1,230 @@
+//! Applies the cluster's selection: the nodes whose introduction points are published.
+
+use std::time::{Duration, Instant};
+
+use rustbalance_admin::status::{
+    HydraState, NodeState, NodeStatus, NodesHydraStatus, RouletteLevel, RouletteState,
+    RouletteStatus,
+};
+use rustbalance_cluster::command::{MemberId, Name32};
+use rustbalance_cluster::membership::CommandError;
+use rustbalance_cluster::node::{Node, SeenSwap};
+use rustbalance_cluster::state::State;
+use rustbalance_config::{Cluster as Config, HydraMode, RouletteLevel as Configured};
+use rustbalance_onion::status::DescriptorStatus;
+use rustbalance_onion::{ExternalInstance, Service};
+use rustbalance_policy::hydra::peers::NodeTurn;
+use rustbalance_policy::roulette::grace::{Grace, Visibility};
+use rustbalance_policy::roulette::{Kept, Level, Rules};
+use rustbalance_types::clock::rfc3339;
+use rustbalance_types::role::Role;
+
+use super::{LocalNode, POLL};
+use crate::registry::ServiceShared;
+use crate::{hydra, limits};
+
+/// Whether a member is selected.
+pub(super) fn is_selected(state: &State, id: MemberId) -> bool {
+    state.members().get(&id).is_none_or(|member| state.naming().names(member.machine))
+}
+
+/// What `[cluster.roulette]` and `[cluster.hydra]` say.
+pub(super) fn rules(config: &Config) -> Rules {
+    #[cfg(feature = "fault-injection")]
+    let epoch = crate::fault::epoch().unwrap_or(config.roulette.epoch);
+    #[cfg(not(feature = "fault-injection"))]
+    let epoch = config.roulette.epoch;
+    Rules {
+        level: match config.roulette.level {
+            Configured::Off => Level::Off,
+            Configured::Calm => Level::Calm,
+            Configured::Panic => Level::Panic,
+        },
+        draw: usize::from(config.roulette.draw),
+        epoch,
+        standby: match config.hydra.mode {
+            HydraMode::Off => 0,
+            HydraMode::Manual | HydraMode::Auto => usize::from(config.hydra.standby),
+        },
+        replaces: config.hydra.mode == HydraMode::Auto,
+        swaps_per_hour: config.hydra.swaps_per_hour,
+    }
+}
+
+/// The level of a `roulette` command.
+pub(super) fn level_of(level: RouletteLevel) -> Level {
+    match level {
+        RouletteLevel::Off => Level::Off,
+        RouletteLevel::Calm => Level::Calm,
+        RouletteLevel::Panic => Level::Panic,
+    }
+}
+
+/// Tell a service whether to publish the points of `external`, or with `None` this node's own.
+pub(super) fn follow(
+    service: &Service,
+    node: Option<&Node>,
+    external: Option<(MemberId, &ExternalInstance)>,
+) {
+    let state = node.map(|node| node.member().state().borrow().clone());
+    let named = |id| state.as_ref().is_none_or(|state| is_selected(state, id));
+    match external {
+        Some((id, external)) => service.set_external_named(external, named(id)),
+        None => service.set_named_here(node.is_none_or(|node| named(node.member().id()))),
+    }
+}
+
+/// This node's place in the selection, under its `[cluster.hydra] mode`.
+pub(super) fn turn(cluster: Option<(&Node, &State)>, mode: HydraMode) -> NodeTurn {
+    let Some((node, state)) = cluster else { return NodeTurn::Found };
+    let (member, selection) = (state.members().get(&node.member().id()), state.naming());
+    let is_auto = mode == HydraMode::Auto;
+    match member.map(|one| one.machine) {
+        None => NodeTurn::Found,
+        Some(machine) if selection.names(machine) => NodeTurn::Named,
+        Some(machine) if selection.replaced.contains(&machine) => NodeTurn::Replaced { is_auto },
+        Some(_) => NodeTurn::Waits { is_auto },
+    }
+}
+
+/// Whether this node was replaced a moment ago, and is about to close its published points.
+pub(super) fn is_closing(service: &ServiceShared) -> bool {
+    service.peer_state.is_just_replaced(Instant::now())
+        && !service.service.is_found_here()
+        && service.service.local_instances().iter().any(|local| local.role() == Role::Replaced)
+}
+
+/// Note which nodes clients find at the HSDirs, and retire this node's points after its turn.
+pub(super) fn follow_hsdirs(
+    service: &ServiceShared,
+    cluster: Option<(&Node, &State)>,
+    grace: &mut Grace,
+) {
+    let Some((node, state)) = cluster else { return service.peer_state.note_hsdirs(None, false) };
+    let selection = state.naming();
+    let is_accepted = || {
+        let last_round = state.published().last_round(&service.publisher.borrow().live_keys);
+        last_round > selection.named_since && node.is_accepted(&service.onion, selection.changed)
+    };
+    let visibility = match is_selected(state, node.member().id()) {
+        true => Visibility::Named,
+        // If the selected nodes have no points, descriptors list this node's.
+        false if is_accepted() && !service.service.is_found_here() => Visibility::Left,
+        false => Visibility::Leaving,
+    };
+    let accepted = has_uploaded(service, state).then_some(selection.changed);
+    service.peer_state.note_hsdirs(accepted, visibility == Visibility::Left);
+    let time = grace.look(visibility, selection, state.members().len());
+    // After a swap there is no grace: Hydra closes the points.
+    if let Some(time) = time.filter(|_| !service.peer_state.turn().is_replaced()) {
+        tracing::info!(
+            service = service.name(),
+            "this node's turn is over: its published introduction points close in {} s",
+            time.as_secs()
+        );
+        service.service.retire_points(Instant::now() + time);
+    }
+}
+
+/// Whether the cluster's last descriptors of a service are this node's, list only selected nodes,
+/// and are at half of the HSDirs that clients ask, in each live time period.
+fn has_uploaded(service: &ServiceShared, state: &State) -> bool {
+    let publisher = service.publisher.borrow();
+    let ours = &publisher.descriptors;
+    let is_done = |one: &DescriptorStatus| {
+        one.is_accepted() && one.named().all(|instance| service.service.names_machine_of(instance))
+    };
+    let mut last = publisher.live_keys.iter().filter_map(|key| state.published().of(Name32(*key)));
+    !ours.is_empty()
+        && ours.iter().all(is_done)
+        && last.all(|last| ours.iter().any(|one| one.revision == last.counter))
+}
+
+impl LocalNode {
+    /// Replace the node `name` with a standby, and wait until HSDirs have accepted the new
+    /// descriptors.
+    pub(super) async fn swap(&self, name: &str) -> Result<(), CommandError> {
+        let node = self.membership.node()?;
+        let longest = Duration::from_secs(limits::CLUSTER_SWAP_SECONDS_MAX);
+        let until = tokio::time::Instant::now() + longest;
+        let agreed = self.membership.replace(name).await?;
+        let accepted = async {
+            while !self.is_published(&node, agreed, |onion| node.is_accepted(onion, agreed)) {
+                tokio::time::sleep(POLL).await;
+            }
+        };
+        tokio::time::timeout_at(until, accepted).await.map_err(|_| CommandError::NotPublished)
+    }
+
+    /// Whether every published service has announced descriptors after log entry `index`, and
+    /// `also` holds for its onion address.
+    fn is_published(&self, node: &Node, index: u64, also: impl Fn(&str) -> bool) -> bool {
+        let state = node.member().state().borrow().clone();
+        let (mut all, ledger) = (self.keys.live_keys(), state.published());
+        all.retain(|(_, keys)| {
+            keys.is_empty() || keys.iter().any(|key| ledger.of(Name32(*key)).is_some())
+        });
+        // Where nothing is published, there is nothing new.
+        !all.is_empty()
+            && all.iter().all(|(onion, keys)| ledger.last_round(keys) > index && also(onion))
+    }
+
+    /// Which of the `members` stand by, and what became of those that were flooded.
+    pub(super) fn hydra(&self, node: &Node, members: &[NodeStatus]) -> NodesHydraStatus {
+        let (swap, log) = (node.last_swap(), node.member().state().borrow().clone());
+        let longest = Duration::from_secs(limits::CLUSTER_SWAP_SECONDS_MAX);
+        let is_under_way = |swap: &SeenSwap| {
+            swap.at.elapsed().is_ok_and(|since| since < longest)
+                && !self.is_published(node, swap.index, |_| true)
+        };
+        let those = |is_meant: fn(&&NodeStatus) -> bool| -> Vec<String> {
+            members.iter().filter(is_meant).map(|one| one.node.clone()).collect()
+        };
+        let is_ready =
+            |one: &&NodeStatus| !one.named && !one.flooded && one.state == NodeState::Serving;
+        let standby = those(is_ready);
+        let state = match node.kept() {
+            _ if swap.as_ref().is_some_and(is_under_way) => HydraState::Swapping,
+            Some(Kept::All) => HydraState::All,
+            Some(Kept::NoStandby) => HydraState::NoStandby,
+            Some(Kept::Exhausted) => HydraState::Exhausted,
+            _ if !members.iter().any(|one| one.named && one.flooded) => HydraState::Calm,
+            _ if standby.is_empty() => HydraState::NoStandby,
+            _ => HydraState::Attack,
+        };
+        NodesHydraStatus {
+            mode: hydra::mode(self.hydra_mode),
+            state,
+            swaps_total: log.naming().swaps,
+            last_swap_at: swap.map(|seen| rfc3339(seen.at)),
+            out: those(|one| !one.named && one.flooded),
+            standby,
+        }
+    }
+
+    /// Roulette's level, and the nodes that are selected now.
+    pub(super) fn roulette(&self) -> RouletteStatus {
+        let Ok(node) = self.membership.node() else { return RouletteStatus::default() };
+        let state = node.member().state().borrow().clone();
+        let (selection, (level, next)) = (state.naming(), node.level());
+        let named = state.members().values().filter(|one| selection.names(one.machine));
+        RouletteStatus {
+            level: match level {
+                Level::Off => RouletteLevel::Off,
+                Level::Calm => RouletteLevel::Calm,
+                Level::Panic => RouletteLevel::Panic,
+            },
+            state: match level {
+                Level::Off => RouletteState::Off,
+                _ if selection.named.is_empty() => RouletteState::PoolTooSmall,
+                _ if node.is_put_off() => RouletteState::PutOff,
+                _ => RouletteState::Running,
+            },
+            epoch: selection.epoch,
+            named: named.map(|one| one.name.clone()).collect(),
+            next_at: next.map(rfc3339),
+            // Each service has its own.
+            relays_today: 0,
+        }
+    }
+}

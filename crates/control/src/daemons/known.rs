@@ -1,0 +1,123 @@
+//! The daemons' state that all threads share: the guards to which the daemons have links, and the
+//! queues of circuits to close.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use rustbalance_ctor::Close;
+use rustbalance_proxy::listener::CloseCircuit;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::limits;
+
+#[derive(Default)]
+pub(super) struct KnownDaemons {
+    guards: Mutex<Guards>,
+    /// The queue of each running daemon.
+    closes: Arc<Mutex<BTreeMap<u16, mpsc::Sender<Close>>>>,
+}
+
+/// Guards by daemon, from 1.
+#[derive(Debug, Default)]
+struct Guards {
+    /// Numbers of the guards that each has links to.
+    linked: BTreeMap<u16, Vec<u64>>,
+    /// Every guard's number: they are numbered as they are met.
+    numbers: BTreeMap<String, u64>,
+}
+
+impl KnownDaemons {
+    /// Make the queue of circuits that daemon `number` is to close.
+    pub(super) fn closings(&self, number: u16) -> mpsc::Receiver<Close> {
+        let (close, closings) = mpsc::channel(limits::CTOR_CLOSES_MAX);
+        self.closes.lock().unwrap_or_else(PoisonError::into_inner).insert(number, close);
+        closings
+    }
+
+    /// Closes circuits of daemon `number`, from any thread. Where the daemon does not run, or its
+    /// queue is full, the circuit stays open; its stream ends all the same.
+    pub(super) fn closer(&self, number: u16) -> Arc<CloseCircuit> {
+        let closes = Arc::clone(&self.closes);
+        Arc::new(move |circuit| {
+            let (closed, told) = oneshot::channel();
+            // A dropped sender means that nothing was closed.
+            if let Some(daemon) = closes.lock().unwrap_or_else(PoisonError::into_inner).get(&number)
+            {
+                let _ = daemon.try_send(Close { circuit, closed });
+            }
+            told
+        })
+    }
+
+    /// Record the guards of daemon `number`. Returns how many guards have links from several
+    /// daemons, if that number has grown.
+    pub(super) fn note_guards(&self, number: u16, guards: &[String]) -> Option<usize> {
+        let mut all = self.guards.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = all.shared();
+        let mut numbers: Vec<u64> = guards.iter().map(|guard| all.number(guard)).collect();
+        numbers.sort_unstable();
+        all.linked.insert(number, numbers);
+        let now = all.shared();
+        (now > before).then_some(now)
+    }
+
+    /// The numbers of the guards that daemon `number` has links to.
+    pub(super) fn guards(&self, number: u16) -> Vec<u64> {
+        let all = self.guards.lock().unwrap_or_else(PoisonError::into_inner);
+        all.linked.get(&number).cloned().unwrap_or_default()
+    }
+}
+
+impl Guards {
+    fn number(&mut self, guard: &str) -> u64 {
+        let next = self.numbers.len() as u64;
+        *self.numbers.entry(guard.to_owned()).or_insert(next)
+    }
+
+    /// Guards that more than one daemon has a link to.
+    fn shared(&self) -> usize {
+        let mut links: BTreeMap<u64, usize> = BTreeMap::new();
+        for guard in self.linked.values().flatten() {
+            *links.entry(*guard).or_default() += 1;
+        }
+        links.values().filter(|links| **links > 1).count()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::KnownDaemons;
+
+    fn guards(names: &[&str]) -> Vec<String> {
+        names.iter().map(|one| (*one).to_owned()).collect()
+    }
+
+    #[test]
+    fn guards_are_shared_by_daemons_that_have_links_to_them() {
+        let known = KnownDaemons::default();
+        assert_eq!(known.note_guards(1, &guards(&["a", "b"])), None);
+        assert_eq!(known.note_guards(2, &guards(&["c"])), None);
+        assert_eq!(known.note_guards(3, &guards(&["d", "b", "a"])), Some(2));
+        assert_eq!([1, 2, 3].map(|one| known.guards(one)), [vec![0, 1], vec![2], vec![0, 1, 3]]);
+        assert_eq!(known.note_guards(3, &[]), None);
+        assert_eq!([1, 2, 3].map(|one| known.guards(one)), [vec![0, 1], vec![2], vec![]]);
+        // It is said again when it comes again.
+        assert_eq!(known.note_guards(3, &guards(&["c"])), Some(1));
+        assert_eq!(known.guards(3), [2], "a guard keeps its number");
+    }
+
+    #[tokio::test]
+    async fn a_circuit_of_a_daemon_that_does_not_run_is_not_closed() {
+        let known = KnownDaemons::default();
+        let close = known.closer(1);
+        close(6).await.expect_err("the daemon does not run yet");
+        let mut closings = known.closings(1);
+        let answer = close(7);
+        let asked = closings.recv().await.expect("it was asked");
+        assert_eq!(asked.circuit, 7);
+        asked.closed.send(true).expect("somebody waits");
+        assert_eq!(answer.await, Ok(true));
+        drop(closings);
+        close(8).await.expect_err("the daemon is gone");
+    }
+}

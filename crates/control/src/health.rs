@@ -1,0 +1,365 @@
+//! How well the instances on this machine can serve. An instance without a backend, or one that is
+//! overloaded, leaves its share of the introduction points to others.
+//!
+//! | what has lasted for 10 s | instances that give up their share | until it is over for |
+//! |---|---|---|
+//! | no backend is up | all on this machine | 10 s |
+//! | memory is short: new clients are refused | all on this machine | 60 s |
+//! | a guard refuses circuits: one is asked for at a time | in-process, of its Tor stack | 60 s |
+//! | introductions are dropped: a queue is full or too slow, or every core full | that one | 60 s |
+//!
+//! The last three are what *overloaded* means. Where all instances that have points are overloaded,
+//! all keep their share: no other instance could take it.
+//!
+//! The control core checks each second. A brief fault is no reason to publish: both the fault and
+//! the recovery have to last, or points would come and go with each wave of clients.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use rustbalance_onion::ExternalInstance;
+use rustbalance_onion::service::LocalInstance;
+use rustbalance_onion::status::Engine;
+use rustbalance_proxy::status::{BackendState, BackendStatus};
+use rustbalance_runtime as runtime;
+use rustbalance_types::overload::Overload;
+use rustbalance_types::role::Role;
+
+use crate::limits;
+use crate::registry::ServiceShared;
+use crate::stacks::Stacks;
+
+const REFUSED: &str = "overloaded: a guard refuses circuits";
+const DROPPED: &str = "overloaded: introductions were dropped, since a queue was full or too slow";
+
+/// A health flag that changes only after the new state has lasted.
+#[derive(Clone, Debug)]
+struct Lasting {
+    /// The reported state: `true` is healthy.
+    reported: bool,
+    /// Since when observations have contradicted it.
+    opposite_since: Option<Instant>,
+    /// How long health has to last before it is reported again.
+    recovery: Duration,
+}
+
+impl Lasting {
+    /// Healthy; after a fault, healthy again after `recovery_ms` without one.
+    fn new(recovery_ms: u64) -> Lasting {
+        let recovery = Duration::from_millis(recovery_ms);
+        Lasting { reported: true, opposite_since: None, recovery }
+    }
+
+    /// Record an observation; returns the state to report.
+    fn note(&mut self, well: bool, now: Instant) -> bool {
+        if well == self.reported {
+            self.opposite_since = None;
+            return self.reported;
+        }
+        let since = *self.opposite_since.get_or_insert(now);
+        let long = if well { self.recovery } else { Duration::from_millis(limits::HEALTH_MS) };
+        if now.saturating_duration_since(since) >= long {
+            self.reported = well;
+            self.opposite_since = None;
+        }
+        self.reported
+    }
+}
+
+/// What is watched of an in-process instance.
+#[derive(Clone, Debug)]
+struct WatchedInstance {
+    /// Introductions that it had dropped at the last check.
+    dropped_total: u64,
+    /// When a check last found more.
+    dropped_at: Option<Instant>,
+    lasting: Lasting,
+    /// The cause of the current or last overload.
+    reason: &'static str,
+}
+
+impl WatchedInstance {
+    fn new() -> WatchedInstance {
+        let lasting = Lasting::new(limits::OVERLOAD_RECOVERY_MS);
+        WatchedInstance { dropped_total: 0, dropped_at: None, lasting, reason: DROPPED }
+    }
+
+    /// Record the count of drops, and whether the guard refuses circuits. Returns the cause of an
+    /// overload that has lasted.
+    fn note(&mut self, dropped_total: u64, refused: bool, now: Instant) -> Option<&'static str> {
+        if dropped_total > self.dropped_total {
+            (self.dropped_total, self.dropped_at) = (dropped_total, Some(now));
+        }
+        // An overflowing queue drops repeatedly, but not between every two checks.
+        let recent = Duration::from_millis(limits::OVERLOAD_DROPPED_MS);
+        let dropping = self.dropped_at.is_some_and(|at| now.saturating_duration_since(at) < recent);
+        match (refused, dropping) {
+            (true, _) => self.reason = REFUSED,
+            (false, true) => self.reason = DROPPED,
+            (false, false) => {}
+        }
+        (!self.lasting.note(!refused && !dropping, now)).then_some(self.reason)
+    }
+}
+
+/// Why each instance gives up its share. `overloaded`: why it would; `serves`: whether it has
+/// points; `others`: whether an external instance has points and a share. If no instance would be
+/// left, all keep their share.
+fn given_up(
+    overloaded: &[Option<&'static str>],
+    serves: &[bool],
+    others: bool,
+) -> Vec<Option<&'static str>> {
+    let well = overloaded.iter().zip(serves).any(|(why, serves)| why.is_none() && *serves);
+    overloaded.iter().map(|why| why.filter(|_| well || others)).collect()
+}
+
+/// Whether some backend is up, or none is needed.
+fn has_backend(backends: &[BackendStatus]) -> bool {
+    backends.is_empty() || backends.iter().any(|one| one.state == BackendState::Up)
+}
+
+/// A clause on the ports of a service that have backends, of which none is up.
+pub fn closed_ports(service: &ServiceShared) -> Option<String> {
+    let mut ports = BTreeMap::<u16, bool>::new();
+    for backend in service.plane.status() {
+        *ports.entry(backend.virtual_port).or_default() |= backend.state == BackendState::Up;
+    }
+    let closed = ports.iter().filter(|(_, is_up)| !**is_up).map(|(port, _)| port.to_string());
+    let closed: Vec<String> = closed.collect();
+    (!closed.is_empty()).then(|| format!("no backend is up for port {}", closed.join(", ")))
+}
+
+/// Tell a service how well this machine can serve it, for as long as the future is polled. Where
+/// there is only one instance, that changes nothing.
+pub async fn watch(service: &ServiceShared, stacks: &Stacks, overload: &Overload) {
+    let mut machine = MachineHealth::new();
+    let (mut watched, mut closed) = (Vec::new(), None);
+    loop {
+        match (std::mem::replace(&mut closed, closed_ports(service)), &closed) {
+            (before, now) if before == *now => {}
+            (_, Some(now)) => tracing::warn!(service = service.name(), "degraded: {now}"),
+            (_, None) => tracing::info!(service = service.name(), "each port has a backend again"),
+        }
+        let (locals, now) = (service.service.local_instances(), Instant::now());
+        service.service.disconnect_if_due(now);
+        let externals = service.service.external_instances().len();
+        if externals > 0 && locals.len() + externals > 1 {
+            machine.check(service, overload, now);
+        } else {
+            // There is no other instance that could take a share.
+            machine = MachineHealth::new();
+            service.service.set_local_percent(100);
+            service.service.referrals.prefer(false);
+        }
+        follow(&mut watched, &locals, WatchedInstance::new);
+        check_instances(&mut watched, service, stacks, now);
+        runtime::sleep(Duration::from_millis(limits::HEALTH_POLL_MS)).await;
+    }
+}
+
+/// What concerns every instance on this machine.
+struct MachineHealth {
+    /// Whether a backend is up.
+    backends: Lasting,
+    /// Whether there is memory for new clients.
+    memory: Lasting,
+}
+
+impl MachineHealth {
+    fn new() -> MachineHealth {
+        let backends = Lasting::new(limits::HEALTH_MS);
+        MachineHealth { backends, memory: Lasting::new(limits::OVERLOAD_RECOVERY_MS) }
+    }
+
+    /// Check the backends and memory, and set the service's local share.
+    fn check(&mut self, service: &ServiceShared, overload: &Overload, now: Instant) {
+        let before = self.backends.reported && self.memory.reported;
+        let has_backend = has_backend(&service.plane.status());
+        // Other nodes serve these clients at once: that costs no publication.
+        service.service.referrals.prefer(!has_backend);
+        let backends = self.backends.note(has_backend, now);
+        let memory = self.memory.note(!overload.is_short(), now);
+        let (well, name) = (backends && memory, service.name());
+        if well == before {
+            return;
+        }
+        match (well, backends) {
+            (true, _) => tracing::info!(service = name, "served from this machine again"),
+            (false, false) => tracing::warn!(
+                service = name,
+                "no backend is up: instances on other machines take the clients"
+            ),
+            (false, true) => tracing::warn!(
+                service = name,
+                "memory is short: instances on other machines take the clients"
+            ),
+        }
+        service.service.set_local_percent(if well { 100 } else { 0 });
+    }
+}
+
+/// Make `watched` hold exactly these local instances. Known ones keep their state; others get
+/// `new()`.
+pub(crate) fn follow<T>(
+    watched: &mut Vec<(Arc<LocalInstance>, T)>,
+    locals: &[Arc<LocalInstance>],
+    new: impl Fn() -> T,
+) {
+    let mut before = std::mem::take(watched);
+    for local in locals {
+        let known = before.iter().position(|(other, _)| Arc::ptr_eq(other, local));
+        let one = known.map(|at| before.swap_remove(at));
+        watched.push(one.unwrap_or_else(|| (Arc::clone(local), new())));
+    }
+}
+
+/// Check every local instance, and tell the service which give up their share.
+fn check_instances(
+    watched: &mut [(Arc<LocalInstance>, WatchedInstance)],
+    service: &ServiceShared,
+    stacks: &Stacks,
+    now: Instant,
+) {
+    let check = |(local, watched): &mut (Arc<LocalInstance>, WatchedInstance)| {
+        let refused = stacks.is_refused_circuits(local.entry.core);
+        // Introductions that were referred for lack of room also show overload.
+        let dropped = local.counters.queue_full_total() + local.counters.handed_for_room_total();
+        watched.note(dropped, refused, now)
+    };
+    let overloaded: Vec<_> = watched.iter_mut().map(check).collect();
+    // An instance that drains, or stands by, takes no share.
+    let serves = |(local, _): &(Arc<LocalInstance>, WatchedInstance)| {
+        !local.is_draining() && local.role() == Role::Named && !local.points().is_empty()
+    };
+    let serves: Vec<bool> = watched.iter().map(serves).collect();
+    // A daemon has guards and queues of its own.
+    let has_share = |external: &Arc<ExternalInstance>| {
+        let is_here = external.config.engine == Engine::Ctor;
+        let able = !is_here || service.service.local_percent() > 0;
+        able && !external.leaves()
+            && external.is_named()
+            && external.percent() > 0
+            && !external.points().is_empty()
+    };
+    let others = service.service.external_instances().iter().any(has_share);
+    for ((local, _), why) in watched.iter().zip(given_up(&overloaded, &serves, others)) {
+        if !service.service.set_given_up(local, why) {
+            continue;
+        }
+        let (name, number) = (service.name(), local.number());
+        match why {
+            Some(why) => tracing::warn!(
+                service = name,
+                instance = number,
+                "{why}: its share of the introduction points is left to other instances"
+            ),
+            None => tracing::info!(service = name, instance = number, "the instance has recovered"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use super::{DROPPED, Lasting, REFUSED, WatchedInstance, follow, given_up};
+    use crate::limits;
+    use crate::registry::testing::{registry, service};
+
+    #[test]
+    fn what_is_wrong_for_a_moment_is_not_reported() {
+        let mut lasting = Lasting::new(limits::HEALTH_MS);
+        let start = Instant::now();
+        let long = Duration::from_millis(limits::HEALTH_MS);
+        let short = long / 2;
+        assert!(lasting.note(false, start));
+        assert!(lasting.note(true, start + short), "it was short");
+        assert!(lasting.note(false, start + short));
+        assert!(lasting.note(false, start + long), "not long yet");
+        assert!(!lasting.note(false, start + short + long));
+        assert!(!lasting.note(true, start + 2 * long), "nor is the recovery told at once");
+        assert!(lasting.note(true, start + 3 * long));
+    }
+
+    /// Check once a second during `seconds`; returns each report.
+    fn checks(
+        watched: &mut WatchedInstance,
+        start: Instant,
+        seconds: std::ops::Range<u64>,
+        seen: impl Fn(u64) -> (u64, bool),
+    ) -> Vec<Option<&'static str>> {
+        let check = |second: u64| {
+            let (dropped_total, refused) = seen(second);
+            watched.note(dropped_total, refused, start + Duration::from_secs(second))
+        };
+        seconds.map(check).collect()
+    }
+
+    #[test]
+    fn a_queue_that_runs_over_for_long_is_overload_and_one_burst_is_not() {
+        let start = Instant::now();
+        let mut watched = WatchedInstance::new();
+        // One burst, of however many.
+        let burst = checks(&mut watched, start, 0..30, |second| (second.min(1) * 1000, false));
+        assert!(burst.iter().all(Option::is_none), "{burst:?}");
+        // A few every other second.
+        let dropped = |second: u64| (1000 + second.saturating_sub(30) / 2 * 3, false);
+        let reported = checks(&mut watched, start, 30..60, dropped);
+        let first = reported.iter().position(Option::is_some).expect("it is overloaded");
+        assert!((10..=15).contains(&first), "{reported:?}");
+        assert!(reported[first..].iter().all(|why| *why == Some(DROPPED)), "{reported:?}");
+        // It ends; the recovery is told a minute later, and a single drop begins that minute again.
+        let last = dropped(59).0;
+        let dropped = |second: u64| (last + u64::from(second >= 90), false);
+        let reported = checks(&mut watched, start, 60..180, dropped);
+        let again = reported.iter().position(Option::is_none).expect("it recovers");
+        assert!((90 - 60 + 60..=90 - 60 + 75).contains(&again), "{again}: {reported:?}");
+        assert!(reported[again..].iter().all(Option::is_none), "{reported:?}");
+    }
+
+    #[test]
+    fn a_guard_that_refuses_circuits_is_overload_until_a_minute_after() {
+        let start = Instant::now();
+        let mut watched = WatchedInstance::new();
+        let reported = checks(&mut watched, start, 0..20, |_| (0, true));
+        assert_eq!(reported.iter().position(Option::is_some), Some(10), "{reported:?}");
+        assert_eq!(reported[10], Some(REFUSED));
+        let reported = checks(&mut watched, start, 20..100, |_| (0, false));
+        assert_eq!(reported.iter().position(Option::is_none), Some(60), "{reported:?}");
+    }
+
+    #[test]
+    fn what_is_known_of_an_instance_stays_while_others_come_and_go() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let registry = registry(directory.path());
+        let (instances, service) = (&registry.common().instances, service(&registry, "a", "a"));
+        let mut watched = Vec::new();
+        let follows = |watched: &mut Vec<_>| {
+            follow(watched, &service.service.local_instances(), WatchedInstance::new);
+            watched.iter().map(|(local, known)| (local.number(), known.dropped_total)).collect()
+        };
+        let more = usize::from(instances.add(0).expect("there may be more"));
+        let known: Vec<(usize, u64)> = follows(&mut watched);
+        assert_eq!(known, [(0, 0), (more, 0)]);
+        watched[1].1.note(7, false, Instant::now());
+        instances.remove(0).expect("it is there");
+        assert_eq!(follows(&mut watched), [(more, 7)]);
+        // Another one with the number of the first, of which nothing is known.
+        assert_eq!(instances.add(0), Ok(0));
+        assert_eq!(follows(&mut watched), [(0, 0), (more, 7)]);
+    }
+
+    #[test]
+    fn an_overloaded_instance_gives_up_its_share_where_another_can_have_it() {
+        let why = Some(DROPPED);
+        let both = [true, true];
+        assert_eq!(given_up(&[why, None], &both, false), [why, None]);
+        assert_eq!(given_up(&[why, None], &[true, false], false), [None, None], "it has no points");
+        assert_eq!(given_up(&[why, why], &both, false), [None, None], "nobody is left");
+        assert_eq!(given_up(&[why, why], &both, true), [why, why], "somebody elsewhere is");
+        assert_eq!(given_up(&[None, None], &both, true), [None, None]);
+        assert_eq!(given_up(&[], &[], true), []);
+    }
+}

@@ -1,0 +1,118 @@
+//! The bounds of this crate, and the relations between them.
+
+#[cfg(feature = "cluster")]
+pub(crate) use rustbalance_admin::limits::*;
+#[cfg(feature = "cluster")]
+pub(crate) use rustbalance_cluster::limits::*;
+pub(crate) use rustbalance_config::limits::*;
+pub(crate) use rustbalance_ctor::limits::*;
+pub(crate) use rustbalance_onion::limits::*;
+pub(crate) use rustbalance_policy::limits::*;
+#[cfg(feature = "cluster")]
+pub(crate) use rustbalance_tor::limits::*;
+pub(crate) use rustbalance_types::limits::*;
+pub(crate) use rustbalance_vault::limits::*;
+
+// Health
+
+/// How often this machine's ability to serve is checked.
+pub const HEALTH_POLL_MS: u64 = 1_000;
+
+/// For this long after an introduction was dropped its instance counts as overloaded: less than
+/// `HEALTH_MS`, so that one burst alone is no reason to publish.
+pub const OVERLOAD_DROPPED_MS: u64 = 5_000;
+
+/// An instance has to be without overload for this long before it gets its share back: clients
+/// return within seconds of a publication, and each further change costs one more descriptor.
+pub const OVERLOAD_RECOVERY_MS: u64 = 60_000;
+
+const _: () = assert!(HEALTH_POLL_MS < OVERLOAD_DROPPED_MS && OVERLOAD_DROPPED_MS < HEALTH_MS);
+const _: () = assert!(HEALTH_MS < OVERLOAD_RECOVERY_MS);
+
+// Memory
+
+/// How often the control core checks the process's memory.
+pub const MEMORY_POLL_MS: u64 = 1000;
+
+/// From this part of the budget on, the cores trim: they return their cached memory.
+pub const MEMORY_TRIM_PERCENT: u64 = 80;
+
+/// Shortest pause between two trims.
+pub const MEMORY_TRIM_SECONDS: u64 = 5;
+
+/// Longest pause between two trims. The pause doubles after each trim that was not worth it.
+pub const MEMORY_TRIM_SECONDS_MAX: u64 = 320;
+
+/// A trim is worth it if it returns at least the budget divided by this.
+pub const MEMORY_TRIM_WORTH_ONE_OF: u64 = 50;
+
+/// Below this part of the budget, a process that refuses new clients accepts them again.
+pub const MEMORY_ACCEPT_AGAIN_PERCENT: u64 = 85;
+
+/// From this part of the memory budget on, closing circuits by our estimates has not been enough,
+/// and arti's quota is as tight as it can be: to lose a link costs less than to be killed.
+pub const MEMORY_OVERRUN_PERCENT: u64 = 110;
+
+const _: () = assert!(SHORT_PERCENT < MEMORY_TRIM_PERCENT);
+const _: () = assert!(SHORT_PERCENT < MEMORY_ACCEPT_AGAIN_PERCENT);
+const _: () = assert!(MEMORY_ACCEPT_AGAIN_PERCENT < MEMORY_REFUSE_PERCENT);
+
+// Turbo and Hydra
+
+/// How often Turbo checks a change that is under way.
+pub const TURBO_POLL_MS: u64 = 200;
+
+/// Pause after an instance could not be added.
+pub const TURBO_RETRY_SECONDS: u64 = 5;
+
+/// How long an instance that drains waits for the last HSDirs that clients ask to take descriptors
+/// without it; then half of each period's HSDirs are enough, as for `ready`.
+pub const TURBO_UPLOADS_SECONDS_MAX: u64 = 10;
+
+/// The longest that an instance drains before it closes its points: rounds are one a minute when
+/// there were many, and then the uploads begin.
+pub const TURBO_LEAVE_SECONDS_MAX: u64 = 180;
+
+/// How often Hydra checks the instances.
+pub const HYDRA_POLL_MS: u64 = 1000;
+
+/// How often Hydra checks the instances during a swap.
+pub const HYDRA_SWAP_POLL_MS: u64 = 200;
+
+const _: () = assert!(TURBO_UPLOADS_SECONDS_MAX < TURBO_LEAVE_SECONDS_MAX);
+const _: () = assert!(2 * PUBLISH_ROUND_INTERVAL_SECONDS < TURBO_LEAVE_SECONDS_MAX);
+
+// C tor daemons
+
+/// Circuits that wait for a daemon to close them. More stay open, without the streams that they
+/// would be closed for.
+pub const CTOR_CLOSES_MAX: usize = 256;
+
+/// Longest wait for a daemon to say that it has closed a circuit.
+pub const CTOR_CLOSE_MS_MAX: u64 = 3_000;
+
+/// A daemon that is no longer wanted ends when it has had no stream for so long.
+pub const CTOR_QUIET_MS: u64 = 2_000;
+
+// Vault and cluster
+
+/// How often a passphrase may be tried in a minute, while the service runs.
+pub const UNLOCK_TRIES_A_MINUTE: usize = 5;
+
+/// For so many time periods after the current one a node gets credentials by joining.
+pub const CLUSTER_CREDENTIALS_PERIODS: u32 = 30;
+
+/// A node asks for new credentials when those that it was granted last for fewer time periods.
+#[cfg(feature = "cluster")]
+pub(crate) const CLUSTER_RENEWAL_PERIODS: u32 = 20;
+
+/// How long a node that could not write its revision counters leaves publishing to others. Only the
+/// publisher writes them, so the node cannot notice sooner that there is room again.
+pub const CLUSTER_DISK_SECONDS: u64 = 600;
+
+/// How long `cluster swap` waits for new descriptors: the publisher may have to wait for its next
+/// round.
+pub const CLUSTER_SWAP_SECONDS_MAX: u64 = 50;
+
+const _: () =
+    assert!(HYDRA_FRESH_POINTS_SECONDS_MAX + HYDRA_UPLOADS_SECONDS_MAX <= CLUSTER_SWAP_SECONDS_MAX);

@@ -1,0 +1,344 @@
+//! The memory budget: what happens when the process comes near `memory_max`.
+//!
+//! In this order: at 75 % the process closes circuits without a stream (idle ones), the least used
+//! first ([`eviction`]). At 80 %, and after each time that circuits were closed, one core after
+//! another gives back what it and its allocator keep for later. At 90 % new clients are refused if
+//! no idle circuit is left, circuits whose bytes do not move are closed, and sockets receive less
+//! ahead of their readers. At 100 % new clients are refused in any case, and the circuits that hold
+//! the most are closed, each time after giving back was not enough. arti's quota for what waits in
+//! queues is the last resort. The kernel's count of the process's memory decides; it includes what
+//! sockets hold for their readers, and what an embedding program holds.
+//!
+//! The same loop keeps room for circuits on each core.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use rustbalance_admin::status::MemoryStatus;
+use rustbalance_onion::Service;
+use rustbalance_onion::rendezvous::eviction;
+use rustbalance_proxy::buffers;
+use rustbalance_runtime::memory;
+use rustbalance_tor::QueueQuota;
+use rustbalance_types::overload::{self, Overload, Shortage};
+
+use crate::cores::Cores;
+use crate::limits;
+use crate::listeners::Listeners;
+use crate::registry::ServiceRegistry;
+
+/// Memory that a process may hold.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MemoryBudget {
+    /// In bytes; `None` for no limit.
+    pub max: Option<u64>,
+    /// Returns the allocator's cached memory of the calling thread; see `Launch::trim`.
+    pub trim: Option<fn()>,
+}
+
+/// What one check of memory has decided.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct MemoryAction {
+    /// How short memory is.
+    shortage: Option<Shortage>,
+    /// Give back what is kept for later.
+    trim: bool,
+    /// Close idle circuits.
+    evict: bool,
+    /// Close circuits that hold much.
+    close: bool,
+}
+
+/// The recent history on which a check decides.
+#[derive(Clone, Copy, Debug)]
+struct MemoryWatch {
+    /// What it may hold, in bytes.
+    max: u64,
+    /// When memory was given back last.
+    trimmed: Option<Instant>,
+    /// What was held before the trim, if the last check trimmed.
+    before: Option<u64>,
+    /// How long to wait before memory is given back again.
+    pause: Duration,
+    /// The last check closed circuits. The kernel gets their memory back only later.
+    evicted: bool,
+    /// The last search for idle circuits found some.
+    idle_left: bool,
+}
+
+impl MemoryWatch {
+    const PAUSE_MIN: Duration = Duration::from_secs(limits::MEMORY_TRIM_SECONDS);
+    const PAUSE_MAX: Duration = Duration::from_secs(limits::MEMORY_TRIM_SECONDS_MAX);
+
+    fn new(max: u64) -> MemoryWatch {
+        let (trimmed, before, pause) = (None, None, MemoryWatch::PAUSE_MIN);
+        MemoryWatch { max, trimmed, before, pause, evicted: false, idle_left: false }
+    }
+
+    /// Decide what to do with `held` bytes. `refusing`: whether new clients are refused now.
+    fn check(&mut self, now: Instant, held: u64, refusing: bool) -> MemoryAction {
+        let scarce = match refusing {
+            true => limits::MEMORY_ACCEPT_AGAIN_PERCENT,
+            false => limits::MEMORY_REFUSE_PERCENT,
+        };
+        let shortage = Shortage::of(held, self.max, scarce);
+        let full = shortage == Some(Shortage::Full);
+        let (evicted, before) = (std::mem::take(&mut self.evicted), self.before.take());
+        if let Some(before) = before {
+            let worth = before.saturating_sub(held) >= self.max / limits::MEMORY_TRIM_WORTH_ONE_OF;
+            self.pause = match worth || evicted {
+                true => MemoryWatch::PAUSE_MIN,
+                false => (2 * self.pause).min(MemoryWatch::PAUSE_MAX),
+            };
+        }
+        let much = held / 100 >= self.max / 10_000 * limits::MEMORY_TRIM_PERCENT;
+        // Circuits close only after giving memory back, so that must not wait for long now.
+        let pause =
+            if shortage >= Some(Shortage::Scarce) { MemoryWatch::PAUSE_MIN } else { self.pause };
+        let due = self.trimmed.is_none_or(|at| now >= at + pause);
+        let trim = evicted || much && (full || due);
+        if trim {
+            (self.trimmed, self.before) = (Some(now), Some(held));
+        }
+        // Not before the effect of closing and giving back shows.
+        let evict = shortage.is_some() && (full || !evicted);
+        let close = shortage >= Some(Shortage::Scarce) && before.is_some();
+        MemoryAction { shortage, trim, evict, close }
+    }
+
+    /// So many idle circuits were closed.
+    fn note_evicted(&mut self, closed: u64) {
+        (self.evicted, self.idle_left) = (closed > 0, closed > 0);
+    }
+
+    /// Whether new clients are refused now. While there is no client, none is refused: waiting
+    /// would bring no memory back.
+    fn refuses(&self, shortage: Option<Shortage>, clients: bool) -> bool {
+        match shortage {
+            Some(Shortage::Full) => clients,
+            Some(Shortage::Scarce) => clients && !self.idle_left,
+            Some(Shortage::Short) | None => false,
+        }
+    }
+
+    /// Bytes above so many percent.
+    fn above(&self, held: u64, percent: u64) -> u64 {
+        held.saturating_sub(self.max / 100 * percent)
+    }
+}
+
+/// The memory of the process.
+pub struct Memory {
+    budget: MemoryBudget,
+    /// Whether it is short, as every core sees it.
+    pub overload: Arc<Overload>,
+}
+
+impl Memory {
+    /// Begin with this budget; memory is not short yet.
+    pub fn new(budget: MemoryBudget, overload: &Arc<Overload>) -> Memory {
+        Memory { budget, overload: Arc::clone(overload) }
+    }
+
+    /// What is held, and what was done for want of memory.
+    pub fn status(&self) -> MemoryStatus {
+        use rustbalance_types::overload::ClosedFor::{Bytes, Idle, Unused};
+        let closed = |reason| self.overload.closed_total(reason);
+        let resident = memory::resident();
+        MemoryStatus {
+            max_bytes: self.budget.max,
+            held_bytes: resident.map(|resident| resident.held()),
+            own_bytes: resident.map(|resident| resident.own),
+            shared_bytes: resident.map(|resident| resident.shared),
+            files_bytes: resident.map(|resident| resident.files),
+            refusing: self.overload.is_short(),
+            refused_total: self.overload.refused_total(),
+            circuits_closed_total: closed(Unused) + closed(Idle) + closed(Bytes),
+            circuits_closed_unused_total: closed(Unused),
+            circuits_closed_idle_total: closed(Idle),
+            circuits_closed_bytes_total: closed(Bytes),
+        }
+    }
+
+    /// Keep the process within its budget, and room on its cores, for as long as the future is
+    /// polled.
+    pub async fn watch(
+        &self,
+        registry: &ServiceRegistry,
+        listeners: &Listeners,
+        cores: &Cores,
+        queues: &QueueQuota,
+    ) {
+        let mut watch = self.budget.max.map(MemoryWatch::new);
+        let mut ticks = tokio::time::interval(Duration::from_millis(limits::MEMORY_POLL_MS));
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            let services: Vec<_> =
+                registry.all().iter().map(|one| Arc::clone(&one.service)).collect();
+            eviction::share_memory(&services, self.budget.max.unwrap_or(u64::MAX));
+            let closed = eviction::make_room(&services);
+            if closed > 0 {
+                tracing::debug!(
+                    "a core has many circuits: {closed} that serve no client are closed"
+                );
+            }
+            if let Some(watch) = &mut watch
+                && let Some(held) = memory::held_bytes()
+            {
+                let is_overrun = watch.above(held, limits::MEMORY_OVERRUN_PERCENT) > 0;
+                queues.follow(eviction::circuits_and_streams(&services), is_overrun);
+                let clients = listeners.handoff.is_busy()
+                    || services.iter().any(|service| service.open_circuits() > 0);
+                self.bound(held, watch, &services, clients, cores);
+            }
+        }
+    }
+
+    /// Decide and act on `held` bytes. `clients`: whether any client is connected.
+    fn bound(
+        &self,
+        held: u64,
+        watch: &mut MemoryWatch,
+        services: &[Arc<Service>],
+        clients: bool,
+        cores: &Cores,
+    ) {
+        let overload = &self.overload;
+        let refusing = overload.is_short();
+        let action = watch.check(Instant::now(), held, refusing);
+        overload::set_scarce(action.shortage >= Some(Shortage::Scarce));
+        let (held_mb, max_mb) = (held / 1_000_000, watch.max / 1_000_000);
+        if action.trim {
+            tracing::debug!("{held_mb} MB of {max_mb} MB are held: cores give back what they keep");
+            let trim = self.budget.trim;
+            cores.group.trim(move || {
+                buffers::drop_spare();
+                if let Some(trim) = trim {
+                    trim();
+                }
+            });
+        }
+        let mut evicted = 0;
+        if let Some(shortage) = action.shortage.filter(|_| action.evict) {
+            let bytes = watch.above(held, limits::SHORT_GOAL_PERCENT);
+            evicted = eviction::evict_idle(services, shortage, bytes);
+            watch.note_evicted(evicted);
+            if evicted > 0 {
+                tracing::debug!(
+                    "{held_mb} MB of {max_mb} MB are held: {evicted} circuits that serve no client \
+                     are closed"
+                );
+            }
+        }
+        if let Some(shortage) = action.shortage.filter(|_| action.close && evicted == 0) {
+            let above = |percent| watch.above(held, percent);
+            let bytes = (above(limits::MEMORY_ACCEPT_AGAIN_PERCENT), above(100));
+            let closed = eviction::evict_holding(services, shortage, bytes);
+            if closed > 0 {
+                // What they held comes back only later, as above.
+                watch.evicted = true;
+                tracing::warn!(
+                    "{held_mb} MB of {max_mb} MB are held: {closed} circuits that hold the most \
+                     are closed"
+                );
+            }
+        }
+        let refuse = watch.refuses(action.shortage, clients);
+        overload.set_short(refuse);
+        match (refusing, refuse) {
+            (false, true) => {
+                tracing::warn!("{held_mb} MB of {max_mb} MB are held: new clients are refused");
+            }
+            (true, false) => {
+                tracing::info!(
+                    "{held_mb} MB of {max_mb} MB are held: new clients are served again"
+                );
+            }
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use rustbalance_types::overload::Shortage::{Full, Scarce, Short};
+
+    use super::{MemoryAction, MemoryWatch};
+
+    const MAX: u64 = 1_000_000_000;
+
+    /// A check with this percentage of the budget held.
+    fn check(watch: &mut MemoryWatch, now: Instant, percent: u64, refusing: bool) -> MemoryAction {
+        watch.check(now, MAX / 100 * percent, refusing)
+    }
+
+    #[test]
+    fn idle_circuits_close_before_memory_is_given_back_and_both_before_clients_are_refused() {
+        let at = |percent| check(&mut MemoryWatch::new(MAX), Instant::now(), percent, false);
+        let action = |shortage, trim, evict| MemoryAction { shortage, trim, evict, close: false };
+        assert_eq!(at(74), action(None, false, false));
+        assert_eq!(at(76), action(Some(Short), false, true));
+        assert_eq!(at(81), action(Some(Short), true, true));
+        assert_eq!(at(91), action(Some(Scarce), true, true));
+        assert_eq!(at(101), action(Some(Full), true, true));
+    }
+
+    #[test]
+    fn new_clients_are_refused_only_where_no_idle_circuit_is_left() {
+        let (mut watch, now) = (MemoryWatch::new(MAX), Instant::now());
+        let after = |seconds| now + Duration::from_secs(seconds);
+        assert!(check(&mut watch, now, 91, false).evict);
+        watch.note_evicted(5);
+        assert!(!watch.refuses(Some(Scarce), true));
+        // What they held is waited for, and given back.
+        let waits = check(&mut watch, after(1), 91, false);
+        assert!(waits.trim && !waits.evict);
+        assert!(!watch.refuses(waits.shortage, true));
+        assert!(check(&mut watch, after(2), 91, false).evict);
+        watch.note_evicted(0);
+        assert!(watch.refuses(Some(Scarce), true) && !watch.refuses(Some(Scarce), false));
+        assert!(!watch.refuses(Some(Short), true));
+        watch.note_evicted(5);
+        assert!(watch.refuses(Some(Full), true), "the budget holds in any case");
+    }
+
+    #[test]
+    fn circuits_with_streams_close_only_where_giving_back_was_not_enough() {
+        let (mut watch, now) = (MemoryWatch::new(MAX), Instant::now());
+        let full = |close| MemoryAction { shortage: Some(Full), trim: true, evict: true, close };
+        assert_eq!(check(&mut watch, now, 101, false), full(false));
+        let after = |seconds| now + Duration::from_secs(seconds);
+        assert_eq!(check(&mut watch, after(1), 101, true), full(true));
+        assert_eq!(check(&mut watch, after(2), 102, true), full(true));
+        assert!(!check(&mut watch, after(3), 80, true).close);
+        // The previous check gave nothing back.
+        assert!(!check(&mut watch, after(4), 101, true).close);
+        assert!(check(&mut watch, after(5), 101, true).close);
+    }
+
+    #[test]
+    fn what_brings_nothing_is_done_ever_less_often() {
+        let (mut watch, begun) = (MemoryWatch::new(MAX), Instant::now());
+        let trims =
+            |watch: &mut MemoryWatch, from: u64, to: u64, held: fn(u64) -> u64| -> Vec<u64> {
+                let at = |second| begun + Duration::from_secs(second);
+                let does = |second: &u64| check(watch, at(*second), held(*second), false).trim;
+                (from..to).filter(does).collect()
+            };
+        assert_eq!(trims(&mut watch, 0, 80, |_| 85), [0, 10, 30, 70]);
+        let mut watch = MemoryWatch::new(MAX);
+        let comes_back = |second| if second % 5 == 0 { 85 } else { 81 };
+        assert_eq!(trims(&mut watch, 0, 20, comes_back), [0, 5, 10, 15]);
+    }
+
+    #[test]
+    fn refusing_ends_well_below_where_it_began() {
+        let at = |percent: u64| {
+            check(&mut MemoryWatch::new(MAX), Instant::now(), percent, true).shortage
+        };
+        assert_eq!((at(86), at(84)), (Some(Scarce), Some(Short)));
+    }
+}

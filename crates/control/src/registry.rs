@@ -1,0 +1,371 @@
+//! The service registry: the running services, as all threads see them.
+//!
+//! Each service follows a [`RunCommand`], as the whole process does: it serves; once its
+//! replacement has published, it serves late clients; it drains; it stops and leaves the registry.
+//! While a service changes, its address has two *forms*, the old and the new.
+
+#[cfg(any(test, feature = "fault-injection"))]
+pub mod testing;
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use rustbalance_onion::config::RemoteConfig;
+use rustbalance_onion::publish::permit::Reason;
+pub use rustbalance_onion::publish::revision::revisions_file;
+use rustbalance_onion::publish::revision::{RevisionError, Revisions};
+use rustbalance_onion::status::{Engine, PublisherStatus};
+use rustbalance_onion::{ExternalConfig, ExternalInstance, Instances, Service, ServiceSettings};
+use rustbalance_policy::hydra::peers::PeerState;
+use rustbalance_proxy::Plane;
+use rustbalance_proxy::config::{CircuitLimits, PortConfig};
+use rustbalance_proxy::handler::Handlers;
+use rustbalance_proxy::reach::Reach;
+use rustbalance_types::overload::Overload;
+use rustbalance_types::stream::OpenOnion;
+use rustbalance_vault::ServiceKeys;
+use tokio::sync::watch;
+
+use crate::command::RunCommand;
+use crate::each::for_each;
+use crate::visits::Visits;
+
+/// One service, as a start or a change asks for it.
+pub struct ServiceOptions {
+    /// Introduction points and limits.
+    pub settings: ServiceSettings,
+    /// Virtual ports and what is behind them.
+    pub ports: Vec<PortConfig>,
+    /// What a client's circuit may do.
+    pub circuit_limits: CircuitLimits,
+    /// The service's identity: its master key, or credentials for a window of time periods.
+    pub keys: Arc<ServiceKeys>,
+}
+
+/// What every service is made with.
+#[derive(Clone, Default)]
+pub struct Common {
+    /// The state directory.
+    pub state_dir: PathBuf,
+    /// The numbers, from 1, of the C tor daemons that this process runs.
+    pub daemons: Arc<watch::Sender<BTreeSet<u16>>>,
+    /// The in-process instances.
+    pub instances: Arc<Instances>,
+    /// Whether memory is short.
+    pub overload: Arc<Overload>,
+    /// Whether the process has started in single onion mode.
+    pub is_single_onion: bool,
+    /// Backends inside this process.
+    pub handlers: Handlers,
+    /// Backends that are onion services.
+    pub visits: Arc<Visits>,
+}
+
+impl Common {
+    /// The backends that are not sockets.
+    fn reach(&self) -> Reach {
+        let onions: Arc<dyn OpenOnion> = Arc::clone(&self.visits) as _;
+        Reach { handlers: self.handlers.clone(), onions: Some(onions) }
+    }
+}
+
+/// What the control core alone uses of a service.
+pub struct Own {
+    /// Its revision counters.
+    pub revisions: Revisions,
+    /// The earlier forms that it replaces.
+    pub replaces: Vec<Arc<ServiceShared>>,
+}
+
+/// One service, as all threads see it.
+pub struct ServiceShared {
+    /// Points, queues, counters.
+    pub service: Arc<Service>,
+    /// Ports and backends, the same for all forms of one address.
+    pub plane: Arc<Plane>,
+    /// The address, `<56 characters>.onion`.
+    pub onion: String,
+    /// Its keys. Written by a reload, the vault and the cluster; read by the publisher.
+    pub keys: watch::Sender<Arc<ServiceKeys>>,
+    /// What the publisher says.
+    pub publisher: watch::Sender<PublisherStatus>,
+    /// What other nodes of the cluster say.
+    pub(crate) peer_state: PeerState,
+    command: watch::Sender<RunCommand>,
+    /// Until the control core takes it.
+    own: Mutex<Option<Own>>,
+}
+
+impl ServiceShared {
+    fn new(
+        options: ServiceOptions,
+        common: &Common,
+        replaces: Vec<Arc<ServiceShared>>,
+    ) -> Result<Arc<ServiceShared>, RevisionError> {
+        let ServiceOptions { mut settings, ports, circuit_limits, keys } = options;
+        let revisions = Revisions::load(&revisions_file(&common.state_dir, &settings.name))?;
+        let onion = keys.onion_address().to_string();
+        // The mode is that of the process, which has no vanguards in single onion mode.
+        let own = settings.single_onion.take();
+        settings.single_onion = common.is_single_onion.then(|| own.unwrap_or_default());
+        crate::single_onion::begin(&common.state_dir, &settings, &onion).map_err(|source| {
+            RevisionError::Write { path: revisions_file(&common.state_dir, &settings.name), source }
+        })?;
+        let plane = match replaces.last() {
+            // The state of backends and circuits carries over. The caller sets this form's ports
+            // once nothing can fail any more.
+            Some(older) => Arc::clone(&older.plane),
+            None => {
+                let plane = Plane::with_reach(ports, common.reach());
+                plane.set_circuit_limits(circuit_limits);
+                plane
+            }
+        };
+        let externals = externals(&settings, &common.daemons.borrow());
+        let overload = Arc::clone(&common.overload);
+        let service = common.instances.add_service(settings, externals, overload);
+        if let Err(error) = service.read_clients(&common.state_dir) {
+            tracing::error!(service = service.settings.name, "{error}");
+        }
+        Ok(Arc::new(ServiceShared {
+            service,
+            plane,
+            onion,
+            keys: watch::channel(keys).0,
+            publisher: watch::channel(PublisherStatus::default()).0,
+            peer_state: PeerState::default(),
+            command: watch::channel(RunCommand::Serve).0,
+            own: Mutex::new(Some(Own { revisions, replaces })),
+        }))
+    }
+
+    /// Publish with these keys from now on; they are of the same address.
+    pub fn set_keys(&self, keys: Arc<ServiceKeys>) {
+        self.keys.send_if_modified(|now| {
+            let others = !now.is_same(&keys);
+            // Replaced even if equal: the new ones may come from a sealed file.
+            *now = keys;
+            others
+        });
+    }
+
+    /// What the control core alone uses; `None` from the second time on.
+    pub fn take_own(&self) -> Option<Own> {
+        self.own.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
+    /// Its name in configuration, log and status.
+    pub fn name(&self) -> &str {
+        &self.service.settings.name
+    }
+
+    /// The external instance that stands for C tor daemon `number`.
+    pub(crate) fn daemon_external(&self, number: u16) -> Option<Arc<ExternalInstance>> {
+        let config = daemon_config(number);
+        self.service.external_instances().iter().find(|one| one.config == config).cloned()
+    }
+
+    /// Give the service a command. An earlier command that goes further stays in force.
+    pub fn tell(&self, command: RunCommand) {
+        self.command.send_if_modified(|now| {
+            let before = *now;
+            *now = before.max(command);
+            *now != before
+        });
+    }
+
+    /// The command in force.
+    pub fn command(&self) -> RunCommand {
+        *self.command.borrow()
+    }
+
+    /// Whether another form of it publishes in its place.
+    fn is_replaced(&self) -> bool {
+        self.service.publish_right.is_withheld(Reason::Replaced)
+    }
+
+    /// Wait until the command in force is `at_least` or goes further.
+    pub async fn told(&self, at_least: RunCommand) {
+        // Cannot fail: `self` holds the sender.
+        let _ = self.command.subscribe().wait_for(|command| *command >= at_least).await;
+    }
+}
+
+/// The external instances of a service: managed daemons, then remote instances.
+fn externals(settings: &ServiceSettings, daemons: &BTreeSet<u16>) -> Vec<ExternalConfig> {
+    let remote = |remote: &RemoteConfig| ExternalConfig {
+        engine: Engine::Remote,
+        label: remote.name.clone(),
+        address: Some(remote.address.to_string()),
+        weight: remote.weight,
+    };
+    let daemons = daemons.iter().copied().map(daemon_config);
+    daemons.chain(settings.remotes.iter().map(remote)).collect()
+}
+
+/// C tor daemon `number`, as an instance of a service.
+pub(crate) fn daemon_config(number: u16) -> ExternalConfig {
+    let label = format!("ctor-{number}");
+    ExternalConfig { engine: Engine::Ctor, label, address: None, weight: 1 }
+}
+
+/// The services that run, in the order in which they came.
+pub struct ServiceRegistry {
+    now: watch::Sender<Vec<Arc<ServiceShared>>>,
+    common: Common,
+}
+
+impl ServiceRegistry {
+    /// No service yet; each that comes is made with this.
+    pub fn new(common: Common) -> ServiceRegistry {
+        ServiceRegistry { now: watch::channel(Vec::new()).0, common }
+    }
+
+    /// What services are made with.
+    pub fn common(&self) -> &Common {
+        &self.common
+    }
+
+    /// Make a service that takes the place of `replaces`. It is not served until it is
+    /// [added](Self::add).
+    ///
+    /// # Errors
+    /// When its revision counters cannot be read.
+    pub fn make(
+        &self,
+        options: ServiceOptions,
+        replaces: Vec<Arc<ServiceShared>>,
+    ) -> Result<Arc<ServiceShared>, RevisionError> {
+        ServiceShared::new(options, &self.common, replaces)
+    }
+
+    /// All services, including older forms and those that drain.
+    pub fn all(&self) -> Vec<Arc<ServiceShared>> {
+        self.now.borrow().clone()
+    }
+
+    /// One form of each address that is served: the one that publishes.
+    pub fn served(&self) -> Vec<Arc<ServiceShared>> {
+        let mut served: Vec<Arc<ServiceShared>> = Vec::new();
+        for one in self.all().into_iter().filter(|one| one.command() == RunCommand::Serve) {
+            match served.iter_mut().find(|other| other.onion == one.onion) {
+                Some(older) if older.is_replaced() => *older = one,
+                Some(_) => {}
+                None => served.push(one),
+            }
+        }
+        served
+    }
+
+    /// The services for which `meant` holds, one for each plane.
+    pub fn with_planes(&self, meant: impl Fn(&ServiceShared) -> bool) -> Vec<Arc<ServiceShared>> {
+        let mut found: Vec<Arc<ServiceShared>> = Vec::new();
+        for one in self.all().into_iter().filter(|one| meant(one)) {
+            if !found.iter().any(|other| Arc::ptr_eq(&other.plane, &one.plane)) {
+                found.push(one);
+            }
+        }
+        found
+    }
+
+    /// Watch the list of services.
+    pub fn subscribe(&self) -> watch::Receiver<Vec<Arc<ServiceShared>>> {
+        self.now.subscribe()
+    }
+
+    /// Begin to serve these services.
+    pub fn add(&self, services: Vec<Arc<ServiceShared>>) {
+        if !services.is_empty() {
+            self.now.send_modify(|now| now.extend(services));
+        }
+    }
+
+    /// Remove a service that has ended.
+    pub fn remove(&self, gone: &Arc<ServiceShared>) {
+        self.now.send_modify(|now| now.retain(|one| !Arc::ptr_eq(one, gone)));
+    }
+
+    /// Run the future that `make` makes of each service, from its arrival on. Does not end.
+    pub async fn for_each<F: Future<Output = ()>>(
+        &self,
+        make: impl FnMut(Arc<ServiceShared>) -> F,
+    ) {
+        for_each(self.subscribe(), make).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering as Atomic};
+    use std::sync::{Arc, Mutex};
+
+    use futures::FutureExt as _;
+    use rustbalance_onion::publish::permit::Reason;
+
+    use super::testing::{registry, service};
+    use super::{RunCommand, ServiceRegistry};
+
+    /// Names of those that are served.
+    fn served(registry: &ServiceRegistry) -> Vec<String> {
+        registry.served().iter().map(|one| one.name().to_owned()).collect()
+    }
+
+    #[test]
+    fn of_an_address_the_form_that_publishes_is_served() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let registry = registry(directory.path());
+        let [old, other, new] = [("a", "old"), ("b", "other"), ("a", "new")]
+            .map(|(key, name)| service(&registry, key, name));
+        registry.add(vec![Arc::clone(&old), other]);
+        registry.add(vec![new]);
+        assert_eq!(served(&registry), ["old", "other"]);
+        old.service.publish_right.withhold(Reason::Replaced);
+        assert_eq!(served(&registry), ["new", "other"]);
+        old.tell(RunCommand::HandedOver);
+        assert_eq!((served(&registry).len(), registry.all().len()), (2, 3));
+        registry.remove(&old);
+        assert_eq!(registry.all().len(), 2);
+    }
+
+    #[test]
+    fn what_a_service_was_told_is_not_taken_back() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let one = service(&registry(directory.path()), "a", "one");
+        assert!(one.told(RunCommand::Drain).now_or_never().is_none());
+        one.tell(RunCommand::Drain);
+        one.tell(RunCommand::HandedOver);
+        assert_eq!(one.command(), RunCommand::Drain);
+        assert!(one.told(RunCommand::HandedOver).now_or_never().is_some());
+        assert!(one.take_own().is_some() && one.take_own().is_none());
+    }
+
+    #[test]
+    fn each_service_is_begun_once_and_one_that_has_ended_is_not_begun_again() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let registry = registry(directory.path());
+        let [first, second] = ["a", "b"].map(|key| service(&registry, key, key));
+        registry.add(vec![Arc::clone(&first)]);
+        let (begun, ended) = (Mutex::new(Vec::new()), AtomicUsize::new(0));
+        let mut all = Box::pin(registry.for_each(|one| {
+            begun.lock().expect("no panic").push(one.name().to_owned());
+            async {
+                let one = one;
+                one.told(RunCommand::Stop).await;
+                ended.fetch_add(1, Atomic::Relaxed);
+            }
+        }));
+        let mut turn = |expected: &[&str], done: usize| {
+            assert!((&mut all).now_or_never().is_none(), "it does not end");
+            assert_eq!(*begun.lock().expect("no panic"), expected);
+            assert_eq!(ended.load(Atomic::Relaxed), done);
+        };
+        turn(&["a"], 0);
+        registry.add(vec![second]);
+        turn(&["a", "b"], 0);
+        first.tell(RunCommand::Stop);
+        turn(&["a", "b"], 1);
+        registry.remove(&first);
+        turn(&["a", "b"], 1);
+    }
+}

@@ -1,0 +1,145 @@
+//! Keeps single onion mode from an address that was served anonymously: one start in that mode
+//! would show where the address is served, for good.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use rustbalance_onion::ServiceSettings;
+use rustbalance_onion::publish::revision::revisions_file;
+use rustbalance_types::file_version;
+use serde::{Deserialize, Serialize};
+
+/// How an address was served.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum ServedMode {
+    /// Through guards.
+    Anonymous,
+    /// Over direct links.
+    SingleOnion,
+}
+
+/// The content of `served.json`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct ServedAddresses {
+    /// Whether the directory was used before this record began, for addresses that it lacks.
+    has_unknown: bool,
+    /// How each address was served last.
+    addresses: BTreeMap<String, ServedMode>,
+}
+
+/// The record's file.
+fn file(state_dir: &Path) -> PathBuf {
+    state_dir.join("served.json")
+}
+
+impl ServedAddresses {
+    /// The record of a state directory. An unreadable record is empty, with `has_unknown` set.
+    fn load(state_dir: &Path) -> ServedAddresses {
+        let unknown = |has_unknown| ServedAddresses { has_unknown, ..ServedAddresses::default() };
+        match file_version::read(&file(state_dir)) {
+            Ok(text) => serde_json::from_slice(&text).unwrap_or_else(|_| unknown(true)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                let mut files = std::fs::read_dir(state_dir).into_iter().flatten().flatten();
+                unknown(files.any(|one| {
+                    let name = one.file_name().to_string_lossy().into_owned();
+                    name.starts_with("revisions-") || name == "published.json"
+                }))
+            }
+            Err(_) => unknown(true),
+        }
+    }
+}
+
+/// Why a service must not be served at this address in the mode of its settings.
+pub fn refusal(state_dir: &Path, settings: &ServiceSettings, onion: &str) -> Option<String> {
+    let confirmed = &settings.single_onion.as_ref()?.confirmed;
+    if confirmed.iter().any(|one| one.to_string() == onion) {
+        return None;
+    }
+    let served = ServedAddresses::load(state_dir);
+    let was = match served.addresses.get(onion) {
+        Some(ServedMode::SingleOnion) => return None,
+        Some(ServedMode::Anonymous) => "was",
+        None if served.has_unknown || revisions_file(state_dir, &settings.name).exists() => {
+            "may have been"
+        }
+        None => return None,
+    };
+    Some(format!(
+        "service {:?} {was} served anonymously from this state directory, and single onion mode \
+         would reveal its location for good; use a new key, or add its address to [single_onion] \
+         confirmed",
+        settings.name
+    ))
+}
+
+/// Record the mode in which an address is about to be served.
+///
+/// # Errors
+/// Its [`refusal`]: a program may add a service that no configuration has had.
+pub(crate) fn begin(state_dir: &Path, settings: &ServiceSettings, onion: &str) -> io::Result<()> {
+    if let Some(text) = refusal(state_dir, settings, onion) {
+        return Err(io::Error::new(io::ErrorKind::PermissionDenied, text));
+    }
+    let mode = match settings.single_onion {
+        Some(_) => ServedMode::SingleOnion,
+        None => ServedMode::Anonymous,
+    };
+    let mut served = ServedAddresses::load(state_dir);
+    if served.addresses.insert(onion.to_owned(), mode) == Some(mode) {
+        return Ok(());
+    }
+    let text = serde_json::to_vec(&served).map_err(io::Error::from);
+    if let Err(error) = text.and_then(|text| file_version::replace(&file(state_dir), &text)) {
+        tracing::warn!("cannot write {}: {error}", file(state_dir).display());
+        // Without the record, the revision counters stand for an anonymous past.
+        let _ = file_version::remove(&file(state_dir));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use rustbalance_onion::config::SingleOnion;
+
+    use super::{ServiceSettings, begin, refusal};
+
+    /// An address that the specification has as its example.
+    const ONION: &str = "pg6mmjiyjmcrsslvykfwnntlaru7p5svn6y2ymmju6nubxndf4pscryd.onion";
+
+    #[test]
+    fn an_address_that_was_anonymous_needs_its_confirmation_each_time_that_it_was() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let (state, anonymous) = (directory.path(), ServiceSettings::new("main"));
+        let single = |confirmed: &[&str]| {
+            let confirmed = confirmed.iter().map(|one| one.parse().expect("it is one")).collect();
+            let single_onion = Some(SingleOnion { confirmed });
+            ServiceSettings { single_onion, ..ServiceSettings::new("renamed") }
+        };
+        assert_eq!(refusal(state, &single(&[]), ONION), None);
+        for _ in 0..2 {
+            begin(state, &anonymous, ONION).expect("it always may");
+            assert!(refusal(state, &single(&[]), ONION).is_some_and(|it| it.contains("\" was ")));
+            assert_eq!(refusal(state, &single(&[]), "another.onion"), None);
+            assert!(begin(state, &single(&[]), ONION).is_err());
+            begin(state, &single(&[ONION]), ONION).expect("it is confirmed");
+            assert_eq!(refusal(state, &single(&[]), ONION), None);
+        }
+        std::fs::write(state.join("served.json"), "{").expect("there is room");
+        assert!(refusal(state, &single(&[]), ONION).is_some());
+    }
+
+    #[test]
+    fn counters_of_an_earlier_release_count_as_anonymous_under_any_name() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let state = directory.path();
+        std::fs::write(state.join("revisions-old.json"), "{}").expect("there is room");
+        let single_onion = Some(SingleOnion::default());
+        let single = ServiceSettings { single_onion, ..ServiceSettings::new("main") };
+        assert!(refusal(state, &single, ONION).is_some());
+        begin(state, &ServiceSettings::new("other"), "another.onion").expect("it always may");
+        assert!(refusal(state, &single, ONION).is_some());
+    }
+}

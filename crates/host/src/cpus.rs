@@ -1,0 +1,257 @@
+//! Which CPU each core runs on.
+//!
+//! Respects the CPUs that this process may use (`sched_getaffinity(2)`, so cpusets and `taskset`)
+//! and the CPU time that its cgroup grants (`cpu.max`). From four CPUs up the control core has one
+//! of its own; below that it shares the first data core's. [`Topology`] orders the CPUs.
+
+use std::path::Path;
+
+use rustbalance_runtime::cgroup;
+use rustbalance_runtime::pinning::{available_cores, remember_available_cores};
+
+use crate::limits;
+use crate::topology::Topology;
+
+/// From this many CPUs on, the control core has one of its own and some stay free.
+const SEPARATE_CPUS_MIN: usize = 4;
+
+/// Which CPU each thread is pinned to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Plan {
+    /// The control core's CPU; `None` leaves it to the scheduler.
+    pub control: Option<usize>,
+    /// One CPU for each data core of the start.
+    pub data: Vec<usize>,
+    /// The CPUs that data cores may have, in order. Empty: no thread is pinned, and `data` tells
+    /// only the number of data cores.
+    pub cpus: Vec<usize>,
+    /// What the operator should know.
+    pub warnings: Vec<String>,
+}
+
+impl Plan {
+    /// The CPU of a data core, also of one that comes later: where there are more cores than CPUs,
+    /// they share them in turn.
+    pub fn cpu_of(&self, core: u16) -> usize {
+        let turn = usize::from(core).checked_rem(self.cpus.len());
+        turn.map_or(0, |turn| self.cpus[turn])
+    }
+
+    /// Whether data cores are pinned.
+    pub fn is_pinned(&self) -> bool {
+        !self.cpus.is_empty()
+    }
+
+    /// As many data cores, with every thread left to the scheduler.
+    #[must_use]
+    pub fn unpinned(self) -> Plan {
+        Plan { control: None, cpus: Vec::new(), ..self }
+    }
+}
+
+/// The CPUs that this process may use, in the order in which threads get them.
+pub fn available_topology() -> Topology {
+    Topology::read(Path::new("/"), &available_cores())
+}
+
+/// The CPU time that the cgroup of this process, or one above it, grants, in CPUs; `None` without
+/// a quota (`cpu.max` of cgroup v2, `cpu.cfs_quota_us` of v1).
+pub fn quota_cpus() -> Option<f64> {
+    quota_below(Path::new(cgroup::MOUNT), &cgroup::own())
+}
+
+/// Decide which CPU runs which core. `instances` of `None` means one for each physical core but the
+/// control core's, with a quarter of the CPUs left free, and no more than the cgroup's CPU time
+/// keeps busy; `explicit` names the data cores' CPUs.
+///
+/// Under a quota below the number of CPUs only `explicit` pins: such a process shares its CPUs with
+/// others, and all would choose the same ones.
+pub fn plan(instances: Option<usize>, explicit: Option<&[usize]>) -> Plan {
+    remember_available_cores();
+    plan_in(&available_topology(), quota_cpus(), instances, explicit)
+}
+
+/// [`plan`] for a process that may use these CPUs, without a quota.
+pub fn plan_on(cpus: &[usize], instances: Option<usize>, explicit: Option<&[usize]>) -> Plan {
+    plan_in(&Topology::read(Path::new("/"), cpus), None, instances, explicit)
+}
+
+/// [`plan`] for a machine with these CPUs and this quota.
+pub fn plan_in(
+    topology: &Topology,
+    quota: Option<f64>,
+    instances: Option<usize>,
+    explicit: Option<&[usize]>,
+) -> Plan {
+    let mut warnings = Vec::new();
+    let mut cores = topology.order().to_vec();
+    if cores.is_empty() {
+        warnings.push("cannot tell which CPUs may be used; assuming only CPU 0".to_owned());
+        cores.push(0);
+    }
+    let explicit = explicit.filter(|explicit| !explicit.is_empty());
+    let (control, data, auto) = match explicit {
+        Some(explicit) => {
+            for cpu in explicit.iter().filter(|cpu| !cores.contains(cpu)) {
+                warnings.push(format!("turbo.cores: CPU {cpu} may not be used by this process"));
+            }
+            let free = cores.iter().copied().find(|cpu| !explicit.contains(cpu));
+            (free.unwrap_or(explicit[0]), explicit.to_vec(), explicit.len())
+        }
+        None if cores.len() >= SEPARATE_CPUS_MIN => {
+            // Backends and interrupts get the SMT siblings, or else the last quarter.
+            let busy = topology.physical_cores().min(cores.len() - cores.len() / 4);
+            (cores[0], cores[1..].to_vec(), busy.saturating_sub(1).max(2))
+        }
+        None => (cores[0], cores.clone(), cores.len()),
+    };
+    // A part of a CPU keeps an instance busy as well.
+    let granted = quota.map_or(usize::MAX, |cpus| cpus.ceil().max(1.0) as usize);
+    let wanted = instances.unwrap_or(auto.min(granted));
+    let wanted = wanted.clamp(1, usize::from(limits::INSTANCES_MAX));
+    if let Some(cpus) = quota.filter(|_| granted < auto.max(wanted)) {
+        warnings.push(format!(
+            "the cgroup grants {cpus:.1} CPUs of time, for {wanted} instances on a machine with \
+             {}: when it is used up, every circuit waits; raise CPUQuota (systemd) or --cpus",
+            cores.len()
+        ));
+    }
+    if wanted > data.len() {
+        warnings.push(format!(
+            "{wanted} instances on {} data cores: some share a core, which adds introduction \
+             points but no speed",
+            data.len()
+        ));
+    }
+    let cpus = data;
+    let data = (0..wanted).map(|turn| cpus[turn % cpus.len()]).collect();
+    let is_shared = quota.is_some_and(|cpus| cpus < cores.len() as f64);
+    let plan = Plan { control: (!is_shared).then_some(control), data, cpus, warnings };
+    if is_shared && explicit.is_none() { plan.unpinned() } else { plan }
+}
+
+/// A CPU for each of this many other processes of ours, such as C tor daemons: first those without
+/// a thread of `plan`, then the data cores', from the last one on. None where `plan` pins nothing.
+pub fn cpus_beside(plan: &Plan, cpus: &[usize], daemons: usize) -> Vec<usize> {
+    if !plan.is_pinned() {
+        return Vec::new();
+    }
+    let free = cpus.iter().filter(|cpu| !plan.data.contains(cpu) && plan.control != Some(**cpu));
+    let order: Vec<usize> = free.chain(plan.data.iter().rev()).copied().collect();
+    let order = if order.is_empty() { vec![0] } else { order };
+    (0..daemons).map(|turn| order[turn % order.len()]).collect()
+}
+
+/// The smallest quota on the way to the root, see [`cgroup::smallest`].
+fn quota_below(root: &Path, own: &str) -> Option<f64> {
+    cgroup::smallest(root, own, "cpu", quota_of)
+}
+
+/// The quota of one cgroup, in CPUs.
+fn quota_of(group: &Path) -> Option<f64> {
+    let read = |name: &str| std::fs::read_to_string(group.join(name)).ok();
+    let (quota, period) = match read("cpu.max") {
+        Some(text) => {
+            let (quota, period) = text.trim().split_once(' ')?;
+            (quota.parse::<f64>().ok()?, period.parse::<f64>().ok()?)
+        }
+        None => {
+            let quota = read("cpu.cfs_quota_us")?.trim().parse::<f64>().ok()?;
+            (quota, read("cpu.cfs_period_us")?.trim().parse::<f64>().ok()?)
+        }
+    };
+    // Version 1 writes -1 for no quota.
+    (quota > 0.0 && period > 0.0).then(|| quota / period)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Plan, Topology, cpus_beside, plan_in, quota_below};
+
+    /// Without a quota.
+    fn plan_for(cpus: &[usize], instances: Option<usize>, explicit: Option<&[usize]>) -> Plan {
+        plan_in(&Topology::flat(cpus), None, instances, explicit)
+    }
+
+    #[test]
+    fn a_quota_bounds_the_instances_unless_their_number_is_given() {
+        let eight = Topology::flat(&[0, 1, 2, 3, 4, 5, 6, 7]);
+        let plan = plan_in(&eight, Some(1.5), None, None);
+        assert_eq!((plan.control, plan.data), (None, vec![1, 2]));
+        assert!(plan.warnings[0].contains("1.5 CPUs"), "{:?}", plan.warnings);
+        let plan = plan_in(&eight, Some(0.2), None, None);
+        assert_eq!(plan.data, vec![1]);
+        let plan = plan_in(&eight, Some(1.5), Some(3), None);
+        assert_eq!((plan.data, plan.warnings.len()), (vec![1, 2, 3], 1));
+        let plan = plan_in(&eight, Some(8.0), None, None);
+        assert!(plan.warnings.is_empty(), "{:?}", plan.warnings);
+    }
+
+    #[test]
+    fn the_smallest_quota_on_the_way_to_the_root_counts() {
+        let root = tempfile::tempdir().expect("a temporary directory");
+        let write = |group: &str, name: &str, text: &str| {
+            let group = root.path().join(group);
+            std::fs::create_dir_all(&group).expect("a new directory");
+            std::fs::write(group.join(name), text).expect("a new file");
+        };
+        write("system.slice/rb.service", "cpu.max", "max 100000\n");
+        assert_eq!(quota_below(root.path(), "0::/system.slice/rb.service\n"), None);
+        write("system.slice", "cpu.max", "150000 100000\n");
+        assert_eq!(quota_below(root.path(), "0::/system.slice/rb.service\n"), Some(1.5));
+        assert_eq!(quota_below(root.path(), "0::/user.slice\n"), None);
+        // A container: its path outside is not mounted in it.
+        write("", "cpu.max", "50000 100000\n");
+        assert_eq!(quota_below(root.path(), "0::/docker/1234\n"), Some(0.5));
+        // Version 1, beside other controllers.
+        let own = "3:cpuset:/\n2:cpu,cpuacct:/job\n";
+        assert_eq!(quota_below(root.path(), own), None);
+        write("cpu,cpuacct/job", "cpu.cfs_quota_us", "-1\n");
+        write("cpu,cpuacct/job", "cpu.cfs_period_us", "100000\n");
+        assert_eq!(quota_below(root.path(), own), None);
+        write("cpu,cpuacct/job", "cpu.cfs_quota_us", "300000\n");
+        assert_eq!(quota_below(root.path(), own), Some(3.0));
+        assert_eq!(quota_below(root.path(), "nonsense\n\n"), None);
+    }
+
+    #[test]
+    fn small_machines_share_and_large_ones_set_the_control_core_apart() {
+        let two = plan_for(&[0, 1], None, None);
+        assert_eq!((two.control, two.data), (Some(0), vec![0, 1]));
+        let four = plan_for(&[0, 1, 2, 3], None, None);
+        assert_eq!((four.control, four.data), (Some(0), vec![1, 2]), "one is for the backends");
+        assert_eq!(plan_for(&[0, 1, 2, 3], Some(3), None).data, [1, 2, 3]);
+    }
+
+    #[test]
+    fn only_the_cpus_that_may_be_used_are_used() {
+        let plan = plan_for(&[4, 6], Some(2), None);
+        assert_eq!((plan.control, plan.data), (Some(4), vec![4, 6]));
+        assert!(plan.warnings.is_empty());
+    }
+
+    #[test]
+    fn more_instances_than_cores_are_allowed_with_a_warning() {
+        let plan = plan_for(&[0, 1], Some(5), None);
+        assert_eq!(plan.data, vec![0, 1, 0, 1, 0]);
+        assert_eq!((plan.cpu_of(4), plan.cpu_of(7)), (0, 1), "so do those that come later");
+        assert_eq!(plan.warnings.len(), 1);
+    }
+
+    #[test]
+    fn named_cores_are_taken_as_they_are() {
+        let plan = plan_for(&[0, 1, 2, 3], None, Some(&[2, 3]));
+        assert_eq!((plan.control, plan.data), (Some(0), vec![2, 3]));
+        let plan = plan_for(&[0, 1], None, Some(&[9]));
+        assert_eq!(plan.warnings.len(), 1, "{:?}", plan.warnings);
+    }
+
+    #[test]
+    fn daemons_are_put_where_no_thread_of_ours_is_first() {
+        let (data, cpus) = (vec![1, 2], vec![1, 2]);
+        let plan = Plan { control: Some(0), data, cpus, warnings: Vec::new() };
+        assert_eq!(cpus_beside(&plan, &[0, 1, 2, 3, 4], 4), [3, 4, 2, 1]);
+        assert_eq!(cpus_beside(&plan, &[0, 1, 2], 3), [2, 1, 2]);
+        assert!(cpus_beside(&plan, &[0, 1, 2], 0).is_empty());
+    }
+}

@@ -1,0 +1,82 @@
+//! Finds what would go wrong on this machine. Starts and writes nothing.
+
+pub mod capacity;
+pub mod machine;
+
+use rustbalance_config::Config;
+use serde::Serialize;
+
+/// How bad a finding is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Grade {
+    /// As it should be.
+    Ok,
+    /// It works, but worse than it could.
+    Warn,
+    /// It will not work.
+    Fail,
+}
+
+/// One finding.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    /// How bad it is.
+    pub grade: Grade,
+    /// What was checked.
+    pub what: &'static str,
+    /// What was found, and what to do.
+    pub text: String,
+}
+
+/// A finding.
+pub fn finding(grade: Grade, what: &'static str, text: impl Into<String>) -> Finding {
+    Finding { grade, what, text: text.into() }
+}
+
+/// How many guards the choice of stacks exposes the machine to.
+pub fn guards(config: &Config, cpus: usize) -> Finding {
+    let stacks = config.turbo.stack_count(config.turbo.instance_count(cpus));
+    let links = if stacks == 1 { "link" } else { "links" };
+    match config.turbo.guard_sets(stacks) {
+        0 | 1 => {
+            let text = format!("one set of guards, as a tor daemon has; {stacks} {links} to it");
+            finding(Grade::Ok, "guards", text)
+        }
+        sets => {
+            let text = format!(
+                "{stacks} stacks have {sets} sets of guards: {sets} times as many relays know this \
+                 machine's address as with one set -> use fewer stacks, or more source_addresses"
+            );
+            finding(Grade::Warn, "guards", text)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use rustbalance_config::{Config, InstanceCount, StackCount};
+
+    use super::{Grade, guards};
+
+    #[test]
+    fn sets_of_guards_are_counted() {
+        let with = |stacks: u16, sources: u8| {
+            let mut config = Config::from_backends(&[], true);
+            config.turbo.instances = InstanceCount::Fixed(8);
+            config.turbo.stacks = StackCount::Number(stacks);
+            config.turbo.source_addresses =
+                (1..=sources).map(|last| Ipv4Addr::new(127, 0, 0, last)).collect();
+            let one = guards(&config, 8);
+            (one.grade, one.text)
+        };
+        assert_eq!(with(1, 0).0, Grade::Ok);
+        assert_eq!(with(4, 4).0, Grade::Ok);
+        let (grade, text) = with(4, 0);
+        assert!(grade == Grade::Warn && text.contains("4 sets"), "{text}");
+        let (grade, text) = with(5, 2);
+        assert!(grade == Grade::Warn && text.contains("3 sets"), "{text}");
+    }
+}

@@ -1,0 +1,203 @@
+//! Values of settings: how the kernel writes them, and which of two is to hold.
+
+use std::collections::BTreeSet;
+
+use serde::Deserialize;
+
+/// A value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Value {
+    /// One number, or several in a row.
+    Numbers(Vec<u64>),
+    /// A word.
+    Word(String),
+    /// CPUs, ports or nodes.
+    Set(BTreeSet<u16>),
+}
+
+/// How a value is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Notation {
+    /// Numbers with blanks between them.
+    Numbers,
+    /// A word; where a file lists all choices, the one in brackets.
+    Word,
+    /// `0-2,5`.
+    List,
+    /// A hexadecimal mask, with a comma between 32 bits each.
+    Mask,
+}
+
+/// Which way a setting may be changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum AllowedChange {
+    /// Only up: a larger value stays. A range only grows, a set too; a mask is set where it is
+    /// empty.
+    Raise,
+    /// Only down.
+    Lower,
+    /// To the value.
+    Set,
+    /// Never: a value that differs is told.
+    Report,
+}
+
+impl Notation {
+    /// The value that a text says; `None` where it is none of this form.
+    pub(super) fn read(self, text: &str) -> Option<Value> {
+        let text = text.trim();
+        match self {
+            Notation::Numbers => {
+                let numbers: Option<Vec<u64>> =
+                    text.split_whitespace().map(|number| number.parse().ok()).collect();
+                numbers.filter(|numbers| !numbers.is_empty()).map(Value::Numbers)
+            }
+            Notation::Word => {
+                let chosen = text.split_once('[').and_then(|(_, rest)| rest.split_once(']'));
+                let word = chosen.map_or(text, |(word, _)| word);
+                let is_word = !word.is_empty() && !word.contains(char::is_whitespace);
+                is_word.then(|| Value::Word(word.to_owned()))
+            }
+            Notation::List => list(text).map(Value::Set),
+            Notation::Mask => mask(text).map(Value::Set),
+        }
+    }
+
+    pub(super) fn text(self, value: &Value) -> String {
+        match value {
+            Value::Numbers(numbers) => {
+                let texts: Vec<String> = numbers.iter().map(u64::to_string).collect();
+                texts.join(" ")
+            }
+            Value::Word(word) => word.clone(),
+            Value::Set(set) if self == Notation::Mask => mask_text(set),
+            Value::Set(set) => list_text(set),
+        }
+    }
+}
+
+impl AllowedChange {
+    /// What is to hold where `now` holds and `wanted` is wanted. `is_range` is for two numbers that
+    /// are the ends of a range.
+    pub(super) fn aim(self, form: Notation, now: &Value, wanted: &Value, is_range: bool) -> Value {
+        let upwards = match self {
+            AllowedChange::Raise => true,
+            AllowedChange::Lower => false,
+            AllowedChange::Set | AllowedChange::Report => return wanted.clone(),
+        };
+        match (now, wanted) {
+            (Value::Numbers(now), Value::Numbers(wanted)) if now.len() == wanted.len() => {
+                let pairs = now.iter().zip(wanted).enumerate();
+                let aimed = pairs.map(|(index, (now, wanted))| {
+                    let upwards = upwards != (is_range && index == 0);
+                    if upwards { *now.max(wanted) } else { *now.min(wanted) }
+                });
+                Value::Numbers(aimed.collect())
+            }
+            (Value::Set(now), Value::Set(wanted)) => match form {
+                Notation::Mask if !now.is_empty() => Value::Set(now.clone()),
+                _ => Value::Set(now | wanted),
+            },
+            _ => wanted.clone(),
+        }
+    }
+}
+
+/// `0-2,5`, as the kernel writes CPUs, nodes and ports.
+pub(super) fn list(text: &str) -> Option<BTreeSet<u16>> {
+    let mut set = BTreeSet::new();
+    for part in text.trim().split(',').filter(|part| !part.is_empty()) {
+        let (first, last) = part.split_once('-').unwrap_or((part, part));
+        set.extend(first.trim().parse::<u16>().ok()?..=last.trim().parse::<u16>().ok()?);
+    }
+    Some(set)
+}
+
+pub(super) fn list_text(set: &BTreeSet<u16>) -> String {
+    let mut runs: Vec<(u16, u16)> = Vec::new();
+    for number in set.iter().copied() {
+        match runs.last_mut() {
+            Some((_, last)) if last.checked_add(1) == Some(number) => *last = number,
+            _ => runs.push((number, number)),
+        }
+    }
+    let run = |(first, last): &(u16, u16)| match first == last {
+        true => first.to_string(),
+        false => format!("{first}-{last}"),
+    };
+    runs.iter().map(run).collect::<Vec<_>>().join(",")
+}
+
+fn mask(text: &str) -> Option<BTreeSet<u16>> {
+    let mut set = BTreeSet::new();
+    for (group, digits) in text.rsplit(',').enumerate() {
+        let bits = u32::from_str_radix(digits, 16).ok()?;
+        let first = u16::try_from(group * 32).ok()?;
+        set.extend((0..32_u16).filter(|bit| bits & (1 << bit) != 0).map(|bit| first + bit));
+    }
+    Some(set)
+}
+
+fn mask_text(set: &BTreeSet<u16>) -> String {
+    let groups = set.last().map_or(0, |last| last / 32) + 1;
+    let bits = |group: u16| {
+        let inside = set.iter().filter(|cpu| **cpu / 32 == group);
+        inside.fold(0_u32, |bits, cpu| bits | 1 << (cpu % 32))
+    };
+    let texts: Vec<String> =
+        (0..groups).rev().map(|group| format!("{:08x}", bits(group))).collect();
+    texts.join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{AllowedChange, Notation, Value};
+
+    /// What is to hold, as a text.
+    fn aim(direction: AllowedChange, form: Notation, now: &str, wanted: &str) -> String {
+        let read = |text| form.read(text).unwrap_or_else(|| panic!("{text:?} is no {form:?}"));
+        let is_range = wanted == "15000 64000";
+        form.text(&direction.aim(form, &read(now), &read(wanted), is_range))
+    }
+
+    /// Proves that a value that is already better than the profile's is never made worse.
+    #[test]
+    fn a_raise_never_lowers_and_a_range_only_grows() {
+        use AllowedChange::{Lower, Raise, Set};
+        assert_eq!(aim(Raise, Notation::Numbers, "4096", "16384"), "16384");
+        assert_eq!(aim(Raise, Notation::Numbers, "65535", "16384"), "65535");
+        assert_eq!(
+            aim(Raise, Notation::Numbers, "4096\t131072\t100", "4096 1 200"),
+            "4096 131072 200"
+        );
+        assert_eq!(aim(Raise, Notation::Numbers, "32768\t60999", "15000 64000"), "15000 64000");
+        assert_eq!(aim(Raise, Notation::Numbers, "1024 65000", "15000 64000"), "1024 65000");
+        assert_eq!(aim(Lower, Notation::Numbers, "1", "10"), "1");
+        assert_eq!(aim(Set, Notation::Numbers, "1", "10"), "10");
+        assert_eq!(aim(Raise, Notation::List, "8080,9000-9001", "8081"), "8080-8081,9000-9001");
+        assert_eq!(aim(Raise, Notation::Mask, "00000000", "f"), "0000000f");
+        assert_eq!(aim(Raise, Notation::Mask, "2", "f"), "00000002", "somebody has chosen");
+    }
+
+    /// Proves that what the kernel writes is read, and written as it takes it.
+    #[test]
+    fn lists_masks_and_choices_are_read_as_the_kernel_writes_them() {
+        assert_eq!(
+            Notation::Word.read("always [madvise] never\n"),
+            Some(Value::Word("madvise".into()))
+        );
+        assert_eq!(Notation::Word.read("two words"), None);
+        assert_eq!(Notation::Numbers.read("-1"), None);
+        assert_eq!(Notation::Numbers.read(""), None);
+        assert_eq!(Notation::List.read("0-x"), None);
+        let high = Notation::Mask.read("00000001,80000000,00000003").expect("a mask");
+        assert_eq!(Notation::List.text(&high), "0-1,63-64");
+        assert_eq!(Notation::Mask.text(&high), "00000001,80000000,00000003");
+        let empty = Notation::List.read("\n").expect("an empty list");
+        assert_eq!(
+            (Notation::List.text(&empty), Notation::Mask.text(&empty)),
+            ("".into(), "00000000".into())
+        );
+    }
+}

@@ -1,0 +1,385 @@
+//! Answers other processes of this machine: status and commands on the admin socket, status on
+//! OnionBalance's socket, the dashboard, and the hand-over in an upgrade ([`succession`]).
+//!
+//! Compiled with the feature `admin`; otherwise `no_admin_handler.rs` replaces it.
+
+mod dashboard;
+mod succession;
+
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use rustbalance_admin::status::{
+    Engine, EventStatus, ProcessStatus, PublishedDescriptor, PublishedStatus, TurboStatus,
+    VerifiedStatus,
+};
+use rustbalance_admin::succession::Succession;
+pub(crate) use rustbalance_admin::succession::{Predecessor, Successor};
+use rustbalance_admin::{
+    AdminError, BackendRequest, CircuitId, ClientsAnswer, ClientsCommand, ClientsRefused,
+    ClusterAnswer, ClusterCommand, ClusterRefused, ClusterVaultAnswer, ClusterVaultCommand,
+    PathState, StatusSource, SwapAnswer, SwapRefused, SwapRequest, TurboCommand, TurboRefused,
+    VaultAnswer, VaultCommand, VaultRefused, VerdictRequest, onionbalance,
+};
+use rustbalance_config::Config;
+use rustbalance_control::command::RunCommand;
+use rustbalance_control::registry::{ServiceRegistry, ServiceShared};
+use rustbalance_control::vault::{Vault, VaultError, on_own_thread};
+use rustbalance_control::{circuits, clients};
+use rustbalance_onion::status::DescriptorStatus as Published;
+use rustbalance_types::clock::rfc3339;
+use rustbalance_types::log_book::{Entry, LevelRefused, LogBook};
+use rustbalance_types::redact::REDACTED;
+use rustbalance_types::socket_file;
+use rustbalance_types::state_dir::{StateDir, StateDirError};
+use rustbalance_vault::sealed::Passphrase;
+use tokio::sync::watch;
+
+pub(crate) use self::dashboard::dashboard_problem;
+use crate::components::Components;
+use crate::limits;
+use crate::options::Options;
+use crate::status::{descriptor, status};
+
+/// Serves the admin socket, OnionBalance's status socket and the dashboard.
+pub(crate) struct AdminHandler {
+    components: Components,
+    /// Tells all threads to drain or stop.
+    command: watch::Sender<RunCommand>,
+    /// Given up to the new process in an upgrade.
+    state_dir: Arc<StateDir>,
+    admin_socket: Option<PathBuf>,
+    /// The socket that reports status in OnionBalance's format.
+    onionbalance_socket: Option<PathBuf>,
+    /// The program's log, if the program shares it.
+    log_book: Option<Arc<dyn LogBook>>,
+    /// The dashboard's address, and its additional host names.
+    dashboard: Option<(SocketAddr, Vec<String>)>,
+    /// Whether the old process of an upgrade still runs.
+    beside_predecessor: AtomicBool,
+    /// Signals that an upgrade has failed and this process continues. Its socket files may be gone.
+    went_on: watch::Sender<()>,
+}
+
+impl AdminHandler {
+    /// A handler for the sockets that `options` name. It binds nothing yet.
+    pub(crate) fn new(
+        components: &Components,
+        command: &watch::Sender<RunCommand>,
+        state_dir: &Arc<StateDir>,
+        options: &Options,
+    ) -> Arc<AdminHandler> {
+        Arc::new(AdminHandler {
+            components: components.clone(),
+            command: command.clone(),
+            state_dir: Arc::clone(state_dir),
+            admin_socket: options.admin_socket.clone(),
+            onionbalance_socket: options.onionbalance_socket.clone(),
+            log_book: options.log_book.clone(),
+            dashboard: options.dashboard.map(|address| (address, options.dashboard_hosts.clone())),
+            beside_predecessor: AtomicBool::new(false),
+            went_on: watch::Sender::new(()),
+        })
+    }
+
+    /// Serve the admin socket, once `owner` says that this process holds the state directory. With
+    /// `replace`, the socket replaces the old process's. Returns only with an error.
+    pub(crate) async fn serve(
+        self: &Arc<AdminHandler>,
+        mut owner: watch::Receiver<bool>,
+        replace: bool,
+    ) -> String {
+        let Some(path) = &self.admin_socket else { return std::future::pending().await };
+        if owner.wait_for(|owner| *owner).await.is_err() {
+            return std::future::pending().await;
+        }
+        let (source, went_on) = (Arc::clone(self) as _, self.went_on.subscribe());
+        match rustbalance_admin::serve_through_upgrades(path, path_state(replace), source, went_on)
+            .await
+        {
+            Ok(()) => std::future::pending().await,
+            Err(error) => error.to_string(),
+        }
+    }
+
+    /// Report status as OnionBalance does. Never returns: a socket that cannot be bound does not
+    /// stop the service, as in OnionBalance. The bind is retried, since OnionBalance itself may
+    /// still hold the socket.
+    pub(crate) async fn serve_onionbalance(
+        self: &Arc<AdminHandler>,
+        mut owner: watch::Receiver<bool>,
+        replace: bool,
+    ) {
+        let Some(path) = &self.onionbalance_socket else { return std::future::pending().await };
+        let mut path_state = path_state(replace);
+        if owner.wait_for(|owner| *owner).await.is_err() {
+            return std::future::pending().await;
+        }
+        let source: Arc<dyn StatusSource> = Arc::clone(self) as _;
+        let mut logged = String::new();
+        loop {
+            let went_on = self.went_on.subscribe();
+            let ended =
+                onionbalance::serve_through_upgrades(path, path_state, &source, went_on).await;
+            let error = ended.err().map(|error| error.to_string()).unwrap_or_default();
+            // The error's text is written for the admin socket.
+            let error = error.replace("the admin socket", "the socket");
+            let error = error.replace("[admin] socket", "[admin] onionbalance_socket");
+            if error != logged {
+                tracing::error!("cannot serve the OnionBalance status socket: {error}");
+                logged = error;
+            }
+            path_state = PathState::Free;
+            tokio::time::sleep(Duration::from_secs(limits::SOCKET_RETRY_SECONDS)).await;
+        }
+    }
+}
+
+fn path_state(replace: bool) -> PathState {
+    if replace { PathState::Predecessor } else { PathState::Free }
+}
+
+impl StatusSource for AdminHandler {
+    fn status(&self) -> ProcessStatus {
+        status(&self.components)
+    }
+
+    fn descriptors(&self) -> Vec<PublishedStatus> {
+        descriptors(&self.components.registry)
+    }
+
+    fn verify(&self, service: Option<String>) -> BoxFuture<'static, Vec<VerifiedStatus>> {
+        let mut meant = self.components.registry.served();
+        meant.retain(|one| service.as_ref().is_none_or(|name| one.name() == name));
+        let checks = meant.into_iter().map(|one| async move { verify(&one).await });
+        futures::future::join_all(checks).boxed()
+    }
+
+    fn order_turbo(&self, command: TurboCommand) -> Result<TurboStatus, TurboRefused> {
+        self.components.turbo.command(command)
+    }
+
+    fn swap(&self, request: &SwapRequest) -> Result<SwapAnswer, SwapRefused> {
+        self.components.hydra.swap(&self.components.registry, request)
+    }
+
+    fn order_vault(
+        &self,
+        command: VaultCommand,
+    ) -> BoxFuture<'static, Result<VaultAnswer, VaultRefused>> {
+        let vault = Arc::clone(&self.components.vault);
+        let work = on_own_thread(move || command_vault(&vault, &command));
+        work.map(|done| done.unwrap_or_else(|error| Err(VaultRefused(error.to_string())))).boxed()
+    }
+
+    fn order_cluster(
+        &self,
+        command: ClusterCommand,
+    ) -> BoxFuture<'static, Result<ClusterAnswer, ClusterRefused>> {
+        self.components.cluster.command(command)
+    }
+
+    fn command_cluster_vault(
+        &self,
+        command: ClusterVaultCommand,
+    ) -> BoxFuture<'static, Result<ClusterVaultAnswer, ClusterRefused>> {
+        self.components.cluster.command_vault(command)
+    }
+
+    fn command_clients(
+        &self,
+        command: ClientsCommand,
+    ) -> BoxFuture<'static, Result<ClientsAnswer, ClientsRefused>> {
+        let registry = Arc::clone(&self.components.registry);
+        let changing = Arc::clone(&self.components.changing);
+        let refused = |error: &dyn std::error::Error| ClientsRefused(error.to_string());
+        let work = on_own_thread(move || {
+            let _one_at_a_time = changing.begin().map_err(|error| refused(&error))?;
+            clients::command(&registry, &command)
+        });
+        work.map(move |done| done.unwrap_or_else(|error| Err(refused(&error)))).boxed()
+    }
+
+    fn events(&self, after: u64) -> Vec<EventStatus> {
+        let entries = self.log_book.as_ref().map(|book| book.entries(after));
+        entries.unwrap_or_default().iter().map(|entry| event(entry)).collect()
+    }
+
+    fn log_level(&self) -> Option<String> {
+        self.log_book.as_ref().map(|book| book.level())
+    }
+
+    fn set_log_level(&self, directives: &str) -> Result<(), LevelRefused> {
+        self.log_book.as_ref().ok_or(LevelRefused::NoLogBook)?.set_level(directives)
+    }
+
+    fn order_backend(&self, request: &BackendRequest) -> usize {
+        command_backend(&self.components.registry, request)
+    }
+
+    fn set_verdict(&self, request: &VerdictRequest) -> usize {
+        let VerdictRequest { circuit, verdict, lifetime } = *request;
+        let Components { registry, listeners, .. } = &self.components;
+        circuits::set_verdict(registry, listeners, circuit, verdict, lifetime)
+    }
+
+    fn close_circuit(&self, circuit: CircuitId) -> BoxFuture<'static, bool> {
+        circuits::close(&self.components.registry, &self.components.listeners, circuit).boxed()
+    }
+
+    fn succession(&self) -> Option<&dyn Succession> {
+        Some(self)
+    }
+}
+
+/// Carry out a vault command. Blocks.
+fn command_vault(vault: &Vault, command: &VaultCommand) -> Result<VaultAnswer, VaultRefused> {
+    let refused = |error: VaultError| VaultRefused(error.to_string());
+    let of_services = |services| VaultAnswer { services, ..VaultAnswer::default() };
+    match command {
+        VaultCommand::Lock { all } => vault.lock(*all).map(of_services).map_err(refused),
+        VaultCommand::Unlock { passphrase } => {
+            let passphrase = passphrase.as_ref().map(|text| {
+                let text = text.expose().as_bytes();
+                Passphrase::from_bytes(text).map_err(|error| VaultRefused(error.to_string()))
+            });
+            match vault.unlock(passphrase.transpose()?.as_ref()) {
+                Err(VaultError::WantsPassphrase(_)) => {
+                    Ok(VaultAnswer { wants_passphrase: true, ..VaultAnswer::default() })
+                }
+                opened => opened.map(of_services).map_err(refused),
+            }
+        }
+        VaultCommand::Wipe => {
+            let files = vault.wipe().map_err(refused)?;
+            Ok(VaultAnswer { files, ..VaultAnswer::default() })
+        }
+    }
+}
+
+/// An entry of the log book, as the event log shows it.
+fn event(entry: &Entry) -> EventStatus {
+    EventStatus {
+        number: entry.number,
+        at: rfc3339(entry.at),
+        level: entry.level.as_str().to_lowercase(),
+        service: entry.service.clone(),
+        text: entry.text.clone(),
+    }
+}
+
+/// Apply a request's command to backends; returns how many matched.
+fn command_backend(registry: &ServiceRegistry, request: &BackendRequest) -> usize {
+    let BackendRequest { address, service, port, order: command } = request;
+    let is_meant = |one: &ServiceShared| service.as_ref().is_none_or(|name| one.name() == name);
+    let meant = registry.with_planes(is_meant).into_iter();
+    let changed = meant.map(|one| one.plane.set_order(address, *port, *command)).sum();
+    if changed > 0 {
+        // The operator may have typed an onion address.
+        let backend = if address.contains(".onion") { REDACTED } else { address.as_str() };
+        tracing::info!(backend, "backend command: {command:?}");
+    }
+    changed
+}
+
+/// The published descriptors, with the receipt of each HSDir.
+fn descriptors(registry: &ServiceRegistry) -> Vec<PublishedStatus> {
+    let published = |one: &Published| PublishedDescriptor {
+        descriptor: descriptor(one),
+        documents: one.variants.clone(),
+        hsdirs: one.uploads.clone(),
+    };
+    let served = registry.served();
+    let service = |one: &Arc<ServiceShared>| PublishedStatus {
+        service: one.name().to_owned(),
+        onion: one.onion.clone(),
+        descriptors: one.publisher.borrow().descriptors.iter().map(published).collect(),
+    };
+    served.iter().map(service).collect()
+}
+
+/// Ask a service's HSDirs which descriptors they hold.
+async fn verify(shared: &ServiceShared) -> VerifiedStatus {
+    let mut publisher = shared.publisher.subscribe();
+    let published = !publisher.borrow().descriptors.is_empty();
+    let wanted = shared.service.want_check();
+    let longest = Duration::from_secs(limits::VERIFY_SECONDS_WAIT_MAX);
+    let done = publisher
+        .wait_for(|now| now.verification.as_ref().is_some_and(|found| found.answers >= wanted));
+    let done = match published {
+        true => tokio::time::timeout(longest, done).await.is_ok_and(|done| done.is_ok()),
+        false => false,
+    };
+    let now = shared.publisher.borrow().clone();
+    let reason = match (published, done) {
+        (false, _) if now.by_another => {
+            Some("another node publishes; run this command on that node".to_owned())
+        }
+        (false, _) => Some("nothing is published yet".to_owned()),
+        (true, false) => Some(now.reason.unwrap_or_else(|| "the HSDirs take too long".to_owned())),
+        (true, true) => now.alarm.clone(),
+    };
+    let externals = shared.service.external_instances();
+    let nodes = externals.iter().filter(|one| one.config.engine == Engine::Node);
+    VerifiedStatus {
+        nodes: nodes.map(|one| (one.number, one.config.label.clone())).collect(),
+        service: shared.name().to_owned(),
+        onion: shared.onion.clone(),
+        reason,
+        alarm: now.alarm.is_some(),
+        verification: now.verification.filter(|_| done),
+    }
+}
+
+/// The running process that serves this configuration's state directory, for an upgrade.
+///
+/// # Errors
+/// What is in the way, in a sentence.
+pub(crate) fn find_predecessor(config: &Config) -> Result<Option<Predecessor>, String> {
+    let found = Predecessor::find(&config.admin_socket()).map_err(|error| error.to_string())?;
+    let real = |path: &std::path::Path| std::fs::canonicalize(path).ok();
+    match found {
+        Some(other) if real(&other.offer.state_dir) != real(&config.state_dir) => Err(format!(
+            "the running process has another state_dir: {}",
+            other.offer.state_dir.display()
+        )),
+        found => Ok(found),
+    }
+}
+
+/// The names of the services that the old process serves.
+pub(crate) fn served_by(predecessor: &Predecessor) -> &[String] {
+    &predecessor.offer.services
+}
+
+/// Check that the admin socket's path is free.
+fn check_path(config: &Config) -> Result<(), AdminError> {
+    let socket = config.admin_socket();
+    rustbalance_admin::check(&socket, socket.parent() == Some(&*config.state_dir))
+}
+
+/// Check that the admin socket's path is free; the error is a sentence for the operator.
+pub(crate) fn check_socket(config: &Config) -> Result<(), String> {
+    check_path(config).map_err(|error| error.to_string())
+}
+
+/// What is wrong with the admin socket's path, and whether the cause is that the service already
+/// runs.
+pub(crate) fn socket_problem(config: &Config) -> Option<(String, bool)> {
+    let socket = config.admin_socket();
+    let in_state_dir = socket.parent() == Some(&*config.state_dir);
+    match check_path(config) {
+        Err(error @ AdminError::InUse { .. }) => Some((error.to_string(), true)),
+        Err(error) => Some((error.to_string(), false)),
+        Ok(()) if in_state_dir && socket_file::is_listened_on(&socket) => {
+            let error = StateDirError::InUse { path: config.state_dir.clone() };
+            Some((error.to_string(), true))
+        }
+        Ok(()) => None,
+    }
+}

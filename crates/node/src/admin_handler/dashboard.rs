@@ -1,0 +1,67 @@
+//! Runs the dashboard from the moment when this process holds the state directory until a new
+//! process takes over.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use rustbalance_admin::{StatusSource, http};
+use rustbalance_config::{Config, DASHBOARD_SOCKET};
+use rustbalance_control::command::RunCommand;
+use tokio::sync::watch;
+
+use super::AdminHandler;
+use crate::limits;
+
+impl AdminHandler {
+    /// Serve the dashboard, once `owner` says that this process holds the state directory. Never
+    /// returns: an address that cannot be bound does not stop the service, and is retried. The old
+    /// process keeps the dashboard's port until the new one is ready.
+    pub(crate) async fn serve_dashboard(
+        self: &Arc<AdminHandler>,
+        mut owner: watch::Receiver<bool>,
+        replace: bool,
+    ) {
+        let Some((address, hosts)) = self.dashboard.clone() else {
+            return std::future::pending().await;
+        };
+        if owner.wait_for(|owner| *owner).await.is_err() {
+            return std::future::pending().await;
+        }
+        let served = async {
+            let mut logged = (String::new(), false);
+            loop {
+                let source: Arc<dyn StatusSource> = Arc::clone(self) as _;
+                let mut command = self.command.subscribe();
+                let drains = async {
+                    let _ = command.wait_for(|command| *command >= RunCommand::Drain).await;
+                };
+                let (listen, state_dir) = ((address, DASHBOARD_SOCKET), self.state_dir.path());
+                let ended = http::serve_as(hosts.clone(), listen, state_dir, source, drains).await;
+                let error = ended.err().map(|error| error.to_string()).unwrap_or_default();
+                // Once the old process has ended, the same error is worth logging.
+                let beside = replace && self.beside_predecessor.load(Ordering::Relaxed);
+                if logged != (error.clone(), beside) {
+                    match beside {
+                        true => tracing::debug!("the old process has the dashboard: {error}"),
+                        false => tracing::error!("there is no dashboard: {error}"),
+                    }
+                    logged = (error, beside);
+                }
+                tokio::time::sleep(Duration::from_millis(limits::HTTP_RETRY_MS)).await;
+            }
+        };
+        let mut command = self.command.subscribe();
+        tokio::select! {
+            () = served => {}
+            // The new process waits for the address.
+            _ = command.wait_for(|command| *command == RunCommand::HandedOver) => {}
+        }
+        std::future::pending().await
+    }
+}
+
+/// Why the dashboard cannot bind its address.
+pub(crate) fn dashboard_problem(config: &Config) -> Option<String> {
+    http::check(config.admin.listen?).err().map(|error| error.to_string())
+}

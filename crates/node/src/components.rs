@@ -1,0 +1,63 @@
+//! The components of a running process. `Components` only holds them together, for the code that
+//! hands them out and for status, which reports on all. Other code takes the components that it
+//! needs.
+//!
+//! | component | state | written by |
+//! |---|---|---|
+//! | [`Cores`] | what drives the data cores, which are up | each data core |
+//! | [`DataCores`] | the threads of the data cores | `start`; control core |
+//! | [`Hydra`] | flooded and standby instances | `reload`; admin handler; control core |
+//! | [`Turbo`] | how many instances are wanted | `reload`; admin handler |
+//! | [`Stacks`] | Tor stacks, their share of guards | the core that makes one; admin handler |
+//! | [`Bootstrap`] | progress of the directory | control core |
+//! | [`ServiceRegistry`] | the running services | `start`, `reload`; control core |
+//! | [`Instances`] | the local instances of every service | `start`; Turbo |
+//! | [`Changing`] | whether services may change | `reload`; admin handler |
+//! | [`Cluster`] | the other nodes | its own thread; admin handler; control core |
+//! | [`Daemons`] | managed C tor daemons | control core |
+//! | [`Listeners`] | listeners | `start`, `reload`; admin handler; control core |
+//! | [`Memory`] | the budget, whether memory is short | control core |
+//! | [`Vault`] | key files, which keys are locked | control core; admin handler |
+//! | [`Visits`] | each core's client for onion backends | each core |
+
+use std::sync::Arc;
+
+use rustbalance_control::changing::Changing;
+use rustbalance_control::cluster::Cluster;
+use rustbalance_control::command::RunCommand;
+use rustbalance_control::cores::Cores;
+use rustbalance_control::daemons::Daemons;
+use rustbalance_control::hydra::Hydra;
+use rustbalance_control::listeners::Listeners;
+use rustbalance_control::memory::Memory;
+use rustbalance_control::registry::ServiceRegistry;
+use rustbalance_control::stacks::Stacks;
+use rustbalance_control::turbo::Turbo;
+use rustbalance_control::vault::Vault;
+use rustbalance_control::visits::Visits;
+use rustbalance_onion::Instances;
+use tokio::sync::watch;
+
+use crate::bootstrap::Bootstrap;
+use crate::data_cores::DataCores;
+
+#[derive(Clone)]
+pub(crate) struct Components {
+    pub(crate) cores: Arc<Cores>,
+    pub(crate) data_cores: Arc<DataCores>,
+    pub(crate) turbo: Arc<Turbo>,
+    pub(crate) hydra: Arc<Hydra>,
+    pub(crate) stacks: Arc<Stacks>,
+    pub(crate) bootstrap: Arc<Bootstrap>,
+    pub(crate) registry: Arc<ServiceRegistry>,
+    pub(crate) instances: Arc<Instances>,
+    pub(crate) vault: Arc<Vault>,
+    pub(crate) changing: Arc<Changing>,
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) daemons: Arc<Daemons>,
+    pub(crate) listeners: Arc<Listeners>,
+    pub(crate) memory: Arc<Memory>,
+    pub(crate) visits: Arc<Visits>,
+    /// The command to the whole process.
+    pub(crate) command: watch::Receiver<RunCommand>,
+}

@@ -1,0 +1,464 @@
+//! The control core: runs the first Tor stack, the publishers and the admin socket, and sequences
+//! the shutdown.
+//!
+//! Runs on the thread `control`. Nothing on it can stall a data core: they share queues and
+//! atomics with it, and no lock that is held across an await.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use futures::FutureExt as _;
+use rustbalance_control::command::RunCommand;
+use rustbalance_control::health;
+use rustbalance_control::registry::{Own, ServiceShared};
+use rustbalance_control::vault::storing;
+use rustbalance_onion::Publisher;
+use rustbalance_onion::external::remote;
+use rustbalance_onion::publish::fence::Fence;
+use rustbalance_onion::publish::permit::Reason;
+use rustbalance_onion::status::{PublisherStatus, ServiceState};
+use rustbalance_proxy::config::ListenConfig;
+use rustbalance_runtime::{self as runtime, CoreId, Driver, pinning};
+use rustbalance_tor::stack::CircuitPool;
+use rustbalance_tor::{ArtiSettings, OnionClient, TorStack};
+use rustbalance_types::state_dir::StateDir;
+use rustbalance_vault::ServiceKeys;
+use tokio::sync::watch;
+
+use crate::admin_handler::{AdminHandler, Predecessor, Successor};
+use crate::components::Components;
+use crate::limits;
+use crate::running::Progress;
+
+/// Everything that the control thread owns.
+pub(crate) struct ControlCore {
+    pub(crate) components: Components,
+    pub(crate) admin_handler: Arc<AdminHandler>,
+    /// The CPU it is pinned to, if any.
+    pub(crate) cpu: Option<usize>,
+    pub(crate) arti: ArtiSettings,
+    /// How long a drain may take.
+    pub(crate) drain: Duration,
+    /// Listeners to open once the old process of an upgrade has released them.
+    pub(crate) listens: Vec<ListenConfig>,
+    pub(crate) progress: watch::Sender<Progress>,
+    /// Tells the data threads to stop.
+    pub(crate) command: watch::Sender<RunCommand>,
+    /// Held until the end, or until another process takes over.
+    pub(crate) state_dir: Arc<StateDir>,
+    /// The old process of an upgrade.
+    pub(crate) predecessor: Option<Predecessor>,
+    /// Whether this process holds the state directory; in an upgrade, not until the old one
+    /// releases it.
+    pub(crate) owner: watch::Sender<bool>,
+}
+
+impl ControlCore {
+    pub(crate) fn spawn(self) -> std::io::Result<JoinHandle<()>> {
+        std::thread::Builder::new().name("control".to_owned()).spawn(move || self.run())
+    }
+
+    fn run(mut self) {
+        if let Some(cpu) = self.cpu
+            && let Err(error) = pinning::pin_current_thread(cpu)
+        {
+            tracing::warn!("{error}; the control core runs unpinned");
+        }
+        let serve = || {
+            #[cfg(feature = "fault-injection")]
+            rustbalance_control::fault::of_control_core();
+            match Driver::new() {
+                Ok(driver) => driver.block_on(self.serve()),
+                Err(error) => Err(format!("cannot start the control core: {error}")),
+            }
+        };
+        // After a panic, too, the data cores stop and the owner learns of the end.
+        let ended = catch_unwind(AssertUnwindSafe(serve))
+            .unwrap_or_else(|_| Err("the control core panicked".to_owned()));
+        self.command.send_replace(RunCommand::Stop);
+        self.components.data_cores.join();
+        tracing::debug!("released {}", self.state_dir.path().display());
+        self.progress.send_modify(|progress| {
+            progress.ended = Some(ended.err().unwrap_or_default());
+        });
+    }
+
+    /// Serve until told to stop, or until a fatal error.
+    async fn serve(&mut self) -> Result<(), String> {
+        self.components.cores.group.enter(CoreId::CONTROL);
+        self.watch_backends();
+        let mut command = self.components.command.clone();
+        tokio::select! {
+            () = self.components.cores.all_up() => {}
+            _ = command.wait_for(|command| *command != RunCommand::Serve) => return Ok(()),
+        }
+        let predecessor = self.predecessor.take();
+        if let Some(predecessor) = &predecessor {
+            self.progress.send_modify(|progress| progress.takes_over = true);
+            tokio::select! {
+                () = self.admin_handler.begin(predecessor) => {}
+                _ = command.wait_for(|command| *command != RunCommand::Serve) => return Ok(()),
+            }
+        }
+        let Components {
+            cores,
+            stacks,
+            registry,
+            daemons,
+            listeners,
+            memory,
+            turbo,
+            cluster,
+            hydra,
+            ..
+        } = &self.components;
+        let stack = TorStack::new(&self.arti, stacks.plan(), stacks.share())
+            .map_err(|error| error.to_string())?;
+        let replace = predecessor.is_some();
+        let mut admin = std::pin::pin!(self.admin_handler.serve(self.owner.subscribe(), replace));
+        let onionbalance = self.admin_handler.serve_onionbalance(self.owner.subscribe(), replace);
+        let dashboard = self.admin_handler.serve_dashboard(self.owner.subscribe(), replace);
+        let publish = self.publish(Arc::clone(&stack), predecessor);
+        let watch = self.watch_progress();
+        let mut owner = self.owner.subscribe();
+        let be_node = async {
+            if owner.wait_for(|owner| *owner).await.is_ok() {
+                cluster.begin(replace);
+            }
+            cluster.run(registry, hydra).await;
+        };
+        let number_of_daemons = turbo.follow_daemons(listeners);
+        let (end_daemons, daemons_end) = watch::channel(false);
+        let owner = self.owner.subscribe();
+        let daemons = daemons.run(&stack, owner, self.components.command.clone(), daemons_end);
+        let mut daemons = std::pin::pin!(daemons);
+        let ended = tokio::select! {
+            ended = publish => ended,
+            error = stack.watch_protocols() => Err(error.to_string()),
+            () = watch => Ok(()),
+            () = memory.watch(registry, listeners, cores, stack.queue_quota()) => Ok(()),
+            () = turbo.run() => Ok(()),
+            () = crate::defence::watch_outages(&self.components) => Ok(()),
+            () = be_node => Ok(()),
+            () = number_of_daemons => Ok(()),
+            () = cores.group.watch_lag() => Ok(()),
+            error = &mut admin => Err(error),
+            () = onionbalance => Ok(()),
+            () = dashboard => Ok(()),
+            () = self.drain_when_told() => Ok(()),
+            () = daemons.as_mut() => Ok(()),
+        };
+        end_daemons.send_replace(true);
+        daemons.await;
+        stack.store_state();
+        ended
+    }
+
+    /// Run health checks and name look-ups for each service's backends, from the service's arrival.
+    /// They need no Tor, so they finish before the first client can connect.
+    fn watch_backends(&self) {
+        let registry = Arc::clone(&self.components.registry);
+        runtime::spawn(async move {
+            let watch = |service: Arc<ServiceShared>| {
+                runtime::spawn(rustbalance_proxy::health::watch(Arc::downgrade(&service.plane)));
+                futures::future::ready(())
+            };
+            registry.for_each(watch).await;
+        });
+    }
+
+    /// Get a directory, give the stack to the data cores, take over from the old process if there
+    /// is one, and publish.
+    async fn publish(
+        &self,
+        stack: Arc<TorStack>,
+        predecessor: Option<Predecessor>,
+    ) -> Result<(), String> {
+        let Components { bootstrap, stacks, registry, visits, .. } = &self.components;
+        let tell = |progress| bootstrap.note(progress);
+        // From the first directory on: circuits are asked for only when the share is known.
+        let apart = async {
+            if stacks.count() > 1 {
+                stack.keep_guards_apart().await;
+            }
+            std::future::pending::<()>().await;
+        };
+        let apart = async {
+            futures::future::join(apart, stack.keep_directory()).await;
+        };
+        let mut apart = std::pin::pin!(apart);
+        tokio::select! {
+            () = stack.watch_bootstrap(tell) => {}
+            () = &mut apart => {}
+            done = stack.bootstrap() => done.map_err(|error| error.to_string())?,
+        }
+        bootstrap.note_directory();
+        stack.bind_guards();
+        // arti stores guards only once a minute. A process that is killed earlier must keep its
+        // guards.
+        stack.store_state();
+        stacks.enter(0, &stack);
+        let pool = stack.circuit_pool().map_err(|error| error.to_string())?;
+        // Begun here: a process that takes over needs the external instances' points as well.
+        let externals = registry.for_each(|service| fetch_remotes(service, pool.clone()));
+        let mut externals = std::pin::pin!(externals);
+        let successor = tokio::select! {
+            successor = self.take_over(predecessor) => successor?,
+            () = &mut externals => None,
+            () = &mut apart => None,
+        };
+        bootstrap.wait_for(None);
+        let client = OnionClient::new(&pool, &self.arti).map_err(|error| error.to_string())?;
+        visits.enter(CoreId::CONTROL, client);
+        let attended =
+            registry.for_each(|service| self.attend(service, stack.clone(), pool.clone()));
+        let settled = async {
+            match successor {
+                Some(successor) => self.admin_handler.settle(successor, &self.progress).await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            _ = futures::future::join3(attended, externals, apart) => Ok(()),
+            error = settled => Err(error),
+        }
+    }
+
+    /// Publish a service until it is told to leave; then wait until its clients have left.
+    async fn attend(&self, service: Arc<ServiceShared>, stack: Arc<TorStack>, pool: CircuitPool) {
+        let Some(own) = service.take_own() else { return };
+        let latecomers = async {
+            service.told(RunCommand::HandedOver).await;
+            // Clients that hold an older descriptor still come to the points in it.
+            let _ = tokio::time::timeout(self.drain, service.told(RunCommand::Drain)).await;
+        };
+        let Components { stacks, memory, vault, cluster, hydra, .. } = &self.components;
+        hydra.settle(&service);
+        let fence = cluster.fence(&service);
+        tokio::select! {
+            () = cluster.attend(&service) => {}
+            () = storing::keep(&service, vault) => {}
+            () = publish_one(&service, own, fence, stack, pool) => {}
+            () = hydra.watch(&service) => {}
+            () = health::watch(&service, stacks, &memory.overload) => {}
+            () = latecomers => {}
+        }
+        let replaced = service.command() == RunCommand::HandedOver;
+        service.tell(RunCommand::Drain);
+        let all_left = async {
+            while service.service.is_busy() || service.service.open_circuits() > 0 {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        };
+        match replaced {
+            // Another form of the address serves on, so open streams are not cut.
+            true => all_left.await,
+            false => drop(tokio::time::timeout(self.drain, all_left).await),
+        }
+        service.service.close_circuits();
+        service.tell(RunCommand::Stop);
+        self.components.registry.remove(&service);
+        match replaced {
+            true => tracing::debug!(service = service.name(), "its older form has ended"),
+            false => tracing::info!(service = service.name(), "the service has ended"),
+        }
+    }
+
+    /// Take over from the old process, if there is one. Afterwards this process holds the state
+    /// directory, with the revision counters that were published last.
+    async fn take_over(
+        &self,
+        predecessor: Option<Predecessor>,
+    ) -> Result<Option<Successor>, String> {
+        let Some(predecessor) = predecessor else { return Ok(None) };
+        self.components.bootstrap.wait_for(Some("about to take over"));
+        let successor = self.admin_handler.take_over(predecessor).await?;
+        self.owner.send_replace(true);
+        rustbalance_control::clients::read_all(&self.components.registry);
+        for error in self.components.listeners.take_over(&self.listens) {
+            // Clients over Tor and those of the other listeners are still served.
+            tracing::error!("{error}; free the address, and SIGHUP tries again");
+        }
+        Ok(Some(successor))
+    }
+
+    /// Keep `progress` up to date, for as long as the future is polled.
+    async fn watch_progress(&self) {
+        let mut bootstrap = self.components.bootstrap.subscribe();
+        let mut registry = self.components.registry.subscribe();
+        loop {
+            registry.mark_unchanged();
+            let served = self.components.registry.served();
+            let mut publishers: Vec<_> =
+                served.iter().map(|service| service.publisher.subscribe()).collect();
+            let onions: Vec<_> = served.iter().map(|service| service.onion.clone()).collect();
+            let waiting_for = bootstrap.borrow_and_update().clone();
+            let states: Vec<PublisherStatus> =
+                publishers.iter_mut().map(|one| one.borrow_and_update().clone()).collect();
+            self.progress.send_if_modified(|progress| {
+                let before = progress.clone();
+                progress.onions.clone_from(&onions);
+                progress.ready |= !states.is_empty() && states.iter().all(|one| one.is_up);
+                // A process without a service must not replace one that may have services.
+                progress.stands_by |= (!states.is_empty() || *self.owner.borrow())
+                    && states.iter().all(|one| one.is_up || one.stands_by);
+                let worst = states.iter().find(|one| one.state != ServiceState::Ready);
+                progress.state = worst.map_or(ServiceState::Ready, |one| one.state);
+                progress.text = waiting_for
+                    .clone()
+                    .or_else(|| worst.and_then(|one| one.reason.clone()))
+                    .unwrap_or_default();
+                *progress != before
+            });
+            let changed = publishers.iter_mut().map(|one| one.changed().boxed());
+            // There may be no service yet: its keys come from another node.
+            let never = futures::future::pending().boxed();
+            tokio::select! {
+                _ = bootstrap.changed() => {}
+                _ = registry.changed() => {}
+                _ = futures::future::select_all(changed.chain([never])) => {}
+            }
+        }
+    }
+
+    /// Wait for the command to leave; then close the listeners, and let clients and the cluster go.
+    async fn drain_when_told(&self) {
+        let mut command = self.components.command.clone();
+        let _ = command.wait_for(|command| *command != RunCommand::Serve).await;
+        self.components.listeners.end();
+        self.serve_latecomers(command.clone()).await;
+        let streams = async {
+            self.drain_streams(command.clone()).await;
+            self.drain_daemons(command.clone()).await;
+        };
+        // Another node publishes without this one's points meanwhile.
+        futures::future::join(streams, self.components.cluster.end()).await;
+    }
+
+    /// After a hand-over, go on for as long as a drain may take: clients that hold an older
+    /// descriptor still come to the points in it.
+    async fn serve_latecomers(&self, mut command: watch::Receiver<RunCommand>) {
+        if *command.borrow() != RunCommand::HandedOver {
+            return;
+        }
+        self.progress.send_modify(|progress| progress.handed_over = true);
+        let told_more = command.wait_for(|command| *command >= RunCommand::Drain);
+        if tokio::time::timeout(self.drain, told_more).await.is_err() {
+            self.command.send_modify(|command| *command = (*command).max(RunCommand::Drain));
+        }
+    }
+
+    /// Wait until no client is left and the links have been quiet for a moment, or until the
+    /// deadline or the command to stop. The links matter because a closed stream may still have
+    /// cells in its circuit's queue, which go out as the client acknowledges earlier ones.
+    async fn drain_streams(&self, mut command: watch::Receiver<RunCommand>) {
+        let deadline = Instant::now() + self.drain;
+        tokio::select! {
+            () = self.clients_leave(deadline) => {}
+            _ = command.wait_for(|command| *command == RunCommand::Stop) => {}
+        }
+    }
+
+    /// After the last stream, a daemon still has cells in its circuits' queues, as our links have.
+    async fn drain_daemons(&self, mut command: watch::Receiver<RunCommand>) {
+        if !self.components.daemons.numbers().is_empty() {
+            let quiet = Duration::from_millis(limits::DRAIN_QUIET_MS);
+            let stop = command.wait_for(|command| *command == RunCommand::Stop);
+            let _ = tokio::time::timeout(quiet, stop).await;
+        }
+    }
+
+    async fn clients_leave(&self, deadline: Instant) {
+        let busy = || {
+            let services = self.components.registry.all();
+            services.iter().any(|one| one.service.is_busy())
+                || self.components.listeners.handoff.is_busy()
+        };
+        let sent = || -> u64 {
+            let links = self.components.cores.group.links();
+            links.iter().map(|link| link.bytes_out.load(Ordering::Relaxed)).sum()
+        };
+        let quiet = Duration::from_millis(limits::DRAIN_QUIET_MS);
+        let (mut before, mut since) = (sent(), Instant::now());
+        while Instant::now() < deadline {
+            let now = sent();
+            if busy() || now.abs_diff(before) > limits::DRAIN_QUIET_BYTES {
+                (before, since) = (now, Instant::now());
+            } else if since.elapsed() >= quiet || self.components.cores.group.links().is_empty() {
+                return;
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+}
+
+/// Publish one service, for as long as the future is polled. A service that replaces another form
+/// of itself publishes once it has points; the old form serves on until then.
+async fn publish_one(
+    service: &ServiceShared,
+    own: Own,
+    fence: Option<Arc<dyn Fence>>,
+    stack: Arc<TorStack>,
+    pool: CircuitPool,
+) {
+    let Own { mut revisions, mut replaces } = own;
+    if !replaces.is_empty() {
+        wait_for_points(service).await;
+        wait_for_keys(service).await;
+        for old in &replaces {
+            old.service.publish_right.withhold(Reason::Replaced);
+        }
+    }
+    // Another process or another form may have published since the counters were read.
+    if let Err(error) = revisions.reload() {
+        tracing::warn!("{error}");
+    }
+    let onion = Arc::clone(&service.service);
+    let (publisher, mut status) = Publisher::new(onion, service.keys.subscribe(), revisions);
+    let publisher = publisher.beside(fence);
+    let forward = async {
+        while status.changed().await.is_ok() {
+            let now = status.borrow_and_update().clone();
+            if now.is_up {
+                replaces.drain(..).for_each(|old| old.tell(RunCommand::HandedOver));
+            }
+            service.publisher.send_replace(now);
+        }
+    };
+    futures::future::join(publisher.run(stack, pool), forward).await;
+}
+
+/// Wait until the service has keys to publish with. A form that arrives while the keys are locked
+/// has none, and the older form keeps publishing with its credentials.
+async fn wait_for_keys(service: &ServiceShared) {
+    let has_some = |keys: &Arc<ServiceKeys>| match &**keys {
+        ServiceKeys::Locked(locked) => locked.stored.is_some(),
+        _ => true,
+    };
+    // Cannot fail: `service` holds the sender.
+    let _ = service.keys.subscribe().wait_for(has_some).await;
+}
+
+/// Fetch the points of a service's remote instances, until the service is told to leave.
+async fn fetch_remotes(service: Arc<ServiceShared>, pool: CircuitPool) {
+    tokio::select! {
+        // Returns at once if there are no remote instances.
+        () = remote::keep(&service.service, &pool) => {}
+        () = service.told(RunCommand::HandedOver) => {}
+    }
+}
+
+/// Wait until every instance has an introduction point; after a bound, until any instance has one.
+async fn wait_for_points(service: &ServiceShared) {
+    let longest = Instant::now() + Duration::from_secs(limits::HANDOVER_POINTS_SECONDS_MAX);
+    let enough = || match Instant::now() < longest {
+        true => service.service.has_points_everywhere(),
+        false => service.service.has_points(),
+    };
+    while !enough() {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}

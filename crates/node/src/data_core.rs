@@ -1,0 +1,350 @@
+//! One data core: a pinned thread that runs its instances of every service, and proxies their
+//! streams to the backends. A core that panics or fails is restarted with back-off.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use rustbalance_control::command::RunCommand;
+use rustbalance_control::cores::Cores;
+use rustbalance_control::each::for_each;
+use rustbalance_control::listeners::Listeners;
+use rustbalance_control::registry::{ServiceRegistry, ServiceShared};
+use rustbalance_control::stacks::Stacks;
+use rustbalance_control::visits::Visits;
+use rustbalance_onion::service::LocalInstance;
+use rustbalance_onion::{Instance, InstanceEntry, Instances, ServeStream, SessionStream};
+use rustbalance_proxy::Plane;
+use rustbalance_proxy::handoff::Handoff;
+use rustbalance_runtime::core::LinkRecord;
+use rustbalance_runtime::{self as runtime, CoreId, pinning};
+use rustbalance_tor::stack::CircuitPool;
+use rustbalance_tor::{ArtiSettings, OnionClient, StackError, TorStack};
+use rustbalance_types::stage::Stage;
+use rustbalance_types::stream::CircuitId;
+use tokio::sync::watch;
+
+use crate::thread_slots::ThreadSlots;
+
+/// Everything that a data core's thread owns.
+#[derive(Clone)]
+pub(crate) struct DataCore {
+    pub(crate) number: u16,
+    /// The CPU it is pinned to, if any.
+    pub(crate) cpu: Option<usize>,
+    pub(crate) cores: Arc<Cores>,
+    pub(crate) stacks: Arc<Stacks>,
+    pub(crate) registry: Arc<ServiceRegistry>,
+    /// All local instances; this core runs some of them.
+    pub(crate) instances: Arc<Instances>,
+    /// Which data cores have a thread.
+    pub(crate) slots: Arc<ThreadSlots>,
+    /// Whether the core runs without an instance, to serve listeners only.
+    pub(crate) stays: bool,
+    pub(crate) listeners: Arc<Listeners>,
+    pub(crate) visits: Arc<Visits>,
+    /// arti's configuration, for a stack of its own.
+    pub(crate) arti: ArtiSettings,
+    pub(crate) command: watch::Receiver<RunCommand>,
+}
+
+/// First wait before a failed core is restarted; it doubles up to the maximum.
+const RESTART_WAIT: Duration = Duration::from_secs(1);
+const RESTART_WAIT_MAX: Duration = Duration::from_secs(60);
+/// How often a core that waits for its restart checks whether the process ends.
+const RESTART_POLL: Duration = Duration::from_millis(100);
+/// How often a core without an instance checks whether it is empty.
+const REST_POLL: Duration = Duration::from_secs(1);
+/// A core that ran for this long is started again after the first wait.
+const RAN_WELL: Duration = Duration::from_secs(300);
+
+/// Why a data core cannot serve and has to be started again.
+#[derive(Debug, thiserror::Error)]
+enum CoreError {
+    #[error("no driver: {0}")]
+    Driver(#[from] std::io::Error),
+    #[error("no Tor stack: {0}")]
+    Stack(#[from] StackError),
+    /// The core that ran the stack died, and the stack's tasks with it.
+    #[error("the Tor stack's own core ended")]
+    StackEnded,
+}
+
+/// Panics when a test has injected a fault; otherwise never returns.
+async fn fault(core: u16) {
+    #[cfg(feature = "fault-injection")]
+    rustbalance_control::fault::due(core).await;
+    #[cfg(not(feature = "fault-injection"))]
+    {
+        let _ = core;
+        std::future::pending().await
+    }
+}
+
+/// Serves one service's streams on one core.
+#[derive(Clone)]
+struct ServeByPlane {
+    plane: Arc<Plane>,
+    /// Has the counters of the streams.
+    local: Arc<LocalInstance>,
+    /// Counts this core's streams, so that listeners can choose the least busy core.
+    handoff: Arc<Handoff>,
+    core: usize,
+}
+
+impl ServeStream for ServeByPlane {
+    fn serve(
+        &self,
+        instance: usize,
+        stream: SessionStream,
+    ) -> impl Future<Output = ()> + Send + 'static {
+        let (plane, local) = (Arc::clone(&self.plane), Arc::clone(&self.local));
+        let live = self.handoff.count(self.core);
+        let instance = u16::try_from(instance).unwrap_or(u16::MAX);
+        async move {
+            let _live = live;
+            // The counters record the outcome.
+            let _ = plane.serve(stream, &local.counters, instance).await;
+        }
+    }
+
+    fn closed(&self, circuit: CircuitId) {
+        self.plane.circuit_closed(circuit);
+    }
+}
+
+impl DataCore {
+    /// Start the thread. It first joins `before`, the previous thread of this core.
+    pub(crate) fn spawn(self, before: Option<JoinHandle<()>>) -> std::io::Result<JoinHandle<()>> {
+        std::thread::Builder::new().name(format!("data-{}", self.number)).spawn(move || {
+            // That thread has logged its own panics.
+            let _ = before.map(JoinHandle::join);
+            if let Some(Err(error)) = self.cpu.map(pinning::pin_current_thread) {
+                tracing::warn!(core = self.number, "{error}; the core runs unpinned");
+                pinning::unpin_current_thread();
+            }
+            let mut wait = RESTART_WAIT;
+            loop {
+                let started = std::time::Instant::now();
+                let run = std::panic::catch_unwind(AssertUnwindSafe(|| self.run()));
+                self.note_down();
+                match run {
+                    Ok(Ok(())) => return,
+                    Ok(Err(error)) => {
+                        tracing::error!(core = self.number, "the core serves no client: {error}");
+                    }
+                    Err(_) => tracing::error!(core = self.number, "the core died; restarting it"),
+                }
+                if *self.command.borrow() >= RunCommand::Drain {
+                    return;
+                }
+                if started.elapsed() >= RAN_WELL {
+                    wait = RESTART_WAIT;
+                }
+                let again = std::time::Instant::now() + wait;
+                while std::time::Instant::now() < again
+                    && *self.command.borrow() < RunCommand::Drain
+                {
+                    std::thread::sleep(RESTART_POLL);
+                }
+                wait = (wait * 2).min(RESTART_WAIT_MAX);
+            }
+        })
+    }
+
+    /// Tell every component that this core is down.
+    fn note_down(&self) {
+        self.cores.group.leave(CoreId::data(self.number));
+        self.listeners.handoff.set_up(usize::from(self.number), false);
+        self.visits.leave(CoreId::data(self.number));
+        for service in self.registry.all() {
+            service.service.note_core_down(self.number);
+        }
+    }
+
+    /// Serve until told to stop.
+    fn run(&self) -> Result<(), CoreError> {
+        self.cores.driver(self.number)?.block_on(async {
+            self.cores.group.enter(CoreId::data(self.number));
+            self.cores.note_up();
+            self.serve().await
+        })
+    }
+
+    /// Run this core's instances until the core is empty; in a drain, serve only open circuits.
+    async fn serve(&self) -> Result<(), CoreError> {
+        let mut command = self.command.clone();
+        self.listeners.handoff.set_up(usize::from(self.number), true);
+        let ended = tokio::select! {
+            ended = self.run_while_needed() => ended.map(|()| true),
+            () = self.listeners.run(usize::from(self.number)) => Ok(false),
+            () = fault(self.number) => Ok(false),
+            _ = command.wait_for(|command| *command == RunCommand::Stop) => Ok(false),
+        };
+        if *command.borrow() < RunCommand::Drain && ended? {
+            return Ok(());
+        }
+        // Open circuits are tasks, and run until this returns.
+        let _ = command.wait_for(|command| *command == RunCommand::Stop).await;
+        Ok(())
+    }
+
+    /// Run this core's instances whenever it has some. Returns once the core is empty and has
+    /// released its slot.
+    async fn run_while_needed(&self) -> Result<(), CoreError> {
+        loop {
+            tokio::select! {
+                ended = self.run_instances() => return ended,
+                () = self.loses_its_instances() => {}
+            }
+            tracing::debug!(core = self.number, "the core has no instance any more");
+            self.rest(true);
+            if self.ends_empty().await {
+                return Ok(());
+            }
+            self.rest(false);
+        }
+    }
+
+    /// Wait until this core has no instance. Never returns for a core that serves only listeners or
+    /// owns a stack.
+    async fn loses_its_instances(&self) {
+        if self.stays || self.owns_stack() {
+            return std::future::pending().await;
+        }
+        let has_none =
+            |all: &Vec<Arc<InstanceEntry>>| !all.iter().any(|one| one.core == self.number);
+        // Cannot fail: `self` holds the sender.
+        let _ = self.instances.subscribe().wait_for(has_none).await;
+    }
+
+    /// Stop or resume taking new links and listeners' connections.
+    fn rest(&self, rests: bool) {
+        let id = CoreId::data(self.number);
+        self.cores.group.set_resting(id, rests);
+        self.listeners.handoff.set_up(usize::from(self.number), !rests);
+    }
+
+    /// Wait until this core is empty: no link that other cores use, no stream, no listener. Returns
+    /// `false` if an instance arrives first.
+    async fn ends_empty(&self) -> bool {
+        let mut empty_before = false;
+        loop {
+            let drives = |link: &Arc<LinkRecord>| link.data_core() == Some(self.number);
+            let is_empty = !self.cores.group.links().iter().any(drives)
+                && self.listeners.handoff.live(usize::from(self.number)) == 0
+                && self.listeners.all().is_empty();
+            // Twice: a link may have been about to open at the first check.
+            if is_empty && empty_before && self.slots.give_up(self.number) {
+                return true;
+            }
+            if self.slots.is_needed(self.number) {
+                return false;
+            }
+            empty_before = is_empty;
+            runtime::sleep(REST_POLL).await;
+        }
+    }
+
+    /// Run this core's instances of every service, for as long as the future is polled.
+    async fn run_instances(&self) -> Result<(), CoreError> {
+        let stack = self.stack().await?;
+        let pool = stack.circuit_pool()?;
+        let client = OnionClient::new(&pool, &self.arti)?;
+        self.visits.enter(CoreId::data(self.number), client);
+        let instances = self.registry.for_each(|service| self.run_service(service, pool.clone()));
+        let apart = async {
+            if self.owns_stack() {
+                let meet = stack.keep_meeting_links();
+                futures::future::join(stack.keep_guards_apart(), meet).await;
+            }
+        };
+        let replaced = self.stacks.replaced(self.stacks.of_core(self.number), &stack);
+        tokio::select! {
+            _ = futures::future::join(instances, apart) => Ok(()),
+            () = replaced => Err(CoreError::StackEnded),
+        }
+    }
+
+    /// Run this core's instances of one service until the service is told to stop.
+    async fn run_service(&self, service: Arc<ServiceShared>, pool: CircuitPool) {
+        let run = |entry: Arc<InstanceEntry>| {
+            let (service, pool) = (Arc::clone(&service), pool.clone());
+            async move {
+                if entry.core == self.number {
+                    self.run_instance(&service, &entry, pool).await;
+                }
+            }
+        };
+        tokio::select! {
+            () = for_each(self.instances.subscribe(), run) => {}
+            () = service.told(RunCommand::Stop) => {}
+        }
+    }
+
+    /// Run one instance of a service until it is gone.
+    async fn run_instance(
+        &self,
+        service: &ServiceShared,
+        entry: &Arc<InstanceEntry>,
+        pool: CircuitPool,
+    ) {
+        // The instance has been removed meanwhile.
+        let Some(local) = service.service.local_instance_of(entry) else { return };
+        let serve = ServeByPlane {
+            plane: Arc::clone(&service.plane),
+            local: Arc::clone(&local),
+            handoff: Arc::clone(&self.listeners.handoff),
+            core: usize::from(self.number),
+        };
+        let mut command = self.command.clone();
+        // After a restart of the core, a service that is published no longer gets no points.
+        let leave_at = match service.command() {
+            RunCommand::Serve => RunCommand::Drain,
+            _ => RunCommand::Serve,
+        };
+        // Nor does a draining instance. Others keep their points while a descriptor lists them.
+        let close_at = match entry.stage() {
+            Stage::Serves => Stage::Leaves,
+            _ => Stage::Drains,
+        };
+        let leaving = async {
+            tokio::select! {
+                _ = command.wait_for(|command| *command >= RunCommand::Drain) => {}
+                () = service.told(leave_at) => {}
+                () = entry.reaches(close_at) => {}
+            }
+        };
+        let instance = Instance::new(Arc::clone(&service.service), local, pool);
+        tokio::select! {
+            () = instance.run(serve, leaving) => {}
+            () = entry.reaches(Stage::Gone) => {}
+        }
+    }
+
+    /// Whether this core makes the stack that it uses.
+    fn owns_stack(&self) -> bool {
+        (1..self.stacks.count()).contains(&self.number)
+    }
+
+    /// This core's Tor stack: made here if the core owns it, otherwise awaited.
+    async fn stack(&self) -> Result<Arc<TorStack>, StackError> {
+        if !self.owns_stack() {
+            return Ok(self.stacks.wait_for(self.stacks.of_core(self.number)).await);
+        }
+        // After a restart of the core: the state of the old stack is free once all its users have
+        // dropped it, and they drop it when they see that the stack has left.
+        self.stacks.leave(self.number);
+        let first = self.stacks.wait_for(0).await;
+        let leader = self.stacks.plan().leader(self.number);
+        if leader != self.number {
+            // The stack whose guards this one shares must have stored them first.
+            self.stacks.wait_for(leader).await.store_state();
+        }
+        let share = self.stacks.share();
+        let stack = TorStack::beside(&first, &self.arti, self.number, share)?;
+        self.stacks.enter(self.number, &stack);
+        Ok(stack)
+    }
+}

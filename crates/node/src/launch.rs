@@ -1,0 +1,383 @@
+//! From a checked configuration to a running service: the part that the binary and an embedding
+//! program share.
+//!
+//! [`crate::preflight`] makes its checks before anything is written and before a thread runs.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use rustbalance_config::{Config, Service};
+use rustbalance_control::daemons::DaemonOptions;
+use rustbalance_control::from_cluster::FromCluster;
+use rustbalance_control::memory::MemoryBudget;
+use rustbalance_control::single_onion;
+use rustbalance_control::vault::{ClosedKeys, sources};
+use rustbalance_host::cpus::Plan;
+use rustbalance_host::sizing::{choice, plan, turbo_options, with_auto_counted};
+use rustbalance_onion::ServiceSettings;
+use rustbalance_onion::status::Engine;
+use rustbalance_proxy::handler::Handlers;
+use rustbalance_proxy::passed::{PassedSocket, PassedSockets};
+use rustbalance_runtime::{IoChoice, driver, memory, pinning};
+use rustbalance_tor::ArtiSettings;
+use rustbalance_types::log_book::LogBook;
+use rustbalance_types::state_dir::StateDir;
+use rustbalance_vault::unlock::{Found, Unlocker};
+use rustbalance_vault::{FileProtection, MasterKey};
+
+use crate::admin_handler::{self, Predecessor};
+use crate::limits;
+use crate::options::{Options, ServiceOptions, TurboOptions};
+pub use crate::preflight::existing_keys;
+use crate::preflight::{self, Lasts, Neighbour, Ready, StartProblem};
+use crate::running::Running;
+use crate::start::start_after;
+
+/// Why [`Launch::start`] or [`Running::apply`] has failed. `Display` gives text for an operator.
+#[derive(Debug, thiserror::Error)]
+pub enum LaunchError {
+    /// The configuration, or a file or directory that it names, is wrong; one sentence for each
+    /// problem. The same call fails again until the operator changes something.
+    #[error("{}", .0.join("\n"))]
+    Config(Vec<String>),
+    /// The call has failed for a reason that may pass, such as an address in use. A retry may
+    /// succeed.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// What [`Launch::start`] or [`Running::apply`] reports without failing. Show it to the operator: a
+/// notice is not logged.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Notice {
+    /// A sentence about something that is probably a mistake, or that takes effect only after a
+    /// restart.
+    Warning(String),
+    /// A service had no key, so a new one was written to this file. The key is the onion address:
+    /// back the file up.
+    NewKey(PathBuf),
+}
+
+/// Starts the services of a [`Config`].
+///
+/// Call [`Launch::new`], then any of the optional setters, then [`Launch::start`]. The services run
+/// on threads of their own, so the caller needs no async runtime.
+#[derive(Debug)]
+pub struct Launch {
+    config: Config,
+    io: IoChoice,
+    handlers: Handlers,
+    sockets: PassedSockets,
+    trim: Option<fn()>,
+    log_book: Option<Arc<dyn LogBook>>,
+    take_over: bool,
+    unlocker: Unlocker,
+}
+
+impl Launch {
+    /// Prepare to serve `config`. Nothing is read, written or started before [`Launch::start`].
+    pub fn new(config: Config) -> Launch {
+        Launch {
+            unlocker: Unlocker::new(config.vault.unlock.clone()),
+            config,
+            io: IoChoice::default(),
+            handlers: Handlers::default(),
+            sockets: PassedSockets::default(),
+            trim: None,
+            log_book: None,
+            take_over: false,
+        }
+    }
+
+    /// Choose io_uring or epoll for the data cores.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn io(self, io: IoChoice) -> Launch {
+        Launch { io, ..self }
+    }
+
+    /// Provide the backends inside the program, which the configuration calls `handler:NAME`. The
+    /// start fails if the configuration names a handler that is not among them.
+    #[must_use]
+    pub fn handlers(self, handlers: Handlers) -> Launch {
+        Launch { handlers, ..self }
+    }
+
+    /// Provide bound sockets: a listener with the address of one accepts on it, and binds nothing.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn sockets(self, sockets: PassedSockets) -> Launch {
+        Launch { sockets, ..self }
+    }
+
+    /// Provide a function that returns the allocator's cached memory of the calling thread to the
+    /// kernel, as mimalloc's `mi_collect` does.
+    ///
+    /// While memory is short, each core calls `trim` in turn. It must be quick, since the core
+    /// serves no client meanwhile. Without it, memory that clients have freed counts against
+    /// `memory_max` until other clients reuse it.
+    #[must_use]
+    pub fn trim(self, trim: fn()) -> Launch {
+        Launch { trim: Some(trim), ..self }
+    }
+
+    /// Share the program's log with `rustbalance events`, `rustbalance log` and the dashboard.
+    /// Without it, they answer that there is no log.
+    #[must_use]
+    pub fn log_book(self, log_book: Arc<dyn LogBook>) -> Launch {
+        Launch { log_book: Some(log_book), ..self }
+    }
+
+    /// Open sealed keys with `unlocker`, which may prompt the operator. By default they are opened
+    /// as `[vault] unlock` says, without a prompt.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn unlocker(self, unlocker: Unlocker) -> Launch {
+        Launch { unlocker, ..self }
+    }
+
+    /// Replace the process that serves this configuration's state directory, without a gap: this
+    /// process publishes first, and then the old one drains and ends.
+    ///
+    /// If no such process runs, or without the feature `admin`, the start is an ordinary one.
+    #[must_use]
+    pub fn take_over(self, take_over: bool) -> Launch {
+        Launch { take_over, ..self }
+    }
+
+    /// Check the configuration against this machine, and start the threads.
+    ///
+    /// Returns before anything is published: await [`Running::ready`] for that. Blocks while it
+    /// reads files and opens sealed keys. A service without a key gets a new one, unless the
+    /// configuration names the key's file. `tell` receives each [`Notice`] before this returns.
+    ///
+    /// # Errors
+    /// [`LaunchError`]; no service runs then. The checks of the configuration come before the first
+    /// write.
+    pub fn start(self, mut tell: impl FnMut(Notice)) -> Result<Running, LaunchError> {
+        let Launch { config, io, handlers, sockets, trim, log_book, take_over, unlocker } = self;
+        let neighbour = if take_over { Neighbour::Predecessor } else { Neighbour::Absent };
+        // Existing keys are read now, so that a refused start writes nothing.
+        let (problems, ready) =
+            preflight::check(&config, &handlers, &sockets, neighbour, &unlocker);
+        let ready = ready.filter(|_| problems.is_empty());
+        let Ready { arti, keys } = ready.ok_or_else(|| refused(problems))?;
+        let cpus = pinning::available_cores().len();
+        let in_process = config.turbo.instance_count(cpus) > 0;
+        let (plan, turbo) = (plan(&config), turbo_options(&config));
+        let unused = unused_sockets(&sockets, &config);
+        let of_machine = with_auto_counted(&config).machine_warnings(cpus);
+        for warning in of_machine.iter().chain(&plan.warnings).chain(&unused) {
+            tell(Notice::Warning(warning.clone()));
+        }
+        let daemons = daemons(&config, &plan, turbo).map_err(LaunchError::Config)?;
+        let io_falls_back = io != IoChoice::Uring;
+        let io = driver::choose(io, plan.data.len()).map_err(|error| {
+            LaunchError::Config(vec![format!("--io uring: {error}; or write auto or epoll")])
+        })?;
+        let memory_max = config.memory_max.bytes(memory::available_bytes());
+        let arti = with_bounded_queues(arti, memory_max);
+        let predecessor = find_predecessor(&config, take_over, &mut tell)?;
+        let (state_dir, arti) = match &predecessor {
+            Some(_) => (StateDir::beside(&config.state_dir), arti.sharing_state()),
+            None => (StateDir::take(&config.state_dir), arti),
+        };
+        let state_dir = state_dir.map_err(|error| LaunchError::Config(vec![error.to_string()]))?;
+        if predecessor.is_none() {
+            choice::settle(&config.state_dir, turbo.and_then(|turbo| turbo.chosen));
+        }
+        let predecessors = predecessor.as_ref().map(admin_handler::served_by);
+        let known = ClosedKeys { unlocker: &unlocker, served: Vec::new(), predecessors };
+        let services = services(&config, keys, &known, &mut tell).map_err(LaunchError::Config)?;
+        let options = Options {
+            admin_socket: Some(config.admin_socket()),
+            onionbalance_socket: config.onionbalance_socket(),
+            dashboard: config.admin.listen,
+            dashboard_hosts: config.admin.hosts.clone(),
+            state_dir: config.state_dir.clone(),
+            services,
+            key_files: sources(&config),
+            stored_periods: config.vault.stored_periods,
+            requires_approval: config.vault.requires_approval,
+            unlocker,
+            handlers,
+            listens: config.listens.clone(),
+            sockets,
+            stacks: if in_process { stacks(&config, &plan) } else { 1 },
+            source_addresses: config.turbo.source_addresses.clone(),
+            io,
+            io_falls_back,
+            spin: config.turbo.spin,
+            plan,
+            in_process,
+            turbo,
+            hydra: config.hydra,
+            daemons,
+            cluster: (config.cluster.clone(), from_cluster(&config)),
+            arti,
+            log_book,
+            drain: config.drain,
+            memory: MemoryBudget { max: memory_max, trim },
+        };
+        let mut running = start_after(predecessor, state_dir, options)
+            .map_err(|error| LaunchError::Failed(error.to_string()))?;
+        running.started_with = Some(Box::new(config));
+        Ok(running)
+    }
+}
+
+/// The number of Tor stacks for one instance on each data core.
+fn stacks(config: &Config, plan: &Plan) -> u16 {
+    u16::try_from(plan.data.len()).map_or(1, |instances| config.turbo.stack_count(instances))
+}
+
+/// Bound arti's queues to their part of the memory budget.
+fn with_bounded_queues(arti: ArtiSettings, memory_max: Option<u64>) -> ArtiSettings {
+    match memory_max {
+        Some(max) => arti.bounded(max / 100 * limits::MEMORY_QUEUES_PERCENT),
+        None => arti,
+    }
+}
+
+/// The options of the C tor daemons. Where they are the only instances, Turbo sets their number.
+fn daemons(
+    config: &Config,
+    plan: &Plan,
+    turbo: Option<TurboOptions>,
+) -> Result<DaemonOptions, Vec<String>> {
+    let mut daemons = DaemonOptions::of(config, plan)?;
+    if let Some(turbo) = turbo.filter(|turbo| turbo.engine == Engine::Ctor) {
+        daemons.instances = turbo.setting().count();
+    }
+    Ok(daemons)
+}
+
+/// One sentence for each socket that was passed and that no listener uses.
+pub(crate) fn unused_sockets(sockets: &PassedSockets, config: &Config) -> Vec<String> {
+    let sentence = |socket: &PassedSocket| {
+        format!(
+            "no listener uses the socket that was passed for {socket}: write a [[listen]] \
+             with this address, or stop the socket unit"
+        )
+    };
+    sockets.unused(&config.listens).map(sentence).collect()
+}
+
+/// The error for a refused start: the lasting problems, or else the transient ones.
+fn refused(problems: Vec<StartProblem>) -> LaunchError {
+    let (lasting, now): (Vec<_>, Vec<_>) =
+        problems.into_iter().partition(|one| one.lasts != Lasts::ForNow);
+    match lasting.is_empty() {
+        false => LaunchError::Config(lasting.into_iter().map(|one| one.text).collect()),
+        true => {
+            let texts: Vec<String> = now.into_iter().map(|one| one.text).collect();
+            LaunchError::Failed(texts.join("\n"))
+        }
+    }
+}
+
+/// The old process, if an upgrade was asked for and one runs. Otherwise checks that the admin
+/// socket's path is free.
+fn find_predecessor(
+    config: &Config,
+    take_over: bool,
+    tell: &mut impl FnMut(Notice),
+) -> Result<Option<Predecessor>, LaunchError> {
+    let wrong = |error| LaunchError::Config(vec![error]);
+    if take_over {
+        if let Some(predecessor) = admin_handler::find_predecessor(config).map_err(wrong)? {
+            return Ok(Some(predecessor));
+        }
+        tell(Notice::Warning("no process to take over from: starting normally".into()));
+    }
+    admin_handler::check_socket(config).map_err(wrong)?;
+    Ok(None)
+}
+
+/// The services whose keys come from another node.
+pub(crate) fn from_cluster(config: &Config) -> Vec<FromCluster> {
+    let those = config.services.iter().filter(|service| service.has_clusters_key);
+    those
+        .map(|service| FromCluster {
+            settings: settings(service),
+            ports: service.ports.clone(),
+            circuit_limits: service.circuit_limits.clone(),
+            key_file: config.key_file(service),
+            credentials_file: config.clusters_credentials_file(service),
+            warn_before: config.vault.warn_before,
+        })
+        .collect()
+}
+
+/// The options of each service; makes missing keys. Omits services that still wait for keys from
+/// another node.
+pub(crate) fn services(
+    config: &Config,
+    found: Vec<Option<Found>>,
+    known: &ClosedKeys<'_>,
+    tell: &mut impl FnMut(Notice),
+) -> Result<Vec<ServiceOptions>, Vec<String>> {
+    let mut one = |(service, found): (&Service, Option<Found>)| {
+        let keys = match found {
+            None if known.has_served_it(config, service) => {
+                return Err(vec![format!(
+                    "service {:?} has no keys, and the running process may serve it: restore the \
+                     key file, or rename the file if the service was renamed; for a new service, \
+                     reload the configuration (SIGHUP) first",
+                    service.settings.name
+                )]);
+            }
+            None if service.has_clusters_key => {
+                tell(Notice::Warning(format!(
+                    "service {:?} has no key yet: it comes with `rustbalance cluster join`",
+                    service.settings.name
+                )));
+                return Ok(None);
+            }
+            Some(found) => {
+                log_protection(&service.settings.name, found.guard());
+                known.keys(config, service, found).map_err(|error| vec![error])?
+            }
+            None => {
+                let path = config.key_file(service);
+                let (key, _) =
+                    MasterKey::load_or_create(&path).map_err(|error| vec![error.to_string()])?;
+                tell(Notice::NewKey(path));
+                Arc::new(key.into())
+            }
+        };
+        // The address of a sealed key is known only now.
+        let onion = keys.onion_address().to_string();
+        if let Some(text) = single_onion::refusal(&config.state_dir, &service.settings, &onion) {
+            return Err(vec![text]);
+        }
+        Ok(Some(ServiceOptions {
+            settings: settings(service),
+            ports: service.ports.clone(),
+            circuit_limits: service.circuit_limits.clone(),
+            keys,
+        }))
+    };
+    config.services.iter().zip(found).filter_map(|one_of| one(one_of).transpose()).collect()
+}
+
+/// Log what protects a key; file permissions alone only at debug level.
+fn log_protection(service: &str, protection: Option<FileProtection>) {
+    match protection {
+        None => {}
+        Some(protection @ FileProtection::Permissions) => {
+            tracing::debug!("service {service:?}: key protection: {protection}");
+        }
+        Some(protection) => tracing::info!("service {service:?}: key protection: {protection}"),
+    }
+}
+
+fn settings(service: &Service) -> ServiceSettings {
+    #[cfg_attr(not(feature = "fault-injection"), expect(unused_mut, reason = "for tests alone"))]
+    let mut settings = service.settings.clone();
+    #[cfg(feature = "fault-injection")]
+    if let Some(slots) = rustbalance_control::fault::slots() {
+        settings.rendezvous_building_max = slots;
+    }
+    settings
+}

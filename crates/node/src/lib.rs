@@ -1,0 +1,47 @@
+//! Wires the components of the crate `control` into a process: start, cores, reload and upgrade.
+//!
+//! ```text
+//!   launch --> preflight (checks) --> start --> components (what the threads share)
+//!                                       |-- thread `control`: control_core, admin_handler
+//!                                       '-- threads `data-N`: data_core (instances, proxy)
+//!   running (the handle) --> reload (services come, change and go), status
+//!   admin_handler::succession: the upgrade, between an old process and a new one
+//! ```
+//!
+//! [`Launch`] starts the services of a configuration, and returns a [`Running`]. The binary and an
+//! embedding program use the same handle. Nothing here installs a signal handler, a logger or an
+//! allocator.
+
+#[cfg(feature = "admin")]
+mod admin_handler;
+#[cfg(not(feature = "admin"))]
+#[path = "no_admin_handler.rs"]
+mod admin_handler;
+mod bootstrap;
+mod components;
+mod control_core;
+mod data_core;
+mod data_cores;
+mod defence;
+mod embed;
+pub mod launch;
+pub mod limits;
+pub mod options;
+pub mod preflight;
+mod reload;
+mod running;
+mod start;
+pub mod state_files;
+mod status;
+mod thread_slots;
+
+pub use rustbalance_control::changing::ChangeError;
+pub use rustbalance_control::vault::VaultError;
+pub use rustbalance_proxy::passed::{PassedSocket, PassedSockets};
+
+pub use self::embed::install_crypto;
+pub use self::launch::{Launch, LaunchError, Notice};
+pub use self::options::{Options, ServiceOptions};
+pub use self::reload::Changes;
+pub use self::running::{Progress, Running, UnknownService};
+pub use self::start::{StartError, start};

@@ -1,0 +1,81 @@
+//! The bounds of this crate, and the relations between them.
+
+pub(crate) use rustbalance_admin::limits::*;
+pub(crate) use rustbalance_onion::limits::*;
+pub(crate) use rustbalance_tor::limits::*;
+pub(crate) use rustbalance_types::limits::*;
+
+// Drain
+
+/// After the last stream has closed, the links must be quiet for this long before the end: longer
+/// than a slow client takes to acknowledge a window of cells (20 kB/s: 2.5 s).
+pub const DRAIN_QUIET_MS: u64 = 3_000;
+
+/// A link that sends at most this in [`DRAIN_QUIET_MS`] is quiet: room for some cells of padding,
+/// and less than a client's acknowledgement releases (31 cells and more).
+pub const DRAIN_QUIET_BYTES: u64 = 8 * 600;
+
+// Upgrade, in the order of its steps
+
+/// Longest wait of a new process before it opens its first link, for a guard that has just made
+/// many circuits.
+pub const HANDOVER_REST_MS_MAX: u64 = 15_000;
+
+/// Wait for introduction points of every instance before the old process is asked to let go.
+pub const HANDOVER_POINTS_SECONDS_MAX: u64 = 60;
+
+/// From the moment when the old process publishes no more until the new one has to have published.
+pub const HANDOVER_PUBLISH_SECONDS_MAX: u64 = 120;
+
+/// Upper bound of the waits for points and for publication, which grow when the guard's rate limit
+/// slows a new process with many circuits to build.
+pub const HANDOVER_SLOW_SECONDS_MAX: u64 = 600;
+
+/// Longest wait of a new process that has published for its remaining uploads, before the old one
+/// drains.
+pub const HANDOVER_UPLOADS_SECONDS_MAX: u64 = 60;
+
+/// How late a guard may notice that the links of an ended process are gone.
+pub const SHARE_AFTER_MS: u64 = 3_000;
+
+const _: () =
+    assert!(HANDOVER_POINTS_SECONDS_MAX + HANDOVER_PUBLISH_SECONDS_MAX < HANDOVER_SECONDS_MAX);
+const _: () = assert!(
+    2 * HANDOVER_SLOW_SECONDS_MAX + HANDOVER_UPLOADS_SECONDS_MAX < HANDOVER_SECONDS_MAX
+        && HANDOVER_PUBLISH_SECONDS_MAX <= HANDOVER_SLOW_SECONDS_MAX
+        && HANDOVER_POINTS_SECONDS_MAX <= HANDOVER_SLOW_SECONDS_MAX
+);
+// The pause is long enough for the reserve to come back while one process asks.
+const _: () = assert!(
+    GUARD_CREATES_RESERVE * 1_000 * SHARE_PAUSE_MS_OLD
+        <= HANDOVER_REST_MS_MAX * (GUARD_CREATES_PER_SECOND * SHARE_PAUSE_MS_OLD - 1_000)
+);
+
+// Publishing
+
+/// HSDirs of a service: two periods of two replicas, each stored four times (`hsdir_n_replicas`,
+/// `hsdir_spread_store`).
+pub const HSDIRS_OF_A_SERVICE: u64 = 16;
+
+// Each HSDir of each round of the burst, and of the rounds of a minute after it.
+const _: () = assert!(
+    UPLOADS_ENDED_MAX as u64
+        >= HSDIRS_OF_A_SERVICE * (PUBLISH_ROUNDS_BURST + LOSS_ROUNDS_BURST + 3) as u64
+);
+const _: () = assert!(ANSWERS_WAITING_MAX as u64 >= 2 * HSDIRS_OF_A_SERVICE);
+
+// The process
+
+/// Checks in a row that a core has to miss to count as hung. A process that was stopped for a while
+/// (SIGSTOP, a frozen cgroup) misses only one.
+pub const CORE_HUNG_POLLS: u32 = 6;
+
+/// Pause between two attempts to bind the dashboard's address.
+pub const HTTP_RETRY_MS: u64 = 1_000;
+
+/// Part of the memory budget that the queues of circuits may hold before arti closes the circuit
+/// whose data has waited longest. This is the last resort: the eviction at
+/// `SHORT_PERCENT`, which counts everything that the process holds, comes first.
+pub const MEMORY_QUEUES_PERCENT: u64 = 90;
+
+const _: () = assert!(MEMORY_QUEUES_PERCENT >= MEMORY_REFUSE_PERCENT);

@@ -1,0 +1,79 @@
+//! Replaces `admin_handler.rs` without the feature `admin`. There is no admin socket, and so no
+//! request and no upgrade.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+
+use rustbalance_config::Config;
+use rustbalance_control::command::RunCommand;
+use rustbalance_types::state_dir::StateDir;
+use tokio::sync::watch;
+
+use crate::components::Components;
+use crate::options::Options;
+use crate::running::Progress;
+
+/// Uninhabited: there is no upgrade.
+pub(crate) type Predecessor = Infallible;
+pub(crate) type Successor = Infallible;
+
+/// A handler without sockets, whose `serve` methods never return.
+pub(crate) struct AdminHandler;
+
+impl AdminHandler {
+    pub(crate) fn new(
+        _: &Components,
+        _: &watch::Sender<RunCommand>,
+        _: &Arc<StateDir>,
+        _: &Options,
+    ) -> Arc<AdminHandler> {
+        Arc::new(AdminHandler)
+    }
+
+    pub(crate) async fn serve(&self, _: watch::Receiver<bool>, _: bool) -> String {
+        std::future::pending().await
+    }
+
+    pub(crate) async fn serve_onionbalance(&self, _: watch::Receiver<bool>, _: bool) {
+        std::future::pending().await
+    }
+
+    pub(crate) async fn serve_dashboard(&self, _: watch::Receiver<bool>, _: bool) {
+        std::future::pending().await
+    }
+
+    pub(crate) async fn begin(&self, predecessor: &Predecessor) {
+        match *predecessor {}
+    }
+
+    pub(crate) async fn take_over(&self, predecessor: Predecessor) -> Result<Successor, String> {
+        match predecessor {}
+    }
+
+    pub(crate) async fn settle(&self, successor: Successor, _: &watch::Sender<Progress>) -> String {
+        match successor {}
+    }
+}
+
+pub(crate) fn find_predecessor(_: &Config) -> Result<Option<Predecessor>, String> {
+    Ok(None)
+}
+
+pub(crate) fn served_by(predecessor: &Predecessor) -> &[String] {
+    match *predecessor {}
+}
+
+pub(crate) fn check_socket(_: &Config) -> Result<(), String> {
+    Ok(())
+}
+
+/// A configuration with a dashboard needs another build.
+pub(crate) fn dashboard_problem(config: &Config) -> Option<String> {
+    let text = "this program was built without a dashboard: take [admin] listen out, or build it \
+                with the feature `admin`";
+    config.admin.listen.map(|_| text.to_owned())
+}
+
+pub(crate) fn socket_problem(_: &Config) -> Option<(String, bool)> {
+    None
+}

@@ -1,0 +1,84 @@
+//! The input of [`crate::start`]: checked values, with nothing left to look up.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustbalance_config::{Cluster, Hydra};
+use rustbalance_control::daemons::DaemonOptions;
+pub use rustbalance_control::from_cluster::FromCluster;
+use rustbalance_control::memory::MemoryBudget;
+pub use rustbalance_control::registry::ServiceOptions;
+use rustbalance_host::cpus::Plan;
+pub use rustbalance_host::sizing::TurboOptions;
+use rustbalance_proxy::config::ListenConfig;
+use rustbalance_proxy::handler::Handlers;
+use rustbalance_proxy::passed::PassedSockets;
+use rustbalance_runtime::Io;
+use rustbalance_tor::ArtiSettings;
+use rustbalance_types::log_book::LogBook;
+use rustbalance_vault::unlock::{KeySource, Unlocker};
+
+/// Everything that [`crate::start`] needs.
+pub struct Options {
+    /// Where state is kept.
+    pub state_dir: PathBuf,
+    /// At least one, unless services wait for keys from the cluster.
+    pub services: Vec<ServiceOptions>,
+    /// The file of each service's keys, by the service's name.
+    pub key_files: Vec<(String, KeySource)>,
+    /// For how many time periods credentials are stored beside sealed keys.
+    pub stored_periods: u32,
+    /// Whether every hand-over of keys in a cluster needs an approval.
+    pub requires_approval: bool,
+    /// Opens sealed keys.
+    pub unlocker: Unlocker,
+    /// Backends inside this process.
+    pub handlers: Handlers,
+    /// Listeners for clients that other programs bring.
+    pub listens: Vec<ListenConfig>,
+    /// Bound sockets for them, which the caller passes.
+    pub sockets: PassedSockets,
+    /// What drives the data cores' sockets; see `rustbalance_runtime::driver::choose`.
+    pub io: Io,
+    /// Whether a data core for which no ring can be made runs on epoll.
+    pub io_falls_back: bool,
+    /// How long an idle data core polls before it sleeps.
+    pub spin: Duration,
+    /// Which core runs what.
+    pub plan: Plan,
+    /// Whether each data core carries an instance of every service at the start; without, data
+    /// cores serve listeners alone.
+    pub in_process: bool,
+    /// The wanted number of instances; `None` where it cannot change.
+    pub turbo: Option<TurboOptions>,
+    /// What becomes of an instance that is flooded.
+    pub hydra: Hydra,
+    /// C tor daemons that this process runs.
+    pub daemons: DaemonOptions,
+    /// Tor stacks, at most one an instance: 1 shares everything.
+    pub stacks: u16,
+    /// Local addresses from which links go out, shared out among the stacks in turn; if empty, the
+    /// kernel chooses.
+    pub source_addresses: Vec<Ipv4Addr>,
+    /// Memory that the process may hold.
+    pub memory: MemoryBudget,
+    /// arti's configuration.
+    pub arti: ArtiSettings,
+    /// Where the admin socket is; `None` for none.
+    pub admin_socket: Option<PathBuf>,
+    /// The socket that reports status in OnionBalance's format, if any.
+    pub onionbalance_socket: Option<PathBuf>,
+    /// The program's log, if the program shares it with the admin socket.
+    pub log_book: Option<Arc<dyn LogBook>>,
+    /// The address of the dashboard, the HTTP API and the metrics, if any.
+    pub dashboard: Option<SocketAddr>,
+    /// Additional host names of the dashboard.
+    pub dashboard_hosts: Vec<String>,
+    /// The `[cluster]` table, and the services with `key = "cluster"`, including those whose keys
+    /// have arrived.
+    pub cluster: (Cluster, Vec<FromCluster>),
+    /// How long open streams are served after [`crate::Running::drain`].
+    pub drain: Duration,
+}

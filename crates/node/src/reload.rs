@@ -1,0 +1,465 @@
+//! Adds, changes and removes services while the others are served, for SIGHUP and
+//! [`Running::apply`].
+//!
+//! A service is identified by its onion address. A changed name or setting starts a second *form*
+//! of the service beside the old one. The new form establishes points and publishes; only then does
+//! the old form close its points. The old form's open streams run to their end.
+
+use std::sync::Arc;
+
+use rustbalance_config::{Config, Service, restart};
+use rustbalance_control::changing::{ChangeError, Changing};
+use rustbalance_control::command::RunCommand;
+use rustbalance_control::registry::{ServiceOptions, ServiceRegistry, ServiceShared};
+use rustbalance_control::vault::{ClosedKeys, VaultError};
+use rustbalance_host::sizing::turbo_options;
+use rustbalance_onion::status::Engine;
+use rustbalance_proxy::listener::Occupied;
+use rustbalance_vault::ServiceKeys;
+use rustbalance_vault::unlock::Found;
+
+use crate::launch::{LaunchError, Notice, from_cluster, services, unused_sockets};
+use crate::preflight::{check_handlers, check_standby, existing_keys};
+use crate::running::Running;
+
+/// The changes that [`Running::apply`] has begun, by service name.
+///
+/// A service whose ports, backends or circuit limits alone have changed is in no list. A service
+/// that keeps its name and gets another key is in both `added` and `removed`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Changes {
+    /// Services with a new onion address. Clients reach them once their descriptors are published.
+    pub added: Vec<String>,
+    /// Services that keep their address under another name or with other settings.
+    pub changed: Vec<String>,
+    /// Services that now drain and then end.
+    pub removed: Vec<String>,
+    /// Whether a `[[listen]]` socket was opened or closed.
+    pub listeners: bool,
+}
+
+impl Running {
+    /// Serve these services from now on, as [`Running::apply`] does for a configuration.
+    ///
+    /// # Errors
+    /// [`ChangeError`]; nothing has changed then.
+    #[doc(hidden)]
+    pub fn set_services(&self, wanted: Vec<ServiceOptions>) -> Result<Changes, ChangeError> {
+        set_services(&self.components.registry, &self.components.changing, wanted)
+    }
+
+    /// Change to another configuration without a restart, as SIGHUP does for the binary.
+    ///
+    /// A service is identified by its onion address:
+    ///
+    /// * A new service establishes introduction points and publishes.
+    /// * A removed service closes its points, and serves open streams for the drain time.
+    /// * Changed ports and backends apply from the next stream on.
+    /// * After a change of name or other settings, the old introduction points stay until new ones
+    ///   are published. Open streams are not cut.
+    ///
+    /// Blocks while it reads keys, and returns before anything is published. `tell` receives a
+    /// [`Notice`] for each new key, and for each changed setting that needs a restart.
+    ///
+    /// # Errors
+    /// [`LaunchError`]; the services stay as they were. Only a failure of the last step, which
+    /// opens the listeners' sockets, comes after the services have changed.
+    /// Serve what a configuration says from now on. `tell` gets the keys that were made, and the
+    /// changes that a running process cannot make: all but those of services and listeners.
+    ///
+    /// # Errors
+    /// [`LaunchError`]; nothing has changed then.
+    pub fn apply(
+        &self,
+        config: &Config,
+        mut tell: impl FnMut(Notice),
+    ) -> Result<Changes, LaunchError> {
+        if std::path::absolute(&config.state_dir).ok() != std::path::absolute(&self.state_path).ok()
+        {
+            let error = "state_dir cannot change while the service runs: restart to change it";
+            return Err(LaunchError::Config(vec![error.to_owned()]));
+        }
+        if config.single_onion().is_some() != self.components.registry.common().is_single_onion {
+            let error = "[single_onion] cannot change while the service runs: restart to change it";
+            return Err(LaunchError::Config(vec![error.to_owned()]));
+        }
+        check_handlers(config, &self.components.registry.common().handlers)
+            .map_err(LaunchError::Config)?;
+        check_standby(config).map_err(LaunchError::Config)?;
+        let has_pow = config.services.iter().any(|service| service.settings.pow.enabled);
+        if has_pow && !self.components.registry.common().daemons.borrow().is_empty() {
+            let error = "[service.pow]: C tor daemons still run, and would refuse the clients that \
+                         solve a puzzle; restart to apply this change";
+            return Err(LaunchError::Config(vec![error.to_owned()]));
+        }
+        let locks = *self.components.vault.locks();
+        let unlocker = self.components.vault.unlocker();
+        unlocker.follow(&config.vault.unlock);
+        let keys = existing_keys(config, unlocker).map_err(|problems| {
+            LaunchError::Config(problems.into_iter().map(|one| one.text).collect())
+        })?;
+        // A running service has lost its key file: a new key would be another address.
+        let served = self.services();
+        let lost = config.services.iter().zip(&keys);
+        let lost: Vec<String> = lost
+            .filter(|(service, key)| key.is_none() && served.contains(&service.settings.name))
+            .map(|(service, _)| {
+                let file = config.key_file(service);
+                format!(
+                    "service {:?}: its key file {} is gone; put it back, or take the service out",
+                    service.settings.name,
+                    file.display()
+                )
+            })
+            .collect();
+        let lost = [lost, self.moved(config, &keys)].concat();
+        if !lost.is_empty() {
+            return Err(LaunchError::Config(lost));
+        }
+        let mut notices = Vec::new();
+        let changed = self.change(config, keys, locks, |notice| notices.push(notice));
+        // Without the lock: `tell` may ask for the next change.
+        notices.into_iter().for_each(&mut tell);
+        let changes = changed?;
+        for warning in unused_sockets(self.components.listeners.sockets(), config) {
+            tell(Notice::Warning(warning));
+        }
+        if let Some(before) = &self.started_with {
+            for key in restart::differences(before, config) {
+                let text = format!("{key}: the change takes effect after a restart");
+                tell(Notice::Warning(text));
+            }
+        }
+        Ok(changes)
+    }
+
+    /// A sentence for each service whose new credentials are those of another address: most likely
+    /// the wrong file was copied, and the clients of the old address would lose it.
+    fn moved(&self, config: &Config, keys: &[Option<Found>]) -> Vec<String> {
+        let served = self.components.registry.served();
+        let sentence = |(service, keys): (&Service, &Option<Found>)| {
+            let Some(Found::Keys(keys)) = keys else { return None };
+            if matches!(**keys, ServiceKeys::Master(_)) {
+                return None;
+            }
+            let before = served.iter().find(|one| one.name() == service.settings.name)?;
+            (before.onion != keys.onion_address().to_string()).then(|| {
+                format!(
+                    "service {:?}: its credentials are those of another onion address; give it the \
+                     right file, or give the other address a service with another name",
+                    service.settings.name
+                )
+            })
+        };
+        config.services.iter().zip(keys).filter_map(sentence).collect()
+    }
+
+    /// The part of [`Running::apply`] that holds the lock; its checks come first. `locks` is the
+    /// vault's count of locks from before `keys` were read.
+    fn change(
+        &self,
+        config: &Config,
+        keys: Vec<Option<Found>>,
+        locks: u64,
+        mut tell: impl FnMut(Notice),
+    ) -> Result<Changes, LaunchError> {
+        let failed = |error: &dyn std::error::Error| LaunchError::Failed(error.to_string());
+        let (registry, listeners) = (&self.components.registry, &self.components.listeners);
+        let _one_at_a_time = self.components.changing.begin().map_err(|error| failed(&error))?;
+        let served = self.services();
+        let mut without = config.services.iter().zip(&keys).filter(|(_, keys)| keys.is_none());
+        if without.any(|(service, _)| served.contains(&service.settings.name)) {
+            // The keys have arrived from another node since the files were read.
+            return Err(LaunchError::Failed(
+                "a service's keys have just arrived from another node: try again".into(),
+            ));
+        }
+        let listens =
+            listeners.plan(&config.listens, Occupied::Refuse).map_err(|error| failed(&error))?;
+        let locks_now = self.components.vault.locks();
+        if *locks_now != locks {
+            return Err(failed(&VaultError::LockedMeanwhile));
+        }
+        let unlocker = self.components.vault.unlocker();
+        let known = ClosedKeys { unlocker, served: registry.served(), predecessors: None };
+        let wanted = services(config, keys, &known, &mut tell).map_err(LaunchError::Config)?;
+        let from_cluster = from_cluster(config);
+        if wanted.is_empty() && from_cluster.is_empty() {
+            return Err(failed(&ChangeError::NoService));
+        }
+        let mut changes = change_services(registry, wanted).map_err(|error| failed(&error))?;
+        self.components.cluster.follow(from_cluster);
+        self.components.vault.follow(config);
+        self.components.hydra.configure(config.hydra);
+        drop(locks_now);
+        rustbalance_control::clients::read_all(registry);
+        let turbo = &self.components.turbo;
+        let options = turbo_options(config);
+        if turbo.engine() != options.map(|options| options.engine) {
+            let text = "[turbo] instances: a change from or to 0 takes effect after a restart";
+            tell(Notice::Warning(text.to_owned()));
+        } else if let Some(options) = options {
+            turbo.configure(options);
+        }
+        let are_beside = turbo.engine() != Some(Engine::Ctor);
+        if are_beside && !self.components.daemons.want(config.ctor.instances) {
+            let text = "[ctor] instances: a change from 0 takes effect after a restart";
+            tell(Notice::Warning(text.to_owned()));
+        }
+        // After the services, to which listeners lead.
+        changes.listeners = listeners.apply(listens).map_err(|error| failed(&error))?;
+        listeners.follow_services().map_err(|error| failed(&error))?;
+        Ok(changes)
+    }
+}
+
+fn set_services(
+    registry: &ServiceRegistry,
+    changing: &Changing,
+    wanted: Vec<ServiceOptions>,
+) -> Result<Changes, ChangeError> {
+    let _one_at_a_time = changing.begin()?;
+    if wanted.is_empty() {
+        return Err(ChangeError::NoService);
+    }
+    change_services(registry, wanted)
+}
+
+/// Make the registry's services those of `wanted`. The caller holds the lock of [`Changing`].
+fn change_services(
+    registry: &ServiceRegistry,
+    wanted: Vec<ServiceOptions>,
+) -> Result<Changes, ChangeError> {
+    let mut changes = Changes::default();
+    let mut all = registry.all();
+    all.retain(|one| one.command() < RunCommand::Drain);
+    let (mut come, mut ports, mut kept) = (Vec::new(), Vec::new(), Vec::new());
+    let mut keys = Vec::new();
+    for options in wanted {
+        let name = options.settings.name.clone();
+        let onion = options.keys.onion_address().to_string();
+        let forms: Vec<Arc<ServiceShared>> =
+            all.iter().filter(|one| one.onion == onion).cloned().collect();
+        kept.push(onion);
+        // All forms of an address share one plane, so new streams on an older form's circuits go to
+        // the new backends.
+        let served = (options.ports.clone(), options.circuit_limits.clone());
+        ports.extend(forms.last().map(|form| (Arc::clone(&form.plane), served)));
+        let same = |form: &&Arc<ServiceShared>| form.service.settings == options.settings;
+        match forms.last() {
+            Some(newest) if same(&newest) => keys.push((Arc::clone(newest), options.keys)),
+            Some(_) => {
+                changes.changed.push(name);
+                come.push(registry.make(options, forms)?);
+            }
+            None => {
+                changes.added.push(name);
+                come.push(registry.make(options, forms)?);
+            }
+        }
+    }
+    // From here on nothing fails.
+    keys.into_iter().for_each(|(service, keys)| service.set_keys(keys));
+    for (plane, (ports, circuit_limits)) in ports {
+        plane.set_ports(ports);
+        plane.set_circuit_limits(circuit_limits);
+    }
+    for gone in all.iter().filter(|one| !kept.contains(&one.onion)) {
+        if gone.command() == RunCommand::Serve {
+            changes.removed.push(gone.name().to_owned());
+        }
+        gone.tell(RunCommand::Drain);
+    }
+    registry.add(come);
+    changes.removed.dedup();
+    Ok(changes)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt as _;
+    use std::path::Path;
+    use std::sync::Arc;
+    use std::sync::atomic::Ordering;
+
+    use rustbalance_control::daemons::{DaemonOptions, Daemons};
+    use rustbalance_control::listeners::Listeners;
+    use rustbalance_control::registry::testing::{options, registry, service};
+    use rustbalance_proxy::config::{BackendAddress, ListenConfig, PortConfig, PortTarget};
+    use rustbalance_proxy::listener::Occupied;
+    use rustbalance_proxy::passed::PassedSockets;
+    use rustbalance_proxy::status::{BackendCommand, BackendState};
+    use tokio::sync::watch;
+
+    use super::{
+        ChangeError, Changes, Changing, RunCommand, ServiceOptions, ServiceRegistry, set_services,
+    };
+
+    /// A process that serves `a` and `b`.
+    struct Process {
+        registry: Arc<ServiceRegistry>,
+        changing: Changing,
+        command: watch::Sender<RunCommand>,
+    }
+
+    fn process(directory: &Path) -> Process {
+        let registry = Arc::new(registry(directory));
+        registry.add(["a", "b"].map(|key| service(&registry, key, key)).to_vec());
+        let (command, reader) = watch::channel(RunCommand::Serve);
+        Process { registry, changing: Changing::new(reader), command }
+    }
+
+    impl Process {
+        /// Serve these from now on.
+        fn set_services(&self, wanted: Vec<ServiceOptions>) -> Result<Changes, ChangeError> {
+            set_services(&self.registry, &self.changing, wanted)
+        }
+
+        /// Its listeners: none yet.
+        fn listeners(&self, directory: &Path) -> Listeners {
+            let daemons = Daemons::new(DaemonOptions::default(), directory, &self.registry);
+            let overload = &self.registry.common().overload;
+            Listeners::new(
+                1,
+                PassedSockets::default(),
+                &self.registry,
+                &Arc::new(daemons),
+                overload,
+            )
+        }
+    }
+
+    /// The names of `services`.
+    fn names(services: &[&str]) -> Vec<String> {
+        services.iter().map(|&name| name.to_owned()).collect()
+    }
+
+    #[test]
+    fn a_service_is_known_by_its_address() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let at = directory.path();
+        let process = process(at);
+        let change = |wanted: Vec<ServiceOptions>| process.set_services(wanted);
+        let as_before = change(vec![options(at, "a", "a", 3), options(at, "b", "b", 3)]);
+        assert_eq!(as_before.expect("it serves"), Changes::default());
+        assert_eq!(process.registry.all().len(), 2);
+
+        // Another key under an old name, and an old key under another name.
+        let changes = change(vec![options(at, "c", "a", 3), options(at, "b", "new", 3)]);
+        let expected = Changes {
+            added: names(&["a"]),
+            changed: names(&["new"]),
+            removed: names(&["a"]),
+            ..Changes::default()
+        };
+        assert_eq!(changes.expect("it serves"), expected);
+        let all = process.registry.all();
+        let told: Vec<_> = all.iter().map(|one| (one.name(), one.command())).collect();
+        let serve = RunCommand::Serve;
+        let expected = [("a", RunCommand::Drain), ("b", serve), ("a", serve), ("new", serve)];
+        assert_eq!(told, expected);
+        let replaced = all[3].take_own().expect("nobody took it").replaces;
+        assert!(replaced.len() == 1 && Arc::ptr_eq(&replaced[0], &all[1]));
+        // What is known of backends and circuits goes on, and is told once.
+        assert!(Arc::ptr_eq(&all[3].plane, &all[1].plane));
+        assert_eq!(process.registry.with_planes(|_| true).len(), 3);
+        assert_eq!(process.registry.with_planes(|one| one.name() == "new").len(), 1);
+        assert!(all[2].take_own().expect("nobody took it").replaces.is_empty());
+
+        // Again before the first change has been published: both older forms are replaced.
+        let changes = change(vec![options(at, "b", "new", 2)]);
+        let expected =
+            Changes { changed: names(&["new"]), removed: names(&["a"]), ..Changes::default() };
+        assert_eq!(changes.expect("it serves"), expected);
+        let newest = process.registry.all().last().cloned().expect("there is one");
+        assert_eq!(newest.take_own().expect("nobody took it").replaces.len(), 2);
+    }
+
+    #[test]
+    fn backends_keep_their_commands_when_a_service_gets_other_settings() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let at = directory.path();
+        let process = process(at);
+        let address = BackendAddress::Unix(at.join("app.sock"));
+        let with = |points| {
+            let target = PortTarget::backends([address.clone()]);
+            let ports = vec![PortConfig::new(80, target)];
+            let [a, b] = ["a", "b"].map(|key| options(at, key, key, points));
+            vec![ServiceOptions { ports, ..a }, b]
+        };
+        process.set_services(with(3)).expect("it serves");
+        let plane = Arc::clone(&process.registry.all()[0].plane);
+        assert_eq!(plane.set_order(&address.to_string(), None, BackendCommand::Maintenance), 1);
+        process.set_services(with(4)).expect("it serves");
+        let forms = process.registry.all();
+        let forms: Vec<_> = forms.iter().filter(|one| one.name() == "a").collect();
+        assert_eq!(forms.len(), 2);
+        assert_eq!(forms[1].plane.status()[0].state, BackendState::Maintenance);
+    }
+
+    /// A listener of the service `a`.
+    fn listen(address: BackendAddress, backlog: u32) -> ListenConfig {
+        ListenConfig {
+            address,
+            service: "a".to_owned(),
+            virtual_port: Some(80),
+            proxy_protocol: false,
+            backlog,
+        }
+    }
+
+    #[test]
+    fn a_listener_that_cannot_be_opened_costs_no_other_at_a_take_over() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let listeners = process(directory.path()).listeners(directory.path());
+        let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("loopback is up");
+        let address = taken.local_addr().expect("it is bound");
+        let ours = listen(BackendAddress::Unix(directory.path().join("listener.sock")), 10);
+        let wanted = [listen(BackendAddress::Tcp(address), 10), ours.clone()];
+        let failed = listeners.take_over(&wanted);
+        assert_eq!(failed.len(), 1);
+        assert!(failed[0].to_string().contains(&address.to_string()), "{}", failed[0]);
+        let serving = listeners.all();
+        assert_eq!(serving.iter().map(|listener| listener.config()).collect::<Vec<_>>(), [&ours]);
+        listeners.end();
+    }
+
+    #[test]
+    fn a_listener_that_cannot_be_opened_changes_no_other() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let listeners = process(directory.path()).listeners(directory.path());
+        let path = directory.path().join("listener.sock");
+        let ours = |backlog| listen(BackendAddress::Unix(path.clone()), backlog);
+        let inode = || std::fs::metadata(&path).map(|file| file.ino()).expect("it is there");
+        assert!(listeners.set(&[ours(10)], Occupied::Refuse).expect("the path is free"));
+        let before = inode();
+        let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("loopback is up");
+        let taken = BackendAddress::Tcp(taken.local_addr().expect("it is bound"));
+        // The first has other settings, and could come.
+        let wanted = [ours(20), listen(taken, 10)];
+        listeners.set(&wanted, Occupied::Refuse).expect_err("one is taken");
+        assert_eq!(inode(), before);
+        assert_eq!(listeners.all()[0].config(), &ours(10));
+        assert!(listeners.set(&wanted[..1], Occupied::Refuse).expect("it can be ours again"));
+        assert_ne!(inode(), before);
+        assert!(!listeners.set(&wanted[..1], Occupied::Refuse).expect("nothing changes"));
+        listeners.end();
+        assert!(!path.exists());
+    }
+
+    #[test]
+    fn a_process_that_ends_or_hands_over_changes_nothing() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let at = directory.path();
+        let process = process(at);
+        let refused = |wanted| process.set_services(wanted).expect_err("it is refused");
+        assert!(matches!(refused(Vec::new()), ChangeError::NoService));
+        process.changing.handing_over.store(true, Ordering::Relaxed);
+        assert!(matches!(refused(vec![options(at, "a", "a", 4)]), ChangeError::HandingOver));
+        process.changing.handing_over.store(false, Ordering::Relaxed);
+        process.command.send_replace(RunCommand::Drain);
+        assert!(matches!(refused(vec![options(at, "a", "a", 4)]), ChangeError::Ending));
+        let all = process.registry.all();
+        assert_eq!(all.iter().map(|one| one.command()).collect::<Vec<_>>(), [RunCommand::Serve; 2]);
+    }
+}

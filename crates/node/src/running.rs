@@ -1,0 +1,280 @@
+//! A handle to a running service: what the binary and an embedding program hold.
+
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+use futures::channel::oneshot;
+use rustbalance_admin::status::{ProcessStatus, TurboStatus};
+use rustbalance_admin::{
+    ClusterAnswer, ClusterCommand, ClusterRefused, SwapAnswer, SwapRefused, SwapRequest,
+    TurboCommand, TurboRefused,
+};
+use rustbalance_config::Config;
+use rustbalance_control::circuits;
+use rustbalance_control::command::RunCommand;
+use rustbalance_control::vault::VaultError;
+use rustbalance_onion::status::ServiceState;
+use rustbalance_proxy::config::{PortConfig, Verdict};
+use rustbalance_runtime as runtime;
+use rustbalance_types::stream::CircuitId;
+use rustbalance_vault::sealed::Passphrase;
+use tokio::sync::watch;
+
+use crate::components::Components;
+use crate::limits;
+use crate::status::status;
+
+/// A snapshot of how far the services have started or ended, from [`Running::progress`].
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Progress {
+    /// The state of the first service that is not ready; `Ready` if all are.
+    pub state: ServiceState,
+    /// What the start waits for, or why a service is not ready; empty otherwise. For people to
+    /// read: the wording may change.
+    pub text: String,
+    /// The onion addresses of the services, in the order of [`Running::services`].
+    pub onions: Vec<String>,
+    /// Whether all services have been published, so that clients can connect. Once set it stays
+    /// set; `state` shows later trouble.
+    pub ready: bool,
+    /// Whether every service is published or waits only for its cluster. Once set it stays set.
+    pub stands_by: bool,
+    /// Whether this process is replacing an old one, which continues if this one fails.
+    pub takes_over: bool,
+    /// Whether a new process has replaced this one, which drains and ends soon.
+    pub handed_over: bool,
+    /// `Some` once everything has ended: empty after an orderly end, otherwise the error.
+    pub ended: Option<String>,
+}
+
+/// The error of [`Running::set_ports`]: no service has the given name.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("there is no service {0:?}")]
+pub struct UnknownService(String);
+
+/// The handle to the services that [`crate::Launch::start`] has started.
+///
+/// Its methods can be called from any thread. To end without cutting streams, call
+/// [`Running::drain`], await [`Running::ended`], and call [`Running::join`]. Dropping the handle
+/// stops the services at once, and blocks until their threads have ended.
+pub struct Running {
+    pub(crate) progress: watch::Receiver<Progress>,
+    pub(crate) command: watch::Sender<RunCommand>,
+    pub(crate) components: Components,
+    pub(crate) state_path: PathBuf,
+    /// The configuration that it was started with, if there was one.
+    pub(crate) started_with: Option<Box<Config>>,
+    /// The control thread; it waits for the data threads.
+    pub(crate) control: Option<JoinHandle<()>>,
+}
+
+impl Running {
+    /// A receiver of the current [`Progress`]. Its `changed` and `wait_for` await the next one.
+    pub fn progress(&self) -> watch::Receiver<Progress> {
+        self.progress.clone()
+    }
+
+    /// A snapshot of all states and counters, as `rustbalance status --json` prints it.
+    pub fn status(&self) -> ProcessStatus {
+        status(&self.components)
+    }
+
+    /// Replace a published instance with a standby, as `rustbalance hydra swap` does. Returns at
+    /// once; the status shows the progress.
+    ///
+    /// # Errors
+    /// [`SwapRefused`]; nothing has changed then.
+    #[doc(hidden)]
+    pub fn swap(&self, request: &SwapRequest) -> Result<SwapAnswer, SwapRefused> {
+        self.components.hydra.swap(&self.components.registry, request)
+    }
+
+    /// Change the number of instances, as `rustbalance turbo` does.
+    ///
+    /// Returns the new target at once; [`Running::status`] shows the progress. The choice is stored
+    /// in the state directory, and holds until [`TurboCommand::Reset`], or until a configuration
+    /// with another `[turbo]` is [applied](Running::apply).
+    ///
+    /// # Errors
+    /// [`TurboRefused`]; nothing has changed then.
+    pub fn turbo(&self, command: TurboCommand) -> Result<TurboStatus, TurboRefused> {
+        self.components.turbo.command(command)
+    }
+
+    /// Wipe the opened sealed keys from memory, as `rustbalance vault lock` does. Returns the names
+    /// of their services.
+    ///
+    /// The time periods that have begun are still published; with `all`, nothing is published any
+    /// more.
+    ///
+    /// # Errors
+    /// [`VaultError::NothingSealed`] or [`VaultError::HandingOver`]; after [`VaultError::Left`] the
+    /// keys are locked nevertheless.
+    pub fn lock_keys(&self, all: bool) -> Result<Vec<String>, VaultError> {
+        self.components.vault.lock(all)
+    }
+
+    /// Open the locked keys with `passphrase`, or else as `[vault] unlock` says. Returns the names
+    /// of the services whose keys are now open. Blocks for about a second for each service.
+    ///
+    /// # Errors
+    /// [`VaultError`], if no key was opened.
+    pub fn unlock_keys(&self, passphrase: Option<&Passphrase>) -> Result<Vec<String>, VaultError> {
+        self.components.vault.unlock(passphrase)
+    }
+
+    /// Lock the sealed keys and delete their files, as `rustbalance vault wipe` does. Returns the
+    /// deleted paths. Without a backup, the onion addresses are lost for good.
+    ///
+    /// # Errors
+    /// As [`Running::lock_keys`]; after [`VaultError::Left`] all other files are deleted.
+    pub fn wipe_keys(&self) -> Result<Vec<PathBuf>, VaultError> {
+        self.components.vault.wipe()
+    }
+
+    /// Found, join or leave a cluster, as `rustbalance cluster` does.
+    #[doc(hidden)]
+    pub fn cluster(
+        &self,
+        command: ClusterCommand,
+    ) -> impl Future<Output = Result<ClusterAnswer, ClusterRefused>> + Send + use<> {
+        self.components.cluster.command(command)
+    }
+
+    /// A file descriptor with which the new process of an upgrade opens the sealed keys that are
+    /// open here (`Unlocker::with_inherited`); `None` if none is open. Its holder can read the
+    /// keys.
+    ///
+    /// # Errors
+    /// What the system says.
+    #[doc(hidden)]
+    pub fn open_keys(&self) -> std::io::Result<Option<OwnedFd>> {
+        self.components.vault.hand_over()
+    }
+
+    /// Replace all virtual ports of the service with this name. Open streams keep their backends.
+    /// The next [`Running::apply`] sets the configuration's ports again.
+    ///
+    /// # Errors
+    /// [`UnknownService`]; nothing has changed then.
+    pub fn set_ports(&self, service: &str, ports: Vec<PortConfig>) -> Result<(), UnknownService> {
+        let services = self.components.registry.with_planes(|one| one.name() == service);
+        if services.is_empty() {
+            return Err(UnknownService(service.to_owned()));
+        }
+        services.iter().for_each(|one| one.plane.set_ports(ports.clone()));
+        Ok(())
+    }
+
+    /// Set a verdict on a client's circuit: which backends its new streams get, or that they are
+    /// refused. The verdict ends with the circuit, or after `lifetime`.
+    ///
+    /// Returns `false` if the circuit is not open, or if the limit of banned circuits is reached.
+    pub fn set_verdict(&self, circuit: CircuitId, verdict: Verdict, lifetime: Duration) -> bool {
+        let Components { registry, listeners, .. } = &self.components;
+        circuits::set_verdict(registry, listeners, circuit, verdict, lifetime) > 0
+    }
+
+    /// Close a client's circuit and its streams; `false` if it is not open.
+    ///
+    /// A backend learns the id from `HandlerStream::circuit_id` or from a PROXY header. For a
+    /// circuit of a managed C tor daemon, the future waits up to 3 s for the daemon's answer, and
+    /// needs a Tokio runtime.
+    pub fn close_circuit(&self, circuit: CircuitId) -> impl Future<Output = bool> + Send + use<> {
+        circuits::close(&self.components.registry, &self.components.listeners, circuit)
+    }
+
+    /// The names of the services, oldest first, without those that drain.
+    pub fn services(&self) -> Vec<String> {
+        self.components.registry.served().iter().map(|one| one.name().to_owned()).collect()
+    }
+
+    /// The thread names of the cores that do not run a task within `patience`. A core that has died
+    /// is not listed: it is restarted.
+    #[doc(hidden)]
+    pub async fn stuck_cores(&self, patience: Duration) -> Vec<String> {
+        let asked: Vec<_> = self
+            .components
+            .cores
+            .group
+            .cores()
+            .into_iter()
+            .map(|core| {
+                let (tell, told) = oneshot::channel();
+                // A core that ends meanwhile drops the sender, and does not count as stuck.
+                core.spawn(async move {
+                    let _ = tell.send(());
+                });
+                (core.id(), told)
+            })
+            .collect();
+        let deadline = Instant::now() + patience;
+        let mut stuck = Vec::new();
+        for (core, mut told) in asked {
+            let left = deadline.saturating_duration_since(Instant::now());
+            if runtime::timeout(left, &mut told).await.is_err() && told.try_recv() == Ok(None) {
+                stuck.push(core.to_string());
+            }
+        }
+        stuck
+    }
+
+    /// Wait until a core has run no task for `bound`, and return the thread names of all such
+    /// cores. Never returns while the cores are healthy.
+    ///
+    /// A core has to miss several checks in a row, so a pause of the whole process does not count.
+    /// Only the end of the process frees a hung thread, and the library leaves that to the program.
+    pub async fn hung_cores(&self, bound: Duration) -> Vec<String> {
+        let interval = bound / limits::CORE_HUNG_POLLS;
+        let (mut hung, mut misses) = (Vec::new(), 0);
+        loop {
+            let stuck = self.stuck_cores(interval).await;
+            match misses {
+                0 => hung = stuck,
+                _ => hung.retain(|one| stuck.contains(one)),
+            }
+            misses = if hung.is_empty() { 0 } else { misses + 1 };
+            if misses >= limits::CORE_HUNG_POLLS {
+                return hung;
+            }
+            if misses == 0 {
+                runtime::sleep(interval).await;
+            }
+        }
+    }
+
+    /// Begin an orderly end: accept no new client, and serve open streams until they close or the
+    /// configured drain time is over. Returns at once; await [`Running::ended`].
+    pub fn drain(&self) {
+        self.command.send_if_modified(|command| {
+            let before = *command;
+            *command = before.max(RunCommand::Drain);
+            *command != before
+        });
+    }
+
+    /// End now, also during a drain: open streams are cut. Returns at once.
+    pub fn stop(&self) {
+        self.command.send_replace(RunCommand::Stop);
+    }
+
+    /// Block until every thread has ended. Does not itself end the services: call
+    /// [`Running::drain`] or [`Running::stop`] first.
+    pub fn join(mut self) {
+        if let Some(control) = self.control.take() {
+            // The panic hook has reported a panic of the control core.
+            let _ = control.join();
+        }
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.command.send_replace(RunCommand::Stop);
+        if let Some(control) = self.control.take() {
+            let _ = control.join();
+        }
+    }
+}

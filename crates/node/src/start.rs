@@ -1,0 +1,212 @@
+//! Makes the components from [`Options`], and starts the threads.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use rustbalance_control::changing::Changing;
+use rustbalance_control::cluster::Cluster;
+use rustbalance_control::command::RunCommand;
+use rustbalance_control::cores::Cores;
+use rustbalance_control::daemons::{self, Daemons};
+use rustbalance_control::hydra::Hydra;
+use rustbalance_control::listeners::Listeners;
+use rustbalance_control::memory::Memory;
+use rustbalance_control::registry::{Common, ServiceRegistry};
+use rustbalance_control::stacks::Stacks;
+use rustbalance_control::turbo::Turbo;
+use rustbalance_control::vault::Vault;
+use rustbalance_onion::Instances;
+use rustbalance_onion::publish::revision::RevisionError;
+use rustbalance_proxy::listener::{ListenerError, Occupied};
+use rustbalance_runtime::CoreGroup;
+use rustbalance_tor::GuardPlan;
+use rustbalance_types::state_dir::{StateDir, StateDirError};
+use rustbalance_vault::unlock::Unlocker;
+use tokio::sync::watch;
+
+use crate::admin_handler::{AdminHandler, Predecessor};
+use crate::bootstrap::Bootstrap;
+use crate::components::Components;
+use crate::control_core::ControlCore;
+use crate::data_core::DataCore;
+use crate::data_cores::DataCores;
+use crate::limits;
+use crate::options::Options;
+use crate::running::{Progress, Running};
+use crate::thread_slots::ThreadSlots;
+
+/// Why a start was refused.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The state directory cannot be used.
+    #[error(transparent)]
+    StateDir(#[from] StateDirError),
+    /// A service's revision counters cannot be read.
+    #[error(transparent)]
+    Revisions(#[from] RevisionError),
+    /// No service was configured.
+    #[error("no service is configured; add a [[service]] or name a --backend")]
+    NoService,
+    /// A listener cannot be opened.
+    #[error(transparent)]
+    Listen(#[from] ListenerError),
+    /// A daemon's directory cannot be made.
+    #[error("{0}")]
+    Daemons(String),
+    /// This machine cannot be a node of a cluster.
+    #[error("{0}")]
+    Cluster(String),
+    /// A thread could not be started.
+    #[error("cannot start a thread: {0}")]
+    Thread(#[source] std::io::Error),
+}
+
+/// Start serving. Returns at once; what happens is in [`Running::progress`].
+///
+/// # Errors
+/// [`StartError`]; nothing runs then.
+pub fn start(state_dir: StateDir, options: Options) -> Result<Running, StartError> {
+    start_after(None, state_dir, options)
+}
+
+/// Make the components. No thread runs yet.
+fn components(
+    state_dir: &StateDir,
+    options: &mut Options,
+    command: watch::Receiver<RunCommand>,
+) -> Result<Components, StartError> {
+    let count = options.plan.data.len();
+    let at_start = u16::try_from(count).unwrap_or(u16::MAX);
+    let stacks = options.stacks.clamp(1, at_start);
+    let sources = u16::try_from(options.source_addresses.len()).unwrap_or(u16::MAX);
+    let cores = Arc::new(cores(options, count, stacks));
+    let at_start = if options.in_process { at_start } else { 0 };
+    // Cores come with instances.
+    let cores_max = count.max(usize::from(limits::INSTANCES_MAX));
+    let instances =
+        Arc::new(Instances::new(at_start, u16::try_from(cores_max).unwrap_or(u16::MAX)));
+    let changing = Arc::new(Changing::new(command.clone()));
+    // Before the services, so that their standby instances are never published.
+    let hydra = Arc::new(Hydra::new(options.hydra, &instances, &cores, &changing));
+    let registry = registry(state_dir, options, &instances)?;
+    let Common { overload, visits, .. } = registry.common().clone();
+    let daemons = Arc::new(Daemons::new(options.daemons.clone(), state_dir.path(), &registry));
+    let listeners =
+        Listeners::new(cores_max, options.sockets.clone(), &registry, &daemons, &overload);
+    let listeners = Arc::new(listeners);
+    let stacks = Arc::new(Stacks::new(GuardPlan::new(stacks, sources), &options.arti));
+    let model = DataCore {
+        number: 0,
+        cpu: None,
+        cores: Arc::clone(&cores),
+        stacks: Arc::clone(&stacks),
+        registry: Arc::clone(&registry),
+        instances: Arc::clone(&instances),
+        slots: Arc::new(ThreadSlots::new(Arc::clone(&instances))),
+        stays: !options.in_process,
+        listeners: Arc::clone(&listeners),
+        visits: Arc::clone(&visits),
+        arti: options.arti.clone(),
+        command: command.clone(),
+    };
+    let data_cores = Arc::new(DataCores::new(model, options.plan.clone()));
+    let threads = Arc::clone(&data_cores);
+    let path = state_dir.path();
+    let turbo = Turbo::new(options.turbo, path, threads, &cores, &daemons, &registry, &changing);
+    let unlocker = std::mem::replace(&mut options.unlocker, Unlocker::closed());
+    let files = std::mem::take(&mut options.key_files);
+    let vault = Vault::new(unlocker, files, options.stored_periods, &registry, &changing);
+    vault.requires_approval.store(options.requires_approval, Ordering::Relaxed);
+    let vault = Arc::new(vault);
+    let (config, waiting) = &options.cluster;
+    let cluster = Cluster::new(config, waiting, path, &registry, &changing, &listeners, &vault);
+    Ok(Components {
+        vault,
+        cluster: Arc::new(cluster.map_err(StartError::Cluster)?),
+        cores,
+        data_cores,
+        turbo: Arc::new(turbo),
+        hydra,
+        stacks,
+        bootstrap: Arc::new(Bootstrap::new()),
+        registry,
+        instances,
+        changing,
+        daemons,
+        listeners,
+        memory: Arc::new(Memory::new(options.memory, &overload)),
+        visits,
+        command,
+    })
+}
+
+fn cores(options: &mut Options, count: usize, stacks: u16) -> Cores {
+    let group = CoreGroup::new();
+    group.set_stacks(stacks);
+    group.set_sources(std::mem::take(&mut options.source_addresses));
+    Cores::new(group, count, options.io, options.io_falls_back, options.spin)
+}
+
+/// Make the registry with the services of `options`.
+fn registry(
+    state_dir: &StateDir,
+    options: &mut Options,
+    instances: &Arc<Instances>,
+) -> Result<Arc<ServiceRegistry>, StartError> {
+    let common = Common {
+        state_dir: state_dir.path().to_owned(),
+        daemons: Arc::new(watch::channel((1..=options.daemons.instances).collect()).0),
+        instances: Arc::clone(instances),
+        overload: Arc::default(),
+        handlers: options.handlers.clone(),
+        visits: Arc::default(),
+        is_single_onion: options.arti.is_single_onion(),
+    };
+    if common.is_single_onion {
+        tracing::warn!("single onion mode: relays and clients can learn where this machine is");
+    }
+    let registry = Arc::new(ServiceRegistry::new(common));
+    let services = std::mem::take(&mut options.services).into_iter();
+    let services = services.map(|service| registry.make(service, Vec::new()));
+    registry.add(services.collect::<Result<_, _>>()?);
+    Ok(registry)
+}
+
+/// As [`start`]; with a `predecessor`, as the new process of an upgrade.
+pub(crate) fn start_after(
+    predecessor: Option<Predecessor>,
+    state_dir: StateDir,
+    mut options: Options,
+) -> Result<Running, StartError> {
+    if options.services.is_empty() && options.cluster.1.is_empty() {
+        return Err(StartError::NoService);
+    }
+    let daemons = 1..=options.daemons.instances;
+    daemons::make_directories(state_dir.path(), daemons).map_err(StartError::Daemons)?;
+    let (command, command_reader) = watch::channel(RunCommand::Serve);
+    let components = components(&state_dir, &mut options, command_reader)?;
+    let onions = components.registry.all().iter().map(|service| service.onion.clone()).collect();
+    let (progress_writer, progress) = watch::channel(Progress { onions, ..Progress::default() });
+    if predecessor.is_none() {
+        components.listeners.set(&options.listens, Occupied::Refuse)?;
+    }
+    components.cluster.start().map_err(StartError::Thread)?;
+    components.data_cores.start().map_err(StartError::Thread)?;
+    let state_path = state_dir.path().to_owned();
+    let state_dir = Arc::new(state_dir);
+    let control = ControlCore {
+        admin_handler: AdminHandler::new(&components, &command, &state_dir, &options),
+        components: components.clone(),
+        cpu: options.plan.control,
+        arti: options.arti,
+        listens: options.listens,
+        drain: options.drain,
+        progress: progress_writer,
+        command: command.clone(),
+        state_dir,
+        owner: watch::channel(predecessor.is_none()).0,
+        predecessor,
+    };
+    let control = Some(control.spawn().map_err(StartError::Thread)?);
+    Ok(Running { progress, command, components, control, state_path, started_with: None })
+}

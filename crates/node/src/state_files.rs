@@ -1,0 +1,131 @@
+//! Reads the files of the state directory as a start will, for [`crate::preflight`] and for
+//! `rustbalance check`. Writes nothing.
+//!
+//! A file of a later version refuses the start. A damaged file refuses it where the process cannot
+//! run without the file, and is a warning elsewhere.
+
+use std::io;
+use std::path::Path;
+
+use rustbalance_config::Config;
+use rustbalance_control::registry::revisions_file;
+use rustbalance_control::stored;
+use rustbalance_control::vault::address_file;
+use rustbalance_host::sizing::choice;
+use rustbalance_onion::publish::revision::{RevisionError, Revisions};
+use rustbalance_types::{bounded_file, file_version};
+use rustbalance_vault::OnionAddress;
+
+use crate::limits::STATE_FILE_BYTES_MAX;
+
+/// What is wrong with the files, a sentence for each.
+#[derive(Debug, Default)]
+pub struct FileProblems {
+    /// `run` does not start.
+    pub(crate) refusals: Vec<String>,
+    /// `run` starts without the file's contents.
+    pub warnings: Vec<String>,
+}
+
+impl FileProblems {
+    /// Read every file that a process with this configuration reads, except the services' keys.
+    pub fn find(config: &Config) -> FileProblems {
+        let mut found = FileProblems::default();
+        let state_dir = &config.state_dir;
+        found.note(&choice::path(state_dir), choice::check(state_dir));
+        for name in ["guards.json", "vanguards.json"] {
+            found.check_guards(&state_dir.join("arti/state/state").join(name));
+        }
+        for service in &config.services {
+            found.check_service(config, &service.settings.name);
+        }
+        #[cfg(feature = "cluster")]
+        if config.cluster.enabled {
+            found.check_node(state_dir);
+        }
+        #[cfg(feature = "admin")]
+        if config.admin.listen.is_some() {
+            found.check_tokens(state_dir);
+        }
+        found
+    }
+
+    /// arti does not start with a file of guards or vanguards that is no JSON.
+    fn check_guards(&mut self, path: &Path) {
+        let Ok(text) = bounded_file::read(path, STATE_FILE_BYTES_MAX) else { return };
+        if let Err(error) = serde_json::from_slice::<serde::de::IgnoredAny>(&text) {
+            self.refusals.push(format!(
+                "the guards in {} are damaged ({error}); put a copy of the file back, or remove it \
+                 to choose new guards",
+                path.display()
+            ));
+        }
+    }
+
+    fn check_service(&mut self, config: &Config, name: &str) {
+        let path = revisions_file(&config.state_dir, name);
+        match Revisions::load(&path) {
+            Ok(revisions) => {
+                let (path, read) = revisions.check_published();
+                self.note(&path, read);
+            }
+            Err(RevisionError::Read { source, .. }) if file_version::is_later(&source) => {
+                self.note(&path, Err(source));
+            }
+            Err(error) => self.refusals.push(error.to_string()),
+        }
+        let path = address_file(&config.state_dir, name);
+        let parse = |text: String| text.trim().parse::<OnionAddress>().map_err(io::Error::other);
+        self.note(
+            &path,
+            bounded_file::read_text(&path, STATE_FILE_BYTES_MAX).and_then(parse).map(drop),
+        );
+        if config.vault.stored_periods > 0 {
+            let path = stored::path(&config.state_dir, name);
+            self.note(&path, stored::check(&path));
+        }
+    }
+
+    #[cfg(feature = "cluster")]
+    fn check_node(&mut self, state_dir: &Path) {
+        use rustbalance_cluster::files::{FileError, StoredMembership, check_identity};
+        use rustbalance_cluster::ledger::check_rounds;
+        use rustbalance_cluster::vault::record::VaultRecord;
+
+        self.refusals.extend(check_identity(state_dir).err().map(|error| error.to_string()));
+        self.refusals.extend(VaultRecord::load(state_dir).err().map(|error| error.to_string()));
+        match StoredMembership::load(state_dir) {
+            Ok(_) => {}
+            Err(FileError::Io { path, source, .. }) => self.note(&path, Err(source)),
+            Err(error) => self.warnings.push(error.to_string()),
+        }
+        let (path, read) = check_rounds(state_dir);
+        self.note(&path, read);
+    }
+
+    #[cfg(feature = "admin")]
+    fn check_tokens(&mut self, state_dir: &Path) {
+        use rustbalance_admin::http::token::{ADMIN_TOKEN, METRICS_TOKEN, Token, TokenError};
+
+        for name in [ADMIN_TOKEN, METRICS_TOKEN] {
+            match Token::load(&state_dir.join(name)) {
+                Ok(_) | Err(TokenError::Missing { .. }) => {}
+                Err(error) => self.warnings.push(format!("there will be no dashboard: {error}")),
+            }
+        }
+    }
+
+    /// Record the result of reading a file that the process can run without.
+    fn note(&mut self, path: &Path, read: io::Result<()>) {
+        let path = path.display();
+        match read {
+            Err(error) if file_version::is_later(&error) => self.refusals.push(format!(
+                "cannot read {path}: {error}; run that RustBalance, or move the file away"
+            )),
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                self.warnings.push(format!("{path} is damaged or unreadable: {error}"));
+            }
+            _ => {}
+        }
+    }
+}

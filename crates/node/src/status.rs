@@ -1,0 +1,470 @@
+//! Builds the status document from the status of each component.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant, SystemTime};
+
+use rustbalance_admin::status::{
+    ClientsStatus, ClusterStatus, CoreStatus, DescriptorStatus, InstanceRole, InstanceState,
+    InstanceStatus, LookUpsStatus, ProcessStatus, RouletteStatus, ServiceStatus, VaultStatus,
+    VerificationStatus,
+};
+use rustbalance_control::command::RunCommand;
+use rustbalance_control::cores::Cores;
+use rustbalance_control::health;
+use rustbalance_control::registry::ServiceShared;
+use rustbalance_control::stacks::Stacks;
+use rustbalance_onion::service::LocalInstance;
+use rustbalance_onion::service::clients::auth_lines;
+use rustbalance_onion::status::{
+    DescriptorStatus as Published, Engine, ExternalState, HeldState, KeysState, KeysStatus,
+    PublisherStatus, ServiceState,
+};
+use rustbalance_onion::{ExternalInstance, Service};
+use rustbalance_proxy::status::ListenStatus;
+use rustbalance_runtime::core::{LinkRecord, SpawnKind};
+use rustbalance_runtime::{CoreHandle, CoreId, LookUpCounts, net};
+use rustbalance_tor::engine;
+use rustbalance_tor::network::unreachable;
+use rustbalance_tor::status::{LinkStatus, NetworkStatus};
+use rustbalance_types::clock::rfc3339;
+use rustbalance_types::lost_lines;
+use rustbalance_types::role::Role;
+use rustbalance_types::stage::Stage;
+use rustbalance_vault::ServiceKeys;
+use rustbalance_vault::service::days_left;
+
+use crate::bootstrap::Bootstrap;
+use crate::components::Components;
+
+/// The status of everything.
+pub(crate) fn status(components: &Components) -> ProcessStatus {
+    let served = components.registry.served();
+    let skew = served.iter().find_map(|one| one.publisher.borrow().clock_skew_ms);
+    let (turbo_status, cluster) = (components.turbo.status(), components.cluster.status());
+    let missing_nodes = cluster.as_ref().and_then(ClusterStatus::missing_nodes);
+    let network = network(&components.cores, &components.bootstrap, &components.stacks);
+    let (direct, others): (Vec<_>, _) =
+        components.cores.group.links().into_iter().partition(|link| link.is_direct());
+    ProcessStatus {
+        pid: std::process::id(),
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        started_at: Some(rfc3339(components.cores.begun)),
+        log_lines_lost_total: lost_lines::total(),
+        turbo: turbo_status.enabled && !components.instances.all().is_empty(),
+        turbo_status,
+        io: components.cores.io_summary(),
+        circuits: components.stacks.circuits.to_string(),
+        single_onion: components.registry.common().is_single_onion,
+        clock_skew_ms: skew,
+        defence_total: components.instances.defence.totals(&network.circuits_closed_total),
+        network,
+        tasks: components.cores.group.cores().iter().map(|core| core.tasks() as u64).sum(),
+        cores: cores(&components.cores),
+        memory: components.memory.status(),
+        look_ups: look_ups(),
+        links: links(&others, &components.stacks),
+        direct_links: direct.len() as u64,
+        daemons: components.daemons.status(),
+        services: served
+            .iter()
+            .map(|one| service(components, one, missing_nodes.as_ref()))
+            .collect(),
+        listens: components.listeners.all().iter().map(|listener| listener.status()).collect(),
+        cluster,
+    }
+}
+
+/// The state of the connection to the Tor network.
+fn network(cores: &Cores, bootstrap: &Bootstrap, stacks: &Stacks) -> NetworkStatus {
+    let attempts = cores.group.attempts();
+    let (bytes_in_total, bytes_out_total) = cores.group.link_bytes();
+    let up = (0..stacks.count()).filter_map(|number| stacks.get(number));
+    let (trouble, next_try) = match bootstrap.trouble() {
+        Some((trouble, next_try)) => (Some(trouble), Some(next_try)),
+        None if cores.group.links().is_empty() => (unreachable(attempts.failures), None),
+        None => (None, None),
+    };
+    let (mut circuits_closed_total, mut begins_refused_total) = Default::default();
+    for stack in up.clone() {
+        engine::add_counts(&stack, &mut circuits_closed_total, &mut begins_refused_total);
+    }
+    NetworkStatus {
+        circuits_closed_total,
+        begins_refused_total,
+        trouble,
+        next_try_at: next_try.map(rfc3339),
+        connected_total: attempts.connected_total,
+        failed_total: attempts.failed_total,
+        bytes_in_total,
+        bytes_out_total,
+        creates_refused_total: up.map(|stack| stack.creates_refused_total()).sum(),
+        guards_last_day: cores.group.guards_last_day() as u64,
+    }
+}
+
+fn cores(cores: &Cores) -> Vec<CoreStatus> {
+    let counts = cores.group.spawn_counts();
+    let started = |id| {
+        let mut of_circuits = counts.iter().filter(|count| count.kind == SpawnKind::Circuit);
+        of_circuits.find(|count| count.core == id).map_or(0, |count| count.total)
+    };
+    let core = |core: &CoreHandle| CoreStatus {
+        core: core.id().data_index(),
+        io: match core.id().data_index() {
+            Some(number) => cores.io_of(number).map(|io| io.to_string()),
+            None => Some("tokio".to_owned()),
+        },
+        tasks: core.tasks() as u64,
+        cpu_ms: core.cpu_time().map(in_ms),
+        waiting_ms: in_ms(core.waiting()),
+        lag: core.waits(),
+        circuits_started_total: started(core.id()),
+    };
+    cores.group.cores().iter().map(core).collect()
+}
+
+fn in_ms(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// The wall-clock time of a future instant.
+fn time_of_day(at: Instant) -> String {
+    rfc3339(SystemTime::now() + at.saturating_duration_since(Instant::now()))
+}
+
+/// The links to relays. Relays are numbered in the order in which their links opened.
+fn links(records: &[Arc<LinkRecord>], stacks: &Stacks) -> Vec<LinkStatus> {
+    let guard = |record: &LinkRecord| {
+        let first = records.iter().find(|other| other.has_relay_of(record));
+        first.map_or(record.number, |other| other.number)
+    };
+    let counted = |record: &LinkRecord| stacks.get(record.stack)?.circuits_on(record.number);
+    let link = |record: &Arc<LinkRecord>| LinkStatus {
+        stack: record.stack,
+        core: record.data_core(),
+        guard: guard(record),
+        circuits: counted(record).map(|(open, _)| open),
+        bytes_in_total: record.bytes_in.load(Relaxed),
+        bytes_out_total: record.bytes_out.load(Relaxed),
+        creates_refused_total: counted(record).map(|(_, refused)| refused),
+    };
+    records.iter().map(link).collect()
+}
+
+/// The state of a service and its reason: what the publisher says, unless the process, its keys,
+/// its backends or the other nodes say worse.
+fn state(
+    components: &Components,
+    shared: &ServiceShared,
+    missing_nodes: Option<&String>,
+) -> (ServiceState, Option<String>) {
+    if *components.command.borrow() >= RunCommand::Drain {
+        return (ServiceState::Draining, None);
+    }
+    if let Some(text) = components.bootstrap.waiting_for() {
+        return (ServiceState::Starting, Some(text));
+    }
+    let PublisherStatus { state, reason, keys, .. } = shared.publisher.borrow().clone();
+    let advice = components
+        .cluster
+        .advice(shared)
+        .filter(|_| keys.reason.is_some() && reason == keys.reason);
+    if !matches!(state, ServiceState::Ready | ServiceState::Degraded) {
+        return (state, reason);
+    }
+    let all = [advice.or(reason), health::closed_ports(shared), missing_nodes.cloned()];
+    let all: Vec<String> = all.into_iter().flatten().collect();
+    match all.is_empty() {
+        true => (state, None),
+        false => (ServiceState::Degraded, Some(all.join("; "))),
+    }
+}
+
+fn service(
+    components: &Components,
+    shared: &Arc<ServiceShared>,
+    missing_nodes: Option<&String>,
+) -> ServiceStatus {
+    let publisher = shared.publisher.borrow().clone();
+    let draining = *components.command.borrow() >= RunCommand::Drain;
+    let (state, reason) = state(components, shared, missing_nodes);
+    let (locals, externals) =
+        (shared.service.local_instances(), shared.service.external_instances());
+    let found = publisher.verification.as_ref();
+    let held = |state| found.map_or(0, |found| found.count(state));
+    let verification = VerificationStatus {
+        checks_total: found.map_or(0, |found| found.number),
+        checked_at: found.map(|found| found.checked_at.clone()),
+        newest: held(HeldState::Newest),
+        older: held(HeldState::Older),
+        foreign: held(HeldState::Foreign),
+        unclaimed: held(HeldState::Unclaimed),
+        nothing: held(HeldState::Nothing) + held(HeldState::Unreadable),
+        unreachable: held(HeldState::Unreachable),
+        foreign_total: publisher.foreign_total,
+        alarm: publisher.alarm.is_some(),
+        looks_total: publisher.looks_total,
+        looked_at: publisher.looked_at.clone(),
+    };
+    let (published, wanted) = aggregated(&publisher, &shared.service);
+    let wanted = wanted + components.cluster.silent_instances(shared);
+    let keys = Arc::clone(&shared.keys.borrow());
+    let here = locals.iter().map(|local| InstanceStatus {
+        baseline_per_second: components.hydra.baseline(shared, local),
+        ..instance(&components.cores, &shared.service, local, draining)
+    });
+    // Other nodes report their own instances.
+    let others = externals.iter().filter(|one| one.config.engine != Engine::Node);
+    let others = others.map(|one| external(one, draining, daemon_listen(components, shared, one)));
+    let mut instances: Vec<InstanceStatus> = here.chain(others).collect();
+    // Instances that were added at run time have higher numbers than the external ones.
+    instances.sort_by_key(|one| one.id);
+    ServiceStatus {
+        name: shared.service.settings.name.clone(),
+        onion: shared.onion.clone(),
+        state,
+        reason,
+        summary: format!(
+            "Aggregating {published}/{wanted} Instances. Master Onion: {}",
+            shared.onion
+        ),
+        instances,
+        descriptors: publisher.descriptors.iter().map(descriptor).collect(),
+        backends: shared.plane.status(),
+        circuits: shared.plane.circuits(),
+        verification,
+        uploads: publisher.uploads,
+        next_publication_at: publisher.republish_at.map(time_of_day),
+        vault: vault(&keys, &publisher.keys, components.cluster.advice(shared)),
+        hydra: components.hydra.status(shared),
+        pow: shared.service.pow.as_ref().map(|pow| pow.status()),
+        roulette: RouletteStatus {
+            relays_today: shared.service.relays_today() as u64,
+            ..components.cluster.roulette()
+        },
+        clients: shared.service.authorized_clients().map(|all| ClientsStatus {
+            count: all.len() as u64,
+            lines: auth_lines(all.len()) as u64,
+        }),
+        published_by: publisher.by_another.then(|| components.cluster.publisher()).flatten(),
+    }
+}
+
+/// The state of a service's keys, with the publisher's reason or the cluster's advice.
+fn vault(keys: &ServiceKeys, told: &KeysStatus, advice: Option<String>) -> VaultStatus {
+    VaultStatus {
+        kind: keys.kind(),
+        // The publisher begins when there is a directory.
+        state: match keys {
+            ServiceKeys::Locked(_) => KeysState::Locked,
+            _ => told.state,
+        },
+        memory: keys.protection(),
+        until: keys.until().map(rfc3339),
+        days_left: keys.until().map(|until| days_left(until, SystemTime::now())),
+        reason: advice.or_else(|| told.reason.clone()),
+    }
+}
+
+/// How many instances have points in every published descriptor, and how many should. A draining
+/// instance counts until clients get descriptors without it. Standby and replaced instances do not
+/// count.
+fn aggregated(publisher: &PublisherStatus, service: &Service) -> (usize, usize) {
+    let (locals, named_here) = (service.local_instances(), service.is_named_here());
+    let externals = service.external_instances();
+    let is_named = |external: &Arc<ExternalInstance>| service.names_external(external);
+    let externals = || externals.iter().filter(|external| is_named(external));
+    let counts = |local: &&Arc<LocalInstance>| local.role() == Role::Named && named_here;
+    let at = |stage: Stage| {
+        locals.iter().filter(counts).filter(move |local| local.entry.stage() == stage)
+    };
+    let is_leaving = |instance: usize| {
+        let leaves =
+            |local: &Arc<LocalInstance>| local.entry.stage() != Stage::Serves || !counts(&local);
+        locals.iter().any(|local| local.number() == instance && leaves(local))
+            || service.external_instances().iter().any(|external| {
+                external.number == instance && (external.leaves() || !is_named(external))
+            })
+    };
+    // Another node counts as many as it has.
+    let weight = |external: &Arc<ExternalInstance>| match external.config.engine {
+        Engine::Node => usize::from(external.config.weight),
+        _ => 1,
+    };
+    let count = |instance: usize| {
+        externals().find(|external| external.number == instance).map_or(1, weight)
+    };
+    let named = |one: &Published| {
+        let all: BTreeSet<usize> = one.named().collect();
+        all.into_iter().filter(|instance| !is_leaving(*instance)).map(count).sum::<usize>()
+    };
+    let draining = at(Stage::Drains).count();
+    let published = match publisher.by_another {
+        // The publishing node uses the points that this node reports.
+        true => {
+            let here = at(Stage::Serves).filter(|local| !local.points().is_empty()).count();
+            let there = externals().filter(|external| !external.points().is_empty());
+            Some(here + there.map(weight).sum::<usize>())
+        }
+        false => publisher.descriptors.iter().map(named).min(),
+    };
+    let published = published.map_or(0, |published| published + draining);
+    let externals = externals().filter(|external| !external.leaves()).map(weight).sum::<usize>();
+    (published, at(Stage::Serves).count() + draining + externals)
+}
+
+fn instance(
+    cores: &Cores,
+    service: &Service,
+    local: &LocalInstance,
+    draining: bool,
+) -> InstanceStatus {
+    let (entry, counters) = (&local.entry, &local.counters);
+    let points = local.points().len() as u64;
+    let state = match (draining || local.is_draining(), local.is_alive(), points) {
+        (true, _, _) => InstanceState::Draining,
+        (false, true, 1..) => InstanceState::Serving,
+        (false, false, _) if counters.introductions_total() > 0 => InstanceState::Failed,
+        (false, _, _) => InstanceState::Starting,
+    };
+    let started =
+        cores.group.spawn_counts().into_iter().find(|count| {
+            count.kind == SpawnKind::Circuit && count.core == CoreId::data(entry.core)
+        });
+    InstanceStatus {
+        id: entry.number,
+        engine: Engine::Arti,
+        core: Some(entry.core),
+        state,
+        intro_points: points,
+        role: Some(match local.role() {
+            Role::Named if service.is_in_grace(Instant::now()) => InstanceRole::Grace,
+            Role::Named => InstanceRole::Named,
+            Role::Standby => InstanceRole::Standby,
+            Role::Replaced | Role::Closed => InstanceRole::Out,
+        }),
+        baseline_per_second: None,
+        name: None,
+        address: None,
+        reason: local.given_up().map(str::to_owned),
+        received_at: None,
+        changed_at: None,
+        introductions_total: Some(counters.introductions_total()),
+        unnamed_introductions_total: Some(counters.introductions_unnamed_total()),
+        rendezvous_open: Some(counters.rendezvous_open()),
+        rendezvous_total: Some(counters.rendezvous_total()),
+        streams_open: Some(counters.streams_open()),
+        streams_total: Some(counters.streams_total()),
+        bytes_in_total: Some(counters.bytes_in_total()),
+        bytes_out_total: Some(counters.bytes_out_total()),
+        handed_off_total: Some(counters.handed_off_total()),
+        handed_to_nodes_total: Some(counters.handed_to_nodes_total()),
+        introductions_invalid_total: Some(counters.introductions_invalid_total()),
+        replays_refused_total: Some(counters.replays_refused_total()),
+        queue_full_total: Some(counters.queue_full_total()),
+        rendezvous_failed_total: Some(counters.rendezvous_failed_total()),
+        rendezvous_braked_total: Some(counters.rendezvous_braked_total()),
+        rendezvous_given_up_total: Some(counters.rendezvous_given_up_total()),
+        rendezvous_building: Some(counters.rendezvous_building()),
+        introductions_no_directory_total: Some(counters.introductions_no_directory_total()),
+        introductions_panicked_total: Some(counters.introductions_panicked_total()),
+        streams_refused_total: Some(counters.streams_refused_total()),
+        circuits_started_total: Some(started.map_or(0, |count| count.total)),
+        io: cores.io_of(entry.core).map(|io| io.to_string()),
+        introductions_waiting: Some(counters.introductions_waiting()),
+        rendezvous_waiting: Some(local.rendezvous_waiting() as u64),
+        rendezvous_times: Some(counters.rendezvous_times.read()),
+    }
+}
+
+fn look_ups() -> LookUpsStatus {
+    let LookUpCounts { hanging, silent_total, refused_total } = net::look_ups();
+    LookUpsStatus { hanging, silent_total, refused_total }
+}
+
+/// The counters of a managed daemon's listener, if `external` is such a daemon.
+fn daemon_listen(
+    components: &Components,
+    service: &ServiceShared,
+    external: &ExternalInstance,
+) -> Option<ListenStatus> {
+    let address = components.daemons.listener_of(service, external)?;
+    let listeners = components.listeners.all();
+    listeners
+        .iter()
+        .find(|listener| listener.config().address == address)
+        .map(|listener| listener.status())
+}
+
+/// An external instance. Its counters are unknown here, except for the streams of a managed daemon,
+/// which arrive at its listener.
+fn external(
+    external: &ExternalInstance,
+    draining: bool,
+    listen: Option<ListenStatus>,
+) -> InstanceStatus {
+    let now = external.now();
+    let counted = |of: fn(&ListenStatus) -> u64| listen.as_ref().map(of);
+    let state = match now.state {
+        _ if draining || external.leaves() => InstanceState::Draining,
+        ExternalState::Starting => InstanceState::Starting,
+        ExternalState::Serving => InstanceState::Serving,
+        ExternalState::Draining => InstanceState::Draining,
+        ExternalState::Failed => InstanceState::Failed,
+    };
+    InstanceStatus {
+        id: u16::try_from(external.number).unwrap_or(u16::MAX),
+        engine: external.config.engine,
+        core: None,
+        state,
+        intro_points: now.points.len() as u64,
+        role: None,
+        baseline_per_second: None,
+        name: Some(external.config.label.clone()),
+        address: external.config.address.clone(),
+        reason: now.reason,
+        received_at: now.received_at.map(rfc3339),
+        changed_at: now.changed_at.map(rfc3339),
+        introductions_total: None,
+        unnamed_introductions_total: None,
+        rendezvous_open: None,
+        rendezvous_total: None,
+        streams_open: counted(|listen| listen.streams_open),
+        streams_total: counted(|listen| listen.streams_total),
+        bytes_in_total: counted(|listen| listen.bytes_in_total),
+        bytes_out_total: counted(|listen| listen.bytes_out_total),
+        handed_off_total: counted(|listen| listen.handed_off_total),
+        handed_to_nodes_total: None,
+        introductions_invalid_total: None,
+        replays_refused_total: None,
+        queue_full_total: None,
+        rendezvous_failed_total: None,
+        rendezvous_braked_total: None,
+        rendezvous_given_up_total: None,
+        rendezvous_building: None,
+        introductions_no_directory_total: None,
+        introductions_panicked_total: None,
+        streams_refused_total: counted(|listen| listen.streams_refused_total),
+        circuits_started_total: None,
+        io: None,
+        introductions_waiting: None,
+        rendezvous_waiting: None,
+        rendezvous_times: None,
+    }
+}
+
+pub(crate) fn descriptor(one: &Published) -> DescriptorStatus {
+    DescriptorStatus {
+        period: one.period,
+        revision: one.revision,
+        variants: one.variants.len() as u64,
+        intro_points: one.intro_points as u64,
+        size_bytes: one.size_bytes as u64,
+        hsdirs_ok: one.hsdirs_ok as u64,
+        hsdirs_total: one.hsdirs_total as u64,
+        published_at: rfc3339(one.published_at),
+        replaced_at: one.replaced_at.map(rfc3339),
+    }
+}

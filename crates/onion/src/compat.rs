@@ -1,0 +1,126 @@
+//! Methods of a release, as forwards. Rust allows them only in the crate of their type.
+
+use std::num::NonZeroU8;
+use std::sync::Arc;
+use std::time::Instant;
+
+use rustbalance_types::overload::Overload;
+use rustbalance_types::role::Role;
+use rustbalance_types::stream::CircuitId;
+use tor_netdoc::doc::hsdesc::IntroPointDesc;
+
+use crate::publish::permit::Reason;
+use crate::status::ExternalState;
+use crate::table::{LocalInstance, OwnPoints};
+use crate::{ExternalConfig, ExternalInstance, InstanceEntry, Instances, Service, ServiceSettings};
+
+#[doc(hidden)]
+impl Service {
+    /// A service with so many instances of its own. Tests call it too.
+    pub fn new(
+        settings: ServiceSettings,
+        instances: usize,
+        externals: Vec<ExternalConfig>,
+        overload: Arc<Overload>,
+    ) -> Arc<Service> {
+        let count = u16::try_from(instances).expect("an instance's number has 16 bits");
+        Instances::new(count, count).add_service(settings, externals, overload)
+    }
+
+    #[deprecated = "use `publish_right.is_withheld(Reason::HandedOver)`"]
+    pub fn is_handed_over(&self) -> bool {
+        self.publish_right.is_withheld(Reason::HandedOver)
+    }
+
+    #[deprecated = "use `withhold` and `give_back` of `publish_right`"]
+    pub fn set_handed_over(&self, handed_over: bool) {
+        match handed_over {
+            true => self.publish_right.withhold(Reason::HandedOver),
+            false => self.publish_right.give_back(Reason::HandedOver),
+        }
+    }
+
+    #[deprecated = "use `note_core_down`"]
+    pub fn note_instance_down(&self, instance: usize) {
+        if let Some(local) = self.local_instances().iter().find(|local| local.number() == instance)
+        {
+            local.set_alive(false);
+            self.set_points(local, Vec::new());
+        }
+    }
+}
+
+/// Released methods of `Service` that are the table's. `Deref` does not serve `Service::name(..)`.
+macro_rules! of_table {
+    ($($method:ident($($name:ident: $argument:ty),*) $(-> $result:ty)?;)*) => {
+        #[doc(hidden)]
+        impl Service {
+            $(
+                pub fn $method(&self, $($name: $argument),*) $(-> $result)? {
+                    self.table.$method($($name),*)
+                }
+            )*
+        }
+    };
+}
+
+of_table! {
+    close_circuit(circuit: CircuitId) -> bool;
+    close_circuits();
+    has_circuit(circuit: CircuitId) -> bool;
+    has_points() -> bool;
+    has_points_everywhere() -> bool;
+    is_found_here() -> bool;
+    is_in_grace(now: Instant) -> bool;
+    is_named_here() -> bool;
+    local_percent() -> u8;
+    names_machine_of(instance: usize) -> bool;
+    note_core_down(core: u16);
+    open_circuits() -> usize;
+    own_points() -> OwnPoints;
+    relays_today() -> usize;
+    retire_points(grace_ends: Instant);
+    set_given_up(local: &LocalInstance, why: Option<&'static str>) -> bool;
+    set_local_percent(percent: u8);
+    set_named_here(named: bool);
+    set_roles(roles: &[(Arc<LocalInstance>, Role)]);
+}
+
+/// Methods under their released names: `old = new(arguments) -> result;`.
+macro_rules! renamed {
+    ($type:ty: $($old:ident = $new:ident($($name:ident: $argument:ty),*) $(-> $result:ty)?;)*) => {
+        #[doc(hidden)]
+        impl $type {
+            $(
+                #[deprecated = concat!("use `", stringify!($new), "`")]
+                pub fn $old(&self, $($name: $argument),*) $(-> $result)? {
+                    self.$new($($name),*)
+                }
+            )*
+        }
+    };
+}
+
+renamed! { Instances:
+    seat = add_service(
+        settings: ServiceSettings, externals: Vec<ExternalConfig>, overload: Arc<Overload>
+    ) -> Arc<Service>;
+}
+
+renamed! { Service:
+    seats = local_instances() -> Arc<[Arc<LocalInstance>]>;
+    seat_of = local_instance_of(entry: &Arc<InstanceEntry>) -> Option<Arc<LocalInstance>>;
+    guests = external_instances() -> Arc<[Arc<ExternalInstance>]>;
+    add_guest = add_external(config: ExternalConfig) -> Arc<ExternalInstance>;
+    remove_guest = remove_external(external: &Arc<ExternalInstance>);
+    names_guest = names_external(external: &ExternalInstance) -> bool;
+    set_guest_leaves = set_external_leaves(external: &ExternalInstance, leaves: bool);
+    set_guest_named = set_external_named(external: &ExternalInstance, named: bool);
+    set_guest_percent = set_external_percent(external: &ExternalInstance, percent: u8);
+    set_guest_points = set_external_points(
+        external: &ExternalInstance, points: Vec<IntroPointDesc>, increment: Option<NonZeroU8>
+    );
+    set_guest_state = set_external_state(
+        external: &ExternalInstance, state: ExternalState, reason: Option<String>
+    );
+}

@@ -1,0 +1,145 @@
+//! The checks of the vanguards add-on against guard discovery, and what they have found.
+//!
+//! One [`Defence`] serves all services of a process, since they have the same guards. The check for
+//! dropped cells is the circuit engine's own.
+
+pub mod outages;
+mod rendezvous_uses;
+
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use tor_linkspec::HasRelayIds;
+use tor_netdir::NetDir;
+
+use self::rendezvous_uses::RendezvousUses;
+use crate::limits;
+use crate::rendezvous::open::now_ms;
+
+/// What a check has found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DefenceFinding {
+    /// A client has named an overused rendezvous point.
+    RendezvousPoint,
+    /// An HSDir's answer was too large.
+    HsdirBytes,
+    /// A client's circuit has carried too much.
+    CircuitBytes,
+    /// A client's circuit was too old.
+    CircuitAge,
+    /// No link was open for too long.
+    NoLink,
+    /// All clients' circuits have failed for too long.
+    CircuitsFailing,
+}
+
+/// By [`DefenceFinding`]: the name in the status, and the warning. No warning names a relay.
+const FINDINGS: [(&str, &str); 6] = [
+    (
+        "rendezvous_point",
+        "clients name one rendezvous point far more often than its consensus weight explains; an \
+         attacker may be searching for the guards. `[defence] close_overused` refuses that point",
+    ),
+    ("hsdir_bytes", "an HSDir has sent a large answer that is no descriptor, possibly as a signal"),
+    ("circuit_bytes", "a client's circuit was closed at `[defence] circuit_bytes_max`"),
+    ("circuit_age", "a client's circuit was closed at `[defence] circuit_age_max_s`"),
+    (
+        "no_link",
+        "no link to a relay is open; an outage that an attacker causes can confirm where the \
+         service runs",
+    ),
+    (
+        "circuits_failing",
+        "all circuits to clients fail; an outage that an attacker causes can confirm a guard",
+    ),
+];
+
+/// The causes for which the circuit engine closes a circuit at a cell without a use.
+const DROPPED_CELL_CAUSES: [&str; 6] =
+    ["digest", "unexpected", "no_stream", "sendme", "xon_xoff", "window"];
+
+/// The state of the checks.
+#[derive(Debug, Default)]
+pub struct Defence {
+    /// How often clients have named each rendezvous point. Locked once for each client.
+    uses: Mutex<RendezvousUses>,
+    /// By [`DefenceFinding`]: how often it was found.
+    totals: [AtomicU64; FINDINGS.len()],
+    /// By [`DefenceFinding`]: the uptime before which the log does not warn again.
+    quiet_until_ms: [AtomicU64; FINDINGS.len()],
+}
+
+impl Defence {
+    /// Count a finding, and warn of it unless that was done a short while ago.
+    pub fn note(&self, finding: DefenceFinding) {
+        let (index, now) = (finding as usize, now_ms());
+        let total = self.totals[index].fetch_add(1, Relaxed) + 1;
+        let next = |until| (until <= now).then_some(now + limits::DEFENCE_WARNING_SECONDS * 1000);
+        if self.quiet_until_ms[index].fetch_update(Relaxed, Relaxed, next).is_ok() {
+            tracing::warn!(total, "{}", FINDINGS[index].1);
+        }
+    }
+
+    /// The findings by check, with the dropped cells among the circuits that the engine `closed`.
+    pub fn totals(&self, closed: &BTreeMap<String, u64>) -> BTreeMap<String, u64> {
+        let dropped = DROPPED_CELL_CAUSES.iter().filter_map(|cause| closed.get(*cause)).sum();
+        let own = FINDINGS.iter().zip(&self.totals);
+        let own = own.map(|((name, _), total)| ((*name).to_owned(), total.load(Relaxed)));
+        own.chain([("dropped_cell".to_owned(), dropped)]).collect()
+    }
+
+    /// Count a client's rendezvous point; returns whether the point is overused.
+    pub(crate) fn note_point(&self, netdir: &NetDir, point: &impl HasRelayIds, ratio: u32) -> bool {
+        let uses = || self.uses.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_overused = ratio > 0 && uses().note(netdir, point, ratio);
+        if is_overused {
+            self.note(DefenceFinding::RendezvousPoint);
+        }
+        is_overused
+    }
+}
+
+/// The bytes that the streams of one circuit may still carry.
+#[derive(Debug)]
+pub(crate) struct CircuitBudget {
+    left: AtomicU64,
+    defence: Arc<Defence>,
+}
+
+impl CircuitBudget {
+    /// A budget of so many bytes; `None` for 0, which is no bound.
+    pub(crate) fn new(bytes: u64, defence: &Arc<Defence>) -> Option<Arc<CircuitBudget>> {
+        let budget = || CircuitBudget { left: bytes.into(), defence: Arc::clone(defence) };
+        (bytes > 0).then(|| Arc::new(budget()))
+    }
+
+    /// Take bytes out of the budget; returns `true`, once, when they have used it up.
+    pub(crate) fn spend(&self, bytes: usize) -> bool {
+        let less = |left: u64| (left > 0).then(|| left.saturating_sub(bytes as u64));
+        let before = self.left.fetch_update(Relaxed, Relaxed, less);
+        let is_used_up = before.is_ok_and(|left| left <= bytes as u64);
+        if is_used_up {
+            self.defence.note(DefenceFinding::CircuitBytes);
+        }
+        is_used_up
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Arc, CircuitBudget, Defence};
+
+    #[test]
+    fn a_budget_ends_once_and_dropped_cells_are_summed_from_the_engines_causes() {
+        let defence = Arc::new(Defence::default());
+        assert!(CircuitBudget::new(0, &defence).is_none());
+        let budget = CircuitBudget::new(1000, &defence).expect("it is a bound");
+        assert_eq!([999, 0, 1, 500].map(|bytes| budget.spend(bytes)), [false, false, true, false]);
+        let closed = [("digest", 2), ("sendme", 3), ("destroyed", 90)];
+        let totals = defence.totals(&closed.map(|(name, count)| (name.to_owned(), count)).into());
+        assert_eq!((totals["circuit_bytes"], totals["dropped_cell"]), (1, 5));
+        assert_eq!(totals.values().sum::<u64>(), 6);
+    }
+}

@@ -1,0 +1,152 @@
+//! Descriptors of other onion services: derives the keys of a period from an address, and reads a
+//! document once its signatures are verified.
+//!
+//! The author of the document may be hostile, for instance an instance that an attacker took over.
+//! What is read here goes into the descriptor that we sign, so it is bounded in number and size,
+//! and points that no client could use are left out.
+
+use std::num::NonZeroU8;
+use std::time::SystemTime;
+
+use rustbalance_vault::OnionAddress;
+use tor_bytes::Writer as _;
+use tor_checkable::Timebound as _;
+use tor_hscrypto::Subcredential;
+use tor_hscrypto::pk::{HsBlindId, HsIdKey};
+use tor_hscrypto::time::TimePeriod;
+use tor_netdir::NetDir;
+use tor_netdoc::doc::hsdesc::{HsDesc, IntroPointDesc};
+
+use crate::limits;
+use crate::publish::descriptor::offered_congestion_control;
+
+/// Why a descriptor cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum ForeignError {
+    /// The address is no public key.
+    #[error("the onion address is not a valid public key: {0}")]
+    Address(String),
+    /// It is not a descriptor of this address, or its signatures do not hold.
+    #[error("the document is not a valid descriptor of the instance: {0}")]
+    Invalid(String),
+    /// Its certificates have expired, or begin later.
+    #[error("the instance's descriptor has expired, or a clock is wrong")]
+    Expired,
+    /// Clients have to authenticate.
+    #[error("the instance requires authenticated introductions, which are not supported")]
+    WantsAuthentication,
+    /// There is no usable point in it.
+    #[error("the instance's descriptor has no usable introduction point")]
+    NoPoint,
+}
+
+/// The public keys of an address in one period.
+#[derive(Clone, Copy)]
+pub struct ForeignKeys {
+    /// The period.
+    pub period: TimePeriod,
+    /// The key under which HSDirs store the descriptor.
+    pub blinded: HsBlindId,
+    /// The descriptor is encrypted with it.
+    subcredential: Subcredential,
+}
+
+/// What a descriptor says.
+#[derive(Clone, Debug)]
+pub struct Foreign {
+    /// Its revision counter.
+    pub revision: u64,
+    /// The usable points, each once.
+    pub points: Vec<IntroPointDesc>,
+    /// `cc_sendme_inc` of the congestion control that it offers, if any.
+    pub congestion_control: Option<NonZeroU8>,
+}
+
+impl ForeignKeys {
+    /// The keys of `address` in `period`.
+    ///
+    /// # Errors
+    /// [`ForeignError::Address`].
+    pub fn derive(address: OnionAddress, period: TimePeriod) -> Result<ForeignKeys, ForeignError> {
+        let failed = |error: &dyn std::fmt::Display| ForeignError::Address(error.to_string());
+        let key = HsIdKey::try_from(address.hs_id()).map_err(|error| failed(&error))?;
+        let (blinded, subcredential) =
+            key.compute_blinded_key(period).map_err(|error| failed(&error))?;
+        Ok(ForeignKeys { period, blinded: blinded.id(), subcredential })
+    }
+
+    /// Read a descriptor.
+    ///
+    /// # Errors
+    /// [`ForeignError`].
+    pub fn read(
+        &self,
+        text: &str,
+        netdir: &NetDir,
+        now: SystemTime,
+    ) -> Result<Foreign, ForeignError> {
+        self.read_as(None, text, netdir, now)
+    }
+
+    /// [`Self::read`], as the authorized client with this secret key.
+    pub(crate) fn read_as(
+        &self,
+        client: Option<[u8; 32]>,
+        text: &str,
+        netdir: &NetDir,
+        now: SystemTime,
+    ) -> Result<Foreign, ForeignError> {
+        let client = client.map(crate::publish::period::client_keypair);
+        let document = HsDesc::parse_decrypt_validate(
+            text,
+            &self.blinded,
+            &self.subcredential,
+            client.as_ref(),
+        )
+        .map_err(|error| ForeignError::Invalid(error.to_string()))?
+        .if_valid_at(&now)
+        .map_err(|_| ForeignError::Expired)?;
+        if document.requires_intro_authentication() {
+            return Err(ForeignError::WantsAuthentication);
+        }
+        let points = usable(document.intro_points(), |point| {
+            netdir
+                .circ_target_from_verbatim_linkspecs(point.link_specifiers(), point.ipt_ntor_key())
+                .is_ok()
+        });
+        if points.is_empty() {
+            return Err(ForeignError::NoPoint);
+        }
+        let congestion_control = offered_congestion_control(&document);
+        Ok(Foreign { revision: document.revision().into(), points, congestion_control })
+    }
+}
+
+/// The points that clients can use, each once, at most as many as a descriptor holds.
+fn usable(
+    points: &[IntroPointDesc],
+    leads_to_a_relay: impl Fn(&IntroPointDesc) -> bool,
+) -> Vec<IntroPointDesc> {
+    let mut usable: Vec<IntroPointDesc> = Vec::new();
+    for point in points {
+        let known = usable.iter().any(|other| other.ipt_sid_key() == point.ipt_sid_key());
+        if !known && is_small(point) && leads_to_a_relay(point) {
+            usable.push(point.clone());
+        }
+    }
+    usable.truncate(usize::from(limits::INTRO_POINTS_MAX));
+    usable
+}
+
+/// Whether a point's link specifiers are no longer than those of real relays: longer ones would
+/// take room from other points in our descriptor.
+pub(crate) fn is_small(point: &IntroPointDesc) -> bool {
+    let mut encoded = Vec::new();
+    let specifiers = point.link_specifiers();
+    specifiers.len() <= limits::LINK_SPECIFIERS_MAX
+        && specifiers.iter().all(|one| encoded.write(one).is_ok())
+        && encoded.len() <= limits::LINK_SPECIFIERS_BYTES_MAX
+}
+
+#[cfg(test)]
+mod tests;

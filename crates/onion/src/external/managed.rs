@@ -1,0 +1,140 @@
+//! Reads the introduction points of a managed C tor daemon from the text of its descriptor, which
+//! the daemon does not publish, so that the publisher can merge them.
+//!
+//! tor's current descriptor is that of a live period, or of a neighbouring one while its consensus
+//! differs from ours: so neighbouring periods are tried, too. `control` calls this.
+
+use std::num::NonZeroU8;
+use std::time::SystemTime;
+
+use rustbalance_tor::TorStack;
+use rustbalance_vault::OnionAddress;
+use tor_checkable::Timebound as _;
+use tor_hscrypto::Subcredential;
+use tor_hscrypto::pk::{HsBlindId, HsIdKey};
+use tor_hscrypto::time::TimePeriod;
+use tor_netdir::{NetDir, Timeliness};
+use tor_netdoc::doc::hsdesc::{HsDesc, IntroPointDesc};
+
+use crate::limits;
+use crate::publish::descriptor::offered_congestion_control;
+
+/// Why a daemon's descriptor cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum ManagedError {
+    /// There is no directory, from which the periods follow.
+    #[error("no Tor directory yet")]
+    NoDirectory,
+    /// The address is invalid.
+    #[error("the daemon has no address of its own")]
+    Address,
+    /// It is no descriptor of the daemon in any live or neighbouring period.
+    #[error("the daemon's descriptor cannot be read: {0}")]
+    Descriptor(String),
+}
+
+/// What a descriptor says.
+#[derive(Clone, Debug, Default)]
+pub struct ManagedPoints {
+    /// The instance's points.
+    pub points: Vec<IntroPointDesc>,
+    /// `cc_sendme_inc` of the congestion control that it offers, if any.
+    pub congestion_control: Option<NonZeroU8>,
+}
+
+/// The keys of an instance in one period.
+#[derive(Clone)]
+struct InstanceKeys {
+    address: OnionAddress,
+    blinded: HsBlindId,
+    subcredential: Subcredential,
+}
+
+/// Reads the descriptors of one instance.
+#[derive(Default)]
+pub struct ManagedReader {
+    /// The keys that read the last descriptor; they usually fit the next.
+    last: Option<InstanceKeys>,
+}
+
+impl ManagedReader {
+    /// The points in a descriptor of the instance at `address` (without `.onion`); empty while it
+    /// has none.
+    ///
+    /// # Errors
+    /// [`ManagedError`].
+    pub fn read(
+        &mut self,
+        address: &str,
+        text: &str,
+        stack: &TorStack,
+    ) -> Result<ManagedPoints, ManagedError> {
+        // An outdated directory is enough to tell the neighbouring periods.
+        let netdir = stack.directory().netdir(Timeliness::Unchecked);
+        let netdir = netdir.map_err(|_| ManagedError::NoDirectory)?;
+        let address: OnionAddress =
+            format!("{address}.onion").parse().map_err(|_| ManagedError::Address)?;
+        self.find(address, text, &periods(&netdir), SystemTime::now())
+    }
+
+    /// Read the descriptor with the keys of its period, which is searched for.
+    pub(crate) fn find(
+        &mut self,
+        address: OnionAddress,
+        text: &str,
+        periods: &[TimePeriod],
+        now: SystemTime,
+    ) -> Result<ManagedPoints, ManagedError> {
+        let last = self.last.as_ref().filter(|keys| keys.address == address);
+        if let Some(Ok(points)) = last.map(|keys| keys.read(text, now)) {
+            return Ok(points);
+        }
+        let mut error = ManagedError::Address;
+        for period in periods {
+            let keys = InstanceKeys::derive(address, *period)?;
+            match keys.read(text, now) {
+                Ok(points) => {
+                    self.last = Some(keys);
+                    return Ok(points);
+                }
+                Err(reason) => error = reason,
+            }
+        }
+        Err(error)
+    }
+}
+
+impl InstanceKeys {
+    fn derive(address: OnionAddress, period: TimePeriod) -> Result<InstanceKeys, ManagedError> {
+        let key = HsIdKey::try_from(address.hs_id()).map_err(|_| ManagedError::Address)?;
+        let blinded = key.compute_blinded_key(period).map_err(|_| ManagedError::Address)?;
+        let (blinded, subcredential) = (blinded.0.id(), blinded.1);
+        Ok(InstanceKeys { address, blinded, subcredential })
+    }
+
+    fn read(&self, text: &str, now: SystemTime) -> Result<ManagedPoints, ManagedError> {
+        let descriptor =
+            HsDesc::parse_decrypt_validate(text, &self.blinded, &self.subcredential, None)
+                .map_err(|error| ManagedError::Descriptor(error.to_string()))?
+                .if_valid_at(&now)
+                .map_err(|error| ManagedError::Descriptor(error.to_string()))?;
+        let mut points = descriptor.intro_points().to_vec();
+        points.truncate(usize::from(limits::INTRO_POINTS_MAX));
+        let congestion_control = offered_congestion_control(&descriptor);
+        Ok(ManagedPoints { points, congestion_control })
+    }
+}
+
+/// The live periods and their neighbours.
+fn periods(netdir: &NetDir) -> Vec<TimePeriod> {
+    let live = netdir.hs_all_time_periods();
+    let mut periods: Vec<TimePeriod> = live.iter().map(|params| params.time_period()).collect();
+    for period in periods.clone() {
+        for beside in [period.prev(), period.next()].into_iter().flatten() {
+            if !periods.contains(&beside) {
+                periods.push(beside);
+            }
+        }
+    }
+    periods
+}

@@ -1,0 +1,235 @@
+//! Remote instances: onion services on other machines that also answer for our address (C tor with
+//! `HiddenServiceOnionBalanceInstance 1`). Their descriptors are fetched over Tor, and the points
+//! in them are merged into ours.
+//!
+//! ```text
+//!                       every `interval_min`: are its points still there?
+//!              .-----------------------------------------------------------.
+//!   descriptor |                                                           | a relay has lost one,
+//!   known -----'   every `interval_min` to `interval_max`: anything new?   | or it is time
+//!      ^                                                                   v
+//!      '------------------------- fetch from its HSDirs <------------------'
+//!                                     | nothing, again and again
+//!                                     v
+//!                             out of the descriptor
+//! ```
+//!
+//! The descriptor of a dead instance stays on its HSDirs for three hours, so only its points tell
+//! whether it lives: `probe` asks their relays. Lost points leave our descriptor at once, and the
+//! instance's own descriptor is fetched again, since it may name new ones.
+//!
+//! Runs on the control core, one future for each remote instance, all in one task.
+
+pub(crate) mod probe;
+mod timing;
+mod view;
+
+use std::sync::Arc;
+use std::time::{Instant, SystemTime};
+
+use futures::future::join_all;
+use rand::seq::SliceRandom as _;
+use rustbalance_runtime as runtime;
+use rustbalance_tor::circuits::RequestError;
+use rustbalance_tor::stack::CircuitPool;
+use rustbalance_vault::KeyError;
+use rustbalance_vault::client_keys::read_private;
+use tokio::sync::Semaphore;
+use tor_linkspec::OwnedCircTarget;
+use tor_netdir::{NetDir, Timeliness};
+
+use self::timing::{Timing, jittered};
+use self::view::RemoteView;
+use super::ExternalInstance;
+use super::foreign::{Foreign, ForeignError, ForeignKeys};
+use crate::config::RemoteConfig;
+use crate::limits;
+use crate::publish::hash_ring::asked_hsdirs;
+use crate::publish::hsdir;
+use crate::service::Service;
+use crate::status::{Engine, ExternalState};
+
+#[derive(Debug, thiserror::Error)]
+enum FetchError {
+    #[error("no timely Tor directory")]
+    NoDirectory,
+    #[error("the directory has no HSDirs for the instance")]
+    NoHsDirs,
+    #[error("no HSDir has the instance's descriptor")]
+    NotFound,
+    #[error("no HSDir of the instance answers: {0}")]
+    Hsdir(#[source] Box<RequestError>),
+    #[error(transparent)]
+    Foreign(#[from] ForeignError),
+    #[error(transparent)]
+    ClientKey(#[from] Box<KeyError>),
+    /// An HSDir had an older copy than the known one, and none had a newer.
+    #[error("the HSDirs hold only older descriptors of the instance")]
+    Stale,
+}
+
+struct Remote {
+    service: Arc<Service>,
+    external: Arc<ExternalInstance>,
+    config: RemoteConfig,
+    /// Circuits of the control core.
+    pool: CircuitPool,
+    /// Bounds what is fetched at the same time.
+    slots: Arc<Semaphore>,
+}
+
+/// Keep the points of a service's remote instances up to date, for as long as the future is polled.
+/// On the control core.
+pub async fn keep(service: &Arc<Service>, pool: &CircuitPool) {
+    let slots = Arc::new(Semaphore::new(limits::REMOTE_FETCHES_AT_ONCE_MAX));
+    let externals = service.external_instances();
+    let externals = externals.iter().filter(|external| external.config.engine == Engine::Remote);
+    let remotes = externals.zip(&service.settings.remotes).map(|(external, config)| Remote {
+        service: Arc::clone(service),
+        external: Arc::clone(external),
+        config: config.clone(),
+        pool: pool.clone(),
+        slots: Arc::clone(&slots),
+    });
+    join_all(remotes.map(Remote::keep)).await;
+}
+
+impl Remote {
+    /// Keep the instance's points up to date, for as long as the future is polled.
+    async fn keep(self) {
+        let bounds = self.service.settings.remote_interval;
+        let mut timing = Timing::new(bounds.min, bounds.max);
+        let mut view = RemoteView::default();
+        let mut fetch_at = Instant::now();
+        loop {
+            let lost = self.config.probe && self.probe(&mut view).await;
+            if lost {
+                self.tell(&view, timing.failures());
+            }
+            if lost || fetch_at <= Instant::now() {
+                let wait = match self.fetch(&view).await {
+                    Ok((period, found)) => {
+                        let news = view.note_descriptor(period, found, Instant::now());
+                        timing.fetched(news || lost)
+                    }
+                    Err(FetchError::Stale) => timing.fetched(lost),
+                    Err(error) => {
+                        tracing::debug!(instance = self.config.name, "fetch: {error}");
+                        view.note_failure(error.to_string());
+                        timing.failed()
+                    }
+                };
+                fetch_at = Instant::now() + jittered(wait);
+            }
+            self.tell(&view, timing.failures());
+            let until_fetch = fetch_at.saturating_duration_since(Instant::now());
+            let pause = match view.is_known() && self.config.probe {
+                true => until_fetch.min(jittered(timing.probe_interval())),
+                false => until_fetch,
+            };
+            runtime::sleep(pause).await;
+        }
+    }
+
+    /// Ask whether some of the points are still there; returns whether one is gone.
+    async fn probe(&self, view: &mut RemoteView) -> bool {
+        let points = view.take_probes();
+        let answers = join_all(points.iter().map(|point| async {
+            // The semaphore is never closed.
+            let _slot = self.slots.acquire().await;
+            // Its limits are not known here. One refusal is enough for a point that was gone.
+            probe::probe(&self.pool, point, view.is_there(point)).await
+        }));
+        let answers = answers.await;
+        let mut lost = false;
+        for (point, presence) in points.iter().zip(answers) {
+            lost |= view.note_presence(point, presence);
+        }
+        lost
+    }
+
+    /// Fetch the descriptor of the current period, from one HSDir after the other until one has a
+    /// copy that is not older than the known one.
+    async fn fetch(&self, view: &RemoteView) -> Result<(u64, Foreign), FetchError> {
+        let _slot = self.slots.acquire().await;
+        let directory = self.pool.directory();
+        let netdir = directory.netdir(Timeliness::Timely).map_err(|_| FetchError::NoDirectory)?;
+        let keys = ForeignKeys::derive(self.config.address, netdir.hs_time_period())?;
+        let hsdirs = hsdirs(&netdir, &keys)?;
+        let known = view.revision_in(keys.period.interval_num());
+        let client =
+            self.config.client_key.as_deref().map(read_private).transpose().map_err(Box::new)?;
+        let (defence, bytes_max) =
+            (&self.service.defence, self.service.settings.defence.hsdir_bytes_max);
+        let mut failed = FetchError::NoHsDirs;
+        for hsdir in hsdirs.into_iter().take(limits::REMOTE_HSDIRS_TRIED_MAX) {
+            let text =
+                match hsdir::download(&self.pool, defence, bytes_max, hsdir, keys.blinded).await {
+                    Ok(Some(text)) => text,
+                    Ok(None) => {
+                        failed = worse(failed, FetchError::NotFound);
+                        continue;
+                    }
+                    Err(error) => {
+                        failed = worse(failed, FetchError::Hsdir(Box::new(error)));
+                        continue;
+                    }
+                };
+            match keys.read_as(client.as_deref().copied(), &text, &netdir, SystemTime::now()) {
+                Ok(found) if known.is_some_and(|known| known > found.revision) => {
+                    failed = FetchError::Stale;
+                }
+                Ok(found) => return Ok((keys.period.interval_num(), found)),
+                Err(error) => failed = worse(failed, error.into()),
+            }
+        }
+        Err(failed)
+    }
+
+    /// Tell the service what may be published.
+    fn tell(&self, view: &RemoteView, failures: u32) {
+        let before = self.external.now().state;
+        let name = &self.config.name;
+        match view.verdict(failures, Instant::now()) {
+            Ok((points, congestion_control)) => {
+                if before != ExternalState::Serving {
+                    tracing::info!(
+                        instance = name,
+                        points = points.len(),
+                        "the remote instance is serving"
+                    );
+                }
+                self.service.set_external_points(&self.external, points, congestion_control);
+            }
+            Err(reason) => {
+                if before == ExternalState::Serving {
+                    tracing::warn!(
+                        instance = name,
+                        "the remote instance leaves the descriptor: {reason}"
+                    );
+                }
+                let state = match view.is_known() || failures >= limits::REMOTE_FAILURES_MAX {
+                    true => ExternalState::Failed,
+                    false => ExternalState::Starting,
+                };
+                self.service.set_external_state(&self.external, state, Some(reason.to_owned()));
+            }
+        }
+    }
+}
+
+/// The HSDirs that clients fetch from, in random order.
+fn hsdirs(netdir: &Arc<NetDir>, keys: &ForeignKeys) -> Result<Vec<OwnedCircTarget>, FetchError> {
+    let mut hsdirs = asked_hsdirs(netdir, keys.blinded).ok_or(FetchError::NoHsDirs)?;
+    hsdirs.shuffle(&mut rand::rng());
+    Ok(hsdirs)
+}
+
+/// The later of two failures, unless the earlier is [`FetchError::Stale`]: an HSDir with an older
+/// copy is no failure.
+fn worse(before: FetchError, now: FetchError) -> FetchError {
+    match before {
+        FetchError::Stale => before,
+        _ => now,
+    }
+}

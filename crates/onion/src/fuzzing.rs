@@ -1,0 +1,297 @@
+//! Entries of the fuzz targets for what clients, other publishers and other nodes write.
+//!
+//! Called by `fuzz/` and by the tests that replay its corpora. Each entry panics when an invariant
+//! is broken, and returns whether the input was accepted. No entry opens a socket or a file.
+
+mod author;
+
+use std::sync::LazyLock;
+use std::time::{Duration, Instant, SystemTime};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use rustbalance_vault::{MasterKey, OnionAddress};
+use tor_hscrypto::time::TimePeriod;
+use tor_linkspec::{HasAddrs as _, HasRelayIds as _};
+use tor_netdir::NetDir;
+use tor_netdir::params::NetParameters;
+use tor_netdir::testnet::construct_netdir;
+use tor_netdir::testprovider::TestNetDirProvider;
+use tor_netdoc::doc::hsdesc::IntroPointDesc;
+
+use self::author::{AuthoredDescriptor, REVISION_DEFAULT};
+use crate::external::foreign::{Foreign, ForeignKeys};
+use crate::external::managed::ManagedReader;
+use crate::external::point_text;
+use crate::intro::accept::read_plaintext;
+use crate::intro::pow::PowDefence;
+use crate::limits::{INTRO_POINTS_MAX, LINK_SPECIFIERS_MAX};
+use crate::publish::descriptor::{
+    Descriptor, DescriptorError, Offer, build, point_name, public_lines,
+};
+use crate::publish::hsdir::{self, Held};
+use crate::publish::period::PeriodKeys;
+use crate::rendezvous::referral;
+
+/// The bytes by which a proof of work names the service's seed.
+const SEED_HEAD: [u8; 4] = *b"seed";
+
+const AGE_BYTES: std::ops::Range<usize> = 21..25;
+
+/// A service with a fixed key at a fixed time, and a directory of forty relays.
+struct FuzzedService {
+    address: OnionAddress,
+    /// The keys of the current period.
+    keys: PeriodKeys,
+    pow: PowDefence,
+    netdir: NetDir,
+    /// The same directory, as an introduction asks for it.
+    provider: TestNetDirProvider,
+    /// A time in the period.
+    now: SystemTime,
+}
+
+static SERVICE: LazyLock<FuzzedService> = LazyLock::new(|| {
+    let (header, prefix) = (b"== ed25519v1-secret: type0 ==\0\0\0", Vec::from_iter(0..32));
+    let master = MasterKey::from_tor_file_bytes(&[&header[..], &[0x40; 32], &prefix].concat());
+    let master = master.expect("the scalar is clamped");
+    let (address, day) = (master.onion_address(), 20_000);
+    let period = TimePeriod::from_parts(1440, day, 12 * 3600);
+    let keys = PeriodKeys::derive(&master.into(), period).expect("the key can be blinded");
+    let pow = PowDefence::with_seed(&keys, SEED_HEAD).expect("a master key has credentials");
+    let netdir = construct_netdir().unwrap_if_sufficient().expect("the directory is complete");
+    let provider = TestNetDirProvider::from(netdir.clone());
+    let now = SystemTime::UNIX_EPOCH + Duration::from_secs((day * 24 + 13) * 3600);
+    FuzzedService { address, keys, pow, netdir, provider, now }
+});
+
+/// The plaintext of an INTRODUCE2, at a service with proof of work and at a lenient one.
+pub fn introduction(data: &[u8]) -> bool {
+    let FuzzedService { pow, netdir, provider, .. } = &*SERVICE;
+    let strict = read_plaintext(data, Some(pow), provider, false);
+    let Ok(lenient) = read_plaintext(data, None, provider, true) else {
+        assert!(strict.is_err(), "only the stricter service accepts the message");
+        return false;
+    };
+    let padded = read_plaintext(&[data, &[0; 64]].concat(), None, provider, true);
+    for wish in [&lenient, &padded.expect("padding changes nothing")].into_iter().chain(&strict) {
+        assert_eq!(<[u8; 20]>::from(wish.cookie), data[..20]);
+        assert_eq!(wish.effort, 0, "an effort counts without a solved puzzle");
+        assert_eq!(wish.congestion_control, lenient.congestion_control);
+        assert_eq!(wish.point.specifiers, lenient.point.specifiers);
+        assert_ne!(*wish.point.ntor_key.as_bytes(), [0; 32]);
+    }
+    let Ok(wish) = strict else { return false };
+    let target =
+        netdir.circ_target_from_verbatim_linkspecs(&wish.point.specifiers, &wish.point.ntor_key);
+    let target = target.expect("a circuit can end at an accepted point");
+    assert!(target.has_any_identity());
+    // No relay of the directory is at a loopback address.
+    assert!(target.addrs().all(|address| !address.ip().to_canonical().is_loopback()));
+    true
+}
+
+/// A descriptor: once as an HSDir may forge it, and once with the author's signatures.
+pub fn descriptor(data: &[u8]) -> bool {
+    let FuzzedService { keys, now, .. } = &*SERVICE;
+    let forged = String::from_utf8_lossy(data);
+    let (held, foreign) = read_descriptor(&forged);
+    assert!(matches!(held, Held::Unreadable(_)) && foreign.is_none(), "a forgery is accepted");
+    assert_eq!(hsdir::is_padded(data, &keys.public.blinded.id(), 0), !data.is_empty());
+    let opened = public_lines::open(&forged, &keys.public, REVISION_DEFAULT);
+    assert!(opened.is_none_or(|(head, layer)| head.len() + layer.len() < forged.len()));
+
+    let authored = AuthoredDescriptor::new(data, keys, *now);
+    let (held, foreign) = read_descriptor(&authored.text);
+    if authored.has_default_outer_layer {
+        let Held::Descriptor(held) = held else { panic!("the outer layer is valid: {held:?}") };
+        assert_eq!(held.revision, Some(REVISION_DEFAULT));
+        assert!(!hsdir::is_padded(authored.text.as_bytes(), &keys.public.blinded.id(), 0));
+        let opened = public_lines::open(&authored.text, &keys.public, REVISION_DEFAULT);
+        let (_, layer) = opened.expect("the first layer is text");
+        assert_eq!(layer, authored.first_layer.trim_end_matches('\0'));
+    }
+    let Some(Foreign { points, .. }) = foreign else { return false };
+    let names = std::collections::BTreeSet::from_iter(points.iter().map(point_name));
+    assert_eq!(names.len(), points.len(), "a point is taken twice");
+    assert!((1..=usize::from(INTRO_POINTS_MAX)).contains(&points.len()));
+    assert!(points.iter().all(|point| point.link_specifiers().len() <= LINK_SPECIFIERS_MAX));
+    publish(&points).expect("a remote instance cannot keep our descriptor from being built");
+    true
+}
+
+/// A client that another node refers: as its text, and as the bytes that the text encodes.
+pub fn referral(data: &[u8]) -> bool {
+    accepts_either_form(data, |text| {
+        let now = Instant::now();
+        let Some(mut request) = referral::read(text, now) else { return false };
+        let age_ms = u32::try_from((now - request.received).as_millis()).expect("it was 32 bits");
+        request.received = now;
+        let again = referral::write(request).expect("what was read can be written");
+        let mut again = STANDARD_NO_PAD.decode(again).expect("a referral is base64");
+        again[AGE_BYTES].copy_from_slice(&age_ms.to_be_bytes());
+        assert_eq!(STANDARD_NO_PAD.encode(again), text);
+        true
+    })
+}
+
+/// A point of another node: as its text, and as the bytes that the text encodes.
+pub fn point_text(data: &[u8]) -> bool {
+    accepts_either_form(data, |text| {
+        let Some(point) = point_text::read(text) else { return false };
+        assert_eq!(point_text::write(&point).as_deref(), Some(text));
+        publish(&[point]).expect("a point that was read can be published");
+        true
+    })
+}
+
+/// Check the input as a text and in base64; returns whether one of the two is accepted.
+fn accepts_either_form(data: &[u8], check: impl Fn(&str) -> bool) -> bool {
+    check(&String::from_utf8_lossy(data)) | check(&STANDARD_NO_PAD.encode(data))
+}
+
+/// Give a document to the readers of verification, remote instances and managed daemons, which
+/// have to agree.
+fn read_descriptor(text: &str) -> (Held, Option<Foreign>) {
+    let FuzzedService { address, keys, netdir, now, .. } = &*SERVICE;
+    let period = keys.public.time_period;
+    let held = hsdir::read(text, keys.read_keys(), *now);
+    let managed = ManagedReader::default().find(*address, text, &[period], *now);
+    let foreign_keys = ForeignKeys::derive(*address, period).expect("the address is a key");
+    let foreign = foreign_keys.read(text, netdir, *now);
+    let is_printable = |message: &str| !message.contains(char::is_control);
+    assert!(!matches!(&held, Held::Unreadable(why) if !is_printable(why)), "{held:?}");
+    match &managed {
+        Ok(managed) => assert!(managed.points.len() <= usize::from(INTRO_POINTS_MAX)),
+        Err(error) => assert!(is_printable(&error.to_string()), "{error:?}"),
+    }
+    match (&foreign, &held, &managed) {
+        (Err(error), ..) => assert!(is_printable(&error.to_string()), "{error:?}"),
+        (Ok(foreign), Held::Descriptor(held), Ok(managed)) => {
+            assert_eq!(held.revision, Some(foreign.revision));
+            assert_eq!(managed.congestion_control, foreign.congestion_control);
+            let names = Vec::from_iter(held.points.iter().map(point_name));
+            assert!(foreign.points.iter().all(|point| names.contains(&point_name(point))));
+        }
+        _ => panic!("only the reader of remote instances accepts the document"),
+    }
+    (held, foreign.ok())
+}
+
+/// Our own descriptor with these points.
+fn publish(points: &[IntroPointDesc]) -> Result<Descriptor, DescriptorError> {
+    let points = Vec::from_iter(points.iter().cloned().enumerate());
+    let (offer, params) = (Offer { congestion_control: Some(31) }, NetParameters::default());
+    build(&SERVICE.keys, &points, 1, &offer, &params, SERVICE.now, &mut rand::rng())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use rand::rngs::StdRng;
+    use rand::{Rng as _, RngExt as _, SeedableRng as _};
+    use rustbalance_lab::replay_corpus;
+    use tor_linkspec::{EncodedLinkSpec, LinkSpecType};
+
+    use super::IntroPointDesc;
+    use crate::external::point_text;
+    use crate::publish::descriptor::tests::point_by;
+    use crate::rendezvous::session::{ANSWER_BYTES, ClientHandshake, HOP_KEY_BYTES};
+    use crate::rendezvous::{RendezvousPoint, RendezvousRequest, referral};
+
+    #[test]
+    fn the_corpus_of_introductions_breaks_no_invariant() {
+        replay_corpus("introduction", super::introduction);
+    }
+
+    #[test]
+    fn the_corpus_of_descriptors_breaks_no_invariant() {
+        replay_corpus("descriptor", super::descriptor);
+    }
+
+    #[test]
+    fn the_corpus_of_texts_in_frames_breaks_no_invariant() {
+        replay_corpus("cluster_frame", super::referral);
+        replay_corpus("cluster_frame", super::point_text);
+    }
+
+    /// A generator whose seed is printed.
+    fn seeded() -> StdRng {
+        let seed = rand::random();
+        println!("seed {seed}");
+        StdRng::seed_from_u64(seed)
+    }
+
+    /// So many random bytes.
+    fn bytes(count: usize, random: &mut StdRng) -> Vec<u8> {
+        let mut bytes = vec![0; count];
+        random.fill_bytes(&mut bytes);
+        bytes
+    }
+
+    /// Link specifiers of any type and length.
+    fn specifiers(random: &mut StdRng) -> Vec<EncodedLinkSpec> {
+        let count = random.random_range(1..6);
+        let one = |_| {
+            let kind = LinkSpecType::from(random.random::<u8>());
+            let length_max = if random.random() { 20 } else { 255 };
+            EncodedLinkSpec::new(kind, bytes(random.random_range(0..=length_max), random))
+        };
+        (0..count).map(one).collect()
+    }
+
+    #[test]
+    fn any_point_is_read_as_it_was_written() {
+        use crate::external::foreign::is_small;
+
+        let mut random = seeded();
+        for _ in 0..200 {
+            let keys = point_by(0, &mut random);
+            let point = IntroPointDesc::builder()
+                .link_specifiers(specifiers(&mut random))
+                .ipt_kp_ntor(*keys.ipt_ntor_key())
+                .kp_hs_ipt_sid(keys.ipt_sid_key().clone())
+                .kp_hss_ntor(keys.svc_ntor_key().clone())
+                .build()
+                .expect("every field is set");
+            let text = point_text::write(&point).expect("its specifiers fit");
+            let read = point_text::read(&text);
+            assert_eq!(read.is_some(), is_small(&point), "only a point of a real size is read");
+            let Some(read) = read else { continue };
+            assert_eq!(read.link_specifiers(), point.link_specifiers());
+            assert_eq!(read.ipt_ntor_key(), point.ipt_ntor_key());
+            assert_eq!(read.ipt_sid_key(), point.ipt_sid_key());
+            assert_eq!(read.svc_ntor_key().as_bytes(), point.svc_ntor_key().as_bytes());
+        }
+    }
+
+    #[test]
+    fn any_referral_is_read_as_it_was_written() {
+        let mut random = seeded();
+        for _ in 0..200 {
+            let (keys, answer) =
+                (bytes(HOP_KEY_BYTES, &mut random), bytes(ANSWER_BYTES, &mut random));
+            let (cookie, ntor_key, congestion_control): ([u8; 20], [u8; 32], bool) =
+                random.random();
+            let specifiers = specifiers(&mut random);
+            let point =
+                RendezvousPoint { specifiers: specifiers.clone(), ntor_key: ntor_key.into() };
+            let request = RendezvousRequest {
+                point: Box::new(point),
+                client: ClientHandshake::from_parts(&keys, &answer),
+                cookie: cookie.into(),
+                congestion_control,
+                received: Instant::now(),
+            };
+            let text = referral::write(request).expect("its specifiers fit");
+            let read = referral::read(&text, Instant::now()).expect("it was just written");
+            assert_eq!(<[u8; 20]>::from(read.cookie), cookie);
+            assert_eq!(read.congestion_control, congestion_control);
+            assert_eq!(read.point.specifiers, specifiers);
+            assert_eq!(*read.point.ntor_key.as_bytes(), ntor_key);
+            let (read_keys, read_answer) = read.client.into_parts().expect("it is answered");
+            assert_eq!((read_keys.to_vec(), read_answer), (keys, answer));
+        }
+    }
+}

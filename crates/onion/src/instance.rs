@@ -1,0 +1,149 @@
+//! One instance of a service on one data core: its introduction points, the decryption of
+//! INTRODUCE2, and the rendezvous that it serves.
+//!
+//! `node::data_core` makes and runs it on the core's own thread; all its tasks stay there. It gives
+//! each job the components of the [`Service`] that the job uses.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::join_all;
+use rand::RngExt as _;
+use rustbalance_runtime as runtime;
+use rustbalance_tor::stack::CircuitPool;
+use rustbalance_types::role::Role;
+
+use crate::intro::accept;
+use crate::intro::backlog::Backlog;
+use crate::intro::points::Points;
+use crate::limits;
+use crate::rendezvous::session::ServeStream;
+use crate::rendezvous::{self, RendezvousContext};
+use crate::service::Service;
+use crate::table::{LocalInstance, Stage};
+
+const POINT_CLOSE_GAP: Duration = Duration::from_millis(limits::POINT_CLOSE_GAP_MS);
+
+/// One instance of a service.
+pub struct Instance {
+    service: Arc<Service>,
+    local: Arc<LocalInstance>,
+    /// Circuits of this core.
+    pool: CircuitPool,
+}
+
+impl Instance {
+    /// The instance `local` of `service`, with the calling core's circuits.
+    pub fn new(service: Arc<Service>, local: Arc<LocalInstance>, pool: CircuitPool) -> Instance {
+        Instance { service, local, pool }
+    }
+
+    /// Run for as long as the future is polled. Once `leaving` is done the points close, one after
+    /// another; clients whose introduction arrived before that are still served. Dropping the
+    /// future closes the points as well; client circuits go on in tasks of their own.
+    pub async fn run(self, serve: impl ServeStream, leaving: impl Future<Output = ()>) {
+        let introductions = Backlog::new(&self.local.counters);
+        // After a restart of the core: what the run before had is gone.
+        self.local.set_keeps_points(false);
+        self.local.set_alive(true);
+        let context = Arc::new(RendezvousContext {
+            settings: self.service.settings.clone(),
+            dispatcher: Arc::clone(&self.service.dispatcher),
+            defence: Arc::clone(&self.service.defence),
+            local: Arc::clone(&self.local),
+        });
+        tokio::join!(
+            self.keep_points_while_wanted(&introductions, leaving),
+            accept::run(self.service.acceptor(), &self.local, &self.pool, &introductions),
+            rendezvous::run(context, &self.pool, &serve),
+        );
+    }
+
+    /// Keep points up until the instance is `leaving`, except while its role is `Closed`.
+    async fn keep_points_while_wanted(
+        &self,
+        introductions: &Arc<Backlog>,
+        leaving: impl Future<Output = ()>,
+    ) {
+        let leaving = leaving.shared();
+        loop {
+            tokio::select! {
+                biased;
+                () = leaving.clone() => return,
+                () = self.local.is_to_close(false) => {}
+            }
+            let closing = async {
+                tokio::select! {
+                    () = leaving.clone() => {}
+                    () = self.local.is_to_close(true) => {}
+                }
+            };
+            self.local.set_keeps_points(true);
+            self.keep_points(introductions, closing).await;
+            self.local.set_keeps_points(false);
+        }
+    }
+
+    /// Keep the instance's points up until it is `leaving`, then close them.
+    ///
+    /// One after another, and in turn with the other instances that do so: a C tor relay that gets
+    /// two DESTROYs at once, for circuits with the same next relay, passes the second on only when
+    /// it next sends something to that relay. Until then the point acknowledges introductions that
+    /// never reach us, and each such client waits for several seconds.
+    /// An instance whose points are no longer published closes them more slowly.
+    async fn keep_points(&self, introductions: &Arc<Backlog>, leaving: impl Future<Output = ()>) {
+        let Service { settings, table, reservations, .. } = &*self.service;
+        let points =
+            Points::new(settings, table, reservations, &self.local, &self.pool, introductions);
+        let slots = usize::from(settings.intro_points_per_instance);
+        let leaving = leaving.shared();
+        let keepers = (0..slots).map(|slot| {
+            let (points, leaving) = (Arc::clone(&points), leaving.clone());
+            async move {
+                let turn = async {
+                    leaving.await;
+                    let locals = self.service.local_instances();
+                    let closing = locals
+                        .iter()
+                        .filter(|one| one.keeps_points() && has_time(one) == has_time(&self.local));
+                    let place = closing.clone().position(|one| Arc::ptr_eq(one, &self.local));
+                    let (count, place) = (closing.count().max(1), place.unwrap_or(0));
+                    runtime::sleep(self.close_after(slot * count + place, slots * count)).await;
+                };
+                tokio::select! {
+                    () = points.keep_slot(slot) => {}
+                    () = turn => {}
+                }
+            }
+        });
+        let replaced = async {
+            tokio::select! {
+                () = points.expire_lingering() => {}
+                () = leaving.clone() => {}
+            }
+            while points.close_lingering() {
+                runtime::sleep(self.close_after(1, slots)).await;
+            }
+        };
+        tokio::join!(join_all(keepers), replaced);
+    }
+
+    /// The delay before the point with this `turn` closes, of so many `points`.
+    fn close_after(&self, turn: usize, points: usize) -> Duration {
+        let (turn, points) = (u32::try_from(turn).unwrap_or(u32::MAX), points.max(1));
+        if !has_time(&self.local) {
+            return POINT_CLOSE_GAP.saturating_mul(turn);
+        }
+        let points = u32::try_from(points).unwrap_or(u32::MAX);
+        let gap = Duration::from_millis(limits::POINTS_LEAVE_MS_MAX) / points;
+        let gap = gap.clamp(POINT_CLOSE_GAP, Duration::from_millis(limits::POINT_LEAVE_GAP_MS_MAX));
+        // Several services close theirs at the same time.
+        gap.saturating_mul(turn) + gap.mul_f64(rand::rng().random_range(0.0..0.5))
+    }
+}
+
+/// Whether an instance may close its points slowly: none is published, and the process goes on.
+fn has_time(local: &LocalInstance) -> bool {
+    local.entry.stage() == Stage::Leaves || local.role() == Role::Closed
+}

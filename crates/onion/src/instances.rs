@@ -1,0 +1,205 @@
+//! The in-process instances: their list, the data core of each, and how instances are added and
+//! removed while the process runs.
+//!
+//! ```text
+//!   add --> serves --drain--> drains --leave--> leaves --remove--> gone
+//!              '--------------------remove------------------------^
+//! ```
+//!
+//! | | its share of the points | clients who come to its points | its circuits |
+//! |---|---|---|---|
+//! | serves | has it | are served | stay |
+//! | drains | goes to others, if any | are served, by others if possible | stay |
+//! | leaves | is none | find no point: all of its points close | stay until they end |
+//! | gone | is none | find none | close |
+//!
+//! [`Instances`] is the only owner of the list. An instance enters the table of every service
+//! before any other component hears of it; data cores run the instances in the list. There may be
+//! more instances than data cores.
+//!
+//! **Numbers.** Instances are 0, 1, 2 ... and get the smallest number that is free; a service's
+//! [external instances](crate::external) are numbered after the largest possible local number, so
+//! no number ever shifts; in a process without local instances they begin at 0. The number of an
+//! instance that is gone is reused. Ids of client circuits stay unique all the same: their second
+//! half is used once in a process's life.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use rustbalance_types::overload::Overload;
+use rustbalance_types::role::Role;
+use tokio::sync::watch;
+
+use crate::config::ServiceSettings;
+use crate::defence::Defence;
+use crate::external::ExternalConfig;
+use crate::limits;
+use crate::service::Service;
+use crate::table::{InstanceEntry, InstanceTable, Stage};
+
+/// Why instances could not be changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum InstancesError {
+    /// There is no such data core.
+    #[error("there is no data core {0}")]
+    NoCore(u16),
+    /// There are as many instances as there may be.
+    #[error("the limit of {} instances is reached", limits::INSTANCES_MAX)]
+    Full,
+    /// No instance has this number.
+    #[error("there is no instance {0}")]
+    Unknown(u16),
+}
+
+/// The process's list of in-process instances, which all its services follow.
+#[derive(Debug, Default)]
+pub struct Instances {
+    /// All instances, by number.
+    now: watch::Sender<Vec<Arc<InstanceEntry>>>,
+    first_external: u16,
+    cores: u16,
+    /// Whether some instances of each service stand by: then new ones do, until selected.
+    stand_by: AtomicBool,
+    /// The table of each service. Locked while instances change.
+    tables: Mutex<Vec<Weak<InstanceTable>>>,
+    /// The checks against guard discovery, which the services share.
+    pub defence: Arc<Defence>,
+}
+
+impl Instances {
+    /// `at_start` instances, each on its own data core, of `cores` data cores.
+    pub fn new(at_start: u16, cores: u16) -> Instances {
+        let entry = |number| Arc::new(InstanceEntry::new(number, number));
+        let all = (0..at_start).map(entry).collect();
+        let first_external = if at_start == 0 { 0 } else { limits::INSTANCES_MAX };
+        let (now, stand_by) = (watch::channel(all).0, AtomicBool::new(false));
+        Instances { now, first_external, cores, stand_by, ..Instances::default() }
+    }
+
+    /// Set whether instances stand by until they are selected: those of new services, and new ones.
+    pub fn set_stand_by(&self, stand_by: bool) {
+        self.stand_by.store(stand_by, Ordering::Relaxed);
+    }
+
+    fn new_role(&self) -> Role {
+        if self.stand_by.load(Ordering::Relaxed) { Role::Standby } else { Role::Named }
+    }
+
+    /// All instances, by number.
+    pub fn all(&self) -> Vec<Arc<InstanceEntry>> {
+        self.now.borrow().clone()
+    }
+
+    /// Tells when instances are added or removed.
+    pub fn subscribe(&self) -> watch::Receiver<Vec<Arc<InstanceEntry>>> {
+        self.now.subscribe()
+    }
+
+    /// A service that runs on every instance, also on those added later.
+    pub fn add_service(
+        &self,
+        settings: ServiceSettings,
+        externals: Vec<ExternalConfig>,
+        overload: Arc<Overload>,
+    ) -> Arc<Service> {
+        let mut tables = self.lock();
+        tables.retain(|one| one.strong_count() > 0);
+        let first_external = usize::from(self.first_external);
+        let table = Arc::new(InstanceTable::new(&settings, first_external, externals));
+        table.follow(&self.all(), self.new_role());
+        tables.push(Arc::downgrade(&table));
+        Arc::new(Service::with_table(settings, table, overload, Arc::clone(&self.defence)))
+    }
+
+    /// Add an instance on this data core; returns its number.
+    ///
+    /// # Errors
+    /// When there is no such core, or when there are too many; nothing has changed then.
+    pub fn add(&self, core: u16) -> Result<u16, InstancesError> {
+        let tables = self.lock();
+        if core >= self.cores {
+            return Err(InstancesError::NoCore(core));
+        }
+        let mut all = self.all();
+        let is_free = |number: &u16| all.iter().all(|one| one.number != *number);
+        let number = self.numbers().find(is_free).ok_or(InstancesError::Full)?;
+        all.push(Arc::new(InstanceEntry::new(number, core)));
+        all.sort_by_key(|one| one.number);
+        self.change(&tables, all);
+        Ok(number)
+    }
+
+    /// Drain an instance: the others take over its share of the points. Its own points stay, for
+    /// descriptors that still list them.
+    ///
+    /// # Errors
+    /// When no instance has this number.
+    pub fn drain(&self, number: u16) -> Result<(), InstancesError> {
+        let tables = self.lock();
+        let one = self.find(number)?;
+        one.go_on(Stage::Drains);
+        let is_published = |table: &Arc<InstanceTable>| {
+            table.local_instance_of(&one).is_some_and(|local| local.role() == Role::Named)
+        };
+        live(&tables).filter(is_published).for_each(|table| table.wake_publisher());
+        Ok(())
+    }
+
+    /// Have an instance that drains close its points, which no descriptor lists any more.
+    ///
+    /// # Errors
+    /// When no instance has this number.
+    pub fn leave(&self, number: u16) -> Result<(), InstancesError> {
+        let tables = self.lock();
+        let one = self.find(number)?;
+        one.go_on(Stage::Leaves);
+        let locals = live(&tables).filter_map(|table| table.local_instance_of(&one));
+        locals.for_each(|local| local.forget_points());
+        Ok(())
+    }
+
+    /// Remove an instance: its circuits close. To let them end, [drain](Self::drain) it before.
+    ///
+    /// # Errors
+    /// When no instance has this number.
+    pub fn remove(&self, number: u16) -> Result<(), InstancesError> {
+        let tables = self.lock();
+        let gone = self.find(number)?;
+        gone.go_on(Stage::Gone);
+        let mut all = self.all();
+        all.retain(|one| !Arc::ptr_eq(one, &gone));
+        self.change(&tables, all);
+        Ok(())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<Weak<InstanceTable>>> {
+        self.tables.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn find(&self, number: u16) -> Result<Arc<InstanceEntry>, InstancesError> {
+        let all = self.now.borrow();
+        let found = all.iter().find(|one| one.number == number).cloned();
+        found.ok_or(InstancesError::Unknown(number))
+    }
+
+    /// The numbers that instances may have, in the order in which they are given.
+    fn numbers(&self) -> impl Iterator<Item = u16> + use<> {
+        let externals = u16::try_from(limits::EXTERNAL_INSTANCES_MAX).unwrap_or(u16::MAX);
+        let first = if self.first_external == 0 { externals } else { 0 };
+        first..first.saturating_add(limits::INSTANCES_MAX)
+    }
+
+    /// Replace the list: the services' tables have the instances before cores run them.
+    fn change(&self, tables: &[Weak<InstanceTable>], all: Vec<Arc<InstanceEntry>>) {
+        live(tables).for_each(|table| table.follow(&all, self.new_role()));
+        self.now.send_replace(all);
+    }
+}
+
+/// The tables of the services that still exist.
+fn live(tables: &[Weak<InstanceTable>]) -> impl Iterator<Item = Arc<InstanceTable>> {
+    tables.iter().filter_map(Weak::upgrade)
+}
+
+#[cfg(test)]
+mod tests;

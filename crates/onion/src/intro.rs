@@ -1,0 +1,24 @@
+//! Introduction: keeps introduction points up, and turns an INTRODUCE2 into a rendezvous request.
+//!
+//! ```text
+//!   points --> point --INTRODUCE2--> backlog --> accept --> rendezvous::dispatch
+//! ```
+//!
+//! **An introduction is verified in the function `accept` of [`accept`]**, in this order:
+//!
+//! | check | with |
+//! |---|---|
+//! | the message is no replay | [`replay`] |
+//! | the MAC holds and the message decrypts (hs-ntor) | `subcredentials`, the point's keys |
+//! | the proof of work is right and new, if that is on | `pow` |
+//! | the extensions and the rendezvous point are usable | the directory |
+//! | the rendezvous cookie is new | [`replay`]; with proof of work, on leaving its queue |
+
+pub mod accept;
+pub(crate) mod backlog;
+pub mod point;
+pub mod points;
+pub(crate) mod pow;
+pub mod replay;
+pub(crate) mod reservations;
+pub(crate) mod subcredentials;

@@ -1,0 +1,213 @@
+//! One introduction point: its keys, and how it is established at a relay.
+//!
+//! The circuit's handler only counts each message that arrives, and adds it to the instance's
+//! backlog. See rend-spec-v3, sections 3.1 and 3.2.
+
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
+
+use rand::RngExt as _;
+use rustbalance_tor::circuits::{CircuitError, PointCircuit};
+use rustbalance_tor::stack::CircuitPool;
+use rustbalance_tor::turns::Purpose;
+use tokio::sync::Notify;
+use tor_cell::relaycell::hs::est_intro::DosParams;
+use tor_cell::relaycell::msg::Introduce2;
+use tor_hscrypto::pk::{HsIntroPtSessionIdKey, HsSvcNtorKeypair};
+use tor_linkspec::{CircTarget as _, OwnedCircTarget};
+use tor_llcrypto::pk::ed25519;
+use tor_netdoc::doc::hsdesc::IntroPointDesc;
+
+use super::backlog::Backlog;
+use super::replay::SeenMessages;
+use crate::config::IntroDos;
+use crate::limits;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum IntroError {
+    /// The circuit failed, or the relay did not establish the point.
+    #[error(transparent)]
+    Circuit(#[from] CircuitError),
+    #[error("cannot describe the relay: {0}")]
+    Describe(String),
+}
+
+impl IntroError {
+    /// Whether the cause is local: the relay was not contacted.
+    pub(crate) fn is_ours(&self) -> bool {
+        matches!(self, IntroError::Circuit(error) if error.is_ours())
+    }
+}
+
+/// The keys of one introduction point, and what belongs to them. They never leave the process;
+/// each point has new ones.
+pub(crate) struct PointKeys {
+    /// Names the point to its relay, and signs ESTABLISH_INTRO.
+    session_id: ed25519::Keypair,
+    /// Decrypts INTRODUCE2.
+    pub(crate) ntor: HsSvcNtorKeypair,
+    pub(crate) seen: SeenMessages,
+    introductions: AtomicU32,
+    /// After so many the point is replaced.
+    introductions_max: u32,
+    /// Notified once when [`limits::WEAR_WATCHED_PERCENT`] of them were accepted.
+    nearly_worn_out: Notify,
+    /// Notified once when so many were accepted.
+    pub(crate) worn_out: Notify,
+    /// Whether a descriptor has ever listed the point.
+    is_published: AtomicBool,
+    /// From when on its INTRODUCE2 are dropped, if it was retired. Its circuit closes later.
+    ends: Mutex<Option<Instant>>,
+}
+
+impl std::fmt::Debug for PointKeys {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("PointKeys([redacted])")
+    }
+}
+
+impl PointKeys {
+    pub(crate) fn generate() -> Arc<PointKeys> {
+        let bounds = limits::INTRODUCTIONS_PER_POINT_MIN..=limits::INTRODUCTIONS_PER_POINT_MAX;
+        PointKeys::lasting(rand::rng().random_range(bounds))
+    }
+
+    pub(crate) fn lasting(introductions_max: u32) -> Arc<PointKeys> {
+        let mut rng = rand::rng();
+        Arc::new(PointKeys {
+            session_id: ed25519::Keypair::generate(&mut rng),
+            ntor: HsSvcNtorKeypair::generate(&mut rng),
+            seen: SeenMessages::default(),
+            introductions: AtomicU32::new(0),
+            introductions_max,
+            nearly_worn_out: Notify::new(),
+            worn_out: Notify::new(),
+            is_published: AtomicBool::new(false),
+            ends: Mutex::new(None),
+        })
+    }
+
+    pub(crate) fn session_id(&self) -> HsIntroPtSessionIdKey {
+        HsIntroPtSessionIdKey::from(self.session_id.verifying_key())
+    }
+
+    pub(crate) fn is_published(&self) -> bool {
+        self.is_published.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_published(&self) {
+        self.is_published.store(true, Ordering::Relaxed);
+    }
+
+    /// Drop INTRODUCE2 from `end` on, unless an earlier end is set.
+    pub(crate) fn end_by(&self, end: Instant) {
+        let mut ends = self.ends.lock().unwrap_or_else(PoisonError::into_inner);
+        *ends = Some(ends.map_or(end, |ends| ends.min(end)));
+    }
+
+    /// Whether the point was retired, and its grace is over.
+    fn has_ended(&self, now: Instant) -> bool {
+        self.ends.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|ends| ends <= now)
+    }
+
+    /// Count an INTRODUCE2; notify `worn_out` at the last one for these keys.
+    pub(crate) fn count_introduction(&self) {
+        let before = self.introductions.fetch_add(1, Ordering::Relaxed);
+        if before.saturating_add(1) == self.introductions_watched() {
+            self.nearly_worn_out.notify_one();
+        }
+        if before.saturating_add(1) == self.introductions_max {
+            self.worn_out.notify_one();
+        }
+    }
+
+    /// INTRODUCE2 until the point is worn out.
+    pub(crate) fn introductions_left(&self) -> u32 {
+        self.introductions_max.saturating_sub(self.introductions.load(Ordering::Relaxed))
+    }
+
+    /// Wait until most of its INTRODUCE2 are used up.
+    pub(crate) async fn nearly_worn_out(&self) {
+        if self.introductions.load(Ordering::Relaxed) < self.introductions_watched() {
+            self.nearly_worn_out.notified().await;
+        }
+    }
+
+    fn introductions_watched(&self) -> u32 {
+        self.introductions_max / 100 * limits::WEAR_WATCHED_PERCENT
+    }
+}
+
+/// An INTRODUCE2 on its way to decryption.
+pub(crate) struct Introduction {
+    pub(crate) keys: Arc<PointKeys>,
+    pub(crate) message: Introduce2,
+    pub(crate) arrived: Instant,
+}
+
+/// A point that is up. Dropping it closes its circuit.
+pub(crate) struct EstablishedPoint {
+    pub(crate) circuit: PointCircuit,
+    /// What clients need to know of it.
+    pub(crate) description: IntroPointDesc,
+}
+
+/// Establish a point with `keys` at `relay`, in the turn of `purpose`.
+///
+/// # Errors
+/// [`IntroError`]; the circuit is closed then.
+pub(crate) async fn establish(
+    pool: &CircuitPool,
+    purpose: Purpose,
+    is_direct: bool,
+    relay: &OwnedCircTarget,
+    keys: &Arc<PointKeys>,
+    dos: Option<IntroDos>,
+    introductions: &Arc<Backlog>,
+) -> Result<EstablishedPoint, IntroError> {
+    let description = describe(relay, keys)?;
+    let introduced = {
+        let (keys, introductions) = (Arc::clone(keys), Arc::clone(introductions));
+        move |message| {
+            let counters = introductions.counters();
+            counters.note_introduction();
+            if !keys.is_published() {
+                counters.note_introduction_unnamed();
+            }
+            let (keys, arrived) = (Arc::clone(&keys), Instant::now());
+            if !keys.has_ended(arrived) {
+                introductions.add(Introduction { keys, message, arrived });
+            }
+        }
+    };
+    let dos = dos.and_then(dos_params);
+    let session_id = &keys.session_id;
+    let circuit = match is_direct {
+        true => pool.establish_direct_point(purpose, relay, session_id, dos, introduced).await?,
+        false => pool.establish_point_as(purpose, relay, session_id, dos, introduced).await?,
+    };
+    Ok(EstablishedPoint { circuit, description })
+}
+
+/// The DoS extension, if its values can be sent.
+fn dos_params(dos: IntroDos) -> Option<DosParams> {
+    let in_range = |value: u32| i32::try_from(value).ok();
+    DosParams::new(in_range(dos.rate_per_second), in_range(dos.burst)).ok()
+}
+
+/// What clients need to know of the point.
+pub(crate) fn describe(
+    relay: &OwnedCircTarget,
+    keys: &PointKeys,
+) -> Result<IntroPointDesc, IntroError> {
+    let link_specifiers =
+        relay.linkspecs().map_err(|error| IntroError::Describe(error.to_string()))?;
+    IntroPointDesc::builder()
+        .link_specifiers(link_specifiers)
+        .ipt_kp_ntor(*relay.ntor_onion_key())
+        .kp_hs_ipt_sid(keys.session_id())
+        .kp_hss_ntor(keys.ntor.public().clone())
+        .build()
+        .map_err(|error| IntroError::Describe(error.to_string()))
+}

@@ -1,0 +1,191 @@
+//! Points that were replaced and still answer clients that have an older descriptor.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use tor_hscrypto::pk::HsIntroPtSessionIdKey;
+
+use crate::intro::point::PointKeys;
+use crate::limits;
+
+/// One of them; `C` is its circuit, which closes when it is dropped.
+struct Lingering<C> {
+    circuit: C,
+    keys: Arc<PointKeys>,
+    /// When no descriptor names it any more.
+    until: Instant,
+}
+
+/// The lingering points of one instance, oldest first; when there are
+/// [`limits::POINTS_LINGERING_MAX`], a further one closes the oldest.
+pub(super) struct LingeringPoints<C> {
+    is_closed: fn(&C) -> bool,
+    points: Mutex<VecDeque<Lingering<C>>>,
+}
+
+impl<C> LingeringPoints<C> {
+    pub(super) fn new(is_closed: fn(&C) -> bool) -> LingeringPoints<C> {
+        LingeringPoints { is_closed, points: Mutex::default() }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, VecDeque<Lingering<C>>> {
+        self.points.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn is_of_use(&self, point: &Lingering<C>, now: Instant) -> bool {
+        !(self.is_closed)(&point.circuit) && now < point.until && !point.keys.seen.is_full()
+    }
+
+    /// Keep a replaced point open while clients may still have it in a descriptor.
+    pub(super) fn push(&self, circuit: C, keys: Arc<PointKeys>, now: Instant) {
+        self.close_one_useless(now);
+        let until = now + Duration::from_secs(limits::POINT_LINGER_SECONDS);
+        let mut points = self.lock();
+        if points.len() >= limits::POINTS_LINGERING_MAX {
+            points.pop_front();
+        }
+        points.push_back(Lingering { circuit, keys, until });
+    }
+
+    pub(super) fn answers(&self, name: &HsIntroPtSessionIdKey, now: Instant) -> bool {
+        let points = self.lock();
+        let mut alive = points.iter().filter(|point| self.is_of_use(point, now));
+        alive.any(|point| point.keys.session_id() == *name)
+    }
+
+    /// Let no point that lingers now answer for longer than until `end`.
+    pub(super) fn end_by(&self, end: Instant) {
+        for point in self.lock().iter_mut() {
+            point.until = point.until.min(end);
+            point.keys.end_by(end);
+        }
+    }
+
+    /// Whether there is a point that no client can use any more.
+    pub(super) fn has_useless(&self, now: Instant) -> bool {
+        self.lock().iter().any(|point| !self.is_of_use(point, now))
+    }
+
+    /// Close the oldest of these points, if there is one.
+    pub(super) fn close_one_useless(&self, now: Instant) {
+        let mut points = self.lock();
+        if let Some(at) = points.iter().position(|point| !self.is_of_use(point, now)) {
+            points.remove(at);
+        }
+    }
+
+    /// Close the point that was replaced longest ago; returns whether there was one.
+    pub(super) fn close_oldest(&self) -> bool {
+        self.lock().pop_front().is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::rc::Rc;
+    use std::sync::Arc;
+    use std::time::{Duration, Instant};
+
+    use super::LingeringPoints;
+    use crate::intro::point::PointKeys;
+    use crate::limits;
+
+    /// A circuit that closes when the other handle says so, and is open while both exist.
+    type Circuit = Rc<Cell<bool>>;
+
+    /// None yet, of such circuits.
+    fn none() -> LingeringPoints<Circuit> {
+        LingeringPoints::new(|closed| closed.get())
+    }
+
+    /// A point is replaced: its circuit and its keys.
+    fn replace(points: &LingeringPoints<Circuit>, now: Instant) -> (Circuit, Arc<PointKeys>) {
+        let (circuit, keys) = (Circuit::default(), PointKeys::generate());
+        points.push(Rc::clone(&circuit), Arc::clone(&keys), now);
+        (circuit, keys)
+    }
+
+    /// Whether the list still holds a circuit open.
+    fn is_held(circuit: &Circuit) -> bool {
+        Rc::strong_count(circuit) > 1
+    }
+
+    #[test]
+    fn a_point_answers_until_no_descriptor_names_it() {
+        let (points, start) = (none(), Instant::now());
+        let (circuit, keys) = replace(&points, start);
+        let end = start + Duration::from_secs(limits::POINT_LINGER_SECONDS);
+        let before = end - Duration::from_millis(1);
+        points.close_one_useless(before);
+        assert!(points.answers(&keys.session_id(), before));
+        assert!(!points.answers(&PointKeys::generate().session_id(), before), "it is another");
+        assert!(!points.answers(&keys.session_id(), end));
+        points.close_one_useless(end);
+        assert!(!is_held(&circuit));
+    }
+
+    #[test]
+    fn one_that_is_closed_or_can_tell_no_replay_is_of_no_use() {
+        let (points, now) = (none(), Instant::now());
+        let (closed, of_closed) = replace(&points, now);
+        let (full, of_full) = replace(&points, now);
+        let (other, of_other) = replace(&points, now);
+        closed.set(true);
+        for number in 0..limits::INTRODUCTIONS_SEEN_MAX as u64 {
+            let mut body = [0; 40];
+            body[8..16].copy_from_slice(&number.to_le_bytes());
+            assert!(of_full.seen.insert(&body));
+        }
+        let answers = |keys: &PointKeys| points.answers(&keys.session_id(), now);
+        assert_eq!(
+            [&of_closed, &of_full, &of_other].map(|keys| answers(keys)),
+            [false, false, true]
+        );
+        points.close_one_useless(now);
+        assert!(points.has_useless(now));
+        points.close_one_useless(now);
+        assert!(!points.has_useless(now));
+        assert_eq!([&closed, &full, &other].map(is_held), [false, false, true]);
+    }
+
+    #[test]
+    fn a_grace_shortens_the_time_of_all_that_linger_and_never_lengthens_it() {
+        let (points, now) = (none(), Instant::now());
+        let retired = [replace(&points, now), replace(&points, now)];
+        let end = now + Duration::from_secs(60);
+        points.end_by(end);
+        let (_circuit, later) = replace(&points, now);
+        points.end_by(end + Duration::from_secs(60));
+        assert!(!points.has_useless(end - Duration::from_millis(1)));
+        assert!(retired.iter().all(|(_, keys)| !points.answers(&keys.session_id(), end)));
+        assert!(points.answers(&later.session_id(), end));
+    }
+
+    #[test]
+    fn the_oldest_makes_room_when_there_are_too_many() {
+        let (points, now) = (none(), Instant::now());
+        let all: Vec<_> =
+            (0..limits::POINTS_LINGERING_MAX).map(|_| replace(&points, now)).collect();
+        assert!(all.iter().all(|(circuit, _)| is_held(circuit)));
+        // A useless point closes before a useful one.
+        all[5].0.set(true);
+        let _newer = replace(&points, now);
+        assert!(is_held(&all[0].0) && !is_held(&all[5].0));
+        let _newest = replace(&points, now);
+        assert!(!is_held(&all[0].0) && is_held(&all[1].0));
+    }
+
+    #[test]
+    fn they_close_one_after_another_the_oldest_first() {
+        let (points, now) = (none(), Instant::now());
+        let all: Vec<_> = (0..3).map(|_| replace(&points, now)).collect();
+        for closed in 1..=3 {
+            assert!(points.close_oldest());
+            let held: Vec<bool> = all.iter().map(|(circuit, _)| is_held(circuit)).collect();
+            assert_eq!(held, (0..3).map(|number| number >= closed).collect::<Vec<_>>());
+        }
+        assert!(!points.close_oldest());
+    }
+}

@@ -1,0 +1,200 @@
+//! Chooses the relays of one instance's points; each is reserved for the whole service.
+//!
+//! A relay carries one point of a service, those of external instances included. Where the
+//! directory has no free relay left, as in a network of few relays, a relay carries one point of
+//! each instance; even then no descriptor names a relay twice.
+//!
+//! Two nodes may choose a relay before they know of each other. One of them then takes another.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use futures::StreamExt as _;
+use tor_linkspec::{HasRelayIds as _, OwnedCircTarget, RelayIds};
+use tor_netdir::{NetDir, NetDirProvider, Timeliness};
+use tor_relay_selection::{RelayExclusion, RelaySelector, RelayUsage};
+
+use crate::intro::reservations::RelayReservations;
+use crate::publish::descriptor::relay_of;
+use crate::table::InstanceTable;
+
+/// The relays of one instance's points, without those of lingering points.
+pub(super) struct Relays {
+    table: Arc<InstanceTable>,
+    reservations: Arc<RelayReservations>,
+    /// Reserved for this instance.
+    own: Mutex<Vec<RelayIds>>,
+}
+
+/// A relay that is reserved for a point, until this is dropped.
+pub(super) struct Reserved {
+    relays: Arc<Relays>,
+    pub(super) relay: OwnedCircTarget,
+    ids: RelayIds,
+}
+
+impl Drop for Reserved {
+    fn drop(&mut self) {
+        self.relays.reservations.release(&self.ids);
+        self.relays.own().retain(|relay| *relay != self.ids);
+    }
+}
+
+impl Relays {
+    pub(super) fn new(
+        table: &Arc<InstanceTable>,
+        reservations: &Arc<RelayReservations>,
+    ) -> Arc<Relays> {
+        let (table, reservations) = (Arc::clone(table), Arc::clone(reservations));
+        Arc::new(Relays { table, reservations, own: Mutex::default() })
+    }
+
+    /// The instance's own.
+    fn own(&self) -> MutexGuard<'_, Vec<RelayIds>> {
+        self.own.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A random relay for a point; `None` when each relay carries a point of this instance, or
+    /// another core has reserved the relay in between.
+    pub(super) fn reserve(self: &Arc<Self>, netdir: &NetDir) -> Option<Reserved> {
+        let own = self.own().clone();
+        let (relay, shared) = match self.select_free(netdir) {
+            Some(relay) => (relay, false),
+            None => (select(netdir, &own)?, true),
+        };
+        let ids = RelayIds::from_relay_ids(&relay);
+        if !self.reservations.reserve(&ids, shared) {
+            return None;
+        }
+        self.own().push(ids.clone());
+        Some(Reserved { relays: Arc::clone(self), relay, ids })
+    }
+
+    /// A random relay without a point of the service, wherever its instance is.
+    pub(super) fn select_free(&self, netdir: &NetDir) -> Option<OwnedCircTarget> {
+        let mut taken = self.reservations.relays();
+        for external in self.table.external_instances().iter() {
+            taken.extend(external.points().iter().filter_map(relay_of));
+        }
+        select(netdir, &taken)
+    }
+}
+
+/// Wait until the consensus does not list `relay`. One whose microdescriptor is missing is listed.
+pub(super) async fn unlisted(directory: &dyn NetDirProvider, relay: &OwnedCircTarget) {
+    let mut events = directory.events();
+    let listed = || directory.netdir(Timeliness::Timely).ok()?.ids_listed(relay);
+    while listed() != Some(false) {
+        if events.next().await.is_none() {
+            return std::future::pending().await;
+        }
+    }
+}
+
+/// A relay for an introduction point that is none of `taken`.
+fn select(netdir: &NetDir, taken: &[RelayIds]) -> Option<OwnedCircTarget> {
+    let exclusion = RelayExclusion::exclude_identities(
+        taken.iter().flat_map(|ids| ids.identities().map(|id| id.to_owned())).collect(),
+    );
+    let selector = RelaySelector::new(RelayUsage::new_intro_point(), exclusion);
+    let (relay, _) = selector.select_relay(&mut rand::rng(), netdir);
+    relay.map(|relay| OwnedCircTarget::from_circ_target(&relay))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+    use std::sync::Arc;
+
+    use futures::FutureExt as _;
+    use tor_linkspec::{OwnedCircTarget, RelayIds};
+    use tor_llcrypto::pk::rsa::RsaIdentity;
+    use tor_netdir::NetDir;
+    use tor_netdir::testnet::{construct_custom_netdir, construct_netdir};
+    use tor_netdir::testprovider::TestNetDirProvider;
+
+    use super::{Relays, Reserved, unlisted};
+    use crate::Service;
+    use crate::service::tests::service;
+
+    /// A directory of forty relays.
+    fn netdir() -> NetDir {
+        let netdir = construct_netdir().unwrap_if_sufficient();
+        netdir.unwrap_or_else(|_| panic!("it has all it needs"))
+    }
+
+    /// The relays of a further instance.
+    fn relays_of(service: &Service) -> Arc<Relays> {
+        Relays::new(&service.table, &service.reservations)
+    }
+
+    /// Reserve relays until there is none.
+    fn reserve_all(relays: &Arc<Relays>, netdir: &NetDir) -> Vec<Reserved> {
+        std::iter::from_fn(|| relays.reserve(netdir)).collect()
+    }
+
+    /// How many different relays these are.
+    fn different<'a>(reserved: impl IntoIterator<Item = &'a Reserved>) -> usize {
+        reserved.into_iter().map(|one| one.ids.clone()).collect::<HashSet<RelayIds>>().len()
+    }
+
+    #[test]
+    fn two_instances_have_different_relays_while_there_are_enough() {
+        let (service, netdir) = (service(2), netdir());
+        let (one, other) = (relays_of(&service), relays_of(&service));
+        let reserved: Vec<Reserved> = (0..10)
+            .flat_map(|_| [&one, &other])
+            .map(|relays| relays.reserve(&netdir).expect("there are enough"))
+            .collect();
+        assert_eq!(different(&reserved), 20);
+        assert_eq!(service.reservations.relays().len(), 20);
+    }
+
+    #[test]
+    fn where_there_are_too_few_an_instance_shares_with_others_and_never_with_itself() {
+        let (service, netdir) = (service(2), netdir());
+        let (one, other) = (relays_of(&service), relays_of(&service));
+        let ones = reserve_all(&one, &netdir);
+        let others = reserve_all(&other, &netdir);
+        assert!(!ones.is_empty());
+        assert_eq!((different(&ones), different(&others)), (ones.len(), ones.len()));
+        assert_eq!(others.len(), ones.len());
+        assert_eq!(different(ones.iter().chain(&others)), ones.len());
+        // What both have is taken until both have given it back.
+        drop(ones);
+        assert_eq!(service.reservations.relays().len(), others.len());
+        assert!(other.reserve(&netdir).is_none());
+    }
+
+    #[test]
+    fn a_relay_is_left_when_the_consensus_drops_it_and_not_for_a_missing_microdescriptor() {
+        let whole = netdir();
+        let relay = whole.by_id(&RsaIdentity::from([25; 20])).expect("it is listed");
+        let (relay, directory) =
+            (OwnedCircTarget::from_circ_target(&relay), TestNetDirProvider::new());
+        let mut left = Box::pin(unlisted(&directory, &relay));
+        assert!(left.as_mut().now_or_never().is_none(), "there is no directory");
+        for (omit_md, omit_rs) in [(false, false), (true, false), (true, true)] {
+            let next = construct_custom_netdir(|number, node, _| {
+                (node.omit_md, node.omit_rs) = (omit_md && number == 25, omit_rs && number == 25);
+            });
+            let next = next.expect("it can be built").unwrap_if_sufficient();
+            let next = next.unwrap_or_else(|_| panic!("it has all it needs"));
+            futures::executor::block_on(directory.set_netdir_and_notify(next));
+            assert_eq!(left.as_mut().now_or_never().is_some(), omit_rs);
+        }
+    }
+
+    #[test]
+    fn a_relay_is_given_back_when_its_point_has_ended() {
+        let (service, netdir) = (service(1), netdir());
+        let relays = relays_of(&service);
+        let mut reserved = reserve_all(&relays, &netdir);
+        let freed = reserved.pop().map(|last| last.ids.clone());
+        let again = relays.reserve(&netdir).map(|again| again.ids.clone());
+        assert!(again.is_some());
+        assert_eq!(again, freed);
+        drop(reserved);
+        assert!(service.reservations.relays().is_empty());
+        assert!(relays.own().is_empty());
+    }
+}

@@ -1,0 +1,179 @@
+//! Which attempts of one slot count against its relay, and how long the slot waits between two
+//! attempts. Synchronous: the slot reports the outcome of each attempt.
+
+use std::time::Duration;
+
+use crate::limits;
+
+/// The outcome of an attempt, of a point's life or of a wait.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum PointEvent {
+    NoRelay,
+    Refused,
+    /// The point could not be established, and the relay was not asked.
+    NotAsked,
+    /// The circuit closed after the point had been up for so long.
+    Lost(Duration),
+    /// The point's lifetime or its introductions are used up.
+    Spent,
+    Waited,
+    /// Another point came up during a wait: the network is back.
+    NetworkBack,
+}
+
+/// The failures and the back-off of one point slot.
+#[derive(Debug)]
+pub(super) struct RetryState {
+    /// Failed attempts and short lives since the point was last up for long.
+    failures: u32,
+    /// The next wait, without jitter.
+    backoff_ms: u64,
+}
+
+impl RetryState {
+    pub(super) fn new() -> RetryState {
+        RetryState { failures: 0, backoff_ms: limits::POINT_BACKOFF_MS_MIN }
+    }
+
+    /// Take in an event; returns whether the slot waits before its next attempt.
+    pub(super) fn apply(&mut self, event: PointEvent) -> bool {
+        let steady = Duration::from_secs(limits::POINT_STEADY_SECONDS);
+        match event {
+            PointEvent::NoRelay | PointEvent::NotAsked => true,
+            PointEvent::Refused => {
+                self.failures += 1;
+                true
+            }
+            PointEvent::Lost(up_for) if up_for < steady => {
+                self.failures += 1;
+                true
+            }
+            PointEvent::Lost(_) | PointEvent::Spent => {
+                *self = RetryState::new();
+                false
+            }
+            PointEvent::Waited => {
+                self.backoff_ms = (self.backoff_ms * 2).min(limits::POINT_BACKOFF_MS_MAX);
+                false
+            }
+            PointEvent::NetworkBack => {
+                self.backoff_ms = limits::POINT_BACKOFF_MS_MIN;
+                false
+            }
+        }
+    }
+
+    /// Whether the relay has used up its attempts; the count then starts at zero for another relay.
+    pub(super) fn gives_up(&mut self) -> bool {
+        let gives_up = self.failures >= limits::POINT_RETRIES_SAME_RELAY;
+        if gives_up {
+            self.failures = 0;
+        }
+        gives_up
+    }
+
+    pub(super) fn backoff_ms(&self) -> u64 {
+        self.backoff_ms
+    }
+
+    /// Whether waits have grown, so that a point that comes up elsewhere cuts them short.
+    pub(super) fn has_waited(&self) -> bool {
+        self.backoff_ms > limits::POINT_BACKOFF_MS_MIN
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::{PointEvent, RetryState};
+    use crate::limits;
+
+    /// Up for so long, a point is steady.
+    const STEADY: Duration = Duration::from_secs(limits::POINT_STEADY_SECONDS);
+
+    /// Whether the relay is given up after these.
+    fn gives_up_after(events: &[PointEvent]) -> bool {
+        let mut retry = RetryState::new();
+        for event in events {
+            retry.apply(*event);
+        }
+        retry.gives_up()
+    }
+
+    #[test]
+    fn a_relay_has_three_attempts_and_short_lives_count_as_failed_ones() {
+        let short = PointEvent::Lost(STEADY - Duration::from_millis(1));
+        for failed in [PointEvent::Refused, short] {
+            let mut events = vec![failed; limits::POINT_RETRIES_SAME_RELAY as usize];
+            assert!(gives_up_after(&events), "{failed:?}");
+            events.pop();
+            assert!(!gives_up_after(&events), "{failed:?}");
+        }
+        assert!(gives_up_after(&[
+            PointEvent::Refused,
+            short,
+            PointEvent::Waited,
+            PointEvent::Refused
+        ]));
+    }
+
+    #[test]
+    fn what_is_no_fault_of_the_relay_costs_it_no_attempt() {
+        for harmless in
+            [PointEvent::NotAsked, PointEvent::NoRelay, PointEvent::Waited, PointEvent::NetworkBack]
+        {
+            assert!(!gives_up_after(&[harmless; 10]), "{harmless:?}");
+            assert!(
+                !gives_up_after(&[PointEvent::Refused, harmless, PointEvent::Refused]),
+                "{harmless:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_point_that_was_up_for_long_has_all_its_attempts_again_and_comes_back_at_once() {
+        for good in [PointEvent::Lost(STEADY), PointEvent::Spent] {
+            let mut retry = RetryState::new();
+            for event in
+                [PointEvent::Refused, PointEvent::Waited, PointEvent::Refused, PointEvent::Waited]
+            {
+                retry.apply(event);
+            }
+            assert!(retry.has_waited());
+            assert!(!retry.apply(good), "no wait after {good:?}");
+            assert!(!retry.has_waited());
+            assert!(retry.apply(PointEvent::Refused));
+            assert!(retry.apply(PointEvent::Refused));
+            assert!(!retry.gives_up());
+        }
+    }
+
+    #[test]
+    fn another_relay_begins_with_all_attempts_and_the_waits_go_on() {
+        let mut retry = RetryState::new();
+        for _ in 0..limits::POINT_RETRIES_SAME_RELAY {
+            assert!(retry.apply(PointEvent::Refused));
+            retry.apply(PointEvent::Waited);
+        }
+        assert!(retry.gives_up());
+        assert!(!retry.gives_up(), "said once");
+        let waits = retry.backoff_ms();
+        assert_eq!(waits, limits::POINT_BACKOFF_MS_MIN << limits::POINT_RETRIES_SAME_RELAY);
+    }
+
+    #[test]
+    fn waits_double_up_to_a_bound_until_the_network_is_back() {
+        let mut retry = RetryState::new();
+        let mut before = 0;
+        for _ in 0..20 {
+            assert!(retry.apply(PointEvent::NoRelay));
+            assert!(before < retry.backoff_ms() || before == limits::POINT_BACKOFF_MS_MAX);
+            before = retry.backoff_ms();
+            retry.apply(PointEvent::Waited);
+        }
+        assert_eq!(retry.backoff_ms(), limits::POINT_BACKOFF_MS_MAX);
+        retry.apply(PointEvent::NetworkBack);
+        assert_eq!(retry.backoff_ms(), limits::POINT_BACKOFF_MS_MIN);
+    }
+}

@@ -1,0 +1,113 @@
+//! Which points of an instance may be published: what is up, by slot.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use tor_hscrypto::pk::HsIntroPtSessionIdKey;
+use tor_netdoc::doc::hsdesc::IntroPointDesc;
+
+use crate::table::{InstanceTable, LocalInstance};
+
+/// Reports each change of an instance's points to the table.
+pub(super) struct ShownPoints {
+    table: Arc<InstanceTable>,
+    local: Arc<LocalInstance>,
+    up: Mutex<Vec<Option<IntroPointDesc>>>,
+}
+
+impl ShownPoints {
+    pub(super) fn new(
+        table: &Arc<InstanceTable>,
+        local: &Arc<LocalInstance>,
+        slots: usize,
+    ) -> ShownPoints {
+        let up = Mutex::new(vec![None; slots]);
+        ShownPoints { table: Arc::clone(table), local: Arc::clone(local), up }
+    }
+
+    /// Set what is up in a slot; tells the table if that has changed.
+    pub(super) fn announce(&self, slot: usize, point: Option<IntroPointDesc>) {
+        let points = {
+            let mut up = self.up.lock().unwrap_or_else(PoisonError::into_inner);
+            let same = match (&up[slot], &point) {
+                (None, None) => true,
+                (Some(old), Some(new)) => old.ipt_sid_key() == new.ipt_sid_key(),
+                _ => false,
+            };
+            if same {
+                return;
+            }
+            up[slot] = point;
+            up.iter().flatten().cloned().collect()
+        };
+        self.table.set_points(&self.local, points);
+    }
+
+    /// Take a slot's point out of the descriptor, unless it still `answers`.
+    pub(super) fn withdraw(
+        &self,
+        slot: usize,
+        answers: impl FnOnce(&HsIntroPtSessionIdKey) -> bool,
+    ) {
+        let up = self.up.lock().unwrap_or_else(PoisonError::into_inner)[slot].clone();
+        if up.is_some_and(|point| !answers(point.ipt_sid_key())) {
+            self.announce(slot, None);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use futures::FutureExt as _;
+
+    use super::ShownPoints;
+    use crate::Service;
+    use crate::publish::descriptor::point_name;
+    use crate::publish::descriptor::tests::point;
+    use crate::service::tests::service;
+
+    /// Whether the publisher has been woken since the last call.
+    fn is_told(service: &Service) -> bool {
+        service.points_changed().now_or_never().is_some()
+    }
+
+    #[test]
+    fn the_publisher_hears_of_what_is_news_and_of_every_slot_that_is_up() {
+        let service = service(1);
+        let local = Arc::clone(&service.local_instances()[0]);
+        let shown = ShownPoints::new(&service.table, &local, 3);
+        let names = || local.points().iter().map(point_name).collect::<Vec<_>>();
+        let (first, second) = (point(1), point(2));
+        shown.announce(2, None);
+        assert!(!is_told(&service), "nothing was up");
+        shown.announce(2, Some(second.clone()));
+        assert!(is_told(&service));
+        shown.announce(0, Some(first.clone()));
+        assert!(is_told(&service));
+        assert_eq!(names(), [point_name(&first), point_name(&second)]);
+        shown.announce(0, Some(first.clone()));
+        assert!(!is_told(&service), "it is back with the same keys");
+        let other = point(3);
+        shown.announce(0, Some(other.clone()));
+        assert!(is_told(&service));
+        assert_eq!(names(), [point_name(&other), point_name(&second)]);
+    }
+
+    #[test]
+    fn a_point_leaves_the_descriptor_unless_it_still_answers() {
+        let service = service(1);
+        let local = Arc::clone(&service.local_instances()[0]);
+        let shown = ShownPoints::new(&service.table, &local, 2);
+        let old = point(1);
+        shown.withdraw(0, |_| panic!("there is nothing to ask about"));
+        shown.announce(0, Some(old.clone()));
+        assert!(is_told(&service));
+        shown.withdraw(0, |name| name == old.ipt_sid_key());
+        assert!(!is_told(&service));
+        assert_eq!(local.points().len(), 1);
+        shown.withdraw(0, |_| false);
+        assert!(is_told(&service));
+        assert!(local.points().is_empty());
+    }
+}

@@ -1,0 +1,68 @@
+//! Decryption that the cores of a service share. The effort is in the encrypted part of an
+//! INTRODUCE2, so a backlog that overflows drops clients whatever they have paid. A core therefore
+//! decrypts in batches, and takes batches of the longest backlog when its own is empty.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Instant;
+
+use rustbalance_types::counters::InstanceCounters;
+use tokio::sync::Notify;
+
+use crate::intro::backlog::Backlog;
+use crate::intro::point::Introduction;
+use crate::limits::POW_BATCH;
+
+/// The backlogs of all instances of a service.
+#[derive(Default)]
+pub(crate) struct SharedBacklogs {
+    /// Each with the number of its instance.
+    all: Mutex<Vec<(usize, Weak<Backlog>)>>,
+    /// Notified when a backlog has more than a batch left.
+    behind: Notify,
+}
+
+impl SharedBacklogs {
+    /// Call `accept` with the introductions of the backlog of this `instance`, and with those of
+    /// instances that are behind, for as long as the future is polled. `accept` gets the number and
+    /// the counters of the instance to which the introduction came.
+    pub(crate) async fn take_all(
+        &self,
+        instance: usize,
+        own: &Arc<Backlog>,
+        accept: impl Fn(usize, &InstanceCounters, &Introduction),
+    ) {
+        self.lock().retain(|(_, backlog)| backlog.strong_count() > 0);
+        self.lock().push((instance, Arc::downgrade(own)));
+        loop {
+            let next = match own.waiting() {
+                0 => self.longest(),
+                _ => Some((instance, Arc::clone(own))),
+            };
+            let Some((from, backlog)) = next else {
+                tokio::select! {
+                    () = own.addition() => {}
+                    () = self.behind.notified() => {}
+                }
+                continue;
+            };
+            if backlog.waiting() > 2 * POW_BATCH {
+                self.behind.notify_one();
+            }
+            for one in std::iter::from_fn(|| backlog.take(Instant::now())).take(POW_BATCH) {
+                accept(from, backlog.counters(), &one);
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// The longest backlog, if it has more than a batch.
+    fn longest(&self) -> Option<(usize, Arc<Backlog>)> {
+        let all = self.lock();
+        let alive = all.iter().filter_map(|(number, one)| Some((*number, one.upgrade()?)));
+        alive.max_by_key(|(_, one)| one.waiting()).filter(|(_, one)| one.waiting() > POW_BATCH)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<(usize, Weak<Backlog>)>> {
+        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

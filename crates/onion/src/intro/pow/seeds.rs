@@ -1,0 +1,88 @@
+//! Which seed a time period has at which time.
+//!
+//! Time is cut into slots of [`POW_SEED_SECONDS`], and a slot's seed is a digest of its number and
+//! a secret in the period's credentials. So every core, every node and every later process has the
+//! same seeds without a message or a file, and no client can compute one ahead. The slots of each
+//! period begin at a secret offset: the uploads of two periods do not coincide.
+//!
+//! Solutions are accepted for the current slot and the one before, as in C tor, and for the next
+//! one, which a node whose clock is ahead may have published.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use rustbalance_vault::PeriodCredentials;
+use tor_hscrypto::pk::HsBlindId;
+
+use super::nonces::SpentNonces;
+use super::v1::SeedVerifier;
+use crate::limits::{POW_NONCES_MAX, POW_SEED_OVERLAP_SECONDS, POW_SEED_SECONDS};
+
+/// What the line `pow-params` of a descriptor says.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Puzzle {
+    pub(super) seed: [u8; 32],
+    /// When it expires, in seconds since the epoch.
+    pub(super) expires_seconds: u64,
+    pub(crate) effort: u32,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct SlotSeed {
+    seed: [u8; 32],
+    /// When the slot ends, in seconds since the epoch.
+    ends_seconds: u64,
+}
+
+impl SlotSeed {
+    /// The seeds of the slot before the one of this time, of that slot, and of the next.
+    pub(super) fn around(credentials: &PeriodCredentials, now_seconds: u64) -> [SlotSeed; 3] {
+        let [a, b, c, d, ..] = credentials.pow_seed(u64::MAX);
+        let offset = u64::from(u32::from_be_bytes([a, b, c, d])) % POW_SEED_SECONDS;
+        let slot = (now_seconds + offset) / POW_SEED_SECONDS;
+        [slot.saturating_sub(1), slot, slot + 1].map(|slot| SlotSeed {
+            seed: credentials.pow_seed(slot),
+            ends_seconds: (slot + 1) * POW_SEED_SECONDS - offset,
+        })
+    }
+
+    pub(super) fn is_current(&self, now_seconds: u64) -> bool {
+        now_seconds < self.ends_seconds && self.ends_seconds <= now_seconds + POW_SEED_SECONDS
+    }
+
+    pub(super) fn puzzle(&self, effort: u32) -> Puzzle {
+        let expires_seconds = self.ends_seconds + POW_SEED_OVERLAP_SECONDS;
+        Puzzle { seed: self.seed, expires_seconds, effort }
+    }
+
+    /// The bytes by which a solution names the seed.
+    pub(super) fn head(&self) -> [u8; 4] {
+        let [a, b, c, d, ..] = self.seed;
+        [a, b, c, d]
+    }
+}
+
+/// A seed for which solutions are accepted.
+pub(super) struct LiveSeed {
+    /// The bytes by which a solution names it.
+    pub(super) head: [u8; 4],
+    /// Until when it is accepted, in seconds since the epoch.
+    pub(super) until_seconds: u64,
+    pub(super) verifier: SeedVerifier,
+    nonces: Mutex<SpentNonces>,
+}
+
+impl LiveSeed {
+    /// A seed of the period with this blinded key, without a nonce.
+    pub(super) fn new(blinded: HsBlindId, slot: &SlotSeed) -> LiveSeed {
+        LiveSeed {
+            head: slot.head(),
+            until_seconds: slot.ends_seconds + POW_SEED_SECONDS,
+            verifier: SeedVerifier::new(blinded, slot.seed),
+            nonces: Mutex::new(SpentNonces::new(POW_NONCES_MAX)),
+        }
+    }
+
+    pub(super) fn nonces(&self) -> MutexGuard<'_, SpentNonces> {
+        self.nonces.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

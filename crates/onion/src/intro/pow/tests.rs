@@ -1,0 +1,277 @@
+//! Real puzzles, from the descriptor to a core's queue.
+
+use std::cell::RefCell;
+use std::path::Path;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use futures::FutureExt as _;
+use tor_bytes::Writeable as _;
+use tor_cell::relaycell::hs::intro_payload::{IntroduceHandshakePayload, OnionKey};
+use tor_cell::relaycell::hs::pow::ProofOfWork;
+use tor_cell::relaycell::hs::pow::v1::ProofOfWorkV1;
+use tor_checkable::Timebound as _;
+use tor_hscrypto::pow::v1::{Instance, Seed, SolverInput};
+use tor_linkspec::{CircTarget as _, OwnedCircTarget};
+use tor_netdir::params::NetParameters;
+use tor_netdir::testnet::construct_netdir;
+use tor_netdir::testprovider::TestNetDirProvider;
+use tor_netdoc::doc::hsdesc::pow::PowParams;
+
+use super::backlogs::SharedBacklogs;
+use super::{PowControl, PowDefence, Puzzle};
+use crate::config::PowSettings;
+use crate::intro::accept::{IntroductionError, accept};
+use crate::intro::backlog::Backlog;
+use crate::intro::point::{Introduction, PointKeys};
+use crate::limits::{POW_BATCH, POW_SEED_OVERLAP_SECONDS, POW_SEED_SECONDS};
+use crate::publish::descriptor::tests::{keys, point};
+use crate::publish::descriptor::{Offer, build};
+use crate::publish::period::PeriodKeys;
+use crate::rendezvous::session::{introduce2, parsed};
+use crate::{Service, ServiceSettings};
+
+/// The time of the tests, in seconds since the epoch.
+const START: u64 = 1_800_000_000;
+
+/// A process of a service with proof of work.
+struct PowProcess<'a> {
+    /// The service.
+    service: Arc<Service>,
+    /// The control core's part.
+    control: PowControl,
+    /// The live period.
+    period: &'a PeriodKeys,
+    /// The directory.
+    directory: TestNetDirProvider,
+    /// The rendezvous point that clients name.
+    relay: OwnedCircTarget,
+    /// The monotonic clock.
+    now: Instant,
+}
+
+impl<'a> PowProcess<'a> {
+    /// One that has no seed yet, and keeps its nonces below `state`.
+    fn new(period: &'a PeriodKeys, state: &Path) -> PowProcess<'a> {
+        let pow = PowSettings { enabled: true, queue_rate: 10, queue_burst: 10 };
+        let settings = ServiceSettings { pow, ..ServiceSettings::for_tests("main") };
+        let service = Service::new(settings, 1, Vec::new(), Arc::default());
+        service.local_instances()[0].set_alive(true);
+        service.subcredentials.set(vec![period.public.subcredential]);
+        let netdir = construct_netdir().unwrap_if_sufficient();
+        let netdir = netdir.unwrap_or_else(|_| panic!("it has all it needs"));
+        let relay = OwnedCircTarget::from_circ_target(&netdir.relays().next().expect("a relay"));
+        let control = PowControl::new("main", state.join("pow-main"));
+        PowProcess {
+            service,
+            control,
+            period,
+            directory: netdir.into(),
+            relay,
+            now: Instant::now(),
+        }
+    }
+
+    /// Its defence.
+    fn pow(&self) -> &PowDefence {
+        self.service.pow.as_ref().expect("it is on")
+    }
+
+    /// A second passes, and the wall clock says this; returns the period's puzzle.
+    fn poll(&mut self, seconds: u64) -> Puzzle {
+        self.now += Duration::from_secs(1);
+        let pow = self.service.pow.as_ref().expect("it is on");
+        self.control.poll(pow, self.now, seconds);
+        let puzzles = self.control.puzzles(pow, [self.period].into_iter(), self.now, seconds);
+        puzzles[0].expect("the period has credentials")
+    }
+
+    /// A solution with this effort.
+    fn solve(&self, puzzle: &Puzzle, effort: u32) -> ProofOfWorkV1 {
+        let instance = Instance::new(self.period.public.blinded.id(), Seed::from(puzzle.seed));
+        let solved = SolverInput::new(instance, effort.into()).solve(&mut rand::rng()).run();
+        let solved = solved.expect("the solver runs");
+        let (nonce, bytes) = (solved.nonce().clone(), solved.proof_to_bytes());
+        ProofOfWorkV1::new(nonce, solved.effort(), solved.seed_head(), bytes)
+    }
+
+    /// What a client with this cookie writes.
+    fn payload(&self, cookie: u8, proof: Option<&ProofOfWorkV1>) -> IntroduceHandshakePayload {
+        let key = OnionKey::NtorOnionKey(*self.relay.ntor_onion_key());
+        let specifiers = self.relay.linkspecs().expect("it has an address");
+        let proof = proof.cloned().map(ProofOfWork::V1);
+        IntroduceHandshakePayload::new([cookie; 20].into(), key, specifiers, proof)
+    }
+
+    /// Its introduction, through a point of its own.
+    fn introduction(&self, cookie: u8, proof: Option<&ProofOfWorkV1>) -> Introduction {
+        let (keys, mut plaintext) = (PointKeys::generate(), Vec::new());
+        self.payload(cookie, proof).write_onto(&mut plaintext).expect("it can be encoded");
+        let body = introduce2(&keys, self.period.public.subcredential, &plaintext);
+        Introduction { keys, message: parsed(&body).expect("it is whole"), arrived: self.now }
+    }
+
+    /// That introduction comes.
+    fn accept(&self, cookie: u8, proof: Option<&ProofOfWorkV1>) -> Result<(), IntroductionError> {
+        let introduction = self.introduction(cookie, proof);
+        accept(self.service.acceptor(), 0, &self.directory, false, &introduction, self.now)
+    }
+
+    /// The effort that a solution counts as; `None` when it is refused.
+    fn effort(&self, proof: &ProofOfWorkV1) -> Option<u32> {
+        self.pow().verify(&self.payload(0, Some(proof))).ok()
+    }
+
+    /// The cookies of the clients that the core gets now, in their order.
+    fn served(&self) -> Vec<u8> {
+        self.pow().hand_out(&self.service.dispatcher, self.now);
+        let locals = self.service.local_instances();
+        let requests = std::iter::from_fn(|| locals[0].rendezvous.try_recv());
+        requests.map(|request| <[u8; 20]>::from(request.cookie)[0]).collect()
+    }
+}
+
+/// A directory for files.
+fn state() -> tempfile::TempDir {
+    tempfile::tempdir().expect("a temporary directory can be made")
+}
+
+/// The same solution, with another claim.
+fn claiming(proof: &ProofOfWorkV1, effort: u32) -> ProofOfWorkV1 {
+    ProofOfWorkV1::new(proof.nonce().clone(), effort.into(), proof.seed_head(), *proof.solution())
+}
+
+#[test]
+fn a_client_reads_the_puzzle_and_the_highest_effort_of_all_nodes() {
+    let (mut period, state) = (keys(), state());
+    let mut process = PowProcess::new(&period, state.path());
+    process.pow().set_others_effort(77);
+    let puzzle = process.poll(START);
+    drop(process);
+    period.puzzle = Some(puzzle);
+    let (offer, params) = (Offer { congestion_control: None }, NetParameters::default());
+    let (points, now) = ([(0, point(1))], SystemTime::now());
+    let built = build(&period, &points, 1, &offer, &params, now, &mut rand::rng());
+    let read = period.read_keys().decrypt(built.expect("it is built").text());
+    let read = read.expect("it is ours").dangerously_assume_timely();
+    let [PowParams::V1(params)] = read.pow_params() else { panic!("there is one line") };
+    let (seed, bounds) = params.seed().clone().dangerously_into_parts();
+    assert_eq!((seed, u32::from(params.suggested_effort())), (Seed::from(puzzle.seed), 77));
+    let expires = SystemTime::UNIX_EPOCH + Duration::from_secs(puzzle.expires_seconds);
+    assert_eq!(bounds.end(), Some(expires));
+}
+
+#[test]
+fn clients_are_served_by_effort_and_wrong_or_replayed_solutions_are_refused() {
+    let (period, state) = (keys(), state());
+    let mut process = PowProcess::new(&period, state.path());
+    let puzzle = process.poll(START);
+    let [low, high, retry] = [1, 4, 2].map(|effort| process.solve(&puzzle, effort));
+    // A wrong solution does not use up the nonce of the right one.
+    for claim in [5, u32::MAX] {
+        let wrong = process.accept(9, Some(&claiming(&high, claim)));
+        assert!(matches!(wrong, Err(IntroductionError::WrongSolution)));
+    }
+    let clients = [(1, None), (2, None), (3, Some(&low)), (4, Some(&high)), (2, Some(&retry))];
+    for (cookie, proof) in clients {
+        process.accept(cookie, proof).expect("it is queued");
+    }
+    assert!(matches!(process.accept(5, Some(&high)), Err(IntroductionError::Replay)));
+    assert!(process.service.is_busy(), "a drain waits for them");
+    assert_eq!(process.served(), [4, 2, 3, 1], "a client that tries again is served once");
+    let status = process.pow().status();
+    assert_eq!((status.verified_total, status.invalid_total, status.replayed_total), (3, 2, 1));
+}
+
+#[test]
+fn a_solution_works_once_across_processes_and_restarts_also_after_a_torn_write() {
+    let (period, state) = (keys(), state());
+    let [mut old, mut new] = [(); 2].map(|()| PowProcess::new(&period, state.path()));
+    let puzzle = old.poll(START);
+    assert!(new.poll(START) == puzzle, "both have the same seed");
+    let [first, last] = [(); 2].map(|()| old.solve(&puzzle, 1));
+    assert_eq!(old.effort(&first), Some(1));
+    old.poll(START);
+    new.poll(START);
+    assert_eq!(new.effort(&first), None);
+    let file = std::fs::read_dir(state.path().join("pow-main")).expect("it is there").next();
+    let file = file.expect("there is one").expect("it is listed").path();
+    let torn = [std::fs::read(&file).expect("it is ours"), vec![7; 3]].concat();
+    std::fs::write(&file, torn).expect("it is ours");
+    assert_eq!(new.effort(&last), Some(1));
+    drop((old, new));
+    let mut next = PowProcess::new(&period, state.path());
+    next.poll(START + 5);
+    assert_eq!((next.effort(&first), next.effort(&last)), (None, None));
+    next.poll(START + 2 * POW_SEED_SECONDS);
+    assert!(!file.exists(), "the file goes with its seed");
+}
+
+#[test]
+fn seeds_rotate_before_they_expire_and_an_unknown_one_counts_as_no_solution() {
+    let (period, other, state) = (keys(), keys(), state());
+    let mut process = PowProcess::new(&period, state.path());
+    let first = process.poll(START);
+    assert!(PowProcess::new(&other, state.path()).poll(START).seed != first.seed);
+    let rotation = first.expires_seconds - POW_SEED_OVERLAP_SECONDS;
+    assert!(process.poll(rotation - 1) == first);
+    let mut ahead = PowProcess::new(&period, state.path());
+    let second = ahead.poll(rotation);
+    assert!(second.seed != first.seed);
+    assert_eq!(second.expires_seconds, first.expires_seconds + POW_SEED_SECONDS);
+    assert_eq!(process.effort(&process.solve(&second, 1)), Some(1), "another clock is ahead");
+    process.poll(rotation + POW_SEED_SECONDS - 1);
+    assert_eq!(process.effort(&process.solve(&first, 1)), Some(1));
+    process.poll(rotation + POW_SEED_SECONDS);
+    assert_eq!(process.effort(&process.solve(&first, 1)), Some(0));
+    let locked = PowProcess::new(&period, state.path());
+    locked.accept(1, Some(&locked.solve(&second, 1))).expect("it is queued");
+    assert_eq!((locked.served(), locked.pow().status().invalid_total), (vec![1], 1));
+}
+
+#[test]
+fn an_idle_core_decrypts_for_one_that_is_behind() {
+    let (period, state) = (keys(), state());
+    let process = PowProcess::new(&period, state.path());
+    let (shared, taken) = (SharedBacklogs::default(), RefCell::new(Vec::new()));
+    let [flooded, idle] = [(); 2].map(|()| Backlog::new(&Arc::default()));
+    let mut helping = pin!(shared.take_all(1, &idle, |from, _, _| taken.borrow_mut().push(from)));
+    assert!((&mut helping).now_or_never().is_none());
+    (0..4 * POW_BATCH).for_each(|_| flooded.add(process.introduction(1, None)));
+    let mut behind = pin!(shared.take_all(0, &flooded, |_, _, _| {}));
+    assert!((&mut behind).now_or_never().is_none());
+    assert!((&mut helping).now_or_never().is_none());
+    assert_eq!((taken.take(), flooded.waiting()), (vec![0; POW_BATCH], 2 * POW_BATCH));
+}
+
+/// Prints what an introduction costs; the times decide nothing.
+#[test]
+fn a_hundred_solutions_are_verified_and_their_cost_is_printed() {
+    let (period, state) = (keys(), state());
+    let mut process = PowProcess::new(&period, state.path());
+    let puzzle = process.poll(START);
+    let proofs: Vec<ProofOfWorkV1> = (0..100).map(|_| process.solve(&puzzle, 1)).collect();
+    let median = |mut times: Vec<Duration>| {
+        times.sort_unstable();
+        times[times.len() / 2]
+    };
+    let whole = |proof: Option<&ProofOfWorkV1>| {
+        let one = process.introduction(1, proof);
+        let begun = Instant::now();
+        accept(process.service.acceptor(), 0, &process.directory, false, &one, begun)
+            .expect("it is right");
+        begun.elapsed()
+    };
+    let refusal = |proof: &ProofOfWorkV1| {
+        let payload = process.payload(1, Some(&claiming(proof, u32::MAX)));
+        let begun = Instant::now();
+        assert!(process.pow().verify(&payload).is_err());
+        begun.elapsed()
+    };
+    let with = median(proofs.iter().map(Some).map(whole).collect());
+    let without = median(proofs.iter().map(|_| whole(None)).collect());
+    let refused = median(proofs.iter().map(refusal).collect());
+    println!("with a solution {with:?}, without {without:?}, a false effort {refused:?}");
+    assert_eq!(process.pow().status().verified_total, 100);
+}

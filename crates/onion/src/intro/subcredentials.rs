@@ -1,0 +1,21 @@
+//! The subcredentials under which an INTRODUCE2 may be encrypted: one for each live time period.
+//!
+//! The publisher writes them before a period's first upload; every core reads them.
+
+use std::sync::{Arc, PoisonError, RwLock};
+
+use tor_hscrypto::Subcredential;
+
+#[derive(Debug, Default)]
+pub(crate) struct Subcredentials(RwLock<Arc<Vec<Subcredential>>>);
+
+impl Subcredentials {
+    /// Every core uses the new ones from its next INTRODUCE2 on.
+    pub(crate) fn set(&self, all: Vec<Subcredential>) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(all);
+    }
+
+    pub(crate) fn get(&self) -> Arc<Vec<Subcredential>> {
+        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+    }
+}

@@ -1,0 +1,56 @@
+//! The onion service protocol: introduction and rendezvous on the data cores, and the publishing of
+//! one merged descriptor on the control core.
+//!
+//! ```text
+//!  data core (`instance`)                                  control core
+//!  ----------------------                                  ------------
+//!  intro::points -- points that are up --> table -------->  publish -- uploads --> HSDirs
+//!     |  INTRODUCE2                          ^-- external      |
+//!     v                                                        | subcredentials of live periods
+//!  intro::accept (verifies the introduction)  <----------------'
+//!     |  RendezvousRequest
+//!     v
+//!  rendezvous::dispatch --> the least loaded core: rendezvous --> session --> streams, to `proxy`
+//! ```
+//!
+//! | question | module |
+//! |---|---|
+//! | Where is an introduction verified (replay, MAC, proof of work)? | [`intro::accept`] |
+//! | Which core serves a client, and over which circuit? | [`rendezvous`] |
+//! | What does a descriptor say, and when is it uploaded? | [`publish`] |
+//! | Which instances has a service, and whose points are published? | [`table`] |
+//! | What do the cores of a service share? | [`service`] |
+//! | How are instances added and removed, and how does one run? | [`instances`], [`instance`] |
+//!
+//! In-process instances have no onion address: each makes its introduction points' keys itself, and
+//! the master key signs the only descriptor. [External instances](external) report points with keys
+//! of their own; the publisher merges those points like all others.
+
+mod compat;
+pub mod config;
+pub mod defence;
+pub mod external;
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
+pub mod instance;
+pub mod instances;
+pub mod intro;
+pub mod limits;
+pub mod publish;
+pub mod rendezvous;
+pub mod service;
+pub mod status;
+pub mod table;
+
+pub use rustbalance_types::role::Role;
+
+pub use self::config::ServiceSettings;
+pub use self::external::managed::{ManagedError, ManagedPoints, ManagedReader};
+pub use self::external::{ExternalConfig, ExternalInstance};
+pub use self::instance::Instance;
+pub use self::instances::{Instances, InstancesError};
+pub use self::publish::permit::PublishPermit;
+pub use self::publish::publisher::Publisher;
+pub use self::rendezvous::session::{ServeStream, SessionStream};
+pub use self::service::Service;
+pub use self::table::{InstanceEntry, OwnPoints, Stage};

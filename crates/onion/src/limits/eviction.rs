@@ -1,0 +1,76 @@
+//! Which client circuits are closed when memory, or room for circuits on a core, is short, and
+//! which introductions and rendezvous are given up when too many wait or are being built.
+
+use super::{
+    RELAY_BUFFER_BYTES, RENDEZVOUS_ATTEMPT_MS_MAX, RENDEZVOUS_FIRST_STREAM_SECONDS,
+    RENDEZVOUS_IDLE_SECONDS, RENDEZVOUS_WAIT_MS_MAX, SHORT_PERCENT, SOCKET_RECEIVED_BYTES_MAX,
+};
+
+/// Circuits without a stream are closed until this part is held.
+pub const SHORT_GOAL_PERCENT: u64 = 72;
+
+/// What a rendezvous circuit of arti's without a stream costs: 100 of them were measured at 107 kB
+/// each, with full vanguards.
+pub const CIRCUIT_BYTES: u64 = 107_000;
+
+/// The same for a circuit of the native engine: the bound of `clients.memory`.
+pub(crate) const NATIVE_CIRCUIT_BYTES: u64 = 4_000;
+
+/// What is planned for such a circuit with a stream, when the memory budget is divided.
+pub(crate) const USED_CIRCUIT_BYTES: u64 = 12_000;
+
+/// Such circuits on one core, whatever its memory: eviction checks each of them once a second.
+pub(crate) const NATIVE_CIRCUITS_MAX: u64 = 250_000;
+
+/// A circuit that never had a stream may be closed after this long, ...
+pub const CIRCUIT_UNUSED_MS: u64 = 10_000;
+
+/// ... or after this long, where no other circuit is left to close before new clients are refused.
+pub const CIRCUIT_UNUSED_MS_MIN: u64 = RENDEZVOUS_FIRST_STREAM_SECONDS * 1000;
+
+/// The last bytes of a circuit's last stream may be on their way to the client for this long: 64 kB
+/// wait in tor-proto's queue, for a client that takes 13 kB/s. Only full memory, or a core that is
+/// full of circuits, closes it earlier.
+pub const CIRCUIT_ENDED_MS: u64 = 5_000;
+
+/// While memory is short a circuit without a stream closes after a time between these, drawn at
+/// random for each.
+pub const CIRCUIT_IDLE_MS_MIN: u64 = 60_000;
+/// The upper end of that range.
+pub const CIRCUIT_IDLE_MS_MAX: u64 = 120_000;
+
+/// At a check one in this many circuits is closed for being of no use, ...
+pub const EVICT_ONE_OF: usize = 8;
+
+/// ... but at least this many.
+pub const EVICT_AT_ONCE_MIN: usize = 32;
+
+/// A stream that could move bytes and has moved none for this long is stuck.
+pub const STREAM_STUCK_MS: u64 = 10_000;
+
+/// Bytes that a stream holds whose client takes nothing: 128 cells in tor-proto's queue, one buffer
+/// of ours, and what its backend's socket has received ahead. A stream whose backend takes nothing
+/// holds about as much: tor-proto stops a client after 500 cells.
+pub const STREAM_STUCK_BYTES: u64 =
+    128 * 498 + (RELAY_BUFFER_BYTES + SOCKET_RECEIVED_BYTES_MAX) as u64;
+
+/// INTRODUCE2 that wait for decryption on one instance: five seconds of work at 5.3 ms for each
+/// rendezvous (proposal 327), and more on a core that carries bytes. One more drops the oldest.
+pub const INTRODUCTIONS_WAITING_MAX: usize = 1024;
+
+/// Once the oldest INTRODUCE2 has waited for longer, the newest is decrypted first.
+pub const INTRODUCTIONS_IN_ORDER_MS: u64 = 2_000;
+
+/// When every slot of a core is taken and a newer rendezvous waits, one that has been built for
+/// this long is given up; earlier if its first attempt has failed. Longer than the last hop takes,
+/// which for most is all that is left to build: a second on the public network.
+pub const RENDEZVOUS_SLOT_MS: u64 = 5_000;
+
+const _: () = assert!(INTRODUCTIONS_IN_ORDER_MS < RENDEZVOUS_WAIT_MS_MAX);
+const _: () = assert!(RENDEZVOUS_SLOT_MS < RENDEZVOUS_ATTEMPT_MS_MAX);
+const _: () = assert!(SHORT_GOAL_PERCENT < SHORT_PERCENT);
+const _: () = assert!(CIRCUIT_UNUSED_MS_MIN < CIRCUIT_UNUSED_MS);
+const _: () = assert!(CIRCUIT_UNUSED_MS < CIRCUIT_IDLE_MS_MIN);
+const _: () = assert!(CIRCUIT_ENDED_MS < CIRCUIT_IDLE_MS_MIN);
+const _: () = assert!(CIRCUIT_IDLE_MS_MIN < CIRCUIT_IDLE_MS_MAX);
+const _: () = assert!(CIRCUIT_IDLE_MS_MAX < RENDEZVOUS_IDLE_SECONDS * 1000);

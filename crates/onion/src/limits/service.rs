@@ -1,0 +1,184 @@
+//! Bounds of introduction points, rendezvous and descriptors, and of the log and the memory.
+
+use super::{
+    CLOCK_SKEW_PUBLISH_MS_MAX, DESCRIPTOR_LIFETIME_MINUTES, INTRO_POINTS_MAX, PERIODS_LIVE_MAX,
+    PUBLISH_ROUND_INTERVAL_SECONDS, REFUSED_WAIT_MS_MAX,
+};
+
+/// Introduction points in a descriptor by default: 16 fit below 30 kB, above which the vanguards
+/// add-on of C tor clients closes the circuit that fetches the descriptor.
+pub const INTRO_POINTS_DEFAULT: u8 = 16;
+
+/// Above this size the vanguards add-on of C tor clients closes the circuit that fetches a
+/// descriptor.
+pub const DESCRIPTOR_BYTES_GOOD_MAX: usize = 30_000;
+
+/// INTRODUCE2 that one introduction point takes at least and at most before it is replaced; the
+/// limit of each point is drawn at random between them (C tor:
+/// `INTRO_POINT_MIN_LIFETIME_INTRODUCTIONS`, `..MAX..`).
+pub const INTRODUCTIONS_PER_POINT_MIN: u32 = 16_384;
+/// The upper end of the range that begins at [`INTRODUCTIONS_PER_POINT_MIN`].
+pub const INTRODUCTIONS_PER_POINT_MAX: u32 = 32_768;
+
+/// From this part of its limit on, the rate at which a point wears is watched.
+pub(crate) const WEAR_WATCHED_PERCENT: u32 = 70;
+
+/// The time over which that rate is taken.
+pub(crate) const WEAR_POLL_SECONDS: u64 = 2;
+
+/// A point that would reach its limit within this time is replaced early: two rounds of uploads.
+pub(crate) const WEAR_AHEAD_SECONDS: u64 = 2 * PUBLISH_ROUND_INTERVAL_SECONDS;
+
+/// Between two early replacements in a service: six for a round of uploads.
+pub(crate) const WEAR_GAP_SECONDS: u64 = 10;
+
+/// From this part of the budget on new clients are refused, if no circuit without a stream is left
+/// to close.
+pub const MEMORY_REFUSE_PERCENT: u64 = 90;
+
+/// INTRODUCE2 that one introduction point remembers: it takes as many again while it lingers, and
+/// closes when the memory is full, since it could not detect a replay then. 2 MB with the table.
+pub const INTRODUCTIONS_SEEN_MAX: usize = 2 * INTRODUCTIONS_PER_POINT_MAX as usize;
+
+/// Points of one core that linger at the same time; more of them means a flood, and the oldest
+/// closes.
+pub const POINTS_LINGERING_MAX: usize = 40;
+
+/// How often lingering points are checked: those of no use close.
+pub const POINTS_LINGERING_POLL_MS: u64 = 5_000;
+
+/// A point that was up for this long and is lost is established again at once, as after a guard's
+/// restart; an earlier loss counts as a failed attempt at its relay.
+pub const POINT_STEADY_SECONDS: u64 = 300;
+
+/// Attempts with the same keys at the same relay before another relay is chosen. C tor's
+/// `MAX_INTRO_POINT_CIRCUIT_RETRIES`.
+pub const POINT_RETRIES_SAME_RELAY: u32 = 3;
+
+/// First and longest wait between attempts to establish an introduction point.
+pub const POINT_BACKOFF_MS_MIN: u64 = 500;
+/// The upper end of the range that begins at [`POINT_BACKOFF_MS_MIN`].
+pub const POINT_BACKOFF_MS_MAX: u64 = 60_000;
+
+/// When the service leaves, its points close this far apart: longer than a relay needs to write
+/// one cell.
+pub const POINT_CLOSE_GAP_MS: u64 = 30;
+
+/// Rendezvous that wait for a core; one more is refused.
+pub const RENDEZVOUS_WAITING_MAX: usize = 512;
+
+/// Rendezvous circuits that one core builds at the same time: 42 kB each, so 22 MB. A client that
+/// names a rendezvous point that never answers holds one of these slots, with two circuits, for up
+/// to `RENDEZVOUS_BUILD_MS_MAX`, or for `RENDEZVOUS_SLOT_MS` while newer ones wait.
+pub const RENDEZVOUS_BUILDING_MAX: usize = 512;
+
+/// Rendezvous circuits open on one core with arti's engine: 42 kB each, so about 340 MB. The native
+/// engine may have as many more as the core's share of the memory holds.
+pub const RENDEZVOUS_OPEN_MAX: u64 = 8192;
+
+/// A request older than this is not served any more: the client has given up.
+pub const RENDEZVOUS_WAIT_MS_MAX: u64 = 30_000;
+
+/// One attempt to reach a rendezvous point: longer than circuits take on the public network.
+pub const RENDEZVOUS_ATTEMPT_MS_MAX: u64 = 15_000;
+
+/// The time for all attempts at one rendezvous: the client has been waiting since before the first.
+pub const RENDEZVOUS_BUILD_MS_MAX: u64 = 30_000;
+
+/// Bytes that a client sent before its circuit closed are delivered to backends for this long.
+pub const RENDEZVOUS_LINGER_SECONDS: u64 = 60;
+
+/// A drain waits this long for the first stream of a client whose rendezvous was just built: two
+/// round trips through twelve relays, and a margin.
+pub const RENDEZVOUS_FIRST_STREAM_SECONDS: u64 = 5;
+
+/// A rendezvous circuit without a stream is closed after this long: an hour, as a C tor client
+/// keeps using a circuit for at most 10 minutes after its last stream began.
+pub const RENDEZVOUS_IDLE_SECONDS: u64 = 3600;
+
+/// Streams that one client circuit may have open, unless configured.
+pub const STREAMS_PER_CIRCUIT_DEFAULT: u32 = 1024;
+
+/// A rendezvous cookie is refused for at least this long.
+pub const COOKIE_MEMORY_SECONDS: u64 = 300;
+
+/// Cookies in each of the two generations: 20 bytes each, about 3 MB with the table.
+pub const COOKIES_PER_GENERATION_MAX: usize = 65_536;
+
+/// A descriptor is published again at a random time between these, as C tor does; each period has
+/// its own.
+pub const REPUBLISH_SECONDS_MIN: u64 = 60 * 60;
+/// The upper end of the range that begins at [`REPUBLISH_SECONDS_MIN`].
+pub const REPUBLISH_SECONDS_MAX: u64 = 120 * 60;
+
+/// The times of two periods are at least this far apart: an observer of HSDirs of both periods
+/// shall not see both descriptors arrive together.
+pub const REPUBLISH_APART_SECONDS: u64 = 120;
+
+/// The first descriptor is uploaded when every instance has a point, or after this long.
+pub const FIRST_PUBLISH_WAIT_MS: u64 = 5_000;
+
+/// Changes are collected for this long before a round of uploads begins.
+pub const PUBLISH_DEBOUNCE_MS: u64 = 1_000;
+
+/// Rounds of uploads that may follow each other at the debounce interval.
+pub const PUBLISH_ROUNDS_BURST: u32 = 4;
+
+/// Rounds that may follow each other for instances and nodes that are gone: clients that have not
+/// fetched a descriptor yet shall not be sent there, however many rounds changes have used.
+pub const LOSS_ROUNDS_BURST: u32 = 3;
+
+/// After these, one in this time.
+pub const LOSS_ROUND_INTERVAL_SECONDS: u64 = 30;
+
+/// Uploads that have ended and that the publisher has not taken in yet: it takes in each within
+/// milliseconds. Room for those of all rounds that may begin within a minute, and a margin: an
+/// upload that found the queue full would count as under way for ever.
+pub const UPLOADS_ENDED_MAX: usize = 1024;
+
+/// How often the publisher checks what sends no event: the clock and links.
+pub const PUBLISHER_POLL_SECONDS: u64 = 5;
+
+/// First and longest wait between attempts to upload to one HSDir.
+pub const UPLOAD_BACKOFF_MS_MIN: u64 = 1_000;
+/// The upper end of the range that begins at [`UPLOAD_BACKOFF_MS_MIN`].
+pub const UPLOAD_BACKOFF_MS_MAX: u64 = 300_000;
+
+/// First and longest wait for another round after an HSDir has refused a descriptor, as an HSDir
+/// does that holds a higher revision counter: the new round's counter is higher in turn.
+pub const REFUSED_WAIT_SECONDS_MIN: u64 = 5;
+/// The upper end of the range that begins at [`REFUSED_WAIT_SECONDS_MIN`].
+pub const REFUSED_WAIT_SECONDS_MAX: u64 = 3600;
+
+/// Skew of our clock from which on a warning is logged.
+pub const CLOCK_SKEW_WARN_MS: u64 = 60_000;
+
+/// Names of clients that a service remembers. Then the oldest removal is forgotten, and a node that
+/// has missed it could bring that client back.
+pub(crate) const CLIENT_ENTRIES_MAX: usize = 1024;
+
+/// How long the introduction points that a removed client knows still answer the others.
+pub(crate) const CLIENT_GRACE_SECONDS: u64 = 12;
+
+/// How long a node without `[service.clients]` publishes for the clients of other nodes, after the
+/// last of them has named any.
+pub(crate) const OTHERS_CLIENTS_SECONDS: u64 = 3600;
+
+const _: () = assert!(INTRO_POINTS_DEFAULT <= INTRO_POINTS_MAX);
+const _: () = assert!(INTRODUCTIONS_PER_POINT_MIN < INTRODUCTIONS_PER_POINT_MAX);
+const _: () = assert!(REPUBLISH_SECONDS_MAX < DESCRIPTOR_LIFETIME_MINUTES as u64 * 60);
+const _: () = assert!(REFUSED_WAIT_MS_MAX < RENDEZVOUS_BUILD_MS_MAX);
+const _: () = assert!(REPUBLISH_SECONDS_MIN < REPUBLISH_SECONDS_MAX);
+// Most of the drawn times are far enough from all others.
+const _: () = assert!(
+    REPUBLISH_APART_SECONDS * 2 * PERIODS_LIVE_MAX as u64 * 2
+        < REPUBLISH_SECONDS_MAX - REPUBLISH_SECONDS_MIN
+);
+const _: () = assert!(PUBLISH_ROUND_INTERVAL_SECONDS < REPUBLISH_SECONDS_MIN);
+const _: () = assert!(PUBLISHER_POLL_SECONDS < PUBLISH_ROUND_INTERVAL_SECONDS);
+const _: () = assert!(CLOCK_SKEW_WARN_MS < CLOCK_SKEW_PUBLISH_MS_MAX);
+const _: () = assert!(RENDEZVOUS_BUILDING_MAX as u64 <= RENDEZVOUS_OPEN_MAX);
+const _: () = assert!(RENDEZVOUS_ATTEMPT_MS_MAX < RENDEZVOUS_BUILD_MS_MAX);
+const _: () = assert!(INTRODUCTIONS_SEEN_MAX > INTRODUCTIONS_PER_POINT_MAX as usize);
+// Two uploads to one HSDir must be a second apart: that is the grain of the revision counter.
+const _: () = assert!(PUBLISH_DEBOUNCE_MS >= 1_000 && UPLOAD_BACKOFF_MS_MIN >= 1_000);

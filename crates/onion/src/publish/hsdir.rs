@@ -1,0 +1,185 @@
+//! One upload of one descriptor to one HSDir (rend-spec-v3, section 2.2.6), and one download of
+//! what an HSDir holds.
+//!
+//! The publisher calls it on the control core, and does the retries.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use rustbalance_tor::circuits::{DirCircuit, RequestError};
+use rustbalance_tor::stack::CircuitPool;
+use rustbalance_tor::turns::Purpose;
+use tor_checkable::{SelfSigned as _, Timebound as _};
+use tor_dirclient::request::{HsDescDownloadRequest, HsDescUploadRequest};
+use tor_hscrypto::pk::HsBlindId;
+use tor_linkspec::OwnedCircTarget;
+use tor_netdoc::doc::hsdesc::{HsDesc, IntroPointDesc};
+
+use super::period::ReadKeys;
+use super::published::Digest;
+use crate::defence::{Defence, DefenceFinding};
+
+/// Why an HSDir does not have our descriptor.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum UploadError {
+    /// The HSDir was not asked to take it.
+    #[error(transparent)]
+    NotSent(RequestError),
+    /// The descriptor went out, and no answer came: the HSDir may have it.
+    #[error("no receipt: {0}")]
+    NoReceipt(#[source] RequestError),
+    #[error("the HSDir refused the descriptor: {0}")]
+    Refused(String),
+    /// When the upload's turn for a circuit came, it was not wanted any more.
+    #[error("not wanted any more")]
+    NotWanted,
+}
+
+impl From<RequestError> for UploadError {
+    fn from(error: RequestError) -> UploadError {
+        match error.was_sent() {
+            true => UploadError::NoReceipt(error),
+            false => UploadError::NotSent(error),
+        }
+    }
+}
+
+/// Upload `descriptor` to `hsdir`, once, if it is still `wanted` when its turn has come.
+///
+/// # Errors
+/// [`UploadError`].
+pub(crate) async fn upload(
+    pool: &CircuitPool,
+    hsdir: OwnedCircTarget,
+    descriptor: Arc<str>,
+    wanted: impl FnOnce() -> bool,
+) -> Result<(), UploadError> {
+    pool.turn(Purpose::Upload).await.map_err(RequestError::from)?;
+    if !wanted() {
+        return Err(UploadError::NotWanted);
+    }
+    let request = HsDescUploadRequest::new(descriptor);
+    let response = pool.ask_hsdir(hsdir, DirCircuit::Service, &request).await?;
+    response.into_output_string().map_err(|error| UploadError::Refused(error.to_string()))?;
+    Ok(())
+}
+
+/// What an HSDir holds under a blinded key.
+#[derive(Clone, Debug)]
+pub enum Held {
+    /// No descriptor.
+    Nothing,
+    /// The HSDir could not be asked.
+    Unreachable(String),
+    /// A document that the blinded key did not sign, or whose signature has expired: the HSDir's
+    /// fault.
+    Unreadable(String),
+    /// A descriptor that is signed by the blinded key.
+    Descriptor(HeldDescriptor),
+}
+
+/// A descriptor that is signed by the blinded key, by us or by another holder of the key.
+#[derive(Clone, Debug)]
+pub struct HeldDescriptor {
+    pub(crate) digest: Digest,
+    /// Its revision counter; `None` when the outer layer has none that can be read.
+    pub(crate) revision: Option<u64>,
+    pub(crate) points: Vec<IntroPointDesc>,
+}
+
+/// Ask `hsdir` what it holds of a period, once.
+pub(crate) async fn held(
+    pool: &CircuitPool,
+    defence: &Defence,
+    bytes_max: u64,
+    hsdir: OwnedCircTarget,
+    keys: ReadKeys,
+) -> Held {
+    match download(pool, defence, bytes_max, hsdir, keys.blinded).await {
+        Ok(Some(text)) => read(&text, keys, SystemTime::now()),
+        Ok(None) => Held::Nothing,
+        Err(error) => Held::Unreachable(error.to_string()),
+    }
+}
+
+/// Classify a document that came from an HSDir.
+pub fn read(text: &str, keys: ReadKeys, now: SystemTime) -> Held {
+    let unreadable = |error: &dyn std::fmt::Display| Held::Unreadable(error.to_string());
+    let signed = match HsDesc::parse(text, &keys.blinded) {
+        Ok(parsed) => parsed.check_signature().map_err(|error| unreadable(&error)),
+        Err(error) => Err(unreadable(&error)),
+    };
+    match signed.and_then(|signed| signed.if_valid_at(&now).map_err(|error| unreadable(&error))) {
+        Ok(_) => {}
+        Err(held) => return held,
+    }
+    let whole = keys
+        .decrypt(text)
+        .map_err(|error| error.to_string())
+        .and_then(|whole| whole.if_valid_at(&now).map_err(|error| error.to_string()))
+        .inspect_err(|error| tracing::debug!("the inner layers of what an HSDir holds: {error}"));
+    let digest = Digest::of(text);
+    Held::Descriptor(match whole {
+        Ok(whole) => HeldDescriptor {
+            digest,
+            revision: Some(whole.revision().into()),
+            points: whole.intro_points().to_vec(),
+        },
+        Err(_) => HeldDescriptor { digest, revision: outer_revision(text), points: Vec::new() },
+    })
+}
+
+/// The revision counter in the outer layer of a document whose signature was verified.
+fn outer_revision(text: &str) -> Option<u64> {
+    let document = text.get(text.find("hs-descriptor ")?..)?;
+    let line = document.lines().find_map(|line| line.strip_prefix("revision-counter "));
+    line?.trim().parse().ok()
+}
+
+/// Fetch what an HSDir holds under a blinded key, once. `None`: it holds nothing. `defence` counts
+/// an answer above `bytes_max` that is no signed descriptor.
+///
+/// # Errors
+/// [`RequestError`].
+pub(crate) async fn download(
+    pool: &CircuitPool,
+    defence: &Defence,
+    bytes_max: u64,
+    hsdir: OwnedCircTarget,
+    blinded: HsBlindId,
+) -> Result<Option<String>, RequestError> {
+    pool.turn(Purpose::Look).await?;
+    let request = HsDescDownloadRequest::new(blinded);
+    let answer = pool.ask_hsdir(hsdir, DirCircuit::Client, &request).await;
+    let is_too_large = match &answer {
+        Ok(response) => is_padded(response.output_unchecked(), &blinded, bytes_max),
+        Err(RequestError::Failed(error)) => matches!(
+            &**error,
+            tor_dirclient::Error::RequestFailed(failed)
+                if matches!(failed.error, tor_dirclient::RequestError::ResponseTooLong(_))
+        ),
+        Err(_) => false,
+    };
+    if is_too_large && bytes_max > 0 {
+        defence.note(DefenceFinding::HsdirBytes);
+    }
+    let response = answer?;
+    if response.status_code() == 404 {
+        return Ok(None);
+    }
+    let text = response.into_output_string();
+    text.map(Some).map_err(|error| RequestError::Answer(Box::new(error)))
+}
+
+/// Whether an answer has more than `bytes_max`, and is anything but a descriptor that the blinded
+/// key has signed: the size of that one is the service's choice.
+pub(crate) fn is_padded(answer: &[u8], blinded: &HsBlindId, bytes_max: u64) -> bool {
+    let is_signed = |text: &str| {
+        text.starts_with("hs-descriptor ")
+            && HsDesc::parse(text, blinded).is_ok_and(|one| one.check_signature().is_ok())
+    };
+    answer.len() as u64 > bytes_max && !str::from_utf8(answer).is_ok_and(is_signed)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,203 @@
+//! The publish permit: whether this process may publish a service now, and why not.
+//!
+//! | reason | while | withheld by |
+//! |---|---|---|
+//! | [`Reason::HandedOver`] | another process takes over | `node::admin_handler` |
+//! | [`Reason::Replaced`] | another form of the service takes its place | `control` |
+//! | [`Reason::NotJoined`] | the process has not joined its cluster | `control::cluster` |
+//! | [`Reason::Alone`] | more than half of the cluster does not answer | `control::cluster` |
+//! | [`Reason::NotDrawn`] | another node of the cluster publishes | `control::cluster` |
+//! | [`Reason::Clock`] | our clock is proven to be fast | the publisher |
+//! | [`Reason::Offline`] | there is no timely directory | the publisher |
+//! | [`Reason::NoKeys`] | keys for the live time periods are locked, or ended | the publisher |
+//! | [`Reason::Fenced`] | the cluster refuses a round, though this node is drawn | the publisher |
+//!
+//! Each reason is set and cleared independently of the others; the process has the permit while
+//! none is set. For a further reason add a variant of [`Reason`], and a call where it is known.
+//! The control core and the admin handler write their reasons; the publisher writes its own
+//! reasons, reads all of them, and tells status and the log.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::Notify;
+
+/// Why a process may not publish: of several reasons, status shows the first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reason {
+    /// Another process takes over, as in an upgrade.
+    HandedOver,
+    /// Another form of the service, in this process, takes its place.
+    Replaced,
+    /// The process shall be in a cluster, and is in none.
+    NotJoined,
+    /// More than half of the cluster's nodes do not answer: they may publish without this one.
+    Alone,
+    /// Another node of the cluster publishes.
+    NotDrawn,
+    /// This machine's clock is proven to be fast.
+    Clock,
+    /// There is no timely directory.
+    Offline,
+    /// The keys can sign no descriptor of a live time period: they are locked, or have ended.
+    NoKeys,
+    /// The cluster refuses to take note of a round, which is not uploaded before it has: this node
+    /// may be the publisher no more, and not know it yet.
+    Fenced,
+}
+
+impl Reason {
+    /// Whether another publisher has the permit instead: then even finished descriptors are not
+    /// uploaded, and what the other has published is read before this process publishes again.
+    fn is_elsewhere(self) -> bool {
+        match self {
+            Reason::HandedOver
+            | Reason::Replaced
+            | Reason::NotJoined
+            | Reason::Alone
+            | Reason::NotDrawn => true,
+            Reason::Clock | Reason::Offline | Reason::NoKeys | Reason::Fenced => false,
+        }
+    }
+
+    /// The reason in words, where no more details are known.
+    fn words(self) -> &'static str {
+        match self {
+            Reason::HandedOver => "another process takes over, and publishes from now on",
+            Reason::Replaced => "a reconfigured copy of the service publishes from now on",
+            Reason::NotJoined => {
+                "this node is in no cluster: `rustbalance cluster init` founds one, `cluster join` \
+                 enters one"
+            }
+            Reason::Alone => {
+                "more than half of the cluster's nodes do not answer, and may publish without this \
+                 one"
+            }
+            Reason::NotDrawn => "another node of the cluster publishes",
+            Reason::Clock => "this machine's clock is fast: nothing is published until it is set",
+            Reason::Offline => "no timely Tor directory",
+            Reason::NoKeys => "the keys cannot sign a descriptor for the current time periods",
+            Reason::Fenced => "the cluster refuses this node's descriptors",
+        }
+    }
+}
+
+/// The reasons for which this process may not publish a service. By default there is none.
+#[derive(Debug, Default)]
+pub struct PublishPermit {
+    /// Why it is withheld, in words for the operator.
+    withheld: Mutex<BTreeMap<Reason, String>>,
+    /// Whether no node publishes, as one that is [`Reason::Alone`] has learned from HSDirs: then
+    /// `control` gives it the permit for one round.
+    is_unpublished: AtomicBool,
+    /// Whether another publisher has had it since [`Self::comes_back`] was last true.
+    was_elsewhere: AtomicBool,
+    /// Wakes the publisher when a reason is gone.
+    given_back: Notify,
+}
+
+impl PublishPermit {
+    fn reasons(&self) -> MutexGuard<'_, BTreeMap<Reason, String>> {
+        self.withheld.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Withhold the permit for this reason. If another publisher has it then, and the caller
+    /// is on the control core, no descriptor is built after this returns.
+    pub fn withhold(&self, reason: Reason) {
+        let mut reasons = self.reasons();
+        reasons.insert(reason, reason.words().to_owned());
+        self.was_elsewhere.fetch_or(reason.is_elsewhere(), Ordering::Relaxed);
+    }
+
+    /// Clear this reason.
+    pub fn give_back(&self, reason: Reason) {
+        if self.reasons().remove(&reason).is_some() {
+            self.given_back.notify_one();
+        }
+    }
+
+    /// Wait until a reason is gone. For the publisher alone.
+    pub(crate) async fn given_back(&self) {
+        self.given_back.notified().await;
+    }
+
+    /// Set this reason with these words; `None` clears it.
+    pub(crate) fn note(&self, reason: Reason, words: Option<String>) {
+        match words {
+            Some(words) => drop(self.reasons().insert(reason, words)),
+            None => self.give_back(reason),
+        }
+    }
+
+    /// Whether it is withheld for this reason.
+    pub fn is_withheld(&self, reason: Reason) -> bool {
+        self.reasons().contains_key(&reason)
+    }
+
+    pub(crate) fn withheld_count(&self) -> usize {
+        self.reasons().len()
+    }
+
+    /// Whether a node that is alone has to publish.
+    pub fn is_unpublished(&self) -> bool {
+        self.is_unpublished.load(Ordering::Relaxed)
+    }
+
+    /// Set [`Self::is_unpublished`].
+    pub(crate) fn note_unpublished(&self, unpublished: bool) {
+        self.is_unpublished.store(unpublished, Ordering::Relaxed);
+    }
+
+    /// Whether another publisher has the permit.
+    pub fn is_elsewhere(&self) -> bool {
+        self.reasons().keys().any(|reason| reason.is_elsewhere())
+    }
+
+    /// Whether another publisher has had the permit, however briefly, and has it no more. True
+    /// once; for the publisher alone.
+    pub(crate) fn comes_back(&self) -> bool {
+        let reasons = self.reasons();
+        let is_elsewhere = reasons.keys().any(|reason| reason.is_elsewhere());
+        !is_elsewhere && self.was_elsewhere.swap(false, Ordering::Relaxed)
+    }
+
+    /// Why nothing may be published, in words for the operator; `None` while it is held.
+    pub fn why_not(&self) -> Option<String> {
+        self.reasons().first_key_value().map(|(_, words)| words.clone())
+    }
+
+    /// Why no round may begin. [`Reason::Fenced`] does not prevent a new round.
+    pub(crate) fn why_no_round(&self) -> Option<String> {
+        let reasons = self.reasons();
+        let first = reasons.iter().find(|(reason, _)| **reason != Reason::Fenced);
+        first.map(|(_, words)| words.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{PublishPermit, Reason};
+
+    #[test]
+    fn each_reason_ends_on_its_own_and_the_first_is_told() {
+        let permit = PublishPermit::default();
+        assert!(permit.why_not().is_none() && !permit.is_elsewhere());
+        permit.note(Reason::Offline, Some("no directory: no route".to_owned()));
+        assert_eq!(permit.why_not().as_deref(), Some("no directory: no route"));
+        assert!(!permit.is_elsewhere(), "no other publisher has it");
+        permit.withhold(Reason::Replaced);
+        permit.withhold(Reason::HandedOver);
+        let told = permit.why_not().expect("it is withheld");
+        assert!(told.contains("another process takes over"), "{told}");
+        // The other process fails: that says nothing of the other form.
+        permit.give_back(Reason::HandedOver);
+        assert!(permit.is_elsewhere() && permit.is_withheld(Reason::Replaced));
+        assert!(!permit.comes_back(), "it is elsewhere still");
+        permit.give_back(Reason::Replaced);
+        assert!(permit.comes_back() && !permit.comes_back(), "once");
+        assert!(!permit.is_elsewhere() && permit.why_not().is_some(), "there is no directory yet");
+        permit.note(Reason::Offline, None);
+        assert!(permit.why_not().is_none());
+    }
+}

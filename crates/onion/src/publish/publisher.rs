@@ -1,0 +1,427 @@
+//! The publisher: merges the points of all instances into one descriptor for each live time
+//! period, and keeps it on every responsible HSDir.
+//!
+//! ```text
+//!              points of every instance, or 5 s after the first
+//!   starting ---------------------------------------------------> publishing
+//!      ^                                                              | half of every period's
+//!      | no point, no directory, clock off                            v HSDirs have it
+//!   degraded <--------------------------------------------------->  ready
+//! ```
+//!
+//! A *round* builds a descriptor for one live period (or several different ones, where there are
+//! more points than one holds: `super::spread`) and uploads it to every HSDir of the period.
+//! Rounds of all periods begin when points have changed (changes are collected for a second;
+//! [`pacing`] bounds the rate, with rounds of their own for lost instances). A round of one period
+//! begins when
+//! * the period begins, or its HSDir set changes with the directory,
+//! * its puzzle has another seed or effort,
+//! * its published descriptor is one to two hours old, at a random time (`timetable`),
+//! * an HSDir has refused its descriptor, as HSDirs do when they hold a higher counter: the
+//!   publisher asks the HSDir what it holds and uses a higher counter in the next round. The wait
+//!   before that round doubles, because the refusal may have had another reason.
+//!
+//! All cores have the new subcredentials before a period's first descriptor is uploaded, and keep
+//! them until the last descriptor of the old period has expired.
+//!
+//! Runs on the control core. The loop (`outside`) waits for one event and passes it to `apply`,
+//! with the time, the state of Tor's network and an rng; `apply` is synchronous and
+//! returns what is to be done. No other part of the publisher reads a clock or builds a circuit, so
+//! a test can drive days of publishing by events.
+
+mod announcing;
+mod asking;
+mod keys;
+mod live;
+mod outside;
+pub mod pacing;
+mod partition_probe;
+mod puzzles;
+mod round;
+mod timetable;
+mod uploading;
+mod verification;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use rand::CryptoRng;
+use rustbalance_types::repeats::Repeats;
+use rustbalance_vault::ServiceKeys;
+use tokio::sync::{Semaphore, watch};
+
+use self::announcing::AnnouncementDone;
+use self::live::Periods;
+use self::outside::{NetworkView, Now, PublisherAction, in_words};
+use self::partition_probe::{PartitionProbe, ProbeResult};
+use self::round::{Round, UploadDone};
+use self::timetable::Urgency;
+use self::verification::{HsdirAnswer, Verifier};
+use super::fence::Fence;
+use super::permit::Reason;
+use super::published::Published;
+use super::revision::Revisions;
+use crate::intro::pow::PowControl;
+use crate::limits;
+use crate::service::Service;
+use crate::status::{DescriptorStatus, PublisherStatus, ServiceState, UploadCounts};
+
+/// Publishes the descriptors of one service.
+pub struct Publisher {
+    service: Arc<Service>,
+    /// Set where other machines have the key as well.
+    fence: Option<Arc<dyn Fence>>,
+    /// The service's keys; the vault may replace them.
+    keys: watch::Receiver<Arc<ServiceKeys>>,
+    /// What the operator was last told about them, and when.
+    told_of_keys: Option<(Instant, String)>,
+    revisions: Revisions,
+    periods: Periods,
+    /// Seeds and effort, where the service has proof of work.
+    pow: PowControl,
+    /// When the first point came up.
+    first_point: Option<Instant>,
+    was_ready: bool,
+    /// Why nothing can be published now, if there is a reason.
+    obstacle: Option<String>,
+    /// Rounds that could not be built, for the log.
+    not_built: Repeats,
+    /// When a revision counter could last not be written, if that was the last thing tried.
+    unwritten_at: Option<Instant>,
+    warned_of_clock: bool,
+    /// Bounds uploads that run at the same time.
+    slots: Arc<Semaphore>,
+    published: Published,
+    verifier: Verifier,
+    /// Asks HSDirs while the cluster does not answer.
+    partition_probe: PartitionProbe,
+    /// Bounds how many HSDirs are asked at the same time.
+    questions: Arc<Semaphore>,
+    uploads: UploadCounts,
+    status: watch::Sender<PublisherStatus>,
+}
+
+enum Event {
+    Points,
+    Directory,
+    Keys,
+    Announced(AnnouncementDone),
+    Done(UploadDone),
+    Answer(HsdirAnswer),
+    /// An HSDir has said what clients get, while the cluster does not answer.
+    ProbeResult(ProbeResult),
+    /// Time has passed, or the operator wants to know what the HSDirs hold.
+    Tick,
+}
+
+impl Publisher {
+    /// A publisher, and the reading end of its status. Call on the control core.
+    pub fn new(
+        service: Arc<Service>,
+        keys: watch::Receiver<Arc<ServiceKeys>>,
+        revisions: Revisions,
+    ) -> (Publisher, watch::Receiver<PublisherStatus>) {
+        let (status, reader) = watch::channel(PublisherStatus::default());
+        let settings = &service.settings;
+        let verifier = Verifier::new(settings.verify_interval, settings.theft_check_interval);
+        let publisher = Publisher {
+            pow: PowControl::new(&settings.name, revisions.beside("pow").with_extension("")),
+            service,
+            fence: None,
+            keys,
+            told_of_keys: None,
+            published: Published::load(&revisions.beside("published")),
+            revisions,
+            periods: Periods::default(),
+            first_point: None,
+            was_ready: false,
+            obstacle: None,
+            not_built: Repeats::new(),
+            unwritten_at: None,
+            warned_of_clock: false,
+            slots: Arc::new(Semaphore::new(limits::UPLOADS_AT_ONCE_MAX)),
+            verifier,
+            partition_probe: PartitionProbe::default(),
+            questions: Arc::new(Semaphore::new(limits::QUESTIONS_AT_ONCE_MAX)),
+            uploads: UploadCounts::default(),
+            status,
+        };
+        (publisher, reader)
+    }
+
+    /// Other machines have the key as well: ask this before an upload.
+    #[must_use]
+    pub fn beside(self, fence: Option<Arc<dyn Fence>>) -> Publisher {
+        Publisher { fence, ..self }
+    }
+
+    /// Warn once each time that the clock becomes wrong.
+    fn watch_clock(&mut self, view: &NetworkView) {
+        let is_off = |skew: &i64| skew.unsigned_abs() >= limits::CLOCK_SKEW_WARN_MS;
+        let off = view.clock_skew_ms.filter(is_off);
+        if let Some(skew) = off
+            && !self.warned_of_clock
+        {
+            let off = in_words(skew);
+            tracing::warn!(
+                "relays report that this machine's clock is {off}; set it, preferably by NTP"
+            );
+        }
+        self.warned_of_clock = off.is_some();
+    }
+
+    /// The next time at which something is due without an event, if any.
+    fn next_due(&self, now: Instant, view: &NetworkView) -> Option<Instant> {
+        // While an obstacle stands, rounds do not set a timer: an event says when it is gone.
+        let free = self.obstacle.is_none();
+        let may_upload = self.slots.available_permits() > 0 && !self.is_elsewhere();
+        let first_wait = Duration::from_millis(limits::FIRST_PUBLISH_WAIT_MS);
+        let waited =
+            self.first_point.filter(|_| !self.periods.has_published()).map(|at| at + first_wait);
+        let times = [
+            self.periods.next_round().filter(|_| free),
+            self.periods.next_attempt().filter(|_| may_upload),
+            self.periods.republish_at(),
+            self.pow.poll_at(),
+            waited.filter(|at| *at > now),
+            self.verifier.next_check().filter(|_| self.can_verify(view)),
+            self.partition_probe.next_due().filter(|_| view.netdir.is_some()),
+        ];
+        times.into_iter().flatten().min()
+    }
+
+    /// Take in one event; returns what is to be done.
+    fn apply(
+        &mut self,
+        event: Event,
+        now: Now,
+        view: &NetworkView,
+        rng: &mut dyn CryptoRng,
+    ) -> Vec<PublisherAction> {
+        let instant = now.instant;
+        match event {
+            Event::Points => self.note_points(instant),
+            Event::Directory => self.note_directory(view, instant),
+            Event::Keys => self.note_keys(instant),
+            Event::Announced(done) => self.note_announced(&done, now),
+            Event::Done(done) => self.note_done(done, now, rng),
+            Event::Answer(answer) => self.note_answer(answer, now, rng),
+            Event::ProbeResult(probe_result) => self.note_probe_result(&probe_result, now),
+            Event::Tick => {}
+        }
+        self.periods.poll(now);
+        self.watch_permit(view, instant);
+        self.learn(now);
+        if self.periods.expire(instant) {
+            self.share_subcredentials();
+        }
+        self.follow_puzzles(now);
+        self.watch_clock(view);
+        let obstacle = self.find_obstacle(view, instant);
+        if obstacle.is_none() {
+            self.begin_rounds(view, now, rng);
+        }
+        self.note_obstacle(obstacle.or_else(|| self.service.publish_right.why_not()));
+        let mut actions = self.take_announcements(instant);
+        actions.extend(self.take_uploads(instant));
+        actions.extend(self.take_questions(view, now, rng));
+        actions.extend(self.watch_alone(view, now, rng));
+        self.tell(view, now);
+        actions
+    }
+
+    fn is_elsewhere(&self) -> bool {
+        self.service.publish_right.is_elsewhere()
+    }
+
+    /// Note the reasons against publishing that the publisher itself sees. When another publisher
+    /// has given the permit back, read the counters that it may have used, and publish again.
+    fn watch_permit(&mut self, view: &NetworkView, now: Instant) {
+        let permit = &self.service.publish_right;
+        permit.note(Reason::Clock, view.fast_clock());
+        let offline = view.netdir.is_none();
+        permit.note(Reason::Offline, offline.then(|| view.explained("no timely Tor directory")));
+        let lacks = self.periods.lacks().filter(|_| self.periods.has_none());
+        permit.note(Reason::NoKeys, lacks.map(ToString::to_string));
+        let refusal = self.periods.rounds().find_map(|round| round.why_refused(now));
+        permit.note(Reason::Fenced, refusal);
+        let is_unpublished = permit.is_unpublished();
+        if permit.comes_back() {
+            if let Err(error) = self.revisions.reload() {
+                tracing::warn!("{error}");
+            }
+            self.published.reload();
+            if self.fence.is_none() {
+                // The other process may have published points that are gone with it.
+                self.periods.want(Urgency::Now, now);
+            } else if self.give_up_replaced() || is_unpublished {
+                // The machine that had the permit may have died, or clients find nothing of use.
+                self.periods.want(Urgency::AtOnce, now);
+            }
+        }
+    }
+
+    /// The directory has changed: follow its periods and HSDirs. All cores have the new
+    /// subcredentials when this returns.
+    fn note_directory(&mut self, view: &NetworkView, now: Instant) {
+        let Some(netdir) = &view.netdir else { return };
+        let keys = Arc::clone(&self.keys.borrow());
+        match self.periods.follow(netdir, &keys, now) {
+            Ok(true) => self.share_subcredentials(),
+            Ok(false) => {}
+            Err(error) => tracing::warn!("cannot derive a time period's keys: {error}"),
+        }
+    }
+
+    /// Put the subcredentials of all live and recent periods on all cores.
+    fn share_subcredentials(&self) {
+        self.service.subcredentials.set(self.periods.subcredentials());
+    }
+
+    /// Points have changed: want rounds, as urgently as clients need them.
+    fn note_points(&mut self, now: Instant) {
+        if !self.service.has_points() {
+            return;
+        }
+        self.first_point.get_or_insert(now);
+        let have_clients_changed = self.service.clients.take_change();
+        let urgency = match () {
+            // When no point that clients know is left, the rate bound is skipped.
+            () if self.periods.rounds().any(|round| self.is_gone(round)) => Urgency::Now,
+            () if self.periods.rounds().any(|round| self.has_lost_an_instance(round)) => {
+                Urgency::Soon
+            }
+            () if have_clients_changed => Urgency::Access,
+            () => Urgency::Turn,
+        };
+        self.periods.want(urgency, now);
+    }
+
+    /// Whether no point of `round` is left.
+    fn is_gone(&self, round: &Round) -> bool {
+        let instance_points = self.service.instance_points();
+        !instance_points.iter().any(|one| one.points.iter().any(|point| round.contains(point)))
+    }
+
+    /// Whether an instance that is in `round` has no point or no share for the next.
+    fn has_lost_an_instance(&self, round: &Round) -> bool {
+        let instance_points = self.service.instance_points();
+        let mut before = round.instances();
+        before.any(|instance| {
+            let one = instance_points.iter().find(|one| one.instance == instance);
+            one.is_none_or(|one| one.share == 0 || one.points.is_empty())
+        })
+    }
+
+    /// Why no round can begin now, in words for the operator.
+    fn find_obstacle(&self, view: &NetworkView, now: Instant) -> Option<String> {
+        let permit = &self.service.publish_right;
+        let withheld = permit.why_no_round();
+        // Where another node publishes, the lack of points is the more useful reason.
+        if withheld.is_some()
+            && (self.service.has_points() || !permit.is_withheld(Reason::NotDrawn))
+        {
+            return withheld;
+        }
+        if !self.service.has_points() {
+            return Some(view.explained("no introduction point is up"));
+        }
+        let waited = self.first_point.is_some_and(|first| {
+            now.saturating_duration_since(first)
+                >= Duration::from_millis(limits::FIRST_PUBLISH_WAIT_MS)
+        });
+        if !self.periods.has_published() && !waited && !self.service.has_points_everywhere() {
+            return Some("waiting for every instance's first introduction point".to_owned());
+        }
+        None
+    }
+
+    fn note_obstacle(&mut self, obstacle: Option<String>) {
+        match &obstacle {
+            now if *now == self.obstacle => {}
+            Some(why) => tracing::debug!("nothing is published: {why}"),
+            None => tracing::debug!("nothing is in the way of publishing any more"),
+        }
+        self.obstacle = obstacle;
+    }
+
+    /// Whether status tells of failed uploads. HSDirs of a service that was ready have its last
+    /// descriptors, and on the public network some upload of most rounds fails.
+    fn have_uploads_failed(&self) -> bool {
+        let has_failed = if self.was_ready { Round::has_failed } else { Round::has_failures };
+        self.periods.rounds().any(has_failed)
+    }
+
+    /// Publish the status.
+    fn tell(&mut self, view: &NetworkView, now: Now) {
+        let by_another = self.is_published_by_another();
+        let descriptors: Vec<DescriptorStatus> = match by_another {
+            // The other node has replaced this node's descriptors.
+            true => Vec::new(),
+            false => self.periods.status(),
+        };
+        let published = !descriptors.is_empty()
+            && descriptors
+                .iter()
+                .all(|one| one.hsdirs_total > 0 && one.hsdirs_ok * 2 >= one.hsdirs_total);
+        self.was_ready |= published || by_another;
+        let waiting = self.obstacle.clone().or_else(|| self.periods.failed());
+        let (state, reason) = match (published, waiting) {
+            _ if by_another => (ServiceState::Ready, None),
+            // That node is about to announce a new time period, or its first descriptors.
+            _ if self.was_ready && self.is_not_drawn() => (ServiceState::Ready, None),
+            (true, None) if view.is_refused_circuits => {
+                let why = "a guard refuses circuits: requests are slowed, so clients wait longer";
+                (ServiceState::Degraded, Some(why.to_owned()))
+            }
+            (true, None) => (ServiceState::Ready, None),
+            (_, Some(why)) if self.was_ready => (ServiceState::Degraded, Some(why)),
+            (_, Some(why)) => (ServiceState::Starting, Some(why)),
+            (false, None) if !self.periods.has_published() => {
+                (ServiceState::Starting, Some("about to publish".to_owned()))
+            }
+            (false, None) if self.have_uploads_failed() => {
+                let why = Some("HSDirs did not take the descriptor yet; trying again".to_owned());
+                let state =
+                    if self.was_ready { ServiceState::Degraded } else { ServiceState::Publishing };
+                (state, why)
+            }
+            // A new round of a service that was ready: the HSDirs still have the old descriptors.
+            (false, None) if self.was_ready => (ServiceState::Ready, None),
+            (false, None) => (ServiceState::Publishing, None),
+        };
+        let alarm = self.verifier.alarm();
+        let (state, reason) = match (state, &alarm) {
+            (ServiceState::Ready, Some(alarm)) => (ServiceState::Degraded, Some(alarm.clone())),
+            _ => (state, reason),
+        };
+        let keys = self.check_keys(now);
+        let (state, reason) = self.with_keys(state, reason, &keys);
+        let (looks_total, looked_at) = self.verifier.partial_checks();
+        let status = PublisherStatus {
+            state,
+            reason,
+            is_up: self.was_ready,
+            by_another,
+            stands_by: self.stands_by(),
+            keys,
+            lacks_a_period: self.periods.lacks().is_some(),
+            live: self.periods.window(),
+            live_keys: self.periods.keys(),
+            descriptors,
+            clock_skew_ms: view.clock_skew_ms,
+            verification: self.verifier.last().cloned(),
+            alarm,
+            foreign_total: self.verifier.foreign_total(),
+            looks_total,
+            looked_at,
+            uploads: self.uploads,
+            republish_at: self.periods.republish_at(),
+            unwritten_at: self.unwritten_at,
+        };
+        self.status.send_if_modified(|old| std::mem::replace(old, status) != *old);
+    }
+}
+
+#[cfg(test)]
+mod tests;

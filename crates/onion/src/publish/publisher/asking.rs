@@ -1,0 +1,69 @@
+//! The publisher's part in checks: which HSDirs to ask now, and what follows from the answers.
+
+use std::sync::Arc;
+
+use rand::CryptoRng;
+use tor_netdoc::doc::hsdesc::IntroPointDesc;
+
+use super::Publisher;
+use super::outside::{NetworkView, Now, PublisherAction};
+use super::round::Round;
+use super::verification::{HsdirAnswer, Remedy};
+
+impl Publisher {
+    /// Whether HSDirs can be asked: there is a descriptor and a directory, and the permit is ours.
+    /// When the ring has changed, a check waits for the round that goes to its new HSDirs.
+    pub(super) fn can_verify(&self, view: &NetworkView) -> bool {
+        let waits = self.obstacle.is_none() && self.periods.awaits_other_hsdirs();
+        self.periods.has_published() && view.netdir.is_some() && !self.is_elsewhere() && !waits
+    }
+
+    /// The HSDirs to ask now, when a check is due or the operator wants one.
+    pub(super) fn take_questions(
+        &mut self,
+        view: &NetworkView,
+        now: Now,
+        rng: &mut dyn CryptoRng,
+    ) -> Vec<PublisherAction> {
+        let hears_all = self.fence.as_ref().is_none_or(|fence| fence.hears_all());
+        self.verifier.note_others(hears_all);
+        let mut actions = Vec::new();
+        if self.is_elsewhere() {
+            self.verifier.give_up(now.instant, self.fence.is_some());
+            return actions;
+        }
+        let wanted = self.service.check_requests.latest();
+        if let Some(scope) = self.verifier.due(wanted, now.instant)
+            && self.can_verify(view)
+        {
+            let questions = self.periods.rounds().flat_map(Round::questions).collect();
+            // The period that clients use now.
+            let netdir = view.netdir.as_ref();
+            let current = netdir.map(|netdir| netdir.hs_time_period().interval_num());
+            self.verifier.begin(scope, questions, current, wanted, now, rng);
+        }
+        while self.verifier.has_questions() {
+            let Ok(slot) = Arc::clone(&self.questions).try_acquire_owned() else { break };
+            let Some((question, to_answer)) = self.verifier.take_question() else { break };
+            actions.push(PublisherAction::Ask(Box::new(question), Box::new(to_answer), slot));
+        }
+        actions
+    }
+
+    /// An HSDir has answered: upload again or begin a new round, where the answer requires it.
+    pub(super) fn note_answer(&mut self, answer: HsdirAnswer, now: Now, rng: &mut dyn CryptoRng) {
+        let periods = &self.periods;
+        let owner =
+            |point: &IntroPointDesc| periods.rounds().find_map(|round| round.instance_of(point));
+        match self.verifier.note(answer, owner, &self.published, now, rng) {
+            Some(Remedy::Upload(name)) => {
+                self.periods.rounds_mut().for_each(|round| round.note_lost(name, now.instant));
+            }
+            Some(Remedy::Exceed(key, counter)) => {
+                self.revisions.note_seen(key, counter, now.seconds());
+                self.periods.want_of(key, now.instant);
+            }
+            None => {}
+        }
+    }
+}

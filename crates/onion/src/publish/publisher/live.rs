@@ -1,0 +1,308 @@
+//! The live time periods, each with its keys, HSDirs, last round and timetable; and the
+//! subcredentials of ended periods that the cores still need. The publisher owns them.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use rand::CryptoRng;
+use rustbalance_vault::{NoCredentials, ServiceKeys, Window};
+use tor_hscrypto::Subcredential;
+use tor_hscrypto::pk::HsBlindId;
+use tor_netdir::NetDir;
+
+use super::outside::Now;
+use super::round::{DueUpload, FollowUp, Round, RoundError, UploadDone};
+use super::timetable::{Timetable, Urgency};
+use crate::limits;
+use crate::publish::hash_ring::live_rings;
+use crate::publish::period::{Period, PeriodError};
+use crate::status::DescriptorStatus;
+
+pub(super) struct Live {
+    pub(super) period: Period,
+    /// Its last descriptor, and the uploads.
+    pub(super) round: Option<Round>,
+    times: Timetable,
+    /// Why the last round could not be built, if it could not.
+    failed: Option<String>,
+    /// Whether the ring has an HSDir that the last round has not.
+    has_moved: bool,
+}
+
+impl Live {
+    pub(super) fn want(&mut self, urgency: Urgency, now: Instant) {
+        self.times.want(urgency, now);
+    }
+
+    fn can_publish(&self) -> bool {
+        self.period.keys.credentials.is_ok()
+    }
+
+    /// Whether HSDirs soon forget its last descriptor, or have none.
+    fn runs_out(&self, now: Now) -> bool {
+        let longest = Duration::from_secs(limits::REPUBLISH_SECONDS_MAX);
+        self.round.as_ref().is_none_or(|round| round.age(now.wall) > longest)
+    }
+}
+
+/// All live periods, and what is kept of ended ones.
+#[derive(Default)]
+pub(super) struct Periods {
+    pub(super) live: Vec<Live>,
+    /// Subcredentials of ended periods, and when each can be dropped.
+    retired: Vec<(Subcredential, Instant)>,
+}
+
+/// An HSDir that refused a descriptor, as it does for a higher counter.
+pub(super) struct SuspectHsDir {
+    pub(super) period: u64,
+    /// The relay, as [`crate::status::Position`] names it.
+    pub(super) relay: String,
+}
+
+impl Periods {
+    /// The directory has changed: derive the keys of new periods and want their rounds, and want
+    /// rounds of periods whose HSDirs have changed. Returns whether the subcredentials have
+    /// changed: all cores must have them before a round begins.
+    pub(super) fn follow(
+        &mut self,
+        netdir: &Arc<NetDir>,
+        keys: &ServiceKeys,
+        now: Instant,
+    ) -> Result<bool, PeriodError> {
+        let changed = self.update(netdir, keys, now)?;
+        // Only this period: the other's HSDirs have its descriptor.
+        for live in &mut self.live {
+            live.has_moved =
+                live.round.as_ref().is_some_and(|round| !round.has_hsdirs(&live.period, netdir));
+            if live.has_moved {
+                live.times.want(Urgency::Turn, now);
+            }
+        }
+        Ok(changed)
+    }
+
+    /// Add and remove periods; returns whether there was a change.
+    fn update(
+        &mut self,
+        netdir: &Arc<NetDir>,
+        keys: &ServiceKeys,
+        now: Instant,
+    ) -> Result<bool, PeriodError> {
+        let mut changed = false;
+        let mut live = Vec::new();
+        for ring in live_rings(netdir) {
+            let same = |one: &Live| one.period.time_period() == ring.time_period();
+            match self.live.iter().position(same) {
+                Some(index) => {
+                    let mut known = self.live.swap_remove(index);
+                    if known.period.ring != ring {
+                        known.period.ring = ring;
+                        known.times.want(Urgency::Turn, now);
+                    }
+                    live.push(known);
+                }
+                None => {
+                    changed = true;
+                    let period = Period::derive(keys, ring)?;
+                    let times = Timetable::new(now);
+                    live.push(Live { period, round: None, times, failed: None, has_moved: false });
+                }
+            }
+        }
+        let keep = Duration::from_secs(u64::from(limits::DESCRIPTOR_LIFETIME_MINUTES) * 60);
+        for over in std::mem::replace(&mut self.live, live) {
+            changed = true;
+            self.retired.push((over.period.keys.public.subcredential, now + keep));
+        }
+        Ok(changed)
+    }
+
+    /// The service has other keys: take the credentials of every live period from them, and want
+    /// rounds of the periods that had none. Where they are locked, live periods keep theirs.
+    pub(super) fn renew(&mut self, keys: &ServiceKeys, now: Instant) {
+        for live in &mut self.live {
+            let could = live.can_publish();
+            if could && keys.leaves_live() {
+                continue;
+            }
+            let of_period = &mut live.period.keys;
+            of_period.credentials = keys.period(of_period.public.clone());
+            if !could && live.can_publish() {
+                live.failed = None;
+                live.times.want(Urgency::Turn, now);
+            }
+        }
+    }
+
+    /// The live periods: two at any time.
+    pub(super) fn window(&self) -> Option<Window> {
+        let periods = self.live.iter().map(|live| live.period.time_period());
+        Window::starting(periods.min_by_key(|period| period.interval_num())?, 1)
+    }
+
+    /// Their blinded keys.
+    pub(super) fn keys(&self) -> Vec<[u8; 32]> {
+        self.live.iter().map(|live| *live.period.blinded_id().as_ref()).collect()
+    }
+
+    /// Why a live period has no credentials, if one has none.
+    pub(super) fn lacks(&self) -> Option<&NoCredentials> {
+        self.live.iter().find_map(|live| live.period.keys.credentials.as_ref().err())
+    }
+
+    /// Whether there are live periods, and credentials for none of them.
+    pub(super) fn has_none(&self) -> bool {
+        !self.live.is_empty() && !self.live.iter().any(Live::can_publish)
+    }
+
+    /// Drop subcredentials of descriptors that have expired everywhere; returns whether there were
+    /// any.
+    pub(super) fn expire(&mut self, now: Instant) -> bool {
+        let before = self.retired.len();
+        self.retired.retain(|(_, until)| *until > now);
+        self.retired.len() != before
+    }
+
+    pub(super) fn subcredentials(&self) -> Vec<Subcredential> {
+        let live = self.live.iter().map(|live| live.period.keys.public.subcredential);
+        live.chain(self.retired.iter().map(|(subcredential, _)| *subcredential)).collect()
+    }
+
+    pub(super) fn rounds(&self) -> impl Iterator<Item = &Round> {
+        self.live.iter().filter_map(|live| live.round.as_ref())
+    }
+
+    pub(super) fn rounds_mut(&mut self) -> impl Iterator<Item = &mut Round> {
+        self.live.iter_mut().filter_map(|live| live.round.as_mut())
+    }
+
+    /// What status shows of the last round of each period.
+    pub(super) fn status(&self) -> Vec<DescriptorStatus> {
+        let shown = |live: &Live| {
+            let next = live.times.next_round().into_iter().chain(live.times.republish_at()).min();
+            live.round.as_ref().map(|round| round.status_until(next))
+        };
+        self.live.iter().filter_map(shown).collect()
+    }
+
+    pub(super) fn has_published(&self) -> bool {
+        self.rounds().next().is_some()
+    }
+
+    /// Whether a round for other HSDirs is about to replace one.
+    pub(super) fn awaits_other_hsdirs(&self) -> bool {
+        self.live.iter().any(|live| live.has_moved && live.can_publish() && live.failed.is_none())
+    }
+
+    pub(super) fn want(&mut self, urgency: Urgency, now: Instant) {
+        self.live.iter_mut().for_each(|live| live.times.want(urgency, now));
+    }
+
+    /// Want a round of the period with this blinded key, if it is live.
+    pub(super) fn want_of(&mut self, key: HsBlindId, now: Instant) {
+        let of_it = |live: &&mut Live| live.period.blinded_id() == key;
+        if let Some(live) = self.live.iter_mut().find(of_it) {
+            live.times.want(Urgency::Turn, now);
+        }
+    }
+
+    /// Want rounds of the periods whose descriptors are to be replaced now. While a machine sleeps,
+    /// the timetable's clock stands still, and HSDirs forget descriptors all the same: the wall
+    /// clock tells then.
+    pub(super) fn poll(&mut self, now: Now) {
+        for live in &mut self.live {
+            live.times.poll(now.instant);
+            if live.round.is_some() && live.runs_out(now) {
+                live.times.want(Urgency::Turn, now.instant);
+            }
+        }
+    }
+
+    /// Whether HSDirs soon forget the last descriptor of the period with this index, or have none.
+    pub(super) fn runs_out(&self, index: usize, now: Now) -> bool {
+        self.live[index].runs_out(now)
+    }
+
+    /// When the next wanted round may begin. Rounds without credentials wait for these.
+    pub(super) fn next_round(&self) -> Option<Instant> {
+        let able = self.live.iter().filter(|live| live.can_publish());
+        able.filter_map(|live| live.times.next_round()).min()
+    }
+
+    pub(super) fn republish_at(&self) -> Option<Instant> {
+        self.live.iter().filter_map(|live| live.times.republish_at()).min()
+    }
+
+    pub(super) fn next_attempt(&self) -> Option<Instant> {
+        self.rounds().filter_map(Round::next_attempt).min()
+    }
+
+    /// Indexes of the periods whose wanted rounds begin now. They are then no longer wanted.
+    pub(super) fn take_due(&mut self, now: Instant) -> Vec<usize> {
+        let due = |(index, live): (usize, &mut Live)| {
+            (live.can_publish() && live.times.take(now)).then_some(index)
+        };
+        self.live.iter_mut().enumerate().filter_map(due).collect()
+    }
+
+    pub(super) fn period(&self, index: usize) -> &Period {
+        &self.live[index].period
+    }
+
+    /// A round of the period with this index has begun. Its next round is timed apart from the
+    /// others'.
+    pub(super) fn note_begun(
+        &mut self,
+        index: usize,
+        round: Round,
+        now: Instant,
+        rng: &mut dyn CryptoRng,
+    ) {
+        let others = self.live.iter().enumerate().filter(|(other, _)| *other != index);
+        let others: Vec<Instant> = others.filter_map(|(_, one)| one.times.republish_at()).collect();
+        let live = &mut self.live[index];
+        let was_refused = live.round.as_ref().is_some_and(Round::was_refused);
+        live.times.note_begun(was_refused, &others, now, rng);
+        (live.round, live.failed, live.has_moved) = (Some(round), None, false);
+    }
+
+    /// The round of the period with this index could not be built.
+    pub(super) fn note_failed(&mut self, index: usize, error: &RoundError, now: Instant) {
+        let live = &mut self.live[index];
+        live.failed = Some(error.to_string());
+        live.times.note_failed(now);
+    }
+
+    /// Why the last round of a period could not be built, if one could not.
+    pub(super) fn failed(&self) -> Option<String> {
+        self.live.iter().find_map(|live| live.failed.clone())
+    }
+
+    /// The next upload that is due; it counts as under way from now on.
+    pub(super) fn take_upload(&mut self, now: Instant) -> Option<DueUpload> {
+        self.rounds_mut().find_map(|round| round.take_due(now))
+    }
+
+    /// Take in the end of an upload. After a refusal the HSDir is a suspect, and the period's next
+    /// round is brought forward. The end of an older round's upload is ignored.
+    pub(super) fn note_done(
+        &mut self,
+        done: UploadDone,
+        now: Now,
+        rng: &mut dyn CryptoRng,
+    ) -> Option<SuspectHsDir> {
+        let of_it =
+            |live: &&mut Live| live.round.as_ref().is_some_and(|round| round.has_upload(done.name));
+        let live = self.live.iter_mut().find(of_it)?;
+        let round = live.round.as_mut()?;
+        let period = round.period();
+        let FollowUp::HigherCounter { first, relay } = round.note_done(done, now, rng) else {
+            return None;
+        };
+        if first {
+            live.times.note_refused(now.instant);
+        }
+        Some(SuspectHsDir { period, relay })
+    }
+}

@@ -1,0 +1,284 @@
+//! The partition probe, which runs while more than half of the cluster does not answer. The other
+//! nodes may publish, so this machine leaves their descriptor alone for as long as the HSDirs show
+//! that clients find a working one.
+//!
+//! ```text
+//!   alone --a wait of its own--> ask two HSDirs of each period that clients ask
+//!     ^                             | a descriptor that is not old: ask the relays of its points,
+//!     |                             |   as far as they are not ours
+//!     |                             |     | one is there, or does not answer: probe again later
+//!     |                             |     | all are gone
+//!     |                             | none, or an old one
+//!     '-- the permit is withheld <--'-----'-- publish one round, above all counters seen
+//! ```
+//!
+//! Two machines that have lost each other so publish in turns, and never against each other. When
+//! they find each other again, one is drawn.
+
+use std::time::{Duration, Instant};
+
+use rand::seq::IndexedRandom as _;
+use rand::{CryptoRng, RngExt as _};
+use tor_hscrypto::pk::HsBlindId;
+use tor_linkspec::OwnedCircTarget;
+use tor_netdoc::doc::hsdesc::IntroPointDesc;
+
+use super::Publisher;
+use super::live::Live;
+use super::outside::{NetworkView, Now, PublisherAction};
+use super::round::Round;
+use crate::limits;
+use crate::publish::hash_ring::RingPosition;
+use crate::publish::hsdir::Held;
+use crate::publish::period::ReadKeys;
+use crate::publish::permit::Reason;
+
+/// Which relays are asked, and what, for the probe with this number.
+#[expect(clippy::large_enum_variant, reason = "a few are made in a minute")]
+pub(super) enum ProbeRequest {
+    /// An HSDir: what clients get from it.
+    Hsdir {
+        number: u64,
+        hsdir: OwnedCircTarget,
+        /// The keys to ask with, and to read the answer.
+        keys: ReadKeys,
+    },
+    /// The relays of introduction points of other machines: whether these are there.
+    Points { number: u64, points: Vec<IntroPointDesc> },
+}
+
+/// What relays have answered for the probe with this number.
+pub(super) enum ProbeResult {
+    Hsdir {
+        number: u64,
+        key: HsBlindId,
+        held: Held,
+    },
+    Points {
+        number: u64,
+        /// Whether each of them has said that it has no such point.
+        are_gone: bool,
+    },
+}
+
+/// The probes of a machine that is alone.
+#[derive(Default)]
+pub(super) struct PartitionProbe {
+    number: u64,
+    /// When the next probe is due.
+    due: Option<Instant>,
+    /// Answers that the last probe still waits for.
+    waiting: usize,
+    /// For each blinded key, whether an HSDir has a descriptor that lives.
+    found: Vec<(HsBlindId, bool)>,
+    /// The points in descriptors that live, without ours, while their relays are asked.
+    others: Vec<IntroPointDesc>,
+    /// How often they were asked, and when they may be asked again.
+    asked: (u32, Option<Instant>),
+    /// Probes in a row that no HSDir has answered.
+    unanswered: u32,
+    /// When this machine began to publish because there was none.
+    publishes_since: Option<Instant>,
+    /// When it last did because the points of all others were gone.
+    left_out_at: Option<Instant>,
+}
+
+impl PartitionProbe {
+    pub(super) fn next_due(&self) -> Option<Instant> {
+        if let Some(since) = self.publishes_since {
+            return Some(since + Duration::from_secs(limits::ISLAND_ROUND_SECONDS_MAX));
+        }
+        let (_, again) = self.asked;
+        let again = again.filter(|_| !self.others.is_empty() && self.waiting == 0);
+        self.due.into_iter().chain(again).min()
+    }
+}
+
+fn between(rng: &mut dyn CryptoRng, [least, most]: [u64; 2]) -> Duration {
+    Duration::from_secs(rng.random_range(least..=most))
+}
+
+/// The pause after so many unanswered probes: it doubles, up to the time between two probes.
+fn pause_after(unanswered: u32) -> Duration {
+    let doubled = 1_u64.checked_shl(unanswered).unwrap_or(u64::MAX).saturating_sub(1);
+    let seconds = doubled.saturating_mul(limits::ISLAND_PROBE_SECONDS);
+    Duration::from_secs(seconds.min(limits::ISLAND_POLL_SECONDS))
+}
+
+impl Publisher {
+    /// Probe the HSDirs when that is due, and stop publishing once the round is out.
+    pub(super) fn watch_alone(
+        &mut self,
+        view: &NetworkView,
+        now: Now,
+        rng: &mut dyn CryptoRng,
+    ) -> Vec<PublisherAction> {
+        let permit = &self.service.publish_right;
+        if permit.is_unpublished() {
+            let since = *self.partition_probe.publishes_since.get_or_insert(now.instant);
+            if self.is_out(since)
+                || self.partition_probe.next_due().is_some_and(|at| at <= now.instant)
+            {
+                permit.note_unpublished(false);
+                self.partition_probe.publishes_since = None;
+            }
+            return Vec::new();
+        }
+        let netdir = view.netdir.as_ref().filter(|_| permit.is_withheld(Reason::Alone));
+        let Some(netdir) = netdir else {
+            let PartitionProbe { number, left_out_at, .. } = self.partition_probe;
+            self.partition_probe =
+                PartitionProbe { number, left_out_at, ..PartitionProbe::default() };
+            return Vec::new();
+        };
+        let (times, again) = self.partition_probe.asked;
+        if self.partition_probe.waiting == 0
+            && !self.partition_probe.others.is_empty()
+            && again.is_none_or(|at| at <= now.instant)
+        {
+            self.partition_probe.asked = (times + 1, None);
+            self.partition_probe.waiting = 1;
+            let (number, points) =
+                (self.partition_probe.number, self.partition_probe.others.clone());
+            return vec![PublisherAction::Probe(ProbeRequest::Points { number, points })];
+        }
+        let (fence, unanswered) = (&self.fence, self.partition_probe.unanswered);
+        let due = *self.partition_probe.due.get_or_insert_with(|| {
+            let rank = fence.as_ref().map_or(0, |fence| fence.rank());
+            let wait = [rank, rank + 1].map(|rank| rank * limits::ISLAND_RANK_SECONDS);
+            now.instant + between(rng, wait) + pause_after(unanswered)
+        });
+        if due > now.instant {
+            return Vec::new();
+        }
+        let pause = [limits::ISLAND_POLL_SECONDS, limits::ISLAND_POLL_SECONDS * 3 / 2];
+        self.partition_probe.due = Some(now.instant + between(rng, pause));
+        self.partition_probe.number += 1;
+        self.partition_probe.found.clear();
+        self.partition_probe.others.clear();
+        self.partition_probe.asked = (0, None);
+        let number = self.partition_probe.number;
+        let mut actions = Vec::new();
+        let able = self.periods.live.iter().filter(|live| live.period.keys.credentials.is_ok());
+        for live in able {
+            let Ok(all) = live.period.hsdirs(netdir) else { continue };
+            let asked = all.into_iter().enumerate();
+            let asked = asked.filter(|(index, _)| RingPosition::of(*index, netdir).asked);
+            let asked: Vec<OwnedCircTarget> = asked.map(|(_, hsdir)| hsdir).collect();
+            let keys = live.period.keys.read_keys();
+            let chosen = asked.sample(rng, limits::ISLAND_HSDIRS_ASKED).cloned();
+            actions.extend(
+                chosen.map(|hsdir| {
+                    PublisherAction::Probe(ProbeRequest::Hsdir { number, hsdir, keys })
+                }),
+            );
+        }
+        self.partition_probe.waiting = actions.len();
+        actions
+    }
+
+    /// Whether every live period has a round that began then or later, and that all HSDirs have.
+    fn is_out(&self, since: Instant) -> bool {
+        let is_out = |live: &Live| {
+            let round = live.round.as_ref();
+            round.is_some_and(|round: &Round| round.began_at() >= since && round.is_done())
+        };
+        let able = self.periods.live.iter().filter(|live| live.period.keys.credentials.is_ok());
+        able.into_iter().all(is_out)
+    }
+
+    /// An HSDir has answered, or the relays of the introduction points have.
+    pub(super) fn note_probe_result(&mut self, probe_result: &ProbeResult, now: Now) {
+        let (ProbeResult::Hsdir { number, .. } | ProbeResult::Points { number, .. }) = probe_result;
+        if *number != self.partition_probe.number
+            || !self.service.publish_right.is_withheld(Reason::Alone)
+        {
+            return;
+        }
+        self.partition_probe.waiting = self.partition_probe.waiting.saturating_sub(1);
+        let reason = match probe_result {
+            ProbeResult::Hsdir { key, held, .. } => {
+                self.note_held(*key, held, now);
+                match (self.partition_probe.waiting, self.partition_probe.found.is_empty()) {
+                    // Others may answer.
+                    (0, true) => {
+                        self.partition_probe.unanswered =
+                            self.partition_probe.unanswered.saturating_add(1);
+                        self.partition_probe.due = None;
+                    }
+                    (_, false) => self.partition_probe.unanswered = 0,
+                    _ => {}
+                }
+                let found = &self.partition_probe.found;
+                let lives =
+                    |key: &HsBlindId| found.iter().any(|(other, lives)| other == key && *lives);
+                let is_lost = found.iter().any(|(key, _)| !lives(key));
+                (is_lost && self.partition_probe.waiting == 0)
+                    .then_some("clients find no descriptor")
+            }
+            ProbeResult::Points { are_gone, .. } => {
+                let (times, _) = self.partition_probe.asked;
+                let pause = Duration::from_secs(limits::ISLAND_PROBE_SECONDS) * times;
+                self.partition_probe.asked = (times, Some(now.instant + pause));
+                self.partition_probe.left_out_at = are_gone.then_some(now.instant);
+                are_gone.then_some("their introduction points are gone")
+            }
+        };
+        if let Some(reason) = reason {
+            tracing::warn!(
+                service = self.service.settings.name,
+                "the other nodes do not answer, and {reason}: this node publishes"
+            );
+            self.partition_probe.others.clear();
+            self.service.publish_right.note_unpublished(true);
+        }
+    }
+
+    fn note_held(&mut self, key: HsBlindId, held: &Held, now: Now) {
+        let lives = match held {
+            Held::Unreachable(_) => None,
+            Held::Nothing | Held::Unreadable(_) => Some(false),
+            Held::Descriptor(descriptor) => {
+                let revision = descriptor.revision.unwrap_or_default();
+                self.revisions.note_seen(key, revision, now.seconds());
+                self.note_others(&descriptor.points, now.instant);
+                Some(!self.is_old(key, revision, now))
+            }
+        };
+        self.partition_probe.found.extend(lives.map(|lives| (key, lives)));
+    }
+
+    /// Clients know these points: queue those of other machines for a probe. If this machine has
+    /// recently published because such points were gone, do so only when none of `points` is ours.
+    fn note_others(&mut self, points: &[IntroPointDesc], now: Instant) {
+        let is_among = |point: &IntroPointDesc, all: &[IntroPointDesc]| {
+            all.iter().any(|other| other.ipt_sid_key() == point.ipt_sid_key())
+        };
+        // Of all nodes that are heard.
+        let instance_points = self.service.instance_points();
+        let is_ours =
+            |point: &IntroPointDesc| instance_points.iter().any(|one| is_among(point, &one.points));
+        let pause = Duration::from_secs(limits::ISLAND_LEFT_OUT_SECONDS);
+        let is_recent = self.partition_probe.left_out_at.is_some_and(|at| now - at < pause);
+        if is_recent && points.iter().any(is_ours) {
+            return;
+        }
+        for point in points {
+            if !is_ours(point) && !is_among(point, &self.partition_probe.others) {
+                self.partition_probe.others.push(point.clone());
+            }
+        }
+    }
+
+    /// Whether a descriptor with this counter was published so long ago that it is about to expire.
+    pub(super) fn is_old(&self, key: HsBlindId, revision: u64, now: Now) -> bool {
+        let age = Duration::from_secs(limits::ISLAND_DESCRIPTOR_AGE_SECONDS);
+        let live = self.periods.live.iter().find(|live| live.period.blinded_id() == key);
+        live.is_some_and(|live| {
+            let credentials = live.period.keys.credentials.as_ref();
+            let then =
+                credentials.ok().and_then(|keys| live.period.counter_at(now.wall - age, keys));
+            then.is_some_and(|then| revision < then)
+        })
+    }
+}

@@ -1,0 +1,516 @@
+//! One round of a time period: its descriptor, and the uploads to every HSDir.
+//!
+//! Bookkeeping alone: tells which upload is due and records its end; the publisher does the
+//! uploads.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant, SystemTime};
+
+use rand::{CryptoRng, RngExt as _};
+use rustbalance_types::clock::rfc3339;
+use rustbalance_vault::NoCredentials;
+use tor_hscrypto::pk::HsBlindId;
+use tor_linkspec::{HasRelayIds as _, OwnedCircTarget, RelayIds};
+use tor_netdir::NetDir;
+use tor_netdoc::doc::hsdesc::IntroPointDesc;
+
+use super::announcing::{Announcement, Announcing};
+use super::outside::Now;
+use super::verification::Question;
+use crate::limits;
+use crate::publish::descriptor::{self, Descriptor, DescriptorError, DescriptorTerms, point_name};
+use crate::publish::hash_ring::RingPosition;
+use crate::publish::hsdir::HeldDescriptor;
+use crate::publish::period::{Period, PeriodError, ReadKeys};
+use crate::publish::published::Digest;
+use crate::publish::revision::{RevisionError, Revisions};
+use crate::publish::spread::Spread;
+use crate::status::{DescriptorStatus, Position, Share, UploadState, UploadStatus, VariantStatus};
+
+/// Why a round could not be built; then nothing was published.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RoundError {
+    #[error(transparent)]
+    Descriptor(#[from] DescriptorError),
+    #[error(transparent)]
+    NoCredentials(#[from] NoCredentials),
+    #[error(transparent)]
+    Period(#[from] PeriodError),
+    #[error(transparent)]
+    Revision(#[from] RevisionError),
+    /// Our clock is before the beginning of the period's shared random run.
+    #[error("this machine's clock is behind the consensus: set it")]
+    ClockBehind,
+}
+
+/// Names one upload: which round, which HSDir.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct UploadName {
+    round: u64,
+    hsdir: usize,
+}
+
+pub(super) struct DueUpload {
+    pub(super) name: UploadName,
+    pub(super) hsdir: OwnedCircTarget,
+    pub(super) text: Arc<str>,
+    /// The keys to ask the HSDir with, and to read its answer.
+    pub(super) keys: ReadKeys,
+}
+
+#[derive(Clone, Debug)]
+pub(super) enum UploadEnd {
+    Taken,
+    /// The HSDir refused, and would refuse again; it holds this descriptor of the blinded key, if
+    /// any.
+    Refused(Option<(HsBlindId, HeldDescriptor)>),
+    /// The descriptor was sent, and no receipt came back; the HSDir holds this one, if any.
+    NoReceipt(Option<(HsBlindId, HeldDescriptor)>),
+    Failed,
+}
+
+impl UploadEnd {
+    /// What the HSDir was found to hold, if it was asked.
+    pub(super) fn held(&self) -> Option<&(HsBlindId, HeldDescriptor)> {
+        match self {
+            UploadEnd::Refused(held) | UploadEnd::NoReceipt(held) => held.as_ref(),
+            UploadEnd::Taken | UploadEnd::Failed => None,
+        }
+    }
+}
+
+/// What the publisher has to do after an upload.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum FollowUp {
+    None,
+    /// The HSDir may hold a higher counter: check it later, and publish again if it is the `first`
+    /// of the round.
+    HigherCounter {
+        /// Whether no other HSDir of the round refused before.
+        first: bool,
+        /// The relay, as [`Position`] names it.
+        relay: String,
+    },
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct UploadDone {
+    pub(super) name: UploadName,
+    pub(super) end: UploadEnd,
+    pub(super) error: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum UploadProgress {
+    /// To be tried at this time.
+    Waiting(Instant),
+    Running,
+    Done,
+}
+
+struct UploadTarget {
+    hsdir: OwnedCircTarget,
+    ids: RelayIds,
+    place: RingPosition,
+    /// Which of the documents it gets.
+    variant: usize,
+    progress: UploadProgress,
+    /// The wait after the next failure.
+    backoff_ms: u64,
+    attempts: u32,
+    uploaded_at: Option<SystemTime>,
+    error: Option<String>,
+}
+
+impl UploadTarget {
+    fn position(&self) -> Position {
+        let identity = self.hsdir.rsa_identity();
+        Position {
+            replica: self.place.replica,
+            position: self.place.position,
+            asked: self.place.asked,
+            relay: identity.map(ToString::to_string).unwrap_or_default(),
+        }
+    }
+
+    fn status(&self) -> UploadStatus {
+        UploadStatus {
+            hsdir: self.position(),
+            variant: self.variant,
+            state: match self.progress {
+                UploadProgress::Done => UploadState::Ok,
+                UploadProgress::Running => UploadState::Running,
+                UploadProgress::Waiting(_) if self.error.is_some() => UploadState::Failed,
+                UploadProgress::Waiting(_) => UploadState::Waiting,
+            },
+            attempts: self.attempts,
+            uploaded_at: self.uploaded_at.map(rfc3339),
+            error: self.error.clone(),
+        }
+    }
+}
+
+/// The descriptor of one period, and its HSDirs.
+pub(super) struct Round {
+    number: u64,
+    period: u64,
+    /// The keys to ask for its documents, and to read them.
+    keys: ReadKeys,
+    /// The counter of all its documents.
+    revision: u64,
+    variants: Vec<Descriptor>,
+    targets: Vec<UploadTarget>,
+    /// The points in its documents, with the numbers of their instances.
+    spread: Spread<IntroPointDesc>,
+    published_at: SystemTime,
+    /// The same moment by the monotonic clock.
+    built_at: Instant,
+    refused: bool,
+    announcing: Announcing,
+    /// Why it was refused last, if it was.
+    refusal: Option<String>,
+}
+
+/// The document for an HSDir.
+fn variant(spread: &Spread<IntroPointDesc>, place: RingPosition) -> usize {
+    spread.set_for(usize::from(place.replica), usize::from(place.position))
+}
+
+/// Numbers all rounds, so that a late upload of an older round, or of another period's, is not
+/// taken for one of the current round.
+static NEXT_ROUND: AtomicU64 = AtomicU64::new(0);
+
+/// The counter for the next descriptor of a period. It is on disk when this returns, unless the
+/// disk takes nothing and this `is_urgent`.
+pub(super) fn next_revision(
+    period: &Period,
+    revisions: &mut Revisions,
+    netdir: &NetDir,
+    now: Now,
+    is_urgent: bool,
+) -> Result<u64, RoundError> {
+    if now.wall < SystemTime::UNIX_EPOCH {
+        return Err(RoundError::ClockBehind);
+    }
+    // A consensus is signed when it begins, so its time is the earliest that can be: a clock that
+    // is behind does not stop us.
+    let at_least = netdir.lifetime().valid_after();
+    let credentials = period.keys.credentials.as_ref().map_err(NoCredentials::clone)?;
+    let by_time = period.counter_at(now.wall.max(at_least), credentials);
+    let by_time = by_time.ok_or(RoundError::ClockBehind)?;
+    let revision = revisions.next(period.blinded_id(), by_time, now.seconds());
+    match revisions.store() {
+        // After a restart the counter by time is above it, or an HSDir tells of it.
+        Err(error) if is_urgent => tracing::warn!("{error}; publishing anyway"),
+        stored => stored?,
+    }
+    Ok(revision)
+}
+
+impl Round {
+    /// Build the descriptor of a period with these points, these terms and this
+    /// counter.
+    pub(super) fn build(
+        period: &Period,
+        spread: Spread<IntroPointDesc>,
+        terms: DescriptorTerms<'_>,
+        revision: u64,
+        netdir: &Arc<NetDir>,
+        now: Now,
+        rng: &mut dyn CryptoRng,
+    ) -> Result<Round, RoundError> {
+        let Now { instant, wall } = now;
+        let params = netdir.params();
+        let document = |set: &Vec<_>| {
+            descriptor::build_for(&period.keys, set, revision, terms, params, wall, rng)
+        };
+        let variants = spread.sets.iter().map(document).collect::<Result<_, _>>()?;
+        let target = |(index, hsdir): (usize, OwnedCircTarget)| UploadTarget {
+            ids: RelayIds::from_relay_ids(&hsdir),
+            hsdir,
+            place: RingPosition::of(index, netdir),
+            variant: variant(&spread, RingPosition::of(index, netdir)),
+            progress: UploadProgress::Waiting(instant),
+            backoff_ms: limits::UPLOAD_BACKOFF_MS_MIN,
+            attempts: 0,
+            uploaded_at: None,
+            error: None,
+        };
+        Ok(Round {
+            number: NEXT_ROUND.fetch_add(1, Ordering::Relaxed),
+            period: period.time_period().interval_num(),
+            keys: period.keys.read_keys(),
+            revision,
+            variants,
+            targets: period.hsdirs(netdir)?.into_iter().enumerate().map(target).collect(),
+            spread,
+            published_at: wall,
+            built_at: instant,
+            refused: false,
+            announcing: Announcing::Done,
+            refusal: None,
+        })
+    }
+
+    pub(super) fn number(&self) -> u64 {
+        self.number
+    }
+
+    pub(super) fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    pub(super) fn began_at(&self) -> Instant {
+        self.built_at
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.targets.iter().all(|target| target.progress == UploadProgress::Done)
+    }
+
+    pub(super) fn blinded_id(&self) -> HsBlindId {
+        self.keys.blinded
+    }
+
+    /// Set how far its announcement is: nothing is uploaded before it is made.
+    pub(super) fn set_announcing(&mut self, announcing: Announcing) {
+        self.announcing = announcing;
+    }
+
+    /// Upload nothing more of it: another machine has replaced it.
+    pub(super) fn give_up(&mut self) {
+        (self.announcing, self.refusal) = (Announcing::Running, None);
+    }
+
+    pub(super) fn note_refusal(&mut self, why: String) {
+        self.refusal = Some(why);
+    }
+
+    /// Why its announcement is refused, once that lasts longer than it takes to have a new leader.
+    pub(super) fn why_refused(&self, now: Instant) -> Option<String> {
+        let seconds = now.saturating_duration_since(self.built_at).as_secs();
+        let lasts =
+            self.announcing != Announcing::Done && seconds >= limits::ANNOUNCE_REFUSED_SECONDS;
+        let why = self.refusal.as_ref().filter(|_| lasts)?;
+        Some(format!("the cluster refuses this node's descriptors: {why}"))
+    }
+
+    /// The announcement, if it is due; it counts as under way from now on.
+    pub(super) fn take_announcement(&mut self, now: Instant) -> Option<Announcement> {
+        if !matches!(self.announcing, Announcing::Waiting(at) if at <= now) {
+            return None;
+        }
+        self.announcing = Announcing::Running;
+        Some(Announcement {
+            round: self.number,
+            key: *self.keys.blinded.as_ref(),
+            counter: self.revision,
+            documents: self.digests().map(u128::from).collect(),
+        })
+    }
+
+    pub(super) fn has_upload(&self, name: UploadName) -> bool {
+        name.round == self.number
+    }
+
+    pub(super) fn contains(&self, point: &IntroPointDesc) -> bool {
+        self.instance_of(point).is_some()
+    }
+
+    /// The instance whose point this is, if it is in the descriptors.
+    pub(super) fn instance_of(&self, point: &IntroPointDesc) -> Option<usize> {
+        let known =
+            |(_, known): &&(usize, IntroPointDesc)| known.ipt_sid_key() == point.ipt_sid_key();
+        self.spread.sets.iter().flatten().find(known).map(|(instance, _)| *instance)
+    }
+
+    fn variants(&self) -> Vec<VariantStatus> {
+        let documents = self.spread.sets.iter().zip(&self.variants).enumerate();
+        let status = documents.map(|(variant, (set, document))| VariantStatus {
+            variant,
+            size_bytes: document.text().len(),
+            points: Share::count(set.iter().map(|(instance, _)| *instance)),
+        });
+        status.collect()
+    }
+
+    /// How many points of how many instances the documents name together.
+    fn count(&self) -> (usize, usize) {
+        let named = || self.spread.sets.iter().flatten();
+        let points: BTreeSet<_> = named().map(|(_, point)| point_name(point)).collect();
+        let instances: BTreeSet<usize> = named().map(|(instance, _)| *instance).collect();
+        (points.len(), instances.len())
+    }
+
+    /// The names of the documents that are about to be uploaded.
+    pub(super) fn digests(&self) -> impl Iterator<Item = Digest> {
+        self.variants.iter().map(|document| Digest::of(document.text()))
+    }
+
+    /// Every HSDir, to be asked what it holds.
+    pub(super) fn questions(&self) -> Vec<Question> {
+        let question = |(hsdir, target): (usize, &UploadTarget)| Question {
+            name: UploadName { round: self.number, hsdir },
+            period: self.period,
+            hsdir: target.hsdir.clone(),
+            position: target.position(),
+            keys: self.keys,
+            revision: self.revision,
+            has_taken: target.progress == UploadProgress::Done,
+        };
+        self.targets.iter().enumerate().map(question).collect()
+    }
+
+    /// How old its descriptors are, by the wall clock.
+    pub(super) fn age(&self, now: SystemTime) -> Duration {
+        now.duration_since(self.published_at).unwrap_or_default()
+    }
+
+    /// An HSDir has lost a descriptor that it had taken: upload it again, unless a newer round is
+    /// on its way.
+    pub(super) fn note_lost(&mut self, name: UploadName, now: Instant) {
+        if let Some(target) = self.target(name)
+            && target.progress == UploadProgress::Done
+        {
+            target.progress = UploadProgress::Waiting(now);
+            target.uploaded_at = None;
+        }
+    }
+
+    fn target(&mut self, name: UploadName) -> Option<&mut UploadTarget> {
+        self.targets.get_mut(name.hsdir).filter(|_| name.round == self.number)
+    }
+
+    pub(super) fn points(&self) -> impl Iterator<Item = &IntroPointDesc> + Clone {
+        self.spread.sets.iter().flatten().map(|(_, point)| point)
+    }
+
+    /// The numbers of the instances that have a point in it.
+    pub(super) fn instances(&self) -> impl Iterator<Item = usize> {
+        self.spread.sets.iter().flatten().map(|(instance, _)| *instance)
+    }
+
+    /// Whether the HSDirs of `period`, whose round this is, are still those that it uploads to.
+    pub(super) fn has_hsdirs(&self, period: &Period, netdir: &Arc<NetDir>) -> bool {
+        let Ok(now) = period.hsdirs(netdir) else { return true };
+        let known = |hsdir: &OwnedCircTarget| {
+            self.targets.iter().any(|target| hsdir.same_relay_ids(&target.ids))
+        };
+        now.iter().all(known)
+    }
+
+    /// The next upload that is due; it counts as under way from now on.
+    pub(super) fn take_due(&mut self, now: Instant) -> Option<DueUpload> {
+        if self.announcing != Announcing::Done {
+            return None;
+        }
+        let is_due =
+            |one: &UploadTarget| matches!(one.progress, UploadProgress::Waiting(at) if at <= now);
+        let (hsdir, target) =
+            self.targets.iter_mut().enumerate().find(|(_, target)| is_due(target))?;
+        target.progress = UploadProgress::Running;
+        target.attempts = target.attempts.saturating_add(1);
+        Some(DueUpload {
+            name: UploadName { round: self.number, hsdir },
+            hsdir: target.hsdir.clone(),
+            text: Arc::clone(&self.variants[target.variant].text),
+            keys: self.keys,
+        })
+    }
+
+    /// When the next upload, or its announcement, is due.
+    pub(super) fn next_attempt(&self) -> Option<Instant> {
+        match self.announcing {
+            Announcing::Waiting(at) => return Some(at),
+            Announcing::Running => return None,
+            Announcing::Done => {}
+        }
+        let waiting = self.targets.iter().filter_map(|target| match target.progress {
+            UploadProgress::Waiting(at) => Some(at),
+            UploadProgress::Running | UploadProgress::Done => None,
+        });
+        waiting.min()
+    }
+
+    /// Take in the end of an upload; that of an older round is ignored.
+    pub(super) fn note_done(
+        &mut self,
+        done: UploadDone,
+        now: Now,
+        rng: &mut dyn CryptoRng,
+    ) -> FollowUp {
+        let Some(variant) = self.target(done.name).map(|target| target.variant) else {
+            return FollowUp::None;
+        };
+        // A receipt may be lost, and HSDirs refuse what they already hold: what the HSDir holds
+        // decides.
+        let held = done.end.held().map(|(_, held)| held.digest);
+        let holds_ours = held.is_some_and(|held| held == Digest::of(self.variants[variant].text()));
+        let first = !self.refused;
+        let Some(target) = self.target(done.name) else { return FollowUp::None };
+        if matches!(done.end, UploadEnd::Taken) || holds_ours {
+            target.progress = UploadProgress::Done;
+            target.uploaded_at = Some(now.wall);
+            target.error = None;
+            return FollowUp::None;
+        }
+        let jitter_ms = rng.random_range(0..=target.backoff_ms / 2);
+        let wait = Duration::from_millis(target.backoff_ms + jitter_ms);
+        target.progress = UploadProgress::Waiting(now.instant + wait);
+        target.backoff_ms = (target.backoff_ms * 2).min(limits::UPLOAD_BACKOFF_MS_MAX);
+        target.error = Some(done.error.unwrap_or_else(|| "the upload failed".to_owned()));
+        let relay = target.position().relay;
+        if !matches!(done.end, UploadEnd::Refused(_)) {
+            return FollowUp::None;
+        }
+        self.refused = true;
+        FollowUp::HigherCounter { first, relay }
+    }
+
+    pub(super) fn period(&self) -> u64 {
+        self.period
+    }
+
+    /// Whether an HSDir has refused a descriptor of this round.
+    pub(super) fn was_refused(&self) -> bool {
+        self.refused
+    }
+
+    /// Whether some HSDir has failed to take its descriptor so far.
+    pub(super) fn has_failures(&self) -> bool {
+        self.targets.iter().any(|one| one.error.is_some())
+    }
+
+    /// Whether more than half of the HSDirs have failed to take it: fewer failures leave it
+    /// published once the other uploads have ended.
+    pub(super) fn has_failed(&self) -> bool {
+        self.targets.iter().filter(|one| one.error.is_some()).count() * 2 > self.targets.len()
+    }
+
+    /// What status shows, where the next round begins at `next`.
+    pub(super) fn status_until(&self, next: Option<Instant>) -> DescriptorStatus {
+        let time = |at: Instant| self.published_at + at.saturating_duration_since(self.built_at);
+        DescriptorStatus { replaced_at: next.map(time), ..self.status() }
+    }
+
+    /// What status shows, but for the next round.
+    pub(super) fn status(&self) -> DescriptorStatus {
+        let (intro_points, instances) = self.count();
+        let done = |target: &&UploadTarget| target.progress == UploadProgress::Done;
+        DescriptorStatus {
+            period: self.period,
+            revision: self.revision,
+            intro_points,
+            size_bytes: self.variants.iter().map(|one| one.text().len()).max().unwrap_or(0),
+            hsdirs_ok: self.targets.iter().filter(done).count(),
+            hsdirs_total: self.targets.len(),
+            published_at: self.published_at,
+            replaced_at: None,
+            instances,
+            variants: self.variants(),
+            uploads: self.targets.iter().map(UploadTarget::status).collect(),
+        }
+    }
+}

@@ -1,0 +1,310 @@
+//! Several machines with one key, as the publishers' tests have them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use tor_netdoc::doc::hsdesc::IntroPointDesc;
+
+use super::{Happening, Kept, MINUTE, World, name, relay};
+use crate::publish::fence::{Announced, Fence, NotAnnounced};
+use crate::publish::hash_ring::live_rings;
+use crate::publish::hsdir::{Held, HeldDescriptor};
+use crate::publish::period::Period;
+use crate::publish::permit::Reason;
+use crate::publish::publisher::Event;
+use crate::publish::publisher::announcing::{Announcement, AnnouncementDone};
+use crate::publish::publisher::partition_probe::{ProbeRequest, ProbeResult};
+
+/// What is announced under each blinded key.
+type Announcements = BTreeMap<[u8; 32], Announced>;
+
+/// What the nodes of a cluster have announced.
+#[derive(Default)]
+pub(in super::super) struct Ledger(Mutex<Sides>);
+
+/// What each side of a cluster knows.
+#[derive(Default)]
+struct Sides {
+    /// The nodes that hear each other.
+    common: Announcements,
+    /// Each of those that hear none.
+    alone: BTreeMap<usize, Announcements>,
+    /// Whether nothing is taken in.
+    refuses: bool,
+}
+
+impl Sides {
+    /// What this node knows.
+    fn of(&mut self, node: usize) -> &mut Announcements {
+        self.alone.get_mut(&node).unwrap_or(&mut self.common)
+    }
+}
+
+impl Ledger {
+    /// Do something with what the sides know.
+    fn with<T>(&self, ask: impl FnOnce(&mut Sides) -> T) -> T {
+        ask(&mut self.0.lock().expect("no panic"))
+    }
+
+    /// Take in a node's announcement.
+    pub(in super::super) fn take(
+        &self,
+        node: usize,
+        key: [u8; 32],
+        counter: u64,
+        new: Vec<u128>,
+    ) -> Result<(), NotAnnounced> {
+        self.with(|sides| {
+            if sides.refuses {
+                return Err(NotAnnounced::NotNow("its token is old".to_owned()));
+            }
+            let known = sides.of(node).entry(key).or_default();
+            if known.counter >= counter {
+                return Err(NotAnnounced::OldCounter);
+            }
+            known.counter = counter;
+            known.documents.extend(new);
+            Ok(())
+        })
+    }
+
+    /// The highest counter that was announced for a blinded key, as far as a node can know.
+    pub(in super::super) fn counter(&self, node: usize, key: [u8; 32]) -> Option<u64> {
+        self.with(|sides| sides.of(node).get(&key).map(|known| known.counter))
+    }
+
+    /// These nodes hear none of the others.
+    fn cut_off(&self, nodes: &BTreeSet<usize>) {
+        self.with(|sides| {
+            let known = &sides.common;
+            sides.alone.extend(nodes.iter().map(|node| (*node, known.clone())));
+        });
+    }
+
+    /// All hear each other again, and have handed in what they had announced.
+    fn join(&self) {
+        self.with(|sides| {
+            for (key, theirs) in std::mem::take(&mut sides.alone).into_values().flatten() {
+                let known = sides.common.entry(key).or_default();
+                known.counter = known.counter.max(theirs.counter);
+                known.documents.extend(theirs.documents);
+            }
+        });
+    }
+}
+
+/// Nodes that have lost others.
+pub(in super::super) struct Apart {
+    /// They.
+    alone: BTreeSet<usize>,
+    /// Descriptors that were published before have the points of others.
+    until: Duration,
+    /// These points.
+    points: Vec<IntroPointDesc>,
+    /// Whether their relays say that these are gone.
+    pub(in super::super) are_gone: bool,
+    /// So many answers of HSDirs are lost first.
+    pub(in super::super) unanswered: usize,
+}
+
+/// One of the nodes, and its rank.
+pub(in super::super) struct Machine(pub(super) Arc<Ledger>, pub(super) usize);
+
+impl Fence for Machine {
+    fn is_open(&self) -> bool {
+        true
+    }
+
+    fn hears_all(&self) -> bool {
+        self.0.with(|sides| sides.alone.is_empty())
+    }
+
+    fn rank(&self) -> u64 {
+        u64::try_from(self.1).expect("there are few")
+    }
+
+    fn announced(&self, key: [u8; 32]) -> Announced {
+        self.0.with(|sides| sides.of(self.1).get(&key).cloned().unwrap_or_default())
+    }
+
+    fn announce(
+        &self,
+        key: [u8; 32],
+        counter: u64,
+        documents: Vec<u128>,
+    ) -> BoxFuture<'static, Result<(), NotAnnounced>> {
+        futures::future::ready(self.0.take(self.1, key, counter, documents)).boxed()
+    }
+}
+
+impl World {
+    /// So many nodes have the key from now on, in place of one process: every few minutes another
+    /// one publishes.
+    pub(crate) fn found_cluster(&mut self, nodes: usize) {
+        self.processes.clear();
+        self.ledger = Some(Arc::default());
+        for _ in 0..nodes {
+            self.launch();
+        }
+        self.take_turns();
+    }
+
+    /// From now on the nodes refuse each announcement, or take them in again.
+    pub(crate) fn fence(&self, refuses: bool) {
+        self.ledger.as_ref().expect("there is a cluster").with(|sides| sides.refuses = refuses);
+    }
+
+    /// Another node has the publish permit, of those that hear each other.
+    pub(in super::super) fn take_turns(&mut self) {
+        self.count("turns");
+        self.to_come.retain(|_, one| !matches!(one, Happening::Turn));
+        let apart = self.apart.as_ref();
+        let hears = |number: &usize| apart.is_none_or(|apart| !apart.alone.contains(number));
+        let together: Vec<_> = self.processes.iter().filter(|(one, _)| hears(one)).collect();
+        let next = self.counts["turns"] % together.len();
+        for (number, (_, process)) in together.into_iter().enumerate() {
+            match number == next {
+                true => process.service.publish_right.give_back(Reason::NotDrawn),
+                false => process.service.publish_right.withhold(Reason::NotDrawn),
+            }
+        }
+        self.apply_all(|| Event::Tick);
+        self.plan_within(Some(MINUTE * 20), Happening::Turn);
+    }
+
+    /// An HSDir says what clients get from it.
+    pub(in super::super) fn answer_probe(&mut self, process: usize, probe_request: &ProbeRequest) {
+        self.count("probe_results");
+        let probe_result = match probe_request {
+            ProbeRequest::Hsdir { number, hsdir, keys } => {
+                let key = keys.blinded;
+                let lost = self.apart.as_mut().map(|apart| &mut apart.unanswered);
+                if let Some(lost) = lost.filter(|lost| **lost > 0) {
+                    *lost -= 1;
+                    let held = Held::Unreachable("no answer".to_owned());
+                    let probe_result = ProbeResult::Hsdir { number: *number, key, held };
+                    return self.apply(process, Event::ProbeResult(probe_result));
+                }
+                let held = self.held.get(&(relay(hsdir), name(key))).cloned();
+                let held = held.map_or(Held::Nothing, |kept| {
+                    let (_, since) = self.uploaded[&(name(key), kept.revision)];
+                    let mut held = HeldDescriptor::from(kept);
+                    let apart = self.apart.as_ref().filter(|apart| since < apart.until);
+                    held.points.extend(apart.into_iter().flat_map(|apart| apart.points.clone()));
+                    Held::Descriptor(held)
+                });
+                ProbeResult::Hsdir { number: *number, key, held }
+            }
+            ProbeRequest::Points { number, points } => {
+                self.count("probes");
+                assert!(!points.is_empty(), "there are relays to ask");
+                let are_gone = self.apart.as_ref().is_some_and(|apart| apart.are_gone);
+                ProbeResult::Points { number: *number, are_gone }
+            }
+        };
+        self.apply(process, Event::ProbeResult(probe_result));
+    }
+
+    /// A node's announcement is taken, or refused.
+    pub(in super::super) fn announce(&mut self, process: usize, announcement: Announcement) {
+        let Announcement { round, key, counter, documents } = announcement;
+        let ledger = self.ledger.as_ref().expect("there is a cluster");
+        // It may have died meanwhile.
+        let Some(asks) = self.processes.get(&process) else { return };
+        let permit = &asks.service.publish_right;
+        let end = match permit.is_elsewhere() {
+            true => Err(NotAnnounced::NotNow("it has no permit".to_owned())),
+            false => ledger.take(process, key, counter, documents),
+        };
+        self.count(if end.is_ok() { "announcements" } else { "refused announcements" });
+        self.apply(process, Event::Announced(AnnouncementDone { round, end }));
+    }
+
+    /// The publisher dies, and the others lose each other.
+    pub(crate) fn lose_each_other(&mut self) {
+        let mut processes = self.processes.iter();
+        let publisher = processes.find(|(_, one)| !one.service.publish_right.is_elsewhere());
+        let publisher = *publisher.expect("one publishes").0;
+        let dead = self.processes.remove(&publisher).expect("it was found");
+        let points = dead.service.own_points().points;
+        self.to_come.retain(|_, one| !matches!(one, Happening::Turn));
+        self.leave_alone(self.processes.keys().copied().collect(), (points, self.at));
+        self.apply_all(|| Event::Tick);
+    }
+
+    /// These nodes hear no other one. Descriptors that are published before `until` have `points`
+    /// of others.
+    fn leave_alone(
+        &mut self,
+        alone: BTreeSet<usize>,
+        (points, until): (Vec<IntroPointDesc>, Duration),
+    ) {
+        self.ledger.as_ref().expect("there is a cluster").cut_off(&alone);
+        for number in &alone {
+            let permit = &self.processes[number].service.publish_right;
+            permit.withhold(Reason::Alone);
+            permit.give_back(Reason::NotDrawn);
+        }
+        self.apart = Some(Apart { alone, until, points, are_gone: false, unanswered: 0 });
+    }
+
+    /// Less than half of the nodes hear no other one any more, and the others go on. Returns the
+    /// numbers of the few.
+    pub(crate) fn cut_off(&mut self, count: usize) -> BTreeSet<usize> {
+        let few: BTreeSet<usize> = self.processes.keys().copied().take(count).collect();
+        assert!(count * 2 < self.processes.len());
+        let others = self.processes.iter().filter(|(number, _)| !few.contains(number));
+        let points = others.flat_map(|(_, one)| one.service.own_points().points).collect();
+        self.leave_alone(few.clone(), (points, Duration::MAX));
+        self.take_turns();
+        few
+    }
+
+    /// Nodes that were cut off hear the others again.
+    pub(crate) fn find_each_other(&mut self) {
+        let apart = self.apart.take().expect("some were cut off");
+        self.ledger.as_ref().expect("there is a cluster").join();
+        for number in &apart.alone {
+            let permit = &self.processes[number].service.publish_right;
+            permit.withhold(Reason::NotDrawn);
+            permit.give_back(Reason::Alone);
+        }
+        self.take_turns();
+    }
+
+    /// Whether all HSDirs of each live period hold descriptors with the same counter.
+    pub(crate) fn holds_one(&self) -> bool {
+        let netdir = self.view.netdir.as_ref().expect("there is a directory");
+        live_rings(netdir).into_iter().all(|ring| {
+            let period = Period::derive(&self.keys.borrow(), ring).expect("any key can be blinded");
+            let (key, all) =
+                (name(period.blinded_id()), period.hsdirs(netdir).expect("it is live"));
+            let held = all.iter().map(|hsdir| self.held.get(&(relay(hsdir), key)));
+            let counters: BTreeSet<_> = held.map(|held| held.map(|kept| kept.revision)).collect();
+            counters.len() == 1 && !counters.contains(&None)
+        })
+    }
+
+    /// As `control::cluster` does: a node that is alone may publish when HSDirs have nothing.
+    pub(in super::super) fn heed_hsdirs(&mut self, number: usize) {
+        let is_alone = |apart: &Apart| apart.alone.contains(&number);
+        let is_alone = self.apart.as_ref().is_some_and(is_alone);
+        let Some(process) = self.processes.get(&number).filter(|_| is_alone) else { return };
+        let permit = &process.service.publish_right;
+        match (permit.is_unpublished(), permit.is_withheld(Reason::Alone)) {
+            (true, true) => permit.give_back(Reason::Alone),
+            (false, false) => permit.withhold(Reason::Alone),
+            _ => return,
+        }
+        self.apply(number, Event::Tick);
+    }
+}
+
+impl From<Kept> for HeldDescriptor {
+    fn from(kept: Kept) -> HeldDescriptor {
+        HeldDescriptor { digest: kept.digest, revision: Some(kept.revision), points: Vec::new() }
+    }
+}

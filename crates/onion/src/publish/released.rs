@@ -1,0 +1,97 @@
+//! The revision counters and lists of published descriptors that releases have written, from
+//! `tests/no_network/released/stored/`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use rustbalance_types::whole_file;
+use serde_json::Value;
+use tor_hscrypto::pk::HsBlindId;
+
+use super::published::{Digest, Published};
+use super::revision::Revisions;
+
+/// Each release, and how many descriptors its service `main` had published.
+const RELEASES: [(&str, usize); 2] = [("23b8155", 2), ("17311ff", 4)];
+
+/// A file of a release's process.
+fn fixture(release: &str, name: &str) -> PathBuf {
+    let all = rustbalance_lab::repository().join("tests/no_network/released/stored");
+    all.join(release).join("single").join(name)
+}
+
+/// What a file says.
+fn text(path: &Path) -> String {
+    std::fs::read_to_string(path).expect("it is there")
+}
+
+/// The strings of a JSON text that have so many bytes.
+fn strings(text: &str, length: usize) -> impl Iterator<Item = &str> {
+    text.split('"').skip(1).step_by(2).filter(move |one| one.len() == length)
+}
+
+#[test]
+fn counters_go_on_above_those_that_a_release_has_published() {
+    for (release, _) in RELEASES {
+        let told: BTreeMap<String, Value> =
+            serde_json::from_str(&text(&fixture(release, "told.json"))).expect("it is JSON");
+        let path = fixture(release, "state/revisions-main.json");
+        let mut revisions = Revisions::load(&path).expect(release);
+        let last = |name: &str| {
+            let byte = |at: usize| u8::from_str_radix(&name[2 * at..][..2], 16).expect("hex");
+            let key: [u8; 32] = std::array::from_fn(byte);
+            revisions.next(HsBlindId::from(key), 1, 0) - 1
+        };
+        let mut counters: Vec<u64> = strings(&text(&path), 64).map(last).collect();
+        counters.sort_unstable();
+        assert_eq!(Value::from(counters), told["main"]["revisions"], "{release}");
+    }
+}
+
+/// Proves that a release reads the file after a failed upgrade.
+#[test]
+fn counters_are_written_as_the_releases_wrote_them() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let path = directory.path().join("revisions-main.json");
+    for (release, _) in RELEASES {
+        let theirs = text(&fixture(release, "state/revisions-main.json"));
+        whole_file::replace(&path, theirs.as_bytes()).expect("there is room");
+        let revisions = Revisions::load(&path).expect(release);
+        std::fs::remove_file(&path).expect("it is there");
+        revisions.store().expect("there is room");
+        assert_eq!(text(&path), theirs, "{release}");
+    }
+}
+
+#[test]
+fn descriptors_that_a_release_has_published_are_known_as_ours() {
+    for (release, count) in RELEASES {
+        let path = fixture(release, "state/published-main.json");
+        let published = Published::load(&path);
+        let is_known = |one: &&str| {
+            published.contains(&Digest::try_from((*one).to_owned()).expect("it is a digest"))
+        };
+        assert_eq!(strings(&text(&path), 32).filter(is_known).count(), count, "{release}");
+    }
+}
+
+/// Proves that the process which goes on after a failed upgrade keeps what its successor wrote.
+#[test]
+fn files_that_get_a_later_version_while_a_process_runs_are_not_written() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let paths = ["revisions.json", "published.json"].map(|name| directory.path().join(name));
+    let mut revisions = Revisions::load(&paths[0]).expect("no file is an empty file");
+    let mut published = Published::load(&paths[1]);
+    let later = "{\"version\":2}\n";
+    for path in &paths {
+        whole_file::replace(path, later.as_bytes()).expect("there is room");
+    }
+    for result in [revisions.reload(), revisions.store()] {
+        let error = result.expect_err("it has version 2").to_string();
+        assert!(error.contains("revisions.json: it has version 2"), "{error}");
+    }
+    published.reload();
+    published.record([Digest([7; 16])].into_iter(), 1);
+    assert!(published.contains(&Digest([7; 16])));
+    assert_eq!(paths.map(|path| text(&path)), [later; 2]);
+}

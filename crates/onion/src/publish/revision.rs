@@ -1,0 +1,255 @@
+//! Revision counters: larger with every descriptor, and equal to those that C tor would use.
+//!
+//! `counter = max(OPE(seconds since the shared random run began), last + 1)`. The OPE key is
+//! derived as in C tor, from the 64-byte blinded secret key (in the vault), so that a service that
+//! moves between C tor and RustBalance is not blocked by the other's counter. `last` is the highest
+//! counter that was published or seen for a blinded key. It is on disk *before* the upload, so a
+//! crash cannot lead to two descriptors with one counter. Only where the disk takes nothing and
+//! HSDirs would soon have no descriptor, one is uploaded all the same: after a crash, time makes
+//! the counter higher. See rend-spec-v3, section F.2.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use rustbalance_types::file_version;
+use tor_hscrypto::pk::HsBlindId;
+
+use super::published;
+
+/// Counters of this many blinded keys are kept: each live period has one, and old ones are not
+/// needed after two periods.
+const KEYS_KEPT_MAX: usize = 16;
+
+/// Why the file of counters cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum RevisionError {
+    /// The file cannot be read, or has a later version.
+    #[error("cannot read the revision counters in {path}: {source}")]
+    Read {
+        /// The file.
+        path: PathBuf,
+        /// What the system said.
+        #[source]
+        source: std::io::Error,
+    },
+    /// The file is no list of counters.
+    #[error(
+        "the revision counters in {path} are damaged ({source}); remove the file to reset them"
+    )]
+    Damaged {
+        /// The file.
+        path: PathBuf,
+        /// Where it is damaged.
+        #[source]
+        source: serde_json::Error,
+    },
+    /// The file cannot be written.
+    #[error("cannot write the revision counters to {path}: {source}")]
+    Write {
+        /// The file.
+        path: PathBuf,
+        /// What the system said.
+        #[source]
+        source: std::io::Error,
+    },
+}
+
+/// The highest counter of each blinded key, in memory and on disk.
+#[derive(Clone, Debug)]
+pub struct Revisions {
+    path: PathBuf,
+    /// Highest counters, by blinded key in hexadecimal.
+    highest: BTreeMap<String, Highest>,
+}
+
+#[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
+struct Highest {
+    counter: u64,
+    /// Seconds since the epoch; the oldest keys are forgotten first.
+    used_at_seconds: u64,
+}
+
+/// Where the revision counters of a service are kept.
+pub fn revisions_file(state_dir: &Path, service: &str) -> PathBuf {
+    state_dir.join(format!("revisions-{service}.json"))
+}
+
+/// A blinded key as the file names it.
+fn name(key: HsBlindId) -> String {
+    let bytes: [u8; 32] = *key.as_ref();
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+impl Revisions {
+    /// Read the counters; a file that is not there is an empty one.
+    ///
+    /// # Errors
+    /// [`RevisionError::Read`], [`RevisionError::Damaged`].
+    pub fn load(path: &Path) -> Result<Revisions, RevisionError> {
+        let path = path.to_owned();
+        let highest = match file_version::read(&path) {
+            Ok(bytes) => serde_json::from_slice(&bytes)
+                .map_err(|source| RevisionError::Damaged { path: path.clone(), source })?,
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => BTreeMap::new(),
+            Err(source) => return Err(RevisionError::Read { path, source }),
+        };
+        Ok(Revisions { path, highest })
+    }
+
+    /// Read the counters again: another process may have published.
+    ///
+    /// # Errors
+    /// As [`Revisions::load`]; nothing has changed then.
+    pub fn reload(&mut self) -> Result<(), RevisionError> {
+        for (name, there) in Revisions::load(&self.path)?.highest {
+            let here = self.highest.entry(name).or_insert(there);
+            // What HSDirs have told is not on disk before the next descriptor.
+            if here.counter < there.counter {
+                *here = there;
+            }
+        }
+        Ok(())
+    }
+
+    /// The file of the descriptors that were published with these counters, and whether all of it
+    /// can be read.
+    pub fn check_published(&self) -> (PathBuf, std::io::Result<()>) {
+        let path = self.beside("published");
+        let read = published::check(&path);
+        (path, read)
+    }
+
+    /// The path of a file that goes with this one, named `what` where this one is named
+    /// `revisions`.
+    pub(crate) fn beside(&self, what: &str) -> PathBuf {
+        let name = self.path.file_name().map(|name| name.to_string_lossy());
+        let name = name.unwrap_or_default();
+        let rest = name.strip_prefix("revisions").unwrap_or(&name);
+        self.path.with_file_name(format!("{what}{rest}"))
+    }
+
+    /// The counter for a new descriptor, which has to be stored before it is published.
+    pub(crate) fn next(&mut self, key: HsBlindId, by_time: u64, now_seconds: u64) -> u64 {
+        let name = name(key);
+        // At the highest number the counter repeats: HSDirs refuse it, and the refusal is reported.
+        let after_last = self.highest.get(&name).map_or(0, |last| last.counter.saturating_add(1));
+        let counter = by_time.max(after_last);
+        self.highest.insert(name, Highest { counter, used_at_seconds: now_seconds });
+        while self.highest.len() > KEYS_KEPT_MAX {
+            let oldest = self.highest.iter().min_by_key(|(_, used)| used.used_at_seconds);
+            let Some(oldest) = oldest.map(|(name, _)| name.clone()) else { break };
+            self.highest.remove(&oldest);
+        }
+        counter
+    }
+
+    /// An HSDir holds a descriptor with this counter: the next counter will be higher. Returns
+    /// whether our last one was not higher.
+    pub(crate) fn note_seen(&mut self, key: HsBlindId, counter: u64, now_seconds: u64) -> bool {
+        let seen = Highest { counter, used_at_seconds: now_seconds };
+        let highest = self.highest.entry(name(key)).or_insert(Highest { counter: 0, ..seen });
+        let is_news = highest.counter < counter;
+        highest.counter = highest.counter.max(counter);
+        is_news
+    }
+
+    /// Write the counters; they are on disk when this returns.
+    ///
+    /// # Errors
+    /// [`RevisionError::Write`].
+    pub(crate) fn store(&self) -> Result<(), RevisionError> {
+        let text = serde_json::to_vec_pretty(&self.highest).map_err(std::io::Error::from);
+        let written = text.and_then(|text| file_version::replace(&self.path, &text));
+        written.map_err(|source| RevisionError::Write { path: self.path.clone(), source })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tor_hscrypto::ope::AesOpeKey;
+    use tor_hscrypto::pk::HsBlindId;
+
+    use super::Revisions;
+
+    #[test]
+    fn a_counter_is_never_used_twice_not_even_across_a_restart() {
+        let directory = tempfile::tempdir().expect("a temporary directory can be made");
+        let path = directory.path().join("revisions.json");
+        let key = HsBlindId::from([7; 32]);
+        let mut revisions = Revisions::load(&path).expect("no file is an empty file");
+        assert_eq!(revisions.next(key, 100, 1), 100);
+        assert_eq!(revisions.next(key, 100, 2), 101);
+        revisions.store().expect("the directory is writable");
+        drop(revisions);
+        let mut revisions = Revisions::load(&path).expect("the file is ours");
+        assert_eq!(revisions.next(key, 5, 3), 102);
+        assert_eq!(revisions.next(key, 900, 4), 900);
+        let other = HsBlindId::from([8; 32]);
+        assert_eq!(revisions.next(other, 5, 5), 5);
+    }
+
+    #[test]
+    fn a_counter_that_an_hsdir_holds_is_exceeded() {
+        let directory = tempfile::tempdir().expect("a temporary directory can be made");
+        let path = directory.path().join("revisions.json");
+        let key = HsBlindId::from([7; 32]);
+        let mut revisions = Revisions::load(&path).expect("no file is an empty file");
+        assert!(revisions.note_seen(key, 5000, 1));
+        assert_eq!(revisions.next(key, 100, 2), 5001);
+        assert!(!revisions.note_seen(key, 7, 3));
+        assert_eq!(revisions.next(key, 100, 4), 5002);
+    }
+
+    #[test]
+    fn a_full_disk_loses_no_counter() {
+        let directory = tempfile::tempdir().expect("a temporary directory can be made");
+        let path = directory.path().join("revisions.json");
+        let key = HsBlindId::from([7; 32]);
+        let mut revisions = Revisions::load(&path).expect("no file is an empty file");
+        assert_eq!(revisions.next(key, 100, 1), 100);
+        revisions.store().expect("there is room");
+        // No file can be made, as on a full disk.
+        let new = path.with_added_extension("new");
+        std::fs::create_dir(&new).expect("a new directory");
+        assert_eq!(revisions.next(key, 100, 2), 101);
+        let error = revisions.store().expect_err("the disk is full");
+        assert!(error.to_string().contains("revisions.json"), "{error}");
+        let on_disk = Revisions::load(&path).expect("the file is as it was");
+        assert_eq!(on_disk.highest.values().map(|one| one.counter).max(), Some(100));
+        std::fs::remove_dir(&new).expect("it is there");
+        revisions.store().expect("there is room again");
+        let on_disk = Revisions::load(&path).expect("the file is ours");
+        assert_eq!(on_disk.highest.values().map(|one| one.counter).max(), Some(101));
+    }
+
+    #[test]
+    fn a_damaged_file_is_an_error_that_names_it() {
+        let directory = tempfile::tempdir().expect("a temporary directory can be made");
+        let path = directory.path().join("revisions.json");
+        std::fs::write(&path, "{").expect("the directory is writable");
+        let error = Revisions::load(&path).expect_err("half a file is damaged");
+        assert!(error.to_string().contains("revisions.json"), "{error}");
+    }
+
+    /// A vector of GoBalance's tests: 122,771 seconds (the 1 that the specification adds is in
+    /// it) under a 32-byte secret.
+    #[test]
+    fn order_preserving_encryption_gives_the_published_counter() {
+        use base64::Engine as _;
+        let secret = base64::engine::general_purpose::STANDARD
+            .decode("5FPpKghcg2LnAuG8eO1n/+EwYKePXbxl1kFPp+iKbb8=")
+            .expect("the vector is base64");
+        assert_eq!(AesOpeKey::from_secret(&secret).encrypt(122_770.into()), 4_033_953_644);
+    }
+
+    #[test]
+    fn the_counter_grows_with_time() {
+        let key = AesOpeKey::from_secret(&[0; 65]);
+        let at = |seconds: u32| key.encrypt(seconds.into());
+        let mut last = 0;
+        for seconds in [0, 1, 2, 3600, 3601, 86_399] {
+            assert!(at(seconds) > last, "{seconds}");
+            last = at(seconds);
+        }
+    }
+}

@@ -1,0 +1,271 @@
+//! The rendezvous: a circuit to the point that the client chose, and a session over it.
+//!
+//! ```text
+//!   request --dispatch--> an instance's queue --> slots --> attempts --> session --> streams
+//!               '--> referral: another node                                '-- open, eviction
+//! ```
+//!
+//! Each core takes requests from its own queue, builds at most [`limits::RENDEZVOUS_BUILDING_MAX`]
+//! circuits at a time (`slots` decides which are given up for newer requests), and keeps as many
+//! open as its share of the memory holds. See rend-spec-v3, sections 3.3 and 4.
+
+mod attempts;
+pub(crate) mod dispatch;
+pub mod eviction;
+pub(crate) mod open;
+mod point;
+pub mod referral;
+pub(crate) mod request;
+pub mod session;
+mod slots;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use rustbalance_runtime::{self as runtime, Mailbox};
+use rustbalance_tor::circuits::CircuitError;
+use rustbalance_tor::stack::CircuitPool;
+use tor_hscrypto::RendCookie;
+use tor_linkspec::OwnedCircTarget;
+use tor_linkspec::verbatim::VerbatimLinkSpecCircTarget;
+use tor_netdir::{NetDir, Timeliness};
+
+use self::attempts::{BuildTimes, CircuitAttempts};
+use self::dispatch::Dispatcher;
+pub(crate) use self::point::RendezvousPoint;
+pub use self::request::RendezvousRequest;
+use self::session::{MeetingError, RendezvousCircuit, ServeStream, Session};
+use self::slots::{Slot, Slots};
+use crate::config::ServiceSettings;
+use crate::defence::Defence;
+use crate::limits;
+use crate::table::LocalInstance;
+
+/// What the rendezvous tasks of one instance share.
+pub(crate) struct RendezvousContext {
+    pub(crate) settings: ServiceSettings,
+    pub(crate) dispatcher: Arc<Dispatcher>,
+    pub(crate) defence: Arc<Defence>,
+    pub(crate) local: Arc<LocalInstance>,
+}
+
+/// Why a rendezvous failed. Counted; logged at debug, since clients can cause all of these.
+#[derive(Debug, thiserror::Error)]
+enum RendezvousError {
+    /// No circuit can end at the point. Only a referred client gets this far with such a point.
+    #[error("unusable rendezvous point")]
+    BadPoint,
+    /// Clients name the point too often, and `[defence]` refuses such points.
+    #[error("overused rendezvous point")]
+    Overused,
+    /// It waited so long that the client has given up by now.
+    #[error("waited too long for a core")]
+    TooLate,
+    #[error(transparent)]
+    Circuit(#[from] MeetingError),
+    /// Newer requests waited, and its slot was given up for them.
+    #[error("given up for a newer one")]
+    GivenUp,
+    /// The attempts together, or the last one, took too long.
+    #[error("no circuit to the rendezvous point in time")]
+    Timeout,
+}
+
+/// Serve one core's queue, for as long as the future is polled.
+pub(crate) async fn run(
+    context: Arc<RendezvousContext>,
+    pool: &CircuitPool,
+    serve: &impl ServeStream,
+) {
+    let local = &context.local;
+    let slots = Slots::new(context.settings.rendezvous_building_max, &local.counters);
+    let times = Arc::new(BuildTimes::new());
+    if rustbalance_tor::engine::of_pool(pool).is_some() {
+        local.circuits.set_native();
+    }
+    loop {
+        let mut request = local.rendezvous.recv().await;
+        let (open, young) = (local.counters.open_rendezvous(), local.counters.young_rendezvous());
+        let is_rationed = slots.are_all_taken();
+        let slot = slots.take().await;
+        if is_rationed {
+            request = skip_late(request, &local.rendezvous, |late| {
+                note_failed(&context, late.cookie, &RendezvousError::GivenUp);
+            });
+        }
+        let (context, serve) = (Arc::clone(&context), serve.clone());
+        let met =
+            meet_in_time(Arc::clone(&context), pool.clone(), request, slot, Arc::clone(&times));
+        // Boxed: the task lives on with the session, and would keep room for all of this.
+        let met = Box::pin(met);
+        runtime::spawn(async move {
+            let Some(session) = met.await else { return };
+            let RendezvousContext { settings, defence, local, .. } = &*context;
+            session.run(local, &settings.defence, defence, young, &serve).await;
+            drop(open);
+        });
+    }
+}
+
+/// [`meet`] within its time limit. Counts the outcome, and gives the slot back.
+async fn meet_in_time(
+    context: Arc<RendezvousContext>,
+    pool: CircuitPool,
+    request: RendezvousRequest,
+    slot: Slot,
+    times: Arc<BuildTimes>,
+) -> Option<Session> {
+    let (cookie, received) = (request.cookie, request.received);
+    let deadline = Duration::from_millis(limits::RENDEZVOUS_BUILD_MS_MAX);
+    let built = runtime::timeout(deadline, meet(&context, &pool, request, &slot, &times)).await;
+    drop(slot);
+    let built = built.unwrap_or(Err(RendezvousError::Timeout));
+    let session = built.inspect_err(|error| note_failed(&context, cookie, error)).ok()?;
+    context.local.counters.note_rendezvous();
+    context.local.counters.rendezvous_times.note(received.elapsed());
+    Some(session)
+}
+
+/// The first request whose client still waits, or else the newest; those before it are `skipped`.
+/// In the queue's order each slot would go to a client that has left.
+fn skip_late(
+    mut request: RendezvousRequest,
+    queue: &Mailbox<RendezvousRequest>,
+    mut skipped: impl FnMut(RendezvousRequest),
+) -> RendezvousRequest {
+    while request.received.elapsed() > Duration::from_millis(limits::INTRODUCTIONS_IN_ORDER_MS)
+        && let Some(mut other) = queue.try_recv()
+    {
+        // A core that is behind decrypts the newest introduction first.
+        if other.received > request.received {
+            std::mem::swap(&mut request, &mut other);
+        }
+        skipped(other);
+    }
+    request
+}
+
+/// Count a rendezvous that has failed. Its client may come again with the same cookie.
+fn note_failed(context: &RendezvousContext, cookie: RendCookie, error: &RendezvousError) {
+    let local = &context.local;
+    local.counters.note_rendezvous_failed();
+    match error {
+        RendezvousError::Circuit(error) if error.is_braked() => {
+            local.counters.note_rendezvous_braked();
+        }
+        RendezvousError::GivenUp => local.counters.note_rendezvous_given_up(),
+        _ => {}
+    }
+    context.dispatcher.cookies.forget(&cookie.into());
+    tracing::debug!(instance = local.number(), "rendezvous: {error}");
+}
+
+/// Build the circuit, add the client as its last hop, and tell the client.
+async fn meet(
+    context: &RendezvousContext,
+    pool: &CircuitPool,
+    request: RendezvousRequest,
+    slot: &Slot,
+    times: &BuildTimes,
+) -> Result<Session, RendezvousError> {
+    if request.received.elapsed() > Duration::from_millis(limits::RENDEZVOUS_WAIT_MS_MAX) {
+        return Err(RendezvousError::TooLate);
+    }
+    let netdir = pool.directory().netdir(Timeliness::Timely).map_err(before_engine)?;
+    let target = request.point.target(&netdir).ok_or(RendezvousError::BadPoint)?;
+    let checks = &context.settings.defence;
+    let is_overused = context.defence.note_point(&netdir, &target, checks.rendezvous_use_ratio);
+    if is_overused && checks.closes_overused {
+        return Err(RendezvousError::Overused);
+    }
+    let is_direct = context.settings.single_onion.is_some() && netdir.by_ids(&target).is_some();
+    let arrived = request.received;
+    let circuit = tokio::select! {
+        circuit = build(pool, &netdir, &target, is_direct, arrived, slot, times) => circuit?,
+        () = slot.given_up() => return Err(RendezvousError::GivenUp),
+    };
+    drop(netdir);
+    let streams_max = context.settings.streams_per_circuit_max;
+    let RendezvousRequest { client, congestion_control, cookie, .. } = request;
+    Ok(circuit.meet(client, congestion_control, cookie, streams_max).await?)
+}
+
+/// An error before either engine was asked.
+fn before_engine(error: impl Into<CircuitError>) -> MeetingError {
+    MeetingError::Circuit(error.into())
+}
+
+/// A circuit to the rendezvous point of a client whose introduction has `arrived`. The first
+/// attempt `is_direct` in single onion mode: it asks no guard, so it waits for no turn.
+async fn build(
+    pool: &CircuitPool,
+    netdir: &Arc<NetDir>,
+    target: &VerbatimLinkSpecCircTarget<OwnedCircTarget>,
+    is_direct: bool,
+    arrived: Instant,
+    slot: &Slot,
+    times: &BuildTimes,
+) -> Result<RendezvousCircuit, RendezvousError> {
+    let is_exempt = &AtomicBool::new(is_direct);
+    let turn = || async move {
+        if !is_exempt.swap(false, Ordering::Relaxed) {
+            pool.client_turn(arrived).await.map_err(before_engine)?;
+        }
+        Ok(())
+    };
+    let build = |number: u32| async move {
+        if number > 0 {
+            tracing::debug!(number, "another attempt at a rendezvous circuit");
+            slot.note_failed();
+        }
+        let patience = Duration::from_millis(limits::RENDEZVOUS_ATTEMPT_MS_MAX);
+        let begun = Instant::now();
+        let built = runtime::timeout(patience, async {
+            if is_direct
+                && number == 0
+                && let Some(built) = RendezvousCircuit::build_direct(pool, netdir, target).await
+            {
+                return built;
+            }
+            RendezvousCircuit::build(pool, netdir, target).await
+        });
+        let circuit = built.await.map_err(|_| RendezvousError::Timeout)??;
+        times.note(begun.elapsed());
+        Ok(circuit)
+    };
+    let retries = netdir.params().hs_service_rendezvous_failures_max.into();
+    let is_refusal = |error: &RendezvousError| match error {
+        RendezvousError::Circuit(error) => error.is_before_point(),
+        _ => false,
+    };
+    let late_after = times.late_after();
+    CircuitAttempts { retries, late_after, turn, build, is_refusal }.first_built().await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use super::{Mailbox, RendezvousRequest, skip_late};
+    use crate::service::tests::Clients;
+
+    #[test]
+    fn a_slot_that_was_waited_for_goes_to_a_client_that_still_waits_or_to_the_newest() {
+        let mut clients = Clients::new();
+        // In the future, so that the ages hold however slowly this test runs.
+        let (now, fresh) = (Instant::now(), Instant::now() + Duration::from_secs(3600));
+        let ago = |seconds| now.checked_sub(Duration::from_secs(seconds)).expect("it has booted");
+        let mut choose = |arrivals: &[Instant]| {
+            let (queue, mut skipped) = (Mailbox::new(8), 0);
+            for &received in arrivals {
+                queue.push(RendezvousRequest { received, ..clients.next() }).expect("it has room");
+            }
+            let first = queue.try_recv().expect("there is one");
+            (skip_late(first, &queue, |_| skipped += 1).received, skipped, queue.len())
+        };
+        assert_eq!(choose(&[fresh, ago(5)]), (fresh, 0, 1));
+        assert_eq!(choose(&[ago(9), ago(5), fresh, fresh]), (fresh, 2, 1));
+        assert_eq!(choose(&[ago(3), ago(10), ago(5)]), (ago(3), 2, 0));
+    }
+}

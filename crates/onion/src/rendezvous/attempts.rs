@@ -1,0 +1,192 @@
+//! The attempts to build one circuit to a rendezvous point.
+//!
+//! ```text
+//!   turn --> attempt 1 ------------------------------> the first that is built wins,
+//!                '-- fails, or is late --> turn --> attempt 2 -->  and the other closes
+//! ```
+//!
+//! C tor makes one attempt more than `hs_service_max_rdv_failures`, and begins the next one when
+//! its circuit build timeout and a second have passed (`hs_circuit.c`, `circuituse.c`). So do we,
+//! but a late attempt goes on beside the next: on a slow link it is still the first to end.
+
+use std::pin::pin;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use futures::future::{FusedFuture as _, FutureExt as _};
+use futures::stream::{FuturesUnordered, StreamExt as _};
+use rustbalance_runtime as runtime;
+
+/// What the first circuit of a core is expected to take: a second on the public network.
+const FIRST_ESTIMATE: Duration = Duration::from_secs(1);
+/// C tor's allowance for the hop to the rendezvous point.
+const ALLOWANCE: Duration = Duration::from_secs(1);
+/// So many attempts that end before the rendezvous point do not count: the point has not seen
+/// them, and the next one may go to the other guard.
+const REFUSALS_FREE: u32 = 4;
+
+/// How long the circuits of one core take to build: the smoothed mean and deviation of RFC 6298.
+#[derive(Debug)]
+pub(super) struct BuildTimes(Mutex<(Duration, Duration)>);
+
+impl BuildTimes {
+    pub(super) fn new() -> BuildTimes {
+        BuildTimes(Mutex::new((FIRST_ESTIMATE, FIRST_ESTIMATE / 4)))
+    }
+
+    pub(super) fn note(&self, time: Duration) {
+        let mut times = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (mean, deviation) = *times;
+        *times = ((7 * mean + time) / 8, (3 * deviation + mean.abs_diff(time)) / 4);
+    }
+
+    pub(super) fn late_after(&self) -> Duration {
+        let (mean, deviation) = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        mean + 4 * deviation + ALLOWANCE
+    }
+}
+
+/// The attempts of one rendezvous: how many, how far apart, and how each is made.
+pub(super) struct CircuitAttempts<Turn, Build, E> {
+    /// How many may follow the first.
+    pub(super) retries: u32,
+    /// When the next one begins beside one that has not ended.
+    pub(super) late_after: Duration,
+    /// Waits for the turn of an attempt; after an error none follows.
+    pub(super) turn: Turn,
+    /// Makes the attempt of this number, from 0.
+    pub(super) build: Build,
+    /// Whether an attempt has ended before the rendezvous point.
+    pub(super) is_refusal: fn(&E) -> bool,
+}
+
+impl<Turn, Build, E> CircuitAttempts<Turn, Build, E> {
+    /// The first circuit that is built, or the last error.
+    pub(super) async fn first_built<T, TurnFuture, BuildFuture>(self) -> Result<T, E>
+    where
+        Turn: Fn() -> TurnFuture,
+        TurnFuture: Future<Output = Result<(), E>>,
+        Build: Fn(u32) -> BuildFuture,
+        BuildFuture: Future<Output = Result<T, E>>,
+    {
+        let turn_after = |wait: Duration| {
+            let turn = (self.turn)();
+            let turn = async move {
+                if !wait.is_zero() {
+                    runtime::sleep(wait).await;
+                }
+                turn.await
+            };
+            turn.fuse()
+        };
+        let (mut next, mut running) = (pin!(turn_after(Duration::ZERO)), FuturesUnordered::new());
+        let (mut begun, mut refused) = (0, 0);
+        loop {
+            let error = tokio::select! {
+                biased;
+                Some(built) = running.next() => match built {
+                    Ok(circuit) => return Ok(circuit),
+                    Err(error) => {
+                        refused += u32::from(refused < REFUSALS_FREE && (self.is_refusal)(&error));
+                        if begun <= self.retries + refused {
+                            next.set(turn_after(Duration::ZERO));
+                        }
+                        error
+                    }
+                },
+                turn = &mut next => match turn {
+                    Ok(()) => {
+                        running.push((self.build)(begun));
+                        begun += 1;
+                        if begun <= self.retries + refused {
+                            next.set(turn_after(self.late_after));
+                        }
+                        continue;
+                    }
+                    Err(error) => error,
+                },
+            };
+            if running.is_empty() && next.is_terminated() {
+                return Err(error);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::future::{pending, ready};
+    use std::time::Duration;
+
+    use super::{ALLOWANCE, BuildTimes, CircuitAttempts, REFUSALS_FREE};
+
+    /// What becomes of an attempt.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    enum Fate {
+        Built,
+        Failed,
+        Refused,
+        Silent,
+        /// It is built once the next attempt has begun.
+        Late,
+        /// It is not made.
+        NoTurn,
+    }
+    use Fate::{Built, Failed, Late, NoTurn, Refused, Silent};
+
+    /// The number of the attempt that wins, and how many were made.
+    async fn attempt(retries: u32, fates: &[Fate]) -> (Result<u32, Fate>, usize) {
+        let (made, another) = (&Cell::new(0), &tokio::sync::Notify::new());
+        let turn = || ready(if fates[made.get()] == NoTurn { Err(NoTurn) } else { Ok(()) });
+        let build = |number| {
+            let fate = fates[made.replace(made.get() + 1)];
+            another.notify_waiters();
+            let next = another.notified();
+            async move {
+                match fate {
+                    Built => {}
+                    Late => next.await,
+                    Silent => pending().await,
+                    _ => return Err(fate),
+                }
+                Ok(number)
+            }
+        };
+        let (late_after, is_refusal) = (Duration::from_millis(5), |fate: &Fate| *fate == Refused);
+        let won =
+            CircuitAttempts { retries, late_after, turn, build, is_refusal }.first_built().await;
+        (won, made.get())
+    }
+
+    #[tokio::test]
+    async fn there_is_one_attempt_more_than_the_failures_that_the_consensus_allows() {
+        assert_eq!(attempt(1, &[Built, Built]).await, (Ok(0), 1));
+        assert_eq!(attempt(1, &[Failed, Built]).await, (Ok(1), 2));
+        assert_eq!(attempt(1, &[Failed, Failed, Built]).await, (Err(Failed), 2));
+        assert_eq!(attempt(2, &[Failed, Failed, Built]).await, (Ok(2), 3));
+        assert_eq!(attempt(1, &[NoTurn, Built]).await, (Err(NoTurn), 0));
+        assert_eq!(attempt(1, &[Failed, NoTurn]).await, (Err(NoTurn), 1));
+    }
+
+    #[tokio::test]
+    async fn a_late_attempt_goes_on_beside_the_next() {
+        assert_eq!(attempt(1, &[Silent, Built]).await, (Ok(1), 2));
+        assert_eq!(attempt(1, &[Late, Silent]).await, (Ok(0), 2));
+    }
+
+    #[tokio::test]
+    async fn a_few_refusals_of_a_guard_do_not_count() {
+        assert_eq!(attempt(1, &[Refused, Refused, Failed, Built]).await, (Ok(3), 4));
+        assert_eq!(attempt(1, &[Refused; 10]).await, (Err(Refused), 2 + REFUSALS_FREE as usize));
+    }
+
+    #[test]
+    fn an_attempt_is_late_a_second_after_nearly_all_others_have_ended() {
+        let times = BuildTimes::new();
+        (0..100).for_each(|_| times.note(Duration::from_millis(300)));
+        assert!(times.late_after() < Duration::from_millis(310) + ALLOWANCE);
+        (0..20).for_each(|turn| times.note(Duration::from_secs(2 + turn % 2)));
+        assert!(times.late_after() > Duration::from_secs(3) + ALLOWANCE);
+    }
+}

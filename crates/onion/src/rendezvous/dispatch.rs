@@ -1,0 +1,197 @@
+//! Decides who serves an accepted client: the least loaded core, or another node of the cluster.
+//!
+//! Every core calls [`Dispatcher::place`]; the control core moves clients between nodes
+//! ([`super::referral`]).
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use rustbalance_runtime::Full;
+use rustbalance_types::overload::Overload;
+
+use super::referral::{Referrals, Taken, read, write};
+use super::request::RendezvousRequest;
+use crate::config::ServiceSettings;
+use crate::intro::replay::SeenCookies;
+use crate::limits::{REFERRAL_AGE_MS_MAX, REFERRALS_AT_ONCE};
+use crate::table::{InstanceTable, LocalInstance};
+
+/// Puts the rendezvous requests of one service into the queues of its instances.
+#[derive(Debug)]
+pub(crate) struct Dispatcher {
+    pub(crate) table: Arc<InstanceTable>,
+    /// Cookies whose rendezvous was begun. Every core reads and writes them.
+    pub(crate) cookies: SeenCookies,
+    pub(crate) referrals: Referrals,
+    /// Whether memory is short, for every service of the process.
+    pub(crate) overload: Arc<Overload>,
+    is_single_onion: bool,
+    /// Whether the service has client authorization.
+    is_private: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NoInstance {
+    QueuesFull,
+    /// Every core has as many open circuits as it may.
+    CoresFull,
+}
+
+impl Dispatcher {
+    pub(crate) fn new(
+        settings: &ServiceSettings,
+        table: Arc<InstanceTable>,
+        overload: Arc<Overload>,
+    ) -> Dispatcher {
+        Dispatcher {
+            table,
+            cookies: SeenCookies::new(Instant::now()),
+            referrals: Referrals::new(),
+            overload,
+            is_single_onion: settings.single_onion.is_some(),
+            is_private: settings.clients_directory.is_some(),
+        }
+    }
+
+    /// Whether an introduction that has waited until `now` may be that of a removed client, whose
+    /// points have ended since it `arrived`.
+    pub(crate) fn may_be_shut_out(&self, arrived: Instant, now: Instant) -> bool {
+        self.is_private && self.table.has_grace_ended_in(arrived, now)
+    }
+
+    /// Have a client served that came through the point of `from`: by a core, or by another node
+    /// where this one lacks backends, memory or room. Returns whether a queue has taken the
+    /// request; if not, the caller counts the loss.
+    pub(crate) fn place(&self, from: usize, request: RendezvousRequest, has_memory: bool) -> bool {
+        let has_backend = !self.referrals.is_preferred();
+        let tries_here = has_memory && has_backend;
+        let request = match tries_here {
+            true => match self.dispatch(from, request) {
+                Ok(_) => return true,
+                Err((_, back)) => back,
+            },
+            false => request,
+        };
+        match self.referrals.push(request) {
+            Ok(()) => {
+                if let Some(local) = self.table.local_instance(from) {
+                    local.counters.note_handed_to_nodes();
+                    if tries_here {
+                        local.counters.note_handed_for_room();
+                    }
+                }
+                true
+            }
+            // Without a backend the client at least gets a refusal here.
+            Err(Full(request)) => {
+                has_memory && !has_backend && self.dispatch(from, request).is_ok()
+            }
+        }
+    }
+
+    /// Hand a rendezvous to the core with the least work; the instance `from`, through whose point
+    /// it came, wins a tie. In single onion mode the core with the link to the rendezvous point
+    /// goes first. A draining instance gets it only if no other can take it. Returns the instance.
+    ///
+    /// # Errors
+    /// [`NoInstance`], when no core can take it, and the request.
+    pub(crate) fn dispatch(
+        &self,
+        from: usize,
+        request: RendezvousRequest,
+    ) -> Result<usize, (NoInstance, RendezvousRequest)> {
+        let locals = self.table.local_instances();
+        let mut order: Vec<(bool, u64, bool, &Arc<LocalInstance>)> = locals
+            .iter()
+            .filter(|local| local.has_room())
+            .map(|local| (local.is_draining(), local.load(), local.number() != from, local))
+            .collect();
+        if order.is_empty() {
+            return Err((NoInstance::CoresFull, request));
+        }
+        let owner = self.is_single_onion.then(|| request.point.link_core()).flatten();
+        order.sort_by_key(|(drains, load, elsewhere, local)| {
+            (*drains, owner != Some(local.entry.core), *load, *elsewhere)
+        });
+        let mut request = request;
+        for (_, _, elsewhere, local) in order {
+            match local.rendezvous.push(request) {
+                Ok(()) => {
+                    if elsewhere && let Some(from) = self.table.local_instance(from) {
+                        from.counters.note_handed_off();
+                    }
+                    return Ok(local.number());
+                }
+                Err(Full(back)) => request = back,
+            }
+        }
+        Err((NoInstance::QueuesFull, request))
+    }
+
+    /// Wait for the next clients for other nodes, at most `count`. Those that have waited for too
+    /// long are served here. One task at a time may wait.
+    pub(crate) async fn next_referrals(&self, count: usize) -> Vec<String> {
+        let first = self.referrals.waiting.recv().await;
+        let others = std::iter::from_fn(|| self.referrals.waiting.try_recv());
+        let all = std::iter::once(first).chain(others).take(count);
+        all.filter_map(|request| match request.received.elapsed().as_millis() {
+            age if age <= u128::from(REFERRAL_AGE_MS_MAX) => write(request),
+            _ => {
+                self.serve_here(request);
+                None
+            }
+        })
+        .collect()
+    }
+
+    /// No other node is asked any more: clients that wait for one are served here.
+    pub(crate) fn end_referrals(&self) {
+        self.referrals.open(false);
+        while let Some(request) = self.referrals.waiting.try_recv() {
+            self.serve_here(request);
+        }
+    }
+
+    /// Serve a client here that no other node has taken.
+    pub(crate) fn take_back(&self, text: &str) {
+        if let Some(request) = read(text, Instant::now()) {
+            self.serve_here(request);
+        }
+    }
+
+    /// Serve a client that could go to another node, or count that it is lost.
+    fn serve_here(&self, request: RendezvousRequest) {
+        let cookie = request.cookie.into();
+        let is_refused = self.overload.refuses();
+        // `usize::MAX`: no instance wins a tie.
+        if is_refused || self.dispatch(usize::MAX, request).is_err() {
+            self.cookies.forget(&cookie);
+            if let Some(local) = self.table.local_instances().first().filter(|_| !is_refused) {
+                local.counters.note_queue_full();
+            }
+        }
+    }
+
+    /// Serve a client that another node has introduced. Clients of this node come first: it takes
+    /// others only while few wait.
+    pub(crate) fn take_referral(&self, text: &str) -> Taken {
+        let now = Instant::now();
+        let is_free = |local: &Arc<LocalInstance>| {
+            local.has_room() && !local.is_draining() && local.rendezvous.len() < REFERRALS_AT_ONCE
+        };
+        let has_backend = !self.referrals.is_preferred();
+        let is_able = has_backend
+            && !self.overload.is_short()
+            && self.table.local_instances().iter().any(is_free);
+        let Some(request) = read(text, now).filter(|_| is_able) else { return Taken::Unable };
+        let cookie = request.cookie.into();
+        if !self.cookies.insert(cookie, now) {
+            return Taken::Seen;
+        }
+        if self.dispatch(usize::MAX, request).is_err() {
+            self.cookies.forget(&cookie);
+            return Taken::Unable;
+        }
+        Taken::Served
+    }
+}

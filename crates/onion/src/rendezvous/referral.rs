@@ -1,0 +1,202 @@
+//! Clients that another node of the cluster shall serve: this node has decrypted their INTRODUCE2,
+//! and has no backend, no memory or no core for them.
+//!
+//! ```text
+//!   introduction --Referrals--> cluster --a text--> another node: Dispatcher::take_referral
+//!                                  '-- no node takes it --> the same, here
+//!
+//!   base64( cookie 20 | congestion control 1 | age in ms 4 | keys of the virtual hop 148 |
+//!           what RENDEZVOUS1 carries 64 | ntor key 32 | link specifiers as in EXTEND2 )
+//! ```
+//!
+//! The other node gets the keys of this one client, and nothing of the service's.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use rustbalance_runtime::{Full, Mailbox};
+use tor_bytes::Reader;
+use tor_llcrypto::pk::curve25519;
+use zeroize::Zeroizing;
+
+use super::session::{ANSWER_BYTES, ClientHandshake, HOP_KEY_BYTES};
+use super::{RendezvousPoint, RendezvousRequest};
+use crate::external::point_text::{read_specifiers, write_specifiers};
+use crate::limits::REFERRALS_WAITING_MAX;
+
+/// The clients of one service that wait to be referred. Clones share one queue.
+#[derive(Clone, Debug)]
+pub struct Referrals {
+    /// Every core pushes; the control core pops.
+    pub(super) waiting: Mailbox<RendezvousRequest>,
+    is_open: Arc<AtomicBool>,
+    /// Whether this node has no backend, so that others serve its clients if they can.
+    is_preferred: Arc<AtomicBool>,
+}
+
+impl Referrals {
+    pub(crate) fn new() -> Referrals {
+        Referrals {
+            waiting: Mailbox::new(REFERRALS_WAITING_MAX),
+            is_open: Arc::default(),
+            is_preferred: Arc::default(),
+        }
+    }
+
+    /// Say whether there is another node that can serve.
+    pub fn open(&self, is_open: bool) {
+        self.is_open.store(is_open, Ordering::Relaxed);
+    }
+
+    /// Say whether this node has no backend, so that others serve its clients if they can.
+    pub fn prefer(&self, is_preferred: bool) {
+        self.is_preferred.store(is_preferred, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_open(&self) -> bool {
+        self.is_open.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn is_preferred(&self) -> bool {
+        self.is_preferred.load(Ordering::Relaxed)
+    }
+
+    /// Have another node serve this client.
+    ///
+    /// # Errors
+    /// [`Full`]: there is no other node, or too many wait.
+    pub(crate) fn push(&self, request: RendezvousRequest) -> Result<(), Full<RendezvousRequest>> {
+        if self.is_open() { self.waiting.push(request) } else { Err(Full(request)) }
+    }
+
+    pub(crate) fn waiting(&self) -> usize {
+        self.waiting.len()
+    }
+}
+
+/// What became of a client that a node was asked to serve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Taken {
+    /// It is served.
+    Served,
+    /// Its cookie was seen before.
+    Seen,
+    /// This node cannot serve it.
+    Unable,
+}
+
+/// Encode a request; `None` if its rendezvous point or its handshake cannot be encoded.
+pub fn write(request: RendezvousRequest) -> Option<String> {
+    let RendezvousRequest { point, client, cookie, congestion_control, received } = request;
+    let age_ms = u32::try_from(received.elapsed().as_millis()).ok()?;
+    let (keys, answer) = client.into_parts()?;
+    let mut bytes = Zeroizing::new(Vec::with_capacity(1024));
+    bytes.extend_from_slice(cookie.as_ref());
+    bytes.push(u8::from(congestion_control));
+    bytes.extend_from_slice(&age_ms.to_be_bytes());
+    bytes.extend_from_slice(&keys);
+    bytes.extend_from_slice(&answer);
+    bytes.extend_from_slice(point.ntor_key.as_bytes());
+    write_specifiers(&mut bytes, &point.specifiers)?;
+    Some(STANDARD_NO_PAD.encode(&*bytes))
+}
+
+/// Decode a request; `None` if the text is malformed.
+pub fn read(text: &str, now: Instant) -> Option<RendezvousRequest> {
+    let bytes = Zeroizing::new(STANDARD_NO_PAD.decode(text).ok()?);
+    let mut reader = Reader::from_slice(&bytes);
+    let cookie: [u8; 20] = reader.extract().ok()?;
+    let congestion_control = match reader.take_u8().ok()? {
+        0 => false,
+        1 => true,
+        _ => return None,
+    };
+    let age_ms = u64::from(reader.take_u32().ok()?);
+    let keys = reader.take(HOP_KEY_BYTES).ok()?;
+    let answer = reader.take(ANSWER_BYTES).ok()?;
+    let client = ClientHandshake::from_parts(keys, answer);
+    let ntor_key: [u8; 32] = reader.extract().ok()?;
+    let specifiers = read_specifiers(reader)?;
+    let received = now.checked_sub(Duration::from_millis(age_ms))?;
+    let ntor_key = curve25519::PublicKey::from(ntor_key);
+    Some(RendezvousRequest {
+        point: Box::new(RendezvousPoint { specifiers, ntor_key }),
+        client,
+        cookie: cookie.into(),
+        congestion_control,
+        received,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use futures::FutureExt as _;
+
+    use super::{Taken, read, write};
+    use crate::limits::{REFERRAL_AGE_MS_MAX, REFERRALS_AT_ONCE};
+    use crate::service::tests::{Clients, service};
+
+    #[test]
+    fn clients_without_a_backend_here_are_served_by_another_node_once() {
+        let ([here, there], mut clients) = ([service(1), service(1)], Clients::new());
+        let next = || here.next_referrals(9).now_or_never();
+        here.referrals.prefer(true);
+        assert!(
+            here.dispatcher.place(0, clients.next(), true),
+            "no other node serves, so this one does"
+        );
+        assert_eq!((here.local_instances()[0].rendezvous_waiting(), next()), (1, None));
+        here.referrals.open(true);
+        (0..2).for_each(|_| {
+            assert!(here.dispatcher.place(0, clients.next(), true), "there is another node")
+        });
+        assert!(here.dispatcher.place(0, clients.next(), false), "nor does it take memory");
+        assert_eq!(here.local_instances()[0].counters.handed_to_nodes_total(), 3);
+        let referred = next().expect("they wait");
+        assert_eq!(referred.len(), 3);
+        assert_eq!(there.take_referral(&referred[0]), Taken::Served);
+        assert_eq!(there.take_referral(&referred[0]), Taken::Seen);
+        there.referrals.prefer(true);
+        assert_eq!(there.take_referral(&referred[1]), Taken::Unable, "it has no backend either");
+        here.take_back(&referred[1]);
+        assert_eq!(there.local_instances()[0].rendezvous_waiting(), 1);
+        assert_eq!(
+            here.local_instances()[0].rendezvous_waiting(),
+            2,
+            "the client is told here at least"
+        );
+        // Clients of a node come first, and so do those that have waited for long.
+        there.referrals.prefer(false);
+        for _ in 1..REFERRALS_AT_ONCE {
+            there.dispatcher.dispatch(0, clients.next()).expect("it has room");
+        }
+        assert_eq!(there.take_referral(&referred[2]), Taken::Unable);
+        let long_ago = Duration::from_millis(REFERRAL_AGE_MS_MAX + 1);
+        let mut old = clients.next();
+        old.received = Instant::now().checked_sub(long_ago).expect("the machine runs for longer");
+        assert!(here.dispatcher.place(0, old, true), "there is another node");
+        assert_eq!(next(), Some(Vec::new()));
+        assert!(here.dispatcher.place(0, clients.next(), true), "there is another node");
+        here.end_referrals();
+        assert_eq!(here.local_instances()[0].rendezvous_waiting(), 4);
+    }
+
+    #[test]
+    fn a_client_is_read_as_it_was_written_and_nothing_else_is() {
+        let (mut clients, now) = (Clients::new(), Instant::now());
+        let text = write(clients.next()).expect("it is new");
+        let again = read(&text, now).expect("it was just written");
+        assert!(again.congestion_control);
+        assert!(read(&text[..text.len() - 4], now).is_none(), "it is cut off");
+        assert!(read(&format!("{text}AAAA"), now).is_none(), "there is more");
+        assert!(read("what?", now).is_none());
+        // The age may be another one by now.
+        let written = write(again).expect("it is new still");
+        assert_eq!((&written[..27], &written[36..]), (&text[..27], &text[36..]));
+    }
+}

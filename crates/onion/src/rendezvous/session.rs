@@ -1,0 +1,292 @@
+//! A client's rendezvous circuit for the rest of the program: it opens, yields streams, and closes.
+//!
+//! In `onion`, only this module knows which engine carries the circuit: `meeting` builds it, and
+//! `carrier` makes both engines look alike. Circuits of introduction points and to HSDirs are in
+//! `tor::circuits`, circuits to other onion services in `tor::visit`.
+
+mod carrier;
+mod meeting;
+
+use std::future::Future;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+
+use futures::io::{AsyncRead, AsyncWrite};
+use rustbalance_runtime as runtime;
+use rustbalance_types::counters::OpenGuard;
+use rustbalance_types::stream::{CircuitId, ClientStream, EndReason, IncomingStream};
+use tokio::sync::Semaphore;
+
+use self::carrier::{AcceptedStream, BegunStream, BegunStreams, ClientCircuit};
+#[cfg(test)]
+pub(crate) use self::meeting::tests::{handshake, introduce2, parsed};
+pub(crate) use self::meeting::{
+    ANSWER_BYTES, ClientHandshake, HOP_KEY_BYTES, MeetingError, RendezvousCircuit,
+};
+use super::open::{Flow, OpenCircuit as Circuit, now_ms};
+use crate::config::DefenceSettings;
+use crate::defence::{CircuitBudget, Defence, DefenceFinding};
+use crate::limits;
+use crate::table::LocalInstance;
+
+/// Serves the streams of clients; `node` wires it to the proxy.
+pub trait ServeStream: Clone + Send + Sync + 'static {
+    /// Serve one stream to its end, on the calling core.
+    fn serve(
+        &self,
+        instance: usize,
+        stream: SessionStream,
+    ) -> impl Future<Output = ()> + Send + 'static;
+
+    /// A client's circuit has closed: no stream of it will follow.
+    fn closed(&self, circuit: CircuitId);
+}
+
+/// Reports, when dropped, that a circuit has closed.
+struct Closing<'a, S: ServeStream>(&'a S, CircuitId);
+
+impl<S: ServeStream> Drop for Closing<'_, S> {
+    fn drop(&mut self) {
+        self.0.closed(self.1);
+    }
+}
+
+pub(crate) struct Session {
+    /// The circuit; open streams hold it as well.
+    tunnel: ClientCircuit,
+    begun: BegunStreams,
+    /// Streams that may still be served. The circuit's own count goes down when a client ends a
+    /// stream, possibly long before the backend's part has ended.
+    served: Arc<Semaphore>,
+    streams_max: usize,
+}
+
+/// Serial numbers of circuits, which tell nothing about the client.
+static NEXT_SERIAL: AtomicU32 = AtomicU32::new(1);
+
+impl Session {
+    /// Serve the client's streams until the circuit closes, has been without a stream for long, or
+    /// is told to close. The client counts as `young` until its first stream has ended, or until
+    /// the time for a first stream has passed.
+    pub(crate) async fn run(
+        mut self,
+        local: &LocalInstance,
+        checks: &DefenceSettings,
+        defence: &Arc<Defence>,
+        young: OpenGuard,
+        serve: &impl ServeStream,
+    ) {
+        let instance = local.number();
+        let budget = CircuitBudget::new(checks.circuit_bytes_max, defence);
+        let age_max = Some(checks.circuit_age_max).filter(|age| !age.is_zero());
+        let too_old_at = age_max.map(|age| Instant::now() + age);
+        let serial = NEXT_SERIAL.fetch_add(1, Ordering::Relaxed);
+        let circuit = CircuitId { instance: u16::try_from(instance).unwrap_or(u16::MAX), serial };
+        let idle = Duration::from_secs(limits::RENDEZVOUS_IDLE_SECONDS);
+        let first = Duration::from_secs(limits::RENDEZVOUS_FIRST_STREAM_SECONDS);
+        // Declared before `listed`, so dropped after it: reports the close when the circuit is no
+        // longer in the list.
+        let _closing = Closing(serve, circuit);
+        let free = Arc::clone(&self.served);
+        let listed = local.circuits.enter(serial, free, self.streams_max, now_ms());
+        let mut young = Some(young);
+        let mut closed = std::pin::pin!(self.tunnel.closed());
+        loop {
+            let patience = if young.is_some() { first } else { idle };
+            let left =
+                too_old_at.map_or(patience, |at| at.saturating_duration_since(Instant::now()));
+            let next = tokio::select! {
+                () = &mut closed => return,
+                // Told to close (memory is short, or on request): its streams end with it.
+                () = listed.circuit.close_wanted() => return self.tunnel.close(),
+                next = runtime::timeout(patience.min(left), self.begun.next()) => next,
+            };
+            let wire = match next {
+                Ok(Some(wire)) => wire,
+                Ok(None) => return,
+                Err(_) if left < patience => {
+                    defence.note(DefenceFinding::CircuitAge);
+                    return self.tunnel.close();
+                }
+                Err(_) if young.take().is_some() => continue,
+                Err(_) if self.served.available_permits() == self.streams_max => {
+                    local.counters.note_rendezvous_idle_closed();
+                    return;
+                }
+                Err(_) => continue,
+            };
+            let stream = self.stream(wire, circuit, &listed.circuit, budget.clone());
+            let Ok(permit) = Arc::clone(&self.served).try_acquire_owned() else {
+                // Rejecting a stream fails only when the circuit has failed.
+                drop(stream.reject(EndReason::ResourceLimit).await);
+                continue;
+            };
+            // Boxed: the task would otherwise reserve room for the future twice, once as a capture
+            // and once in its `select!`.
+            let served = Box::pin(serve.serve(instance, stream));
+            let held = (permit, young.take(), local.circuits.count_stream());
+            self.spawn_stream(served, Arc::clone(&listed.circuit), held);
+        }
+    }
+
+    /// A stream that the client has just begun.
+    fn stream(
+        &self,
+        wire: BegunStream,
+        circuit: CircuitId,
+        open: &Arc<Circuit>,
+        budget: Option<Arc<CircuitBudget>>,
+    ) -> SessionStream {
+        open.note_used(now_ms());
+        SessionStream { wire, tunnel: self.tunnel.clone(), circuit, open: Arc::clone(open), budget }
+    }
+
+    /// Serve a stream in a task of its own, and drop what it has `held` at its end.
+    fn spawn_stream(
+        &self,
+        served: impl Future<Output = ()> + Send + 'static,
+        open: Arc<Circuit>,
+        held: impl Send + 'static,
+    ) {
+        let tunnel = self.tunnel.clone();
+        runtime::spawn(async move {
+            // A backend that reads nothing would keep a stream whose client is gone for ever.
+            tokio::select! {
+                () = served => {}
+                () = linger(&tunnel) => {}
+            }
+            open.note_used(now_ms());
+            drop(held);
+        });
+    }
+}
+
+/// Wait until a circuit has been closed for a while.
+async fn linger(tunnel: &ClientCircuit) {
+    tunnel.closed().await;
+    runtime::sleep(Duration::from_secs(limits::RENDEZVOUS_LINGER_SECONDS)).await;
+}
+
+/// A stream that a client has begun and that is not accepted yet.
+pub struct SessionStream {
+    wire: BegunStream,
+    /// Keeps the circuit open.
+    tunnel: ClientCircuit,
+    circuit: CircuitId,
+    /// The circuit's entry in the list of open circuits.
+    open: Arc<Circuit>,
+    budget: Option<Arc<CircuitBudget>>,
+}
+
+#[async_trait::async_trait]
+impl IncomingStream for SessionStream {
+    type Stream = OpenStream;
+
+    fn virtual_port(&self) -> u16 {
+        self.wire.port()
+    }
+
+    fn circuit_id(&self) -> CircuitId {
+        self.circuit
+    }
+
+    async fn accept(self) -> io::Result<OpenStream> {
+        let data = self.wire.accept().await?;
+        Ok(OpenStream {
+            data,
+            tunnel: self.tunnel,
+            flow: self.open.open_flow(),
+            budget: self.budget,
+        })
+    }
+
+    async fn reject(self, reason: EndReason) -> io::Result<()> {
+        self.wire.reject(reason).await
+    }
+
+    fn close_circuit(self) {
+        self.tunnel.close();
+    }
+}
+
+/// An open stream to a client.
+pub struct OpenStream {
+    data: AcceptedStream,
+    /// Keeps the circuit open.
+    tunnel: ClientCircuit,
+    /// Records the stream's bytes for `open`.
+    flow: Arc<Flow>,
+    budget: Option<Arc<CircuitBudget>>,
+}
+
+impl OpenStream {
+    /// Close the circuit if these bytes have used up its budget.
+    fn spend(&self, bytes: Option<usize>) {
+        if self.budget.as_ref().zip(bytes).is_some_and(|(budget, bytes)| budget.spend(bytes)) {
+            self.tunnel.close();
+        }
+    }
+}
+
+/// How many bytes a read or a write has moved: `None` while it has to wait, 0 after a failure,
+/// since a failed stream waits for nothing.
+fn moved(result: &Poll<io::Result<usize>>) -> Option<usize> {
+    match result {
+        Poll::Pending => None,
+        Poll::Ready(Ok(bytes)) => Some(*bytes),
+        Poll::Ready(Err(_)) => Some(0),
+    }
+}
+
+impl ClientStream for OpenStream {
+    fn abort(self, reason: EndReason) {
+        self.data.abort(reason);
+    }
+
+    fn close_circuit(self) {
+        self.tunnel.close();
+    }
+}
+
+impl AsyncRead for OpenStream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        buffer: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
+        let this = self.get_mut();
+        let read = this.data.bytes().poll_read(cx, buffer);
+        this.flow.note_inward(moved(&read));
+        this.spend(moved(&read));
+        read
+    }
+}
+
+impl AsyncWrite for OpenStream {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        let this = self.get_mut();
+        let written = this.data.bytes().poll_write(cx, bytes);
+        this.flow.note_outward(moved(&written));
+        this.spend(moved(&written));
+        written
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        let flushed = this.data.bytes().poll_flush(cx);
+        this.flow.note_outward(flushed.is_ready().then_some(0));
+        flushed
+    }
+
+    fn poll_close(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.get_mut().data.bytes().poll_close(cx)
+    }
+}

@@ -1,0 +1,159 @@
+//! A client's circuit and its streams, on the native engine or on arti.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+
+use futures::StreamExt as _;
+use futures::io::{AsyncRead, AsyncWrite};
+use futures::stream::BoxStream;
+use rustbalance_tor::engine::{NativeCircuit, NativeStream};
+use rustbalance_tor::load::CountedCircuit;
+use rustbalance_types::stream::EndReason;
+use tor_cell::relaycell::msg::{Connected, End, EndReason as WireReason};
+use tor_circmgr::ServiceOnionServiceDataTunnel;
+use tor_proto::circuit::CircHopSyncView;
+use tor_proto::client::stream::DataStream;
+use tor_proto::stream::{
+    IncomingStream as WireStream, IncomingStreamRequest, IncomingStreamRequestContext,
+    IncomingStreamRequestDisposition, IncomingStreamRequestFilter,
+};
+
+/// A circuit, which closes with its last clone.
+#[derive(Clone)]
+pub(super) enum ClientCircuit {
+    Native(Arc<NativeCircuit>),
+    /// On arti, with what counts it as open on its link.
+    Arti(Arc<(ServiceOnionServiceDataTunnel, CountedCircuit)>),
+}
+
+pub(super) enum BegunStreams {
+    Native(Arc<NativeCircuit>),
+    Arti(BoxStream<'static, WireStream>),
+}
+
+/// A stream that waits for an answer.
+pub(super) enum BegunStream {
+    Native(NativeStream),
+    Arti(Box<WireStream>),
+}
+
+pub(super) enum AcceptedStream {
+    Native(NativeStream),
+    Arti(Box<DataStream>),
+}
+
+pub(super) trait StreamBytes: AsyncRead + AsyncWrite + Unpin {}
+impl<S: AsyncRead + AsyncWrite + Unpin> StreamBytes for S {}
+
+/// Refuses streams over the limit, inside the reactor of a circuit of arti's.
+pub(super) struct StreamLimit {
+    pub(super) streams_max: u32,
+}
+
+impl IncomingStreamRequestFilter for StreamLimit {
+    fn disposition(
+        &mut self,
+        _request: &IncomingStreamRequestContext<'_>,
+        circuit: &CircHopSyncView<'_>,
+    ) -> tor_proto::Result<IncomingStreamRequestDisposition> {
+        if circuit.n_open_streams() >= self.streams_max as usize {
+            let end = End::new_with_reason(WireReason::RESOURCELIMIT);
+            return Ok(IncomingStreamRequestDisposition::RejectRequest(end));
+        }
+        Ok(IncomingStreamRequestDisposition::Accept)
+    }
+}
+
+impl ClientCircuit {
+    pub(super) async fn closed(&self) {
+        match self {
+            ClientCircuit::Native(circuit) => drop(circuit.closed().await),
+            ClientCircuit::Arti(circuit) => circuit.0.wait_for_close().await,
+        }
+    }
+
+    pub(super) fn close(&self) {
+        match self {
+            ClientCircuit::Native(circuit) => circuit.close(),
+            ClientCircuit::Arti(circuit) => circuit.0.terminate(),
+        }
+    }
+}
+
+impl BegunStreams {
+    /// The next stream; `None` once the circuit has closed.
+    pub(super) async fn next(&mut self) -> Option<BegunStream> {
+        match self {
+            BegunStreams::Native(circuit) => circuit.next_stream().await.map(BegunStream::Native),
+            BegunStreams::Arti(begun) => Some(BegunStream::Arti(Box::new(begun.next().await?))),
+        }
+    }
+}
+
+impl BegunStream {
+    pub(super) fn port(&self) -> u16 {
+        match self {
+            BegunStream::Native(stream) => stream.port(),
+            BegunStream::Arti(stream) => match stream.request() {
+                IncomingStreamRequest::Begin(begin) => begin.port(),
+                // Only BEGIN was allowed; 0 is no port, so such a stream is refused.
+                _ => 0,
+            },
+        }
+    }
+
+    /// Send CONNECTED.
+    pub(super) async fn accept(self) -> io::Result<AcceptedStream> {
+        match self {
+            BegunStream::Native(stream) => stream.accept().map(|()| AcceptedStream::Native(stream)),
+            BegunStream::Arti(stream) => {
+                let data = Box::pin(stream.accept_data(Connected::new_empty())).await;
+                Ok(AcceptedStream::Arti(Box::new(data.map_err(io::Error::other)?)))
+            }
+        }
+    }
+
+    /// Send END.
+    pub(super) async fn reject(self, reason: EndReason) -> io::Result<()> {
+        match self {
+            BegunStream::Native(mut stream) => stream.end(wire_reason(reason).into()),
+            BegunStream::Arti(stream) => {
+                let end = End::new_with_reason(wire_reason(reason));
+                Box::pin(stream.reject(end)).await.map_err(io::Error::other)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl AcceptedStream {
+    pub(super) fn bytes(&mut self) -> Pin<&mut dyn StreamBytes> {
+        Pin::new(match self {
+            AcceptedStream::Native(stream) => stream,
+            AcceptedStream::Arti(stream) => stream,
+        })
+    }
+
+    /// End the stream as a failed one. tor-proto 0.47 sends the reason MISC for every ending.
+    pub(super) fn abort(self, reason: EndReason) {
+        if let AcceptedStream::Native(mut stream) = self {
+            stream.end(wire_reason(reason).into());
+        }
+    }
+}
+
+/// The reason of an END, as it goes over the wire (tor-spec, "Closing streams").
+fn wire_reason(reason: EndReason) -> WireReason {
+    match reason {
+        EndReason::Done => WireReason::DONE,
+        EndReason::ConnectRefused => WireReason::CONNECTREFUSED,
+        EndReason::ExitPolicy => WireReason::EXITPOLICY,
+        EndReason::Timeout => WireReason::TIMEOUT,
+        EndReason::Internal => WireReason::INTERNAL,
+        EndReason::ResourceLimit => WireReason::RESOURCELIMIT,
+        EndReason::Destroy => WireReason::DESTROY,
+        EndReason::ConnReset => WireReason::CONNRESET,
+        _ => WireReason::MISC,
+    }
+}

@@ -1,0 +1,281 @@
+//! How a client's circuit is made: the handshake in its INTRODUCE2, a circuit to its rendezvous
+//! point, the client added as the last hop, and RENDEZVOUS1, which tells the client.
+//!
+//! ```text
+//!   ClientHandshake::receive (the point's core)
+//!            |  handed to a core
+//!            v
+//!   RendezvousCircuit::build, again if it fails --> RendezvousCircuit::meet --> Session
+//! ```
+//!
+//! See rend-spec-v3, sections 3.3 and 4.
+
+use std::sync::Arc;
+
+use futures::StreamExt as _;
+use rustbalance_tor::circuits::CircuitError;
+use rustbalance_tor::engine::{self, Introduced, IntroductionKeys, NativeCircuit, NativeError};
+use rustbalance_tor::load::CountedCircuit;
+use rustbalance_tor::stack::CircuitPool;
+use tokio::sync::Semaphore;
+use tor_bytes::SecretBuf;
+use tor_cell::relaycell::RelayCmd;
+use tor_cell::relaycell::msg::{Introduce2, Rendezvous1};
+use tor_circmgr::ServiceOnionServiceDataTunnel;
+use tor_circmgr::build::onion_circparams_from_netparams;
+use tor_hscrypto::{RendCookie, Subcredential};
+use tor_linkspec::OwnedCircTarget;
+use tor_linkspec::verbatim::VerbatimLinkSpecCircTarget;
+use tor_netdir::NetDir;
+use tor_netdir::params::NetParameters;
+use tor_proto::client::circuit::CircParameters;
+use tor_proto::client::circuit::handshake::{HandshakeRole, KeyGenerator, RelayProtocol};
+use tor_protover::Protocols;
+use tor_units::{BoundedInt32, Percentage};
+use zeroize::Zeroizing;
+
+use super::Session;
+use super::carrier::{BegunStreams, ClientCircuit, StreamLimit};
+use crate::intro::point::PointKeys;
+
+/// Bytes of the virtual hop's keys: a digest's seed and a cipher's key for each direction
+/// (rend-spec-v3, section 4.2; 32 bytes each), and 20 by which tor-proto knows the circuit.
+pub(crate) const HOP_KEY_BYTES: usize = 4 * 32 + 20;
+
+/// Bytes of what RENDEZVOUS1 carries: our public key, and what proves that we know the service's.
+pub(crate) const ANSWER_BYTES: usize = 2 * 32;
+
+/// Our half of a client's handshake (hs-ntor).
+pub(crate) enum ClientHandshake {
+    /// Answered when the client's circuit is built: under a flood most are not.
+    Introduced(Box<Introduced>),
+    /// Answered by another node.
+    Answered(HopKeys, Vec<u8>),
+}
+
+pub(crate) struct HopKeys(SecretBuf);
+
+impl KeyGenerator for HopKeys {
+    fn expand(self, length: usize) -> tor_proto::Result<SecretBuf> {
+        (self.0.len() == length).then_some(self.0).ok_or(tor_proto::Error::InvalidKDFOutputLength)
+    }
+}
+
+impl ClientHandshake {
+    /// Decrypt an INTRODUCE2 that came through the point with these keys; returns the handshake and
+    /// the client's plaintext. `None` when it decrypts under none of the subcredentials.
+    pub(crate) fn receive(
+        point: &PointKeys,
+        subcredentials: &[Subcredential],
+        message: &Introduce2,
+    ) -> Option<(ClientHandshake, Vec<u8>)> {
+        let (session_id, secret) = (point.session_id(), point.ntor.secret().as_ref());
+        let keys = IntroductionKeys {
+            auth_key: session_id.as_bytes(),
+            secret: &Zeroizing::new(secret.to_bytes()),
+            public: point.ntor.public().as_bytes(),
+        };
+        let (header, encrypted) = (message.encoded_header(), message.encrypted_body());
+        let (client, plaintext) =
+            Introduced::decrypt(keys, subcredentials.iter().map(AsRef::as_ref), header, encrypted)?;
+        Some((ClientHandshake::Introduced(Box::new(client)), plaintext))
+    }
+
+    /// The keys of the virtual hop, and what RENDEZVOUS1 carries to the client: [`HOP_KEY_BYTES`]
+    /// and [`ANSWER_BYTES`].
+    pub(crate) fn into_parts(self) -> Option<(SecretBuf, Vec<u8>)> {
+        match self {
+            ClientHandshake::Answered(keys, answer) => Some((keys.0, answer)),
+            ClientHandshake::Introduced(client) => {
+                let mut keys = SecretBuf::from(vec![0; HOP_KEY_BYTES]);
+                let answer = client.answer(&mut rand::rng(), keys.as_mut())?;
+                Some((keys, answer.to_vec()))
+            }
+        }
+    }
+
+    /// The handshake of which another node has sent the parts.
+    pub(crate) fn from_parts(keys: &[u8], answer: &[u8]) -> ClientHandshake {
+        ClientHandshake::Answered(HopKeys(keys.to_vec().into()), answer.to_vec())
+    }
+}
+
+/// Capabilities of the virtual hop: congestion control if the client asked for it, nothing else.
+/// Never `RELAY_CRYPT_CGO`, which we do not advertise: tor-proto 0.47 always builds `HsV3` layers
+/// for the virtual hop, so with it the two ends would use different layers.
+fn capabilities(congestion_control: bool) -> Protocols {
+    match congestion_control {
+        true => [tor_protover::named::FLOWCTRL_CC].into_iter().collect(),
+        false => Protocols::new(),
+    }
+}
+
+/// The consensus's parameters, with C tor's default where the public network sets none and arti's
+/// differs: in slow start C tor doubles its window in a round trip, and arti adds half.
+fn as_c_tor(params: &NetParameters) -> NetParameters {
+    /// `cc_cwnd_inc_pct_ss` by default in arti, and in C tor (`CWND_INC_PCT_SS_DFLT`).
+    const SLOW_START_PERCENT: (i32, i32) = (50, 100);
+    let mut params = params.clone();
+    if params.cc_cwnd_inc_pct_ss.as_percent().get() == SLOW_START_PERCENT.0 {
+        let percent = BoundedInt32::saturating_new(SLOW_START_PERCENT.1);
+        params.cc_cwnd_inc_pct_ss = Percentage::new(percent);
+    }
+    params
+}
+
+/// Why a client's circuit could not be built or joined.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MeetingError {
+    #[error(transparent)]
+    Native(#[from] NativeError),
+    /// On arti, or before either engine was asked.
+    #[error(transparent)]
+    Circuit(#[from] CircuitError),
+    /// Another node has sent a handshake of the wrong size.
+    #[error("the handshake is not whole")]
+    Handshake,
+}
+
+impl MeetingError {
+    /// Whether no circuit was asked for, because too many wait or are being built.
+    pub(crate) fn is_braked(&self) -> bool {
+        match self {
+            MeetingError::Circuit(error) => error.is_braked(),
+            other => matches!(other, MeetingError::Native(NativeError::Braked)),
+        }
+    }
+
+    /// Whether the rendezvous point has seen nothing of the attempt.
+    pub(crate) fn is_before_point(&self) -> bool {
+        match self {
+            MeetingError::Native(error) => error.is_of_stem(),
+            MeetingError::Circuit(error) => error.is_refused(),
+            MeetingError::Handshake => false,
+        }
+    }
+}
+
+/// A circuit to a rendezvous point. Dropping it closes it.
+pub(crate) enum RendezvousCircuit {
+    /// On the native engine, with the directory that has the parameters of the virtual hop.
+    Native(NativeCircuit, Arc<NetDir>),
+    Arti(Box<ArtiCircuit>),
+}
+
+/// A circuit of arti's to a rendezvous point.
+pub(crate) struct ArtiCircuit {
+    tunnel: ServiceOnionServiceDataTunnel,
+    /// The consensus's parameters for the virtual hop.
+    params: CircParameters,
+    /// Counts the circuit.
+    open: CountedCircuit,
+}
+
+impl RendezvousCircuit {
+    /// Build a circuit to `target`, once; the caller has waited for its turn.
+    ///
+    /// # Errors
+    /// [`MeetingError`].
+    pub(crate) async fn build(
+        pool: &CircuitPool,
+        netdir: &Arc<NetDir>,
+        target: &VerbatimLinkSpecCircTarget<OwnedCircTarget>,
+    ) -> Result<RendezvousCircuit, MeetingError> {
+        if let Some(engine) = engine::of_pool(pool) {
+            let circuit = engine.circuit_to(netdir, target).await?;
+            return Ok(RendezvousCircuit::Native(circuit, Arc::clone(netdir)));
+        }
+        let params = onion_circparams_from_netparams(&as_c_tor(netdir.params()))
+            .map_err(|_| CircuitError::Parameters)?;
+        let tunnel = pool.circuits().get_or_launch_svc_rend(netdir, target.clone());
+        let tunnel = pool.build(Box::pin(tunnel)).await.map_err(CircuitError::from)?;
+        let open = pool.count_open(&tunnel.unique_id());
+        Ok(RendezvousCircuit::Arti(Box::new(ArtiCircuit { tunnel, params, open })))
+    }
+
+    /// Build a circuit with `target` as its only hop; `None` where no such circuit may be built.
+    pub(crate) async fn build_direct(
+        pool: &CircuitPool,
+        netdir: &Arc<NetDir>,
+        target: &VerbatimLinkSpecCircTarget<OwnedCircTarget>,
+    ) -> Option<Result<RendezvousCircuit, MeetingError>> {
+        let built = engine::of_pool(pool)?.direct_circuit_to(netdir, target).await?;
+        Some(
+            built.map(|one| RendezvousCircuit::Native(one, Arc::clone(netdir))).map_err(Into::into),
+        )
+    }
+
+    /// Make the client the last hop, accept its streams, and tell the client.
+    ///
+    /// # Errors
+    /// [`MeetingError`]; the circuit is closed then.
+    pub(crate) async fn meet(
+        self,
+        client: ClientHandshake,
+        congestion_control: bool,
+        cookie: RendCookie,
+        streams_max: u32,
+    ) -> Result<Session, MeetingError> {
+        let (keys, answer) = client.into_parts().ok_or(MeetingError::Handshake)?;
+        let (tunnel, begun) = match self {
+            RendezvousCircuit::Native(circuit, netdir) => {
+                let (Some(keys), Some(answer)) = (keys.first_chunk(), answer.first_chunk()) else {
+                    return Err(MeetingError::Handshake);
+                };
+                let (cookie, params) = (cookie.into(), as_c_tor(netdir.params()));
+                circuit.meet((&cookie, answer, keys), &params, congestion_control, streams_max)?;
+                let circuit = Arc::new(circuit);
+                (ClientCircuit::Native(Arc::clone(&circuit)), BegunStreams::Native(circuit))
+            }
+            // Boxed: the task lives on with the session.
+            RendezvousCircuit::Arti(circuit) => {
+                let met =
+                    circuit.meet(HopKeys(keys), answer, congestion_control, cookie, streams_max);
+                Box::pin(met).await?
+            }
+        };
+        let streams_max = streams_max as usize;
+        Ok(Session { tunnel, begun, served: Arc::new(Semaphore::new(streams_max)), streams_max })
+    }
+}
+
+impl ArtiCircuit {
+    async fn meet(
+        self,
+        keys: HopKeys,
+        answer: Vec<u8>,
+        congestion_control: bool,
+        cookie: RendCookie,
+        streams_max: u32,
+    ) -> Result<(ClientCircuit, BegunStreams), CircuitError> {
+        let ArtiCircuit { tunnel, params, open } = self;
+        let rendezvous_point =
+            tunnel.last_hop().map_err(CircuitError::after("find the last hop"))?;
+        tunnel
+            .extend_virtual(
+                RelayProtocol::HsV3,
+                HandshakeRole::Responder,
+                keys,
+                params,
+                &capabilities(congestion_control),
+            )
+            .await
+            .map_err(CircuitError::after("add the client as a hop"))?;
+        // Streams are allowed before RENDEZVOUS1 tells the client that the circuit is ready.
+        let last = tunnel.last_hop().map_err(CircuitError::after("accept streams"))?;
+        let begun = tunnel
+            .allow_stream_requests(&[RelayCmd::BEGIN], last, StreamLimit { streams_max })
+            .await
+            .map_err(CircuitError::after("accept streams"))?
+            .boxed();
+        let message = Rendezvous1::new(cookie, answer);
+        tunnel
+            .send_raw_msg(message.into(), rendezvous_point)
+            .await
+            .map_err(CircuitError::after("send RENDEZVOUS1"))?;
+        Ok((ClientCircuit::Arti(Arc::new((tunnel, open))), BegunStreams::Arti(begun)))
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -1,0 +1,171 @@
+//! One onion service: the components that its cores share.
+//!
+//! | component | holds | used by |
+//! |---|---|---|
+//! | [`InstanceTable`] | instances, their points, which are published | all three jobs |
+//! | `RelayReservations` | the relays of introduction points | introduction |
+//! | `Subcredentials` | what an INTRODUCE2 is decrypted with | introduction; set by publishing |
+//! | `PowDefence` | seeds, nonces, the queue by effort | introduction, publishing |
+//! | `Dispatcher` | cookies, the choice of a core or node | introduction, rendezvous |
+//! | `ServiceClients` | who may read the descriptor | publishing |
+//! | [`PublishPermit`] | why this process may not publish | publishing |
+//! | `CheckRequests` | requests to verify the HSDirs | publishing |
+//!
+//! [`Service`] only holds the components, and none of them knows it. It dereferences to its table.
+//! No lock in them is held across an await, and none is taken for each byte or cell.
+
+pub mod clients;
+
+use std::ops::Deref;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Instant;
+
+use rustbalance_types::overload::Overload;
+use rustbalance_vault::client_keys::{ClientEntries, ClientKey};
+
+use self::clients::{ClientsError, ServiceClients};
+use crate::config::ServiceSettings;
+use crate::defence::Defence;
+use crate::intro::accept::IntroAcceptor;
+use crate::intro::pow::PowDefence;
+use crate::intro::reservations::RelayReservations;
+use crate::intro::subcredentials::Subcredentials;
+use crate::publish::check_requests::CheckRequests;
+use crate::publish::permit::PublishPermit;
+use crate::rendezvous::dispatch::Dispatcher;
+use crate::rendezvous::referral::{Referrals, Taken};
+use crate::table::InstanceTable;
+pub use crate::table::{LocalInstance, OwnPoints};
+
+/// What the cores of one service share. Made by [`crate::Instances::add_service`].
+#[derive(Debug)]
+pub struct Service {
+    /// The service's configuration.
+    pub settings: ServiceSettings,
+    /// Whether this process may publish.
+    pub publish_right: PublishPermit,
+    /// The dispatcher's queue of clients that another node shall serve.
+    pub referrals: Referrals,
+    /// Proof of work, where it is on.
+    pub pow: Option<PowDefence>,
+    pub(crate) table: Arc<InstanceTable>,
+    pub(crate) reservations: Arc<RelayReservations>,
+    pub(crate) subcredentials: Subcredentials,
+    pub(crate) dispatcher: Arc<Dispatcher>,
+    pub(crate) clients: ServiceClients,
+    pub(crate) check_requests: CheckRequests,
+    /// The checks against guard discovery, for every service of the process.
+    pub(crate) defence: Arc<Defence>,
+}
+
+impl Deref for Service {
+    type Target = InstanceTable;
+
+    fn deref(&self) -> &InstanceTable {
+        &self.table
+    }
+}
+
+impl Service {
+    /// The service of these instances. It takes no new client while `overload` is short.
+    pub(crate) fn with_table(
+        settings: ServiceSettings,
+        table: Arc<InstanceTable>,
+        overload: Arc<Overload>,
+        defence: Arc<Defence>,
+    ) -> Service {
+        let dispatcher = Arc::new(Dispatcher::new(&settings, Arc::clone(&table), overload));
+        Service {
+            publish_right: PublishPermit::default(),
+            referrals: dispatcher.referrals.clone(),
+            pow: PowDefence::new(settings.pow),
+            reservations: Arc::default(),
+            subcredentials: Subcredentials::default(),
+            clients: ServiceClients::new(&settings, Arc::clone(&table)),
+            check_requests: CheckRequests::default(),
+            settings,
+            table,
+            dispatcher,
+            defence,
+        }
+    }
+
+    /// The components that verify an introduction.
+    pub(crate) fn acceptor(&self) -> IntroAcceptor<'_> {
+        let Service { subcredentials, pow, dispatcher, .. } = self;
+        IntroAcceptor { subcredentials, pow: pow.as_ref(), dispatcher }
+    }
+
+    /// Whether a client is being served on any core, or waits to be: a stream is open, or an
+    /// introduction was accepted whose client has not begun a stream yet.
+    pub fn is_busy(&self) -> bool {
+        let queued = self.pow.as_ref().map_or(0, PowDefence::waiting);
+        self.table.local_instances().iter().any(|local| local.is_busy())
+            || self.referrals.waiting() + queued > 0
+    }
+
+    /// Request a check of all HSDirs. The result is the first [`crate::status::Verification`] whose
+    /// `answers` is no less than the returned number.
+    pub fn want_check(&self) -> u64 {
+        self.check_requests.add()
+    }
+
+    /// Wait for at most `count` clients for other nodes. One task at a time may wait.
+    pub async fn next_referrals(&self, count: usize) -> Vec<String> {
+        self.dispatcher.next_referrals(count).await
+    }
+
+    /// Stop referring clients to other nodes, and serve the waiting ones here.
+    pub fn end_referrals(&self) {
+        self.dispatcher.end_referrals();
+    }
+
+    /// Serve a referred client here, because no other node has taken it.
+    pub fn take_back(&self, text: &str) {
+        self.dispatcher.take_back(text);
+    }
+
+    /// Serve a client that another node has referred, if there is room.
+    pub fn take_referral(&self, text: &str) -> Taken {
+        self.dispatcher.take_referral(text)
+    }
+
+    /// The authorized clients; `None` for a public service.
+    pub fn authorized_clients(&self) -> Option<Vec<(String, ClientKey)>> {
+        self.clients.list()
+    }
+
+    /// Read the client book in `state_dir`, and the directory of `*.auth` files. Blocks.
+    pub fn read_clients(&self, state_dir: &Path) -> Result<(), ClientsError> {
+        self.clients.read(state_dir)
+    }
+
+    /// Authorize a client. Blocks.
+    pub fn add_client(&self, name: &str, key: ClientKey) -> Result<(), ClientsError> {
+        self.clients.add(name, key)
+    }
+
+    /// Revoke a client; if it `disconnects`, all circuits close as well. Blocks.
+    pub fn remove_client(&self, name: &str, disconnects: bool) -> Result<(), ClientsError> {
+        self.clients.remove(name, disconnects)
+    }
+
+    /// The entries of the client book, for other nodes; `None` for a public service.
+    pub fn client_entries(&self) -> Option<ClientEntries> {
+        self.clients.entries()
+    }
+
+    /// Merge another node's entries into the client book. Blocks.
+    pub fn merge_clients(&self, theirs: &ClientEntries) -> Result<(), ClientsError> {
+        self.clients.merge(theirs)
+    }
+
+    /// Close all circuits, if a removal has asked for that and its old points answer no more.
+    pub fn disconnect_if_due(&self, now: Instant) {
+        self.clients.disconnect_if_due(now);
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

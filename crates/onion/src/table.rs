@@ -1,0 +1,294 @@
+//! The instances of one service, and which of their introduction points are published.
+//!
+//! | shared | written by | read by |
+//! |---|---|---|
+//! | the list of local instances | [`crate::Instances`], which owns the instances | every core |
+//! | points of a local instance | its core; when it ends, control core and owner | control core |
+//! | role and share of a local instance | control core | control core, status |
+//! | points and state of an external instance | control core | control core, status |
+//!
+//! Each change that clients could notice wakes the publisher.
+
+mod entry;
+mod essential;
+mod externals;
+mod local;
+mod relays;
+mod selection;
+
+use std::num::NonZeroU8;
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+use std::time::Instant;
+
+use rustbalance_types::role::Role;
+use rustbalance_types::stream::CircuitId;
+use tokio::sync::{Notify, watch};
+use tor_netdir::params::NetParameters;
+use tor_netdoc::doc::hsdesc::IntroPointDesc;
+
+pub use self::entry::{InstanceEntry, Stage};
+pub use self::externals::OwnPoints;
+pub use self::local::LocalInstance;
+use self::relays::DailyRelays;
+use self::selection::UnpublishedKeys;
+use crate::config::ServiceSettings;
+use crate::external::{ExternalConfig, ExternalInstance};
+use crate::intro::points::WearTurns;
+use crate::publish::descriptor::{Offer, sendme_increment};
+use crate::publish::spread::InstancePoints;
+use crate::status::{Engine, ExternalState};
+
+/// The local and external instances of one service, with their points and shares.
+#[derive(Debug)]
+pub struct InstanceTable {
+    /// Sorted by number.
+    locals: RwLock<Arc<[Arc<LocalInstance>]>>,
+    /// Sorted by number, from `first_external` on.
+    externals: RwLock<Arc<[Arc<ExternalInstance>]>>,
+    first_external: usize,
+    points_per_instance: usize,
+    /// Points in one descriptor at most.
+    points_max: usize,
+    /// How much of their share the instances on this machine get, in percent.
+    local_percent: AtomicU8,
+    /// Whether the instances on this machine are selected for the descriptors.
+    is_selected_here: AtomicBool,
+    /// When the points close that were retired last. Written by the control core, read by slots.
+    grace_ends: watch::Sender<Instant>,
+    /// Wakes the publisher when the points or the share of an instance change.
+    points_changed: Notify,
+    /// Wakes point slots when an external instance has other points, perhaps at their relay.
+    externals_changed: Notify,
+    /// Wakes point slots that wait to retry when an introduction point has come up.
+    point_up: Notify,
+    unpublished: UnpublishedKeys,
+    relays: DailyRelays,
+    pub(crate) wear: WearTurns,
+    /// When an instance was last replaced by a standby.
+    swapped_at: Mutex<Option<Instant>>,
+}
+
+impl InstanceTable {
+    /// A table without local instances. The numbers of `externals` begin at `first_external`.
+    pub(crate) fn new(
+        settings: &ServiceSettings,
+        first_external: usize,
+        externals: Vec<ExternalConfig>,
+    ) -> InstanceTable {
+        let external = |(number, config)| Arc::new(ExternalInstance::new(number, config));
+        InstanceTable {
+            locals: RwLock::default(),
+            externals: RwLock::new((first_external..).zip(externals).map(external).collect()),
+            first_external,
+            points_per_instance: usize::from(settings.intro_points_per_instance),
+            points_max: usize::from(settings.intro_points_max),
+            local_percent: AtomicU8::new(100),
+            is_selected_here: AtomicBool::new(true),
+            grace_ends: watch::Sender::new(Instant::now()),
+            points_changed: Notify::new(),
+            externals_changed: Notify::new(),
+            point_up: Notify::new(),
+            unpublished: UnpublishedKeys::default(),
+            relays: DailyRelays::default(),
+            wear: WearTurns::default(),
+            swapped_at: Mutex::default(),
+        }
+    }
+
+    /// The in-process instances, sorted by number.
+    pub fn local_instances(&self) -> Arc<[Arc<LocalInstance>]> {
+        Arc::clone(&self.locals.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    pub(crate) fn local_instance(&self, number: usize) -> Option<Arc<LocalInstance>> {
+        self.local_instances().iter().find(|local| local.number() == number).cloned()
+    }
+
+    /// The service's state of this instance, unless the instance is gone.
+    pub fn local_instance_of(&self, entry: &Arc<InstanceEntry>) -> Option<Arc<LocalInstance>> {
+        self.local_instances().iter().find(|local| Arc::ptr_eq(&local.entry, entry)).cloned()
+    }
+
+    /// Make these the local instances; new ones get this role. The caller holds the owner's lock.
+    pub(crate) fn follow(&self, entries: &[Arc<InstanceEntry>], role: Role) {
+        let before = self.local_instances();
+        let local = |entry: &Arc<InstanceEntry>| {
+            let kept = before.iter().find(|local| Arc::ptr_eq(&local.entry, entry));
+            kept.cloned().unwrap_or_else(|| LocalInstance::new(entry, role))
+        };
+        let now: Arc<[Arc<LocalInstance>]> = entries.iter().map(local).collect();
+        *self.locals.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&now);
+        let is_gone =
+            |local: &&Arc<LocalInstance>| !now.iter().any(|other| Arc::ptr_eq(other, local));
+        for gone in before.iter().filter(is_gone) {
+            gone.set_alive(false);
+            gone.circuits.end();
+            self.set_points(gone, Vec::new());
+        }
+    }
+
+    /// Wake the publisher: the next descriptors differ from the last.
+    pub(crate) fn wake_publisher(&self) {
+        self.points_changed.notify_one();
+    }
+
+    /// What the publisher merges: every instance with its points, by number. A draining instance is
+    /// chosen only if there is no other.
+    pub(crate) fn instance_points(&self) -> Vec<InstancePoints<IntroPointDesc>> {
+        let own = if self.is_named_here() { self.local_percent() } else { 0 };
+        let entry = |instance, points, weight: u16, percent: u8| {
+            let share = u32::from(weight) * u32::from(percent);
+            InstancePoints { instance, points, share }
+        };
+        let local = |local: &Arc<LocalInstance>| {
+            let has_share = local.has_share();
+            entry(local.number(), local.points(), 1, if has_share { own } else { 0 })
+        };
+        let external = |external: &Arc<ExternalInstance>| {
+            let here = if external.config.engine == Engine::Ctor { own } else { 100 };
+            let has_share = !external.leaves() && external.is_named();
+            let percent = if has_share { external.percent().min(here) } else { 0 };
+            entry(external.number, external.points(), external.config.weight, percent)
+        };
+        let mut instance_points: Vec<InstancePoints<IntroPointDesc>> =
+            self.local_instances().iter().map(local).collect();
+        instance_points.extend(self.external_instances().iter().map(external));
+        instance_points.sort_by_key(|one| one.instance);
+        instance_points
+    }
+
+    /// Replace the points of an instance, and wake the publisher if the instance is published. An
+    /// instance that leaves or is closed has no points to publish.
+    pub(crate) fn set_points(&self, local: &LocalInstance, mut points: Vec<IntroPointDesc>) {
+        // Locked first: the control core sets the role, and then forgets the points.
+        let mut now = local.points.lock().unwrap_or_else(PoisonError::into_inner);
+        if local.entry.stage() >= Stage::Leaves || local.role() == Role::Closed {
+            points.clear();
+        }
+        let changes = !now.is_empty() || !points.is_empty();
+        *now = Arc::new(points);
+        drop(now);
+        if !changes {
+            return;
+        }
+        self.relays_today();
+        if self.is_published(local) {
+            self.points_changed.notify_one();
+        }
+    }
+
+    /// Set how much of their share of the points the instances on this machine get, in percent:
+    /// in-process instances and C tor daemons, which use the same backends.
+    pub fn set_local_percent(&self, percent: u8) {
+        let percent = percent.min(100);
+        if self.local_percent.swap(percent, Ordering::Relaxed) != percent {
+            self.points_changed.notify_one();
+        }
+    }
+
+    /// How much of their share the instances on this machine get, in percent.
+    pub fn local_percent(&self) -> u8 {
+        self.local_percent.load(Ordering::Relaxed)
+    }
+
+    /// Set why the others take over an in-process instance's share of the points, if they do;
+    /// returns whether that has changed. On the control core alone.
+    pub fn set_given_up(&self, local: &LocalInstance, why: Option<&'static str>) -> bool {
+        let mut given_up = local.given_up.lock().unwrap_or_else(PoisonError::into_inner);
+        let changed = given_up.is_some() != why.is_some();
+        *given_up = why;
+        drop(given_up);
+        if changed && local.role() == Role::Named {
+            self.points_changed.notify_one();
+        }
+        changed
+    }
+
+    /// What the descriptor may offer for all points, by these parameters of the network. In-process
+    /// instances do congestion control with the consensus's value.
+    pub(crate) fn offer(&self, params: &NetParameters) -> Offer {
+        let increment = sendme_increment(params);
+        let supports = |external: &Arc<ExternalInstance>| {
+            let now = external.now();
+            let offered = now.congestion_control.map(NonZeroU8::get);
+            // Another node offers the same increment as this one, or none.
+            let is_alike = offered == Some(increment) || external.config.engine == Engine::Node;
+            now.points.is_empty() || (offered.is_some() && is_alike)
+        };
+        Offer {
+            congestion_control: self.external_instances().iter().all(supports).then_some(increment),
+        }
+    }
+
+    /// Wait until some points or shares have changed since the last call. For the control core
+    /// alone.
+    pub(crate) async fn points_changed(&self) {
+        self.points_changed.notified().await;
+    }
+
+    pub(crate) fn note_point_up(&self) {
+        self.point_up.notify_waiters();
+    }
+
+    pub(crate) async fn point_is_up(&self) {
+        self.point_up.notified().await;
+    }
+
+    /// A data core has ended: its instances get no more work, and their points leave the
+    /// descriptor.
+    pub fn note_core_down(&self, core: u16) {
+        for local in self.local_instances().iter().filter(|local| local.entry.core == core) {
+            local.set_alive(false);
+            self.set_points(local, Vec::new());
+        }
+    }
+
+    /// Client circuits that are open on every core.
+    pub fn open_circuits(&self) -> usize {
+        self.local_instances().iter().map(|local| local.circuits.len()).sum()
+    }
+
+    /// Whether a client circuit is open.
+    pub fn has_circuit(&self, circuit: CircuitId) -> bool {
+        let local = self.local_instance(usize::from(circuit.instance));
+        local.is_some_and(|local| local.circuits.has(circuit.serial))
+    }
+
+    /// Close a client circuit, with the streams in it; `false` when it is not open.
+    pub fn close_circuit(&self, circuit: CircuitId) -> bool {
+        let local = self.local_instance(usize::from(circuit.instance));
+        local.is_some_and(|local| local.circuits.close(circuit.serial))
+    }
+
+    /// Close every client circuit, with the streams in it.
+    pub fn close_circuits(&self) {
+        self.local_instances().iter().for_each(|local| local.circuits.close_all());
+    }
+
+    /// Whether every instance has an introduction point, except those that drain and external ones
+    /// that have failed.
+    pub fn has_points_everywhere(&self) -> bool {
+        self.has_points_at(&self.local_instances())
+    }
+
+    /// As [`Self::has_points_everywhere`], for these local instances only.
+    fn has_points_at(&self, locals: &[Arc<LocalInstance>]) -> bool {
+        let waited_for = |external: &Arc<ExternalInstance>| {
+            let now = external.now();
+            now.points.is_empty() && now.state != ExternalState::Failed
+        };
+        let has_some = |local: &Arc<LocalInstance>| {
+            local.is_draining() || local.role() == Role::Closed || !local.points().is_empty()
+        };
+        locals.iter().all(has_some)
+            && !self.external_instances().iter().any(waited_for)
+            && self.has_points()
+    }
+
+    /// Whether there is an introduction point.
+    pub fn has_points(&self) -> bool {
+        self.local_instances().iter().any(|local| !local.points().is_empty())
+            || self.external_instances().iter().any(|external| !external.points().is_empty())
+    }
+}

@@ -1,0 +1,157 @@
+//! The table's external instances, and the points that this machine reports to other nodes.
+
+use std::num::NonZeroU8;
+use std::sync::{Arc, PoisonError};
+
+use tor_netdoc::doc::hsdesc::IntroPointDesc;
+
+use super::{InstanceTable, LocalInstance};
+use crate::external::{ExternalConfig, ExternalInstance};
+use crate::limits;
+use crate::publish::descriptor::{at_same_relay, point_name};
+use crate::status::{Engine, ExternalState};
+
+/// What the instances on one machine serve.
+#[derive(Clone, Debug, Default)]
+pub struct OwnPoints {
+    /// How many instances have points.
+    pub instances: u16,
+    /// How much of their share they get, in percent.
+    pub percent: u8,
+    /// Whether all of them do congestion control, with the consensus's `cc_sendme_inc`.
+    pub congestion_control: bool,
+    /// Whether too many of their points are still being set up for this machine to be drawn.
+    pub lacks_points: bool,
+    /// Their points.
+    pub points: Vec<IntroPointDesc>,
+}
+
+impl InstanceTable {
+    /// The instances that are not in this process, by number.
+    pub fn external_instances(&self) -> Arc<[Arc<ExternalInstance>]> {
+        Arc::clone(&self.externals.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Add an instance that is not in this process. It gets the smallest number that is free, from
+    /// the first external number on.
+    pub fn add_external(&self, config: ExternalConfig) -> Arc<ExternalInstance> {
+        let mut externals = self.externals.write().unwrap_or_else(PoisonError::into_inner);
+        let is_free = |number: &usize| externals.iter().all(|one| one.number != *number);
+        // There are more numbers than external instances.
+        let number = (self.first_external..).find(is_free).unwrap_or(usize::MAX);
+        let external = Arc::new(ExternalInstance::new(number, config));
+        let mut all = externals.to_vec();
+        all.push(Arc::clone(&external));
+        all.sort_by_key(|one| one.number);
+        *externals = all.into();
+        external
+    }
+
+    /// What the instances on this machine serve, for the publisher on another one.
+    pub fn own_points(&self) -> OwnPoints {
+        let locals = self.local_instances();
+        let has_points = |local: &&Arc<LocalInstance>| !local.points().is_empty();
+        let has_share = locals.iter().filter(has_points).any(|local| local.has_share());
+        // Without a published instance, clients find the standbys.
+        let serves = |local: &&Arc<LocalInstance>| match has_share {
+            true => local.has_share(),
+            false => !local.is_draining() && local.given_up().is_none(),
+        };
+        let locals = locals.iter().filter(serves).map(|local| local.points());
+        let externals = self.external_instances();
+        let daemons = externals.iter().filter(|one| one.config.engine == Engine::Ctor);
+        let daemons: Vec<_> = daemons.filter(|one| !one.leaves() && one.percent() > 0).collect();
+        let mut all: Vec<_> = locals.chain(daemons.iter().map(|one| one.points())).collect();
+        let each = self.points_per_instance;
+        let up: usize = all.iter().map(|points| points.len().min(each)).sum();
+        let lacks_points = 100 * up < all.len() * each * limits::ROULETTE_POINTS_PERCENT_MIN;
+        all.retain(|points| !points.is_empty());
+        // Another node is about to publish them.
+        if self.is_found_here() {
+            self.note_published_points(all.iter().flat_map(|points| points.iter()));
+        }
+        OwnPoints {
+            instances: u16::try_from(all.len()).unwrap_or(u16::MAX),
+            percent: self.local_percent(),
+            congestion_control: daemons.iter().all(|one| {
+                let now = one.now();
+                now.points.is_empty() || now.congestion_control.is_some()
+            }),
+            lacks_points,
+            // One of each instance first: the last ones may be left out.
+            points: (0..all.iter().map(|points| points.len()).max().unwrap_or(0))
+                .flat_map(|at| all.iter().filter_map(move |points| points.get(at).cloned()))
+                .collect(),
+        }
+    }
+
+    /// Wait until `point` must leave its relay to an external instance's point. Between two nodes
+    /// the point with the greater key leaves; other programs do not know our points, so ours does.
+    pub(crate) async fn gives_way(&self, point: &IntroPointDesc) {
+        let precedes = |external: &Arc<ExternalInstance>| {
+            let is_node = external.config.engine == Engine::Node;
+            external.points().iter().any(|other| {
+                at_same_relay(point, other) && (!is_node || point_name(other) < point_name(point))
+            })
+        };
+        loop {
+            // Made first, so that no change is missed.
+            let changed = self.externals_changed.notified();
+            if self.external_instances().iter().any(precedes) {
+                return;
+            }
+            changed.await;
+        }
+    }
+
+    /// Remove an instance that is not in this process: its points leave the descriptor.
+    pub fn remove_external(&self, external: &Arc<ExternalInstance>) {
+        let mut externals = self.externals.write().unwrap_or_else(PoisonError::into_inner);
+        *externals = externals.iter().filter(|one| !Arc::ptr_eq(one, external)).cloned().collect();
+        drop(externals);
+        self.note_external(external);
+    }
+
+    /// Set whether an external instance is about to end, so that the others take over its share.
+    /// Its points stay until there are others in their place.
+    pub fn set_external_leaves(&self, external: &ExternalInstance, leaves: bool) {
+        if external.set_leaves(leaves) {
+            self.note_external(external);
+        }
+    }
+
+    /// Set an external instance's points, and the `cc_sendme_inc` that its descriptor offers.
+    /// Wakes the publisher if anything has changed.
+    pub fn set_external_points(
+        &self,
+        external: &ExternalInstance,
+        points: Vec<IntroPointDesc>,
+        congestion_control: Option<NonZeroU8>,
+    ) {
+        if external.set_points(points, congestion_control) {
+            self.externals_changed.notify_waiters();
+            self.relays_today();
+            self.note_external(external);
+        }
+    }
+
+    /// Set an external instance's state, and why it does not serve. The points of a failed instance
+    /// leave the descriptor.
+    pub fn set_external_state(
+        &self,
+        external: &ExternalInstance,
+        state: ExternalState,
+        reason: Option<String>,
+    ) {
+        if external.set_state(state, reason) {
+            self.note_external(external);
+        }
+    }
+
+    /// Set how much of its share of the points an external instance gets, in percent.
+    pub fn set_external_percent(&self, external: &ExternalInstance, percent: u8) {
+        if external.set_percent(percent) {
+            self.note_external(external);
+        }
+    }
+}

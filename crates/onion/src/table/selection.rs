@@ -1,0 +1,219 @@
+//! Which points are published: the roles of the instances, and the retirement of points.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Instant;
+
+use rustbalance_types::role::Role;
+use tokio::sync::watch;
+use tor_netdoc::doc::hsdesc::IntroPointDesc;
+
+use super::{InstanceTable, LocalInstance};
+use crate::external::ExternalInstance;
+use crate::intro::point::PointKeys;
+use crate::status::Engine;
+
+/// Keys of points that are up and were never published. No client knows such a point: an
+/// INTRODUCE2 there comes from its relay, or from an attacker who reads a node's memory.
+#[derive(Debug, Default)]
+pub(super) struct UnpublishedKeys(Mutex<Vec<Weak<PointKeys>>>);
+
+impl InstanceTable {
+    /// Whether an instance's points are published. A standby's are, if no other has points.
+    pub(super) fn is_published(&self, local: &LocalInstance) -> bool {
+        local.role() == Role::Named && self.is_named_here() || !self.has_published_points()
+    }
+
+    /// Whether an instance with a share has points.
+    fn has_published_points(&self) -> bool {
+        self.instance_points().iter().any(|one| one.share > 0 && !one.points.is_empty())
+    }
+
+    /// An external instance has changed: wake the publisher, if its points are published.
+    pub(super) fn note_external(&self, external: &ExternalInstance) {
+        if external.is_named() || !self.has_published_points() {
+            self.points_changed.notify_one();
+        }
+    }
+
+    /// Whether clients find the instances on this machine: they are selected, or no other
+    /// node has points.
+    pub fn is_found_here(&self) -> bool {
+        let is_found = |external: &Arc<ExternalInstance>| {
+            external.is_named()
+                && !external.leaves()
+                && external.percent() > 0
+                && !external.points().is_empty()
+        };
+        self.is_named_here() || !self.external_instances().iter().any(is_found)
+    }
+
+    /// Whether the instances on this machine are selected for the descriptors, and do not stand by.
+    pub fn is_named_here(&self) -> bool {
+        self.is_selected_here.load(Ordering::Relaxed)
+    }
+
+    /// Select the instances on this machine for the descriptors, or have them stand by.
+    pub fn set_named_here(&self, named: bool) {
+        if self.is_selected_here.swap(named, Ordering::Relaxed) != named {
+            self.points_changed.notify_one();
+        }
+    }
+
+    /// Whether an external instance is selected. A C tor daemon is only if this machine is.
+    pub fn names_external(&self, external: &ExternalInstance) -> bool {
+        external.is_named() && (self.is_named_here() || external.config.engine != Engine::Ctor)
+    }
+
+    /// Whether the machine of the instance with this number is selected; `false` if it is gone.
+    pub fn names_machine_of(&self, instance: usize) -> bool {
+        match self.external_instances().iter().find(|external| external.number == instance) {
+            Some(external) => self.names_external(external),
+            None => self.is_named_here() && self.local_instance(instance).is_some(),
+        }
+    }
+
+    /// Replace each published point of this process. The old points answer until `grace_ends`.
+    pub fn retire_points(&self, grace_ends: Instant) {
+        self.grace_ends.send_replace(grace_ends);
+    }
+
+    /// Whether this machine is out of the descriptors, and its retired points still answer.
+    pub fn is_in_grace(&self, now: Instant) -> bool {
+        !self.is_named_here() && now < *self.grace_ends.borrow()
+    }
+
+    /// Whether the grace of the last retired points has ended between these times.
+    pub(crate) fn has_grace_ended_in(&self, from: Instant, to: Instant) -> bool {
+        (from..=to).contains(&*self.grace_ends.borrow())
+    }
+
+    /// Changes at each later call of [`Self::retire_points`].
+    pub(crate) fn retirements(&self) -> watch::Receiver<Instant> {
+        self.grace_ends.subscribe()
+    }
+
+    /// Select an external instance for the descriptors, or have it stand by.
+    pub fn set_external_named(&self, external: &ExternalInstance, named: bool) {
+        if external.set_named(named) {
+            self.points_changed.notify_one();
+        }
+    }
+
+    /// Give instances new roles, all at once: the next descriptor has all changes or none. For the
+    /// control core alone.
+    pub fn set_roles(&self, roles: &[(Arc<LocalInstance>, Role)]) {
+        for (local, role) in roles {
+            local.role.send_replace(*role);
+            if *role == Role::Closed {
+                local.forget_points();
+            }
+        }
+        if roles.iter().any(|(_, role)| *role == Role::Replaced) {
+            *self.swapped_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        }
+        let is_news =
+            |(_, role): &(Arc<LocalInstance>, Role)| matches!(role, Role::Named | Role::Replaced);
+        if roles.iter().any(is_news) && self.is_found_here() {
+            self.points_changed.notify_one();
+        }
+    }
+
+    /// When an instance was last replaced by a standby.
+    pub(crate) fn swapped_at(&self) -> Option<Instant> {
+        *self.swapped_at.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Track a point that has come up, until it is published.
+    pub(crate) fn note_unpublished_point(&self, keys: &Arc<PointKeys>) {
+        if !keys.is_published() {
+            let mut unpublished = self.unpublished.0.lock().unwrap_or_else(PoisonError::into_inner);
+            unpublished.retain(|one| one.strong_count() > 0 && !one.ptr_eq(&Arc::downgrade(keys)));
+            unpublished.push(Arc::downgrade(keys));
+        }
+    }
+
+    pub(crate) fn note_published_points<'a>(
+        &self,
+        points: impl Iterator<Item = &'a IntroPointDesc> + Clone,
+    ) {
+        let mut unpublished = self.unpublished.0.lock().unwrap_or_else(PoisonError::into_inner);
+        unpublished.retain(|one| {
+            let Some(keys) = one.upgrade() else { return false };
+            let name = keys.session_id();
+            if points.clone().any(|point| *point.ipt_sid_key() == name) {
+                keys.set_published();
+            }
+            !keys.is_published()
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use futures::FutureExt as _;
+    use rustbalance_types::role::Role;
+    use tor_linkspec::OwnedCircTarget;
+    use tor_netdir::testnet::construct_netdir;
+
+    use crate::intro::point::{PointKeys, describe};
+    use crate::publish::descriptor::tests::point;
+    use crate::service::tests::service;
+
+    #[test]
+    fn the_publisher_hears_of_what_clients_find_and_of_nothing_else() {
+        let service = service(3);
+        let locals = service.local_instances();
+        let is_told = || service.points_changed().now_or_never().is_some();
+        let shares = || service.instance_points().iter().map(|one| one.share).collect::<Vec<_>>();
+        service.set_roles(&[(Arc::clone(&locals[2]), Role::Standby)]);
+        service.set_points(&locals[2], vec![point(2)]);
+        assert!(is_told(), "there is no other point");
+        service.set_points(&locals[0], vec![point(0)]);
+        service.set_points(&locals[1], vec![point(1)]);
+        assert!(is_told());
+        assert_eq!(shares(), [100, 100, 0]);
+        service.set_points(&locals[2], vec![point(3)]);
+        assert!(service.set_given_up(&locals[2], Some("why")) && !is_told());
+        assert!(service.set_given_up(&locals[2], None) && !is_told());
+
+        let swap =
+            [(Arc::clone(&locals[2]), Role::Named), (Arc::clone(&locals[0]), Role::Replaced)];
+        service.set_roles(&swap);
+        assert!(is_told());
+        assert_eq!(shares(), [0, 100, 100]);
+        assert_eq!(locals[0].points().len(), 1, "clients with an older descriptor come to it");
+        service.set_roles(&[(Arc::clone(&locals[0]), Role::Closed)]);
+        service.set_points(&locals[0], vec![point(0)]);
+        assert!(locals[0].points().is_empty() && !is_told());
+        assert!(service.has_points_everywhere());
+    }
+
+    #[test]
+    fn a_machine_lacks_points_until_four_of_five_are_up() {
+        let service = service(2);
+        let lacks = |local: usize, points: std::ops::Range<u8>| {
+            service.set_points(&service.local_instances()[local], points.map(point).collect());
+            service.own_points().lacks_points
+        };
+        assert_eq!([lacks(0, 0..3), lacks(1, 3..4), lacks(1, 3..5)], [true, true, false]);
+    }
+
+    #[test]
+    fn a_point_is_unpublished_until_a_descriptor_is_about_to_list_it() {
+        let netdir = construct_netdir().unwrap_if_sufficient();
+        let netdir = netdir.unwrap_or_else(|_| panic!("it has all it needs"));
+        let relay = netdir.relays().next().expect("it has relays");
+        let relay = OwnedCircTarget::from_circ_target(&relay);
+        let (service, keys) = (service(1), [PointKeys::generate(), PointKeys::generate()]);
+        keys.iter().for_each(|keys| service.note_unpublished_point(keys));
+        let listed = describe(&relay, &keys[1]).expect("a relay has an address");
+        service.note_published_points([&listed].into_iter());
+        assert_eq!([keys[0].is_published(), keys[1].is_published()], [false, true]);
+        // One that comes back with its keys stays published.
+        service.note_unpublished_point(&keys[1]);
+        assert!(keys[1].is_published());
+    }
+}

@@ -1,0 +1,343 @@
+//! Decides which instances are published, and when a standby replaces one.
+//!
+//! One change at a time: while an instance leaves the descriptors, no other one is asked to.
+
+use std::cmp::Reverse;
+use std::time::{Duration, Instant};
+
+use rustbalance_types::allowance::Allowance;
+use rustbalance_types::role::Role;
+
+use crate::hydra::peers::NodeTurn;
+use crate::hydra::{Hydra, HydraMode, HydraState};
+use crate::limits;
+
+/// One in-process instance of a service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SeenLocalInstance {
+    /// Its number.
+    pub number: usize,
+    /// Whether it is published, a standby, or leaving.
+    pub role: Role,
+    /// Introduction points that are up.
+    pub points: usize,
+    /// Whether it has points that are not closed yet.
+    pub keeps_points: bool,
+    /// Whether it is flooded.
+    pub flooded: bool,
+    /// How many HSDirs have descriptors without it.
+    pub left: Left,
+    /// Whether another machine publishes the descriptors.
+    pub is_published_by_another: bool,
+    /// When another machine has announced descriptors last.
+    pub announced_at: Option<Instant>,
+}
+
+/// How many of the HSDirs that clients ask have a descriptor without an instance, in each period.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Left {
+    /// None, for some period.
+    Not,
+    /// Another machine publishes.
+    Unknown,
+    /// One or more.
+    Some,
+    /// Half of them, or more.
+    Half,
+    /// All of them.
+    All,
+}
+
+impl Left {
+    /// What is enough to close the points of an instance that was replaced `waited` seconds ago.
+    /// An HSDir with the old descriptor sends clients to closed points, so an instance that
+    /// `has_time` first waits for all HSDirs.
+    fn enough(waited: u64, has_time: bool) -> Left {
+        let for_all = if has_time { limits::HYDRA_ALL_UPLOADS_SECONDS_MAX } else { 0 };
+        let for_half = for_all + limits::HYDRA_UPLOADS_SECONDS_MAX;
+        match waited {
+            waited if waited < for_all => Left::All,
+            waited if waited < for_half => Left::Half,
+            waited if waited < for_half + limits::PUBLISH_ROUND_INTERVAL_SECONDS => Left::Some,
+            _ => Left::Unknown,
+        }
+    }
+}
+
+/// Why an instance is not replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refused {
+    /// There is no such instance.
+    Unknown,
+    /// The instance is not published.
+    NotNamed,
+    /// Another one is being replaced.
+    Swapping,
+    /// No standby is ready.
+    NoStandby,
+    /// Every other one is flooded as well.
+    All,
+    /// The limit of swaps is reached.
+    Exhausted,
+}
+
+impl Refused {
+    /// In words for the operator.
+    pub fn text(self) -> &'static str {
+        match self {
+            Refused::Unknown => "there is no such instance in this process",
+            Refused::NotNamed => "this instance is not published",
+            Refused::Swapping => "another instance is being replaced: try again in some seconds",
+            Refused::NoStandby => "no standby is ready; [hydra] standby says how many there are",
+            Refused::All => "all instances are flooded",
+            Refused::Exhausted => "too many swaps for now: see [hydra] swaps_per_hour",
+        }
+    }
+}
+
+/// An instance that was replaced.
+#[derive(Clone, Copy, Debug)]
+struct Gone {
+    number: usize,
+    /// Its replacement; `None` if it left as a surplus.
+    successor: Option<usize>,
+    /// Whether its whole node has left the descriptors.
+    with_node: bool,
+    since: Instant,
+}
+
+/// Roles that change now.
+pub type RoleChanges = Vec<(usize, Role)>;
+
+/// The swaps of one service.
+#[derive(Debug)]
+pub struct Swaps {
+    /// Instances that were replaced and are no standby yet.
+    gone: Vec<Gone>,
+    allowance: Allowance,
+    /// The time of the first poll.
+    begun: Option<Instant>,
+    total: u64,
+    /// Whether the cluster has published this node's points, and no swap of nodes has closed them.
+    was_published: bool,
+}
+
+impl Default for Swaps {
+    fn default() -> Swaps {
+        let apart = Duration::from_secs(limits::HYDRA_SWAP_SECONDS);
+        let allowance = Allowance::new(limits::HYDRA_SWAPS_BURST, apart);
+        Swaps { gone: Vec::new(), allowance, begun: None, total: 0, was_published: false }
+    }
+}
+
+impl Swaps {
+    /// Swaps so far.
+    pub fn total(&self) -> u64 {
+        self.total
+    }
+
+    /// The roles that change now, and the service's state.
+    pub fn look(
+        &mut self,
+        (seen, turn): (&[SeenLocalInstance], NodeTurn),
+        rules: &Hydra,
+        now: Instant,
+    ) -> (RoleChanges, HydraState) {
+        let is_found = turn.is_found();
+        self.was_published |= turn == NodeTurn::Named;
+        let mut changes = self.advance(seen, turn, now);
+        if changes.is_empty() {
+            changes = publish_more(seen, is_found, rules);
+        }
+        if is_swapping(seen) {
+            return (changes, HydraState::Swapping);
+        }
+        if changes.is_empty() {
+            changes = self.publish_fewer(seen, rules, now);
+        }
+        if !is_found && changes.is_empty() {
+            return (self.close_unpublished(seen, turn, rules, now), HydraState::Calm);
+        }
+        let mut flooded = seen.iter().filter(|one| one.role == Role::Named && one.flooded);
+        let Some(flooded) = flooded.next().filter(|_| changes.is_empty()) else {
+            return (changes, HydraState::Calm);
+        };
+        if rules.mode != HydraMode::Auto {
+            return (changes, HydraState::Attack);
+        }
+        if is_everywhere(seen) {
+            return (changes, HydraState::All);
+        }
+        match self.swap(flooded.number, seen, rules, now) {
+            Ok(changes) => (changes, HydraState::Swapping),
+            Err(Refused::Exhausted) => (changes, HydraState::Exhausted),
+            Err(_) => (changes, HydraState::NoStandby),
+        }
+    }
+
+    /// Have a standby take the place of an instance.
+    pub fn swap(
+        &mut self,
+        number: usize,
+        seen: &[SeenLocalInstance],
+        rules: &Hydra,
+        now: Instant,
+    ) -> Result<RoleChanges, Refused> {
+        let successor = self.check(number, seen, rules, now)?;
+        let since = self.since(now);
+        self.allowance.note(since);
+        self.total += 1;
+        self.gone.push(Gone { number, successor: Some(successor), with_node: false, since: now });
+        Ok(vec![(successor, Role::Named), (number, Role::Replaced)])
+    }
+
+    /// The standby that could take the place of an instance.
+    pub fn check(
+        &mut self,
+        number: usize,
+        seen: &[SeenLocalInstance],
+        rules: &Hydra,
+        now: Instant,
+    ) -> Result<usize, Refused> {
+        let one = seen.iter().find(|one| one.number == number).ok_or(Refused::Unknown)?;
+        if is_swapping(seen) {
+            return Err(Refused::Swapping);
+        }
+        if one.role != Role::Named {
+            return Err(Refused::NotNamed);
+        }
+        // Never fewer points than before.
+        let is_ready = |other: &&SeenLocalInstance| {
+            other.role == Role::Standby && !other.flooded && other.points >= one.points.max(1)
+        };
+        let successor = seen.iter().find(is_ready).ok_or(Refused::NoStandby)?;
+        let since = self.since(now);
+        match self.allowance.may(rules.swaps_per_hour, since) {
+            true => Ok(successor.number),
+            false => Err(Refused::Exhausted),
+        }
+    }
+
+    fn since(&mut self, now: Instant) -> Duration {
+        now.saturating_duration_since(*self.begun.get_or_insert(now))
+    }
+
+    /// On an unpublished node: close all published points after a swap of nodes, and flooded ones
+    /// in automatic mode.
+    fn close_unpublished(
+        &mut self,
+        seen: &[SeenLocalInstance],
+        turn: NodeTurn,
+        rules: &Hydra,
+        now: Instant,
+    ) -> RoleChanges {
+        let all = turn.is_replaced() && std::mem::take(&mut self.was_published);
+        let is_auto = rules.mode == HydraMode::Auto || turn.closes_flooded();
+        let closes =
+            |one: &&SeenLocalInstance| one.role == Role::Named && (all || is_auto && one.flooded);
+        self.replace(seen.iter().filter(closes).map(|one| one.number).collect(), true, now)
+    }
+
+    /// Advance the replaced instances to their next roles.
+    fn advance(&mut self, seen: &[SeenLocalInstance], turn: NodeTurn, now: Instant) -> RoleChanges {
+        let find = |number: usize| seen.iter().find(|one| one.number == number);
+        let is_away = |one: &SeenLocalInstance| matches!(one.role, Role::Replaced | Role::Closed);
+        self.gone.retain(|gone| find(gone.number).is_some_and(is_away));
+        // A flooded instance, or this whole node, can only be replaced when this swap is over.
+        let is_flooded = |one: &SeenLocalInstance| one.flooded && one.role != Role::Closed;
+        let is_calm = turn.is_found() && !seen.iter().any(is_flooded);
+        let mut changes = RoleChanges::new();
+        for gone in &mut self.gone {
+            let Some(one) = find(gone.number) else { continue };
+            let waited = now.saturating_duration_since(gone.since).as_secs();
+            // Another machine reports only that half of the HSDirs have the descriptors.
+            let has_time = is_calm && !one.is_published_by_another;
+            let enough = Left::enough(waited, has_time);
+            let has_successor = gone
+                .successor
+                .is_none_or(|successor| find(successor).is_some_and(|one| one.points > 0));
+            let is_back = gone.with_node && turn.is_found();
+            let left = match one.left {
+                // Without a flood there is time to wait for the publisher's report.
+                Left::Unknown if turn.is_replaced() && !one.flooded => Left::Not,
+                // That machine was told of the change within a second.
+                Left::Unknown if one.announced_at > Some(gone.since) => Left::Some,
+                left => left,
+            };
+            match one.role {
+                // The successor has died, and clients still find this instance.
+                Role::Replaced if !has_successor || is_back => {
+                    self.was_published |= is_back;
+                    changes.push((gone.number, Role::Named));
+                }
+                Role::Replaced if left >= enough => changes.push((gone.number, Role::Closed)),
+                Role::Closed if !one.keeps_points && !one.flooded => {
+                    changes.push((gone.number, Role::Standby));
+                }
+                _ => {}
+            }
+        }
+        changes
+    }
+
+    /// Withdraw surplus instances, if more standbys are wanted.
+    fn publish_fewer(
+        &mut self,
+        seen: &[SeenLocalInstance],
+        rules: &Hydra,
+        now: Instant,
+    ) -> RoleChanges {
+        let mut published: Vec<&SeenLocalInstance> =
+            seen.iter().filter(|one| one.role == Role::Named).collect();
+        let surplus = published.len().saturating_sub(wanted(seen, rules));
+        // Instances that are of least use to clients go first.
+        published.sort_by_key(|one| (one.points > 0, !one.flooded, Reverse(one.number)));
+        self.replace(published.iter().take(surplus).map(|one| one.number).collect(), false, now)
+    }
+
+    /// Withdraw these instances from the descriptors, without successors.
+    fn replace(&mut self, surplus: Vec<usize>, with_node: bool, now: Instant) -> RoleChanges {
+        let gone =
+            |number: &usize| Gone { number: *number, successor: None, with_node, since: now };
+        self.gone.extend(surplus.iter().map(gone));
+        surplus.into_iter().map(|number| (number, Role::Replaced)).collect()
+    }
+}
+
+/// How many instances should be published.
+fn wanted(seen: &[SeenLocalInstance], rules: &Hydra) -> usize {
+    let standby = match rules.mode {
+        HydraMode::Off => 0,
+        _ => usize::from(rules.standby).min(seen.len().saturating_sub(1)),
+    };
+    seen.len() - standby
+}
+
+/// Publish missing instances: standbys, or any instance if no other is left.
+fn publish_more(seen: &[SeenLocalInstance], is_found: bool, rules: &Hydra) -> RoleChanges {
+    let count = |role: Role| seen.iter().filter(|one| one.role == role).count();
+    let published = count(Role::Named);
+    let is_able = |one: &&SeenLocalInstance| match one.role {
+        Role::Named => false,
+        Role::Standby => true,
+        Role::Replaced | Role::Closed => is_found && published + count(Role::Standby) == 0,
+    };
+    let mut able: Vec<&SeenLocalInstance> = seen.iter().filter(is_able).collect();
+    able.sort_by_key(|one| (one.points == 0, one.number));
+    let missing = wanted(seen, rules).saturating_sub(published);
+    able.iter().take(missing).map(|one| (one.number, Role::Named)).collect()
+}
+
+/// Whether an instance is leaving the descriptors.
+fn is_swapping(seen: &[SeenLocalInstance]) -> bool {
+    seen.iter().any(|one| one.role == Role::Replaced)
+}
+
+/// Whether there are several instances that clients find, and all of them are flooded.
+fn is_everywhere(seen: &[SeenLocalInstance]) -> bool {
+    let mut published = seen.iter().filter(|one| one.role == Role::Named);
+    published.clone().count() > 1 && published.all(|one| one.flooded)
+}
+
+#[cfg(test)]
+mod tests;

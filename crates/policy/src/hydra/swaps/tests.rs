@@ -1,0 +1,379 @@
+//! Instances whose roles follow what is decided.
+
+use std::time::{Duration, Instant};
+
+use rand::rngs::SmallRng;
+use rand::{RngExt as _, SeedableRng as _};
+use rustbalance_types::role::Role;
+
+use super::{Left, Refused, RoleChanges, SeenLocalInstance, Swaps};
+use crate::hydra::peers::NodeTurn;
+use crate::hydra::{Hydra, HydraMode, HydraState};
+use crate::limits;
+
+/// A service with instances, HSDirs and points that do what they are told.
+struct World {
+    /// What is tested.
+    swaps: Swaps,
+    /// The instances.
+    seen: Vec<SeenLocalInstance>,
+    /// The configuration.
+    rules: Hydra,
+    /// The time.
+    now: Instant,
+    /// Whether HSDirs take descriptors.
+    hsdirs: Left,
+    /// Whether descriptors name the machine.
+    turn: NodeTurn,
+}
+
+/// An instance that stands by and has three points.
+fn standby(number: usize) -> SeenLocalInstance {
+    let (role, left) = (Role::Standby, Left::All);
+    SeenLocalInstance {
+        number,
+        role,
+        points: 3,
+        keeps_points: true,
+        flooded: false,
+        left,
+        is_published_by_another: false,
+        announced_at: None,
+    }
+}
+
+impl World {
+    /// So many instances, of which so many stand by.
+    fn new(instances: usize, standby_wanted: u16) -> World {
+        let rules = Hydra { mode: HydraMode::Auto, standby: standby_wanted, ..Hydra::default() };
+        let seen = (0..instances).map(standby).collect();
+        let (swaps, now, hsdirs) = (Swaps::default(), Instant::now(), Left::All);
+        World { swaps, seen, rules, now, hsdirs, turn: NodeTurn::Named }
+    }
+
+    /// Change roles as the service does.
+    fn apply(&mut self, changes: RoleChanges) {
+        for (number, role) in changes {
+            let one = self.seen.iter_mut().find(|one| one.number == number).expect("it is there");
+            one.role = role;
+            one.points = if role == Role::Closed { 0 } else { one.points };
+        }
+    }
+
+    /// A second passes.
+    fn pass(&mut self) -> HydraState {
+        self.now += Duration::from_secs(1);
+        for one in &mut self.seen {
+            one.left = if one.role == Role::Named { Left::Not } else { self.hsdirs };
+            one.keeps_points = one.role != Role::Closed;
+            // Fresh ones are up at once, and come back when a core has died.
+            one.points = if one.role == Role::Closed { 0 } else { 3 };
+        }
+        let seen = (&self.seen[..], self.turn);
+        let (changes, state) = self.swaps.look(seen, &self.rules, self.now);
+        self.apply(changes);
+        state
+    }
+
+    /// So many do.
+    fn pass_all(&mut self, seconds: u64) -> HydraState {
+        (0..seconds).fold(HydraState::Calm, |_, _| self.pass())
+    }
+
+    /// The numbers of those with a role.
+    fn with(&self, role: Role) -> Vec<usize> {
+        self.seen.iter().filter(|one| one.role == role).map(|one| one.number).collect()
+    }
+
+    /// Order a swap.
+    fn swap(&mut self, number: usize) -> Result<(), Refused> {
+        let changes = self.swaps.swap(number, &self.seen, &self.rules, self.now)?;
+        self.apply(changes);
+        Ok(())
+    }
+}
+
+#[test]
+fn a_flooded_instance_goes_when_its_standby_is_published_and_comes_back_when_it_is_over() {
+    let mut world = World::new(4, 1);
+    world.pass();
+    assert_eq!((world.with(Role::Named), world.with(Role::Standby)), (vec![0, 1, 2], vec![3]));
+    assert_eq!(world.pass(), HydraState::Calm);
+    world.seen[1].flooded = true;
+    world.hsdirs = Left::Some;
+    assert_eq!(world.pass(), HydraState::Swapping);
+    assert_eq!((world.with(Role::Named), world.with(Role::Replaced)), (vec![0, 2, 3], vec![1]));
+    // Too few HSDirs have the descriptor: the points stay for a while.
+    assert_eq!(world.pass_all(limits::HYDRA_UPLOADS_SECONDS_MAX - 1), HydraState::Swapping);
+    assert!(world.with(Role::Closed).is_empty());
+    world.pass_all(2);
+    assert_eq!(world.with(Role::Closed), [1]);
+    assert_eq!(world.pass_all(300), HydraState::Calm);
+    assert_eq!(world.with(Role::Closed), [1], "the flood goes on");
+    world.seen[1].flooded = false;
+    world.pass_all(2);
+    assert_eq!((world.with(Role::Standby), world.swaps.total()), (vec![1], 1));
+}
+
+#[test]
+fn without_a_flood_points_stay_until_the_last_hsdir_has_the_descriptor_or_is_given_up() {
+    let (all, half) = (limits::HYDRA_ALL_UPLOADS_SECONDS_MAX, limits::HYDRA_UPLOADS_SECONDS_MAX);
+    let cases = [
+        (None, Left::All, 1),
+        (None, Left::Half, all),
+        (None, Left::Some, all + half),
+        (Some(0), Left::Half, 1),
+        (Some(0), Left::Some, half),
+        (Some(1), Left::Half, 1),
+    ];
+    for (flooded, hsdirs, seconds) in cases {
+        let mut world = World::new(3, 1);
+        world.rules.mode = HydraMode::Manual;
+        world.pass();
+        world.seen.iter_mut().for_each(|one| one.flooded = flooded == Some(one.number));
+        world.hsdirs = hsdirs;
+        world.swap(0).expect("a standby is ready");
+        world.pass_all(seconds - 1);
+        assert_eq!(world.with(Role::Replaced), [0], "{flooded:?} {hsdirs:?}");
+        world.pass();
+        assert_eq!(world.with(Role::Closed), [0], "{flooded:?} {hsdirs:?}");
+    }
+}
+
+#[test]
+fn the_swap_of_a_node_does_not_wait_for_the_last_hsdir_of_an_instance() {
+    let mut world = World::new(3, 1);
+    world.pass();
+    world.hsdirs = Left::Half;
+    world.swap(0).expect("a standby is ready");
+    world.pass_all(5);
+    assert_eq!(world.with(Role::Replaced), [0]);
+    world.turn = NodeTurn::Replaced { is_auto: false };
+    let is_closed = |_| {
+        world.pass();
+        world.with(Role::Closed).contains(&1)
+    };
+    assert!((0..5).any(is_closed), "{:?}", world.seen);
+}
+
+#[test]
+fn its_points_stay_while_no_hsdir_takes_a_descriptor_and_while_its_heir_has_none() {
+    let mut world = World::new(3, 1);
+    world.pass();
+    world.hsdirs = Left::Not;
+    world.swap(0).expect("a standby is ready");
+    assert_eq!(world.swap(1), Err(Refused::Swapping));
+    world.pass_all(3600);
+    assert_eq!(world.with(Role::Replaced), [0]);
+    world.seen[2].points = 0;
+    let (changes, _) = world.swaps.look((&world.seen, NodeTurn::Named), &world.rules, world.now);
+    world.apply(changes);
+    assert_eq!(world.with(Role::Named), [0, 1, 2], "clients find it again");
+    // Of the three, the one without points goes.
+    let (changes, _) = world.swaps.look((&world.seen, NodeTurn::Named), &world.rules, world.now);
+    assert_eq!(changes, [(2, Role::Replaced)]);
+}
+
+#[test]
+fn nothing_is_replaced_without_a_standby_or_where_all_are_flooded_or_too_often() {
+    let mut world = World::new(3, 0);
+    world.pass();
+    world.seen[0].flooded = true;
+    assert_eq!(world.pass(), HydraState::NoStandby);
+    assert_eq!(world.swap(0), Err(Refused::NoStandby));
+    assert_eq!(world.swap(7), Err(Refused::Unknown));
+    let mut world = World::new(3, 1);
+    world.pass();
+    (world.seen[0].flooded, world.seen[1].flooded) = (true, true);
+    assert_eq!(world.pass(), HydraState::All);
+    assert_eq!(world.with(Role::Named), [0, 1]);
+    world.seen[2].points = 2;
+    assert_eq!(world.swap(0), Err(Refused::NoStandby), "there would be fewer points");
+    world.rules.mode = HydraMode::Manual;
+    world.seen[1].flooded = false;
+    world.seen[2].points = 3;
+    assert_eq!(world.pass(), HydraState::Attack);
+    assert_eq!(world.swap(2), Err(Refused::NotNamed));
+}
+
+#[test]
+fn a_flooded_instance_of_a_node_that_is_not_published_rests_until_it_is_over() {
+    let mut world = World::new(1, 0);
+    world.pass();
+    world.seen[0].flooded = true;
+    assert_eq!(world.pass(), HydraState::NoStandby);
+    assert_eq!(world.with(Role::Named), [0], "no other is left");
+    // The cluster has another node published.
+    world.turn = NodeTurn::Replaced { is_auto: false };
+    world.pass_all(2);
+    assert_eq!(world.with(Role::Closed), [0]);
+    world.pass_all(600);
+    assert_eq!(world.with(Role::Closed), [0]);
+    world.seen[0].flooded = false;
+    world.pass_all(2);
+    assert_eq!(world.with(Role::Named), [0], "it has fresh points when its turn comes");
+}
+
+#[test]
+fn a_node_that_is_replaced_without_a_flood_gets_fresh_points_once_hsdirs_have_left_it() {
+    let mut world = World::new(2, 0);
+    world.rules.mode = HydraMode::Manual;
+    for unreported in [Left::Unknown, Left::Not] {
+        world.turn = NodeTurn::Named;
+        world.pass();
+        (world.turn, world.hsdirs) = (NodeTurn::Replaced { is_auto: false }, unreported);
+        world.pass_all(600);
+        assert_eq!(world.with(Role::Replaced), [0, 1], "clients may know no other points");
+        world.hsdirs = Left::Half;
+        world.pass();
+        assert_eq!(world.with(Role::Closed), [0, 1]);
+        world.pass();
+        for second in 0..60 {
+            world.seen[0].flooded = (20..40).contains(&second);
+            world.pass();
+            assert_eq!(world.with(Role::Named), [0, 1], "the fresh points stay");
+        }
+    }
+}
+
+#[test]
+fn a_replaced_node_keeps_its_points_where_the_published_nodes_die_in_the_swap() {
+    let mut world = World::new(2, 0);
+    world.pass();
+    (world.turn, world.hsdirs) = (NodeTurn::Replaced { is_auto: false }, Left::Unknown);
+    world.pass_all(100);
+    world.turn = NodeTurn::Found;
+    world.pass();
+    assert_eq!(world.with(Role::Named), [0, 1]);
+    // The published nodes are heard again.
+    (world.turn, world.hsdirs) = (NodeTurn::Replaced { is_auto: false }, Left::Half);
+    world.pass_all(2);
+    assert_eq!(world.with(Role::Closed), [0, 1], "the published points close after all");
+}
+
+/// A node counts as replaced until it is published again, which may take days: also after a
+/// restart, and after each time that it has heard no published node.
+#[test]
+fn points_that_no_cluster_has_published_stay_on_a_node_that_was_replaced_earlier() {
+    let mut world = World::new(2, 0);
+    for turn in [NodeTurn::Found, NodeTurn::Replaced { is_auto: false }].repeat(3) {
+        world.turn = turn;
+        for _ in 0..20 {
+            world.pass();
+            assert_eq!(world.with(Role::Named), [0, 1], "{turn:?}");
+        }
+    }
+}
+
+#[test]
+fn a_flood_closes_no_point_of_a_waiting_node_in_manual_mode() {
+    use HydraMode::{Auto, Manual};
+    for (mode, is_auto, closed) in [(Manual, false, 0), (Manual, true, 1), (Auto, false, 1)] {
+        let mut world = World::new(2, 0);
+        world.pass();
+        (world.rules.mode, world.turn) = (mode, NodeTurn::Waits { is_auto });
+        world.seen[0].flooded = true;
+        world.pass_all(100);
+        assert_eq!(world.with(Role::Closed).len(), closed, "{mode:?} {is_auto}");
+        assert_eq!(world.with(Role::Named).len(), 2 - closed);
+    }
+}
+
+/// The seconds of an hour and a half in which an attacker who follows at once gets a swap.
+fn swaps_of_a_follower(per_hour: u32) -> Vec<u64> {
+    let mut world = World::new(3, 1);
+    world.rules.swaps_per_hour = per_hour;
+    world.pass();
+    let (mut begun, mut exhausted) = (Vec::new(), 0);
+    for second in 0..5400 {
+        let before = world.swaps.total();
+        exhausted += u32::from(world.pass() == HydraState::Exhausted);
+        if world.swaps.total() > before {
+            begun.push(second);
+        }
+        // It follows to the next instance; the last one has recovered.
+        let next = world.with(Role::Named).last().copied();
+        world.seen.iter_mut().for_each(|one| one.flooded = Some(one.number) == next);
+        assert_eq!(world.with(Role::Named).len(), 2, "clients find as many as before");
+    }
+    assert!(exhausted > 1000, "the operator is told: {exhausted}");
+    begun
+}
+
+#[test]
+fn an_attacker_who_follows_gets_no_more_swaps_than_there_may_be() {
+    let begun = swaps_of_a_follower(12);
+    assert!(begun[1] - begun[0] < 10, "two may follow each other: {begun:?}");
+    assert!(begun.iter().filter(|at| **at < 3600).count() == 12, "{begun:?}");
+    for pair in begun[1..12].windows(2) {
+        assert!(pair[1] - pair[0] >= limits::HYDRA_SWAP_SECONDS - 5, "{begun:?}");
+    }
+    assert_eq!(swaps_of_a_follower(1).len(), 2);
+}
+
+#[test]
+fn where_another_machine_publishes_points_close_after_it_has_announced_descriptors() {
+    for (announces, closes) in [(true, 10..=11), (false, 70..=71)] {
+        let mut world = World::new(3, 1);
+        world.pass_all(5);
+        world.hsdirs = Left::Unknown;
+        world.seen.iter_mut().for_each(|one| one.is_published_by_another = true);
+        let gone = world.seen.iter().find(|one| one.role == Role::Named).expect("two are").number;
+        // Before the swap.
+        world.seen.iter_mut().for_each(|one| one.announced_at = Some(world.now));
+        world.now += Duration::from_secs(1);
+        let swapped = world.swaps.swap(gone, &world.seen, &world.rules, world.now);
+        world.apply(swapped.expect("one stands by"));
+        let is_closed = |world: &mut World| {
+            world.pass();
+            let announced = Some(world.now).filter(|_| announces);
+            world.seen.iter_mut().for_each(|one| one.announced_at = announced.or(one.announced_at));
+            world.seen.iter().any(|one| one.number == gone && one.role == Role::Closed)
+        };
+        let after = (1..100).find(|_| is_closed(&mut world)).expect("they close");
+        assert!(closes.contains(&after), "{after}");
+    }
+}
+
+#[test]
+fn instances_and_standbys_may_come_and_go_at_any_time_and_clients_find_some() {
+    for seed in 0..300 {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let mut world = World::new(rng.random_range(1..6), rng.random_range(0..4));
+        world.pass();
+        let mut lost = 0;
+        for second in 0..2000 {
+            let at = rng.random_range(0..world.seen.len());
+            match rng.random_range(0..200) {
+                0 if world.seen.len() > 1 => drop(world.seen.remove(at)),
+                1 if world.seen.len() < 8 => {
+                    let free = (0..).find(|one| world.seen.iter().all(|two| two.number != *one));
+                    world.seen.push(standby(free.expect("numbers do not end")));
+                    world.seen.sort_by_key(|one| one.number);
+                }
+                2 => world.rules.standby = rng.random_range(0..4),
+                3..8 => world.seen[at].flooded ^= true,
+                8 => {
+                    world.hsdirs =
+                        [Left::Not, Left::Some, Left::Half, Left::All][rng.random_range(0..4)]
+                }
+                9 => drop(world.swap(world.seen[at].number)),
+                10 => world.seen[at].points = 0,
+                _ => {}
+            }
+            world.pass();
+            let found = world.seen.iter().any(|one| one.role == Role::Named && one.points > 0);
+            // Where nothing that is published has a point, clients find whatever has one.
+            let any = world.seen.iter().any(|one| one.points > 0);
+            lost = if found || any { 0 } else { lost + 1 };
+            assert!(lost < 3, "seed {seed}, second {second}: {:?}", world.seen);
+        }
+        // In quiet times there are as many as shall be.
+        world.seen.iter_mut().for_each(|one| one.flooded = false);
+        world.hsdirs = Left::All;
+        world.pass_all(60);
+        let wanted = usize::from(world.rules.standby).min(world.seen.len() - 1);
+        assert_eq!(world.with(Role::Standby).len(), wanted, "seed {seed}: {:?}", world.seen);
+        assert_eq!(world.with(Role::Named).len(), world.seen.len() - wanted, "seed {seed}");
+    }
+}

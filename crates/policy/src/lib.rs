@@ -1,0 +1,16 @@
+//! The decisions of Hydra, Roulette and Turbo, as state machines without I/O.
+//!
+//! | module | decides |
+//! |---|---|
+//! | [`hydra`] | whether an instance is flooded, and which standby replaces it |
+//! | [`roulette`] | which nodes are published: [`roulette::Scheduler::decide`] makes the draw |
+//! | [`turbo`] | which instance is added, drained or removed next |
+//!
+//! Each takes time and randomness as arguments, so a test drives it with a list of events. The
+//! crate `control` runs Hydra and Turbo, and a cluster's leader runs Roulette. `cluster::draw` is
+//! a different draw: that of the one member that uploads descriptors.
+
+pub mod hydra;
+pub mod limits;
+pub mod roulette;
+pub mod turbo;

@@ -1,0 +1,108 @@
+//! Whether a node keeps its introduction points after its turn of Roulette, and how long they still
+//! answer if it does not.
+//!
+//! ```text
+//!         others are drawn           HSDirs have accepted that
+//!   published ------------> leaving --------------------------> left: fresh points come up, and
+//!                                                               the old ones close after the grace
+//! ```
+
+use std::time::Duration;
+
+use crate::limits;
+use crate::roulette::{Level, Rules, Selection};
+
+/// Whether clients that fetch a descriptor find this node in it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Visibility {
+    /// The node is selected.
+    Named,
+    /// The node is not selected, but HSDirs may still have descriptors with it.
+    Leaving,
+    /// HSDirs have accepted descriptors without it.
+    Left,
+}
+
+/// Decides when one service retires its points.
+#[derive(Clone, Debug)]
+pub struct Grace {
+    rules: Rules,
+    /// `reuse_points`
+    reuses: bool,
+    /// `grace_s`
+    configured: Option<Duration>,
+    /// Whether this node was published since its points were last retired.
+    was_published: bool,
+}
+
+impl Grace {
+    /// As `[cluster.roulette]` says.
+    pub fn new(rules: Rules, reuses: bool, configured: Option<Duration>) -> Grace {
+        Grace { rules, reuses, configured, was_published: false }
+    }
+
+    /// How long this node's points still answer, if they are to be retired now: once after a turn,
+    /// in a cluster of so many `members`.
+    pub fn look(
+        &mut self,
+        visibility: Visibility,
+        selection: &Selection,
+        members: usize,
+    ) -> Option<Duration> {
+        self.was_published |= visibility == Visibility::Named;
+        let (level, Some(epoch)) = self.rules.level(selection) else { return None };
+        let next_turn_seconds = epoch.as_secs() * (members / self.rules.draw.max(1)) as u64;
+        let is_kept = self.reuses && next_turn_seconds < limits::POINT_LIFETIME_SECONDS_MAX;
+        if is_kept || visibility != Visibility::Left || !std::mem::take(&mut self.was_published) {
+            return None;
+        }
+        let default = match level {
+            Level::Panic => Duration::from_secs(limits::ROULETTE_PANIC_GRACE_SECONDS),
+            Level::Off | Level::Calm => epoch,
+        };
+        let longest = epoch.min(Duration::from_secs(limits::POINT_LINGER_SECONDS));
+        Some(self.configured.unwrap_or(default).min(longest))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Visibility::{Leaving, Left, Named};
+    use super::*;
+
+    /// Of a cluster that draws three nodes.
+    fn grace(level: Level, epoch_s: u64, reuse_points: bool, grace_s: Option<u64>) -> Grace {
+        let epoch = Duration::from_secs(epoch_s);
+        let grace = grace_s.map(Duration::from_secs);
+        Grace::new(Rules { level, draw: 3, epoch, ..Rules::default() }, reuse_points, grace)
+    }
+
+    /// The grace after a turn among nine nodes, in seconds.
+    fn after_a_turn(mut grace: Grace) -> Option<u64> {
+        assert_eq!(grace.look(Named, &Selection::default(), 9), None);
+        grace.look(Left, &Selection::default(), 9).map(|time| time.as_secs())
+    }
+
+    #[test]
+    fn points_are_retired_once_a_turn_and_not_while_hsdirs_name_them() {
+        let mut grace = grace(Level::Calm, 600, false, None);
+        let seen = [Left, Named, Leaving, Leaving, Left, Left, Leaving, Left, Named, Left];
+        let retires = |at: &usize| grace.look(seen[*at], &Selection::default(), 9).is_some();
+        assert_eq!((0..seen.len()).filter(retires).collect::<Vec<_>>(), [4, 9]);
+    }
+
+    #[test]
+    fn the_grace_is_the_configured_one_or_the_levels_and_an_epoch_at_most() {
+        assert_eq!(after_a_turn(grace(Level::Calm, 600, false, None)), Some(600));
+        assert_eq!(after_a_turn(grace(Level::Panic, 600, false, None)), Some(60));
+        assert_eq!(after_a_turn(grace(Level::Calm, 600, false, Some(500))), Some(500));
+        assert_eq!(after_a_turn(grace(Level::Panic, 600, false, Some(500))), Some(300));
+    }
+
+    #[test]
+    fn points_are_kept_without_roulette_and_where_they_live_until_the_next_turn() {
+        assert_eq!(after_a_turn(grace(Level::Off, 600, false, Some(5))), None);
+        assert_eq!(after_a_turn(grace(Level::Calm, 600, true, Some(5))), None);
+        assert_eq!(after_a_turn(grace(Level::Calm, 8 * 3600, true, None)), Some(3 * 3600));
+    }
+}

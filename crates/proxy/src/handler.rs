@@ -1,0 +1,150 @@
+//! Backends inside this process: an embedding program takes streams without a socket.
+//!
+//! ```text
+//!   data core:  client <-> relay <-> pipe ==== pipe <-> the task that reads the inbox
+//!                                                       (on any thread, on any runtime)
+//! ```
+//!
+//! A handler is a name with a bounded [`Inbox`].
+
+#[cfg(feature = "axum")]
+mod axum;
+
+use std::collections::HashMap;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
+use tokio::sync::mpsc;
+
+#[cfg(feature = "axum")]
+pub use self::axum::{OnionListener, OnionPeer};
+use rustbalance_types::stream::CircuitId;
+
+use crate::limits;
+
+/// A client's stream, as an [`Inbox`] delivers it.
+///
+/// It implements tokio's [`AsyncRead`] and [`AsyncWrite`] and works on any thread and runtime.
+/// Dropping it ends the stream. Tor has no half-close: a shutdown ends both directions.
+#[derive(Debug)]
+pub struct HandlerStream {
+    /// Its end of the pipe.
+    pipe: DuplexStream,
+    circuit: CircuitId,
+    /// The port that the client asked for.
+    virtual_port: u16,
+}
+
+impl HandlerStream {
+    /// The client's circuit: streams with the same one come from the same client.
+    pub fn circuit_id(&self) -> CircuitId {
+        self.circuit
+    }
+
+    /// The port that the client asked for.
+    pub fn virtual_port(&self) -> u16 {
+        self.virtual_port
+    }
+}
+
+impl AsyncRead for HandlerStream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        room: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().pipe).poll_read(cx, room)
+    }
+}
+
+impl AsyncWrite for HandlerStream {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.get_mut().pipe).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().pipe).poll_flush(cx)
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().pipe).poll_shutdown(cx)
+    }
+}
+
+/// The streams that wait for one handler; [`Handlers::add`] returns it.
+///
+/// While the inbox is full, and after it is dropped, the handler counts as a backend that refuses:
+/// the port's next backend gets the stream, or the client is refused.
+#[derive(Debug)]
+pub struct Inbox(mpsc::Receiver<HandlerStream>);
+
+impl Inbox {
+    /// Wait for the next stream; `None` once the service has ended. Cancel safe.
+    pub async fn next(&mut self) -> Option<HandlerStream> {
+        self.0.recv().await
+    }
+}
+
+/// The side of a handler that streams are given to.
+#[derive(Clone, Debug)]
+pub(crate) struct Handler(mpsc::Sender<HandlerStream>);
+
+impl Handler {
+    /// Make a pipe and give one end of it to the handler.
+    ///
+    /// # Errors
+    /// `WouldBlock` when the inbox is full, `ConnectionRefused` when it was dropped.
+    pub(crate) fn connect(&self, circuit: CircuitId, port: u16) -> io::Result<DuplexStream> {
+        let (near, far) = tokio::io::duplex(limits::HANDLER_PIPE_BYTES);
+        let stream = HandlerStream { pipe: far, circuit, virtual_port: port };
+        match self.0.try_send(stream) {
+            Ok(()) => Ok(near),
+            Err(mpsc::error::TrySendError::Full(_)) => Err(io::ErrorKind::WouldBlock.into()),
+            Err(mpsc::error::TrySendError::Closed(_)) => {
+                Err(io::ErrorKind::ConnectionRefused.into())
+            }
+        }
+    }
+}
+
+/// The backends inside an embedding program, by name. Give them to `Launch::handlers`.
+///
+/// A port refers to one with `PortBuilder::handler`, or as `handler:NAME` in a file.
+///
+/// ```no_run
+/// # async fn serve() {
+/// let mut handlers = rustbalance_proxy::handler::Handlers::default();
+/// let mut inbox = handlers.add("app", 256);
+/// // Start the service with `handlers`, then:
+/// while let Some(stream) = inbox.next().await {
+///     println!("circuit {} asks for port {}", stream.circuit_id(), stream.virtual_port());
+/// }
+/// # }
+/// ```
+#[derive(Clone, Debug, Default)]
+pub struct Handlers(HashMap<String, Handler>);
+
+impl Handlers {
+    /// Add a handler, or replace the one of this name. Its inbox holds up to `waiting_max` streams;
+    /// 0 counts as 1.
+    pub fn add(&mut self, name: &str, waiting_max: usize) -> Inbox {
+        let (sender, receiver) = mpsc::channel(waiting_max.max(1));
+        self.0.insert(name.to_owned(), Handler(sender));
+        Inbox(receiver)
+    }
+
+    /// Whether a handler of this name was added.
+    pub fn has(&self, name: &str) -> bool {
+        self.0.contains_key(name)
+    }
+
+    pub(crate) fn get(&self, name: &str) -> Option<Handler> {
+        self.0.get(name).cloned()
+    }
+}

@@ -1,0 +1,55 @@
+//! Lets axum serve the streams of an inbox.
+
+use std::io;
+
+use axum::extract::connect_info::Connected;
+use axum::serve::{IncomingStream, Listener};
+use rustbalance_types::stream::CircuitId;
+
+use super::{HandlerStream, Inbox};
+
+/// An [`Inbox`] as an axum listener: `axum::serve(OnionListener::from(inbox), router)`.
+///
+/// A route can extract the client's circuit as `ConnectInfo<OnionPeer>`, if the router is served
+/// with `into_make_service_with_connect_info::<OnionPeer>()`.
+///
+/// Once the service has ended no more streams come, and the server waits: give it `Running::ended`
+/// as its graceful shutdown.
+#[derive(Debug)]
+pub struct OnionListener(Inbox);
+
+impl From<Inbox> for OnionListener {
+    fn from(inbox: Inbox) -> OnionListener {
+        OnionListener(inbox)
+    }
+}
+
+impl Listener for OnionListener {
+    type Io = HandlerStream;
+    type Addr = CircuitId;
+
+    async fn accept(&mut self) -> (HandlerStream, CircuitId) {
+        match self.0.next().await {
+            Some(stream) => {
+                let circuit = stream.circuit_id();
+                (stream, circuit)
+            }
+            None => std::future::pending().await,
+        }
+    }
+
+    /// There is no address on this side.
+    fn local_addr(&self) -> io::Result<CircuitId> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+}
+
+/// The circuit that carried a request, for axum's `ConnectInfo`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct OnionPeer(pub CircuitId);
+
+impl Connected<IncomingStream<'_, OnionListener>> for OnionPeer {
+    fn connect_info(stream: IncomingStream<'_, OnionListener>) -> OnionPeer {
+        OnionPeer(*stream.remote_addr())
+    }
+}

@@ -1,0 +1,456 @@
+//! The proxy: joins clients' streams with backends. A [`Plane`] is the proxy of one service.
+//!
+//! ```text
+//!   IncomingStream --> gate --> port: choose a backend --connect--> stream::relay --> end
+//!        |               |        |-- refused: try another backend
+//!        |               |        |-- all full: wait in the queue
+//!        |               |        '-- none left: END
+//!        |               '-- banned, or over a limit: END, or the circuit closes
+//!        '-- unknown port: the circuit closes
+//!
+//!   listener --handoff--> the same path, but `forward` joins two kernel sockets
+//!   health::watch (control core) --up or down--> backend
+//! ```
+//!
+//! All cores share a service's proxy; each stream is served on the core that carries its circuit.
+//! The proxy knows nothing about onions, and the path of a byte takes no lock.
+//!
+//! **Reasons of an END** before the stream is open, and what a C tor client makes of them (its
+//! `stream_end_reason_to_socks5_response`; it never retries a stream to an onion service):
+//!
+//! | situation | reason | the client's application sees |
+//! |---|---|---|
+//! | no such port, and `allow_unknown_ports` | DONE, as from C tor services | connection refused |
+//! | every backend refused | CONNECTREFUSED | connection refused |
+//! | the last backend tried was silent | TIMEOUT | TTL expired |
+//! | no descriptor, port or memory left here | RESOURCELIMIT | general failure |
+//! | every backend has all connections it may, for too long | RESOURCELIMIT | general failure |
+//!
+//! A circuit that asks for a port that is not served is closed, unless `allow_unknown_ports` is
+//! set: a scan of ports then costs a circuit for each port. C tor
+//! (`HiddenServiceAllowUnknownPorts 0`) and arti do the same, and clients see the same: the
+//! circuit's DESTROY, with reason NONE.
+//!
+//! EXITPOLICY would be "not allowed by ruleset", and at INTERNAL clients give up the circuit.
+
+mod backend;
+pub mod buffers;
+pub mod config;
+mod forward;
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
+mod gate;
+pub mod handler;
+pub mod handoff;
+pub mod health;
+mod hello;
+mod idle;
+pub mod limits;
+pub mod listener;
+mod name;
+pub mod passed;
+mod pipes;
+mod port;
+mod proxy_protocol;
+mod queue;
+pub mod reach;
+mod select;
+pub mod status;
+mod stream;
+
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
+
+use rustbalance_runtime::{self as runtime, net, time};
+use rustbalance_types::counters::{InstanceCounters, OpenGuard};
+use rustbalance_types::stream::{Apart, CircuitId, ClientStream, EndReason, IncomingStream};
+use tokio::sync::watch;
+
+use self::backend::{Backend, BackendPlace, ConnectError};
+use self::config::{BackendAddress, CircuitLimits, PortConfig, PortTarget, Verdict};
+use self::forward::Patience;
+use self::gate::{GateRefusal, Gates, Pass};
+use self::listener::{ListenerClient, ListenerStream};
+use self::port::{Choice, Port};
+use self::queue::Waiting;
+use self::reach::{Reach, Way};
+use self::select::Set;
+use self::status::{BackendCommand, BackendStatus, CircuitsStatus};
+pub use self::stream::StreamOutcome;
+use crate::buffers::Buffer;
+
+/// The proxy of one service: its ports, their backends, and the limits of its circuits.
+#[derive(Debug)]
+pub struct Plane {
+    /// In the order of the configuration. Read once for a stream, which keeps that version.
+    ports: RwLock<Arc<[Port]>>,
+    /// How backends are reached that are not sockets.
+    reach: Reach,
+    /// Only streams of this proxy share circuits to other onion services with each other.
+    apart: Apart,
+    /// The limits and verdicts of circuits.
+    gates: Arc<Gates>,
+    /// Tells the task that checks backends that they have changed, or that the proxy is gone.
+    changed: watch::Sender<()>,
+    /// Whether a task checks them.
+    watched: AtomicBool,
+}
+
+impl Plane {
+    /// A proxy for these ports, all of whose backends are sockets.
+    pub fn new(ports: Vec<PortConfig>) -> Arc<Plane> {
+        Plane::with_reach(ports, Reach::default())
+    }
+
+    /// A proxy for these ports, whose backends may also be handlers and onion services.
+    pub fn with_reach(ports: Vec<PortConfig>, reach: Reach) -> Arc<Plane> {
+        let (gates, changed) = (Gates::new(CircuitLimits::default()), watch::Sender::default());
+        let watched = AtomicBool::new(false);
+        let (ports_now, apart) = (RwLock::default(), Apart::from_all_others());
+        let proxy = Plane { ports: ports_now, reach, apart, gates, changed, watched };
+        proxy.set_ports(ports);
+        Arc::new(proxy)
+    }
+
+    /// Serve these ports from now on. Streams that are open go on with the backends that they have;
+    /// a backend that stays keeps its counters.
+    pub fn set_ports(&self, ports: Vec<PortConfig>) {
+        let mut place = self.ports.write().unwrap_or_else(PoisonError::into_inner);
+        let port = |config: PortConfig| {
+            let same: Vec<&Port> =
+                place.iter().filter(|old| old.serves(config.virtual_first)).collect();
+            let queue = same.first().map_or_else(Arc::default, |old| Arc::clone(&old.queue));
+            let backend = |address: &BackendAddress| {
+                let mut known = same.iter().flat_map(|old| &old.backends);
+                match known.find(|known| known.backend.address() == address) {
+                    Some(known) => Arc::clone(&known.backend),
+                    None => Arc::new(Backend::new(address.clone(), &self.reach, self.apart)),
+                }
+            };
+            Port::new(config, queue, backend)
+        };
+        let ports: Arc<[Port]> = ports.into_iter().map(port).collect();
+        *place = ports;
+        self.changed.send_replace(());
+    }
+
+    /// Apply `command` to the backends with this address, at this port or at every one. Returns how
+    /// many backends that are. The command outlasts a reload.
+    pub fn set_order(&self, address: &str, port: Option<u16>, command: BackendCommand) -> usize {
+        let ports = self.ports();
+        let meant = ports.iter().filter(|one| port.is_none_or(|port| one.serves(port)));
+        let backends = meant.flat_map(|port| &port.backends).map(|one| &one.backend);
+        let of_address = |one: &&Arc<Backend>| one.address().to_string() == address;
+        backends.filter(of_address).map(|one| one.set_command(command)).count()
+    }
+
+    /// These limits hold for every client circuit from its next stream on.
+    pub fn set_circuit_limits(&self, limits: CircuitLimits) {
+        self.gates.set_limits(limits);
+    }
+
+    /// The limits that hold for every client circuit.
+    pub fn circuit_limits(&self) -> CircuitLimits {
+        (*self.gates.limits()).clone()
+    }
+
+    /// The virtual ports that are served: the first and the last of each range.
+    pub fn virtual_ports(&self) -> Vec<(u16, u16)> {
+        let ports = self.ports();
+        ports.iter().map(|one| (one.config.virtual_first, one.config.virtual_last)).collect()
+    }
+
+    /// Set the verdict on a client's circuit for this time: it holds from its next stream on.
+    /// `false` when all remembered circuits are banned ones, so that there is no room.
+    pub fn set_verdict(&self, circuit: CircuitId, verdict: Verdict, lifetime: Duration) -> bool {
+        self.gates.set_verdict(circuit, verdict, lifetime)
+    }
+
+    /// A client's circuit has closed: what was remembered of it is dropped, its verdict included.
+    pub fn circuit_closed(&self, circuit: CircuitId) {
+        self.gates.forget(circuit);
+    }
+
+    /// Whether a banned circuit is closed, rather than only its next streams refused.
+    pub fn closes_circuits(&self) -> bool {
+        self.gates.closes_circuits()
+    }
+
+    /// What the status shows of limits and verdicts.
+    pub fn circuits(&self) -> CircuitsStatus {
+        self.gates.status()
+    }
+
+    fn ports(&self) -> Arc<[Port]> {
+        Arc::clone(&self.ports.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Serve one stream to its end, on the calling core, and say how it ended.
+    ///
+    /// Backends are tried one after another until one accepts, for
+    /// [`limits::BACKEND_ATTEMPTS_SECONDS_MAX`] at most; only then is the stream accepted. The
+    /// crate's documentation says which END a client gets otherwise.
+    pub async fn serve(
+        self: Arc<Plane>,
+        incoming: impl IncomingStream,
+        counters: &Arc<InstanceCounters>,
+        instance: u16,
+    ) -> StreamOutcome {
+        self.serve_by::<Relayed, _>(incoming, counters, instance).await
+    }
+
+    /// As [`Plane::serve`], for a client at a listener of the calling data core.
+    async fn serve_socket(
+        self: Arc<Plane>,
+        incoming: ListenerStream,
+        counters: &Arc<InstanceCounters>,
+        instance: u16,
+    ) -> StreamOutcome {
+        self.serve_by::<Forwarded, _>(incoming, counters, instance).await
+    }
+
+    /// Find the stream's port, apply its circuit's limits, and serve it as `J` joins.
+    async fn serve_by<J: Join<I::Stream>, I: IncomingStream>(
+        &self,
+        incoming: I,
+        counters: &Arc<InstanceCounters>,
+        instance: u16,
+    ) -> StreamOutcome {
+        let ports = self.ports();
+        let virtual_port = incoming.virtual_port();
+        match ports.iter().find(|port| port.serves(virtual_port)) {
+            None => {
+                let refused = self.gates.unknown_port();
+                turn_away(incoming, refused, EndReason::Done, counters).await
+            }
+            Some(Port { config: PortConfig { target: PortTarget::Hello, .. }, .. }) => {
+                let Ok(client) = incoming.accept().await else { return StreamOutcome::ClientGone };
+                let _open = counters.open_stream();
+                hello::serve(client, counters, instance).await
+            }
+            Some(port) => {
+                let circuit = incoming.circuit_id();
+                match self.gates.enter(circuit, port.has_lane(Verdict::Banned)) {
+                    Ok(pass) => {
+                        self.serve_by_backend::<J, _>(ports, incoming, counters, pass).await
+                    }
+                    Err(refused) => {
+                        turn_away(incoming, refused, EndReason::ResourceLimit, counters).await
+                    }
+                }
+            }
+        }
+    }
+
+    /// Try backends until one accepts, waiting in the queue while all are full.
+    async fn serve_by_backend<J: Join<I::Stream>, I: IncomingStream>(
+        &self,
+        mut ports: Arc<[Port]>,
+        incoming: I,
+        counters: &Arc<InstanceCounters>,
+        pass: Pass,
+    ) -> StreamOutcome {
+        let (circuit, virtual_port) = (incoming.circuit_id(), incoming.virtual_port());
+        let until = time::now() + Duration::from_secs(limits::BACKEND_ATTEMPTS_SECONDS_MAX);
+        let mut reason = EndReason::ConnectRefused;
+        let (mut tried, mut waiting) = (Set::default(), None::<Waiting>);
+        loop {
+            let Some(port) = ports.iter().find(|port| port.serves(virtual_port)) else {
+                return refuse(incoming, EndReason::ConnectRefused, counters).await;
+            };
+            let left = until.saturating_duration_since(time::now());
+            let lane = port.lane(self.gates.verdict(circuit));
+            // The circuit's verdict has changed: the stream waits in another lane from now on.
+            waiting = waiting.filter(|one| one.is_in(lane));
+            // A free place belongs to the streams that came before.
+            let newcomer = waiting.is_none() && tried.is_empty();
+            let chosen = match newcomer && port.queue.is_for_others(lane) {
+                true => Choice::Full,
+                false => port.choose(circuit, lane, &tried),
+            };
+            match chosen {
+                Choice::Take(index, mut place) if !left.is_zero() => {
+                    waiting = None;
+                    let timeout = port.config.connect_timeout.min(left);
+                    match place.connect(J::WAY, timeout, circuit, virtual_port).await {
+                        Ok(connection) => {
+                            let preface = port.preface(index, circuit, virtual_port);
+                            let patience = port.patience();
+                            drop(ports);
+                            let Ok(client) = incoming.accept().await else {
+                                return StreamOutcome::ClientGone;
+                            };
+                            let held = StreamHold { _place: place, _open: counters.open_stream() };
+                            let meter = Meter { counters: Arc::clone(counters), pass };
+                            let bytes = (preface, meter, patience);
+                            return J::join(client, connection, bytes, held).await;
+                        }
+                        Err(error) => {
+                            let backend = place.backend.address();
+                            tracing::debug!(%backend, "backend: {error}");
+                            reason = reason_of(&error);
+                            tried.insert(index);
+                        }
+                    }
+                }
+                Choice::Full => {
+                    let (length_max, timeout) = (port.config.queue_max, port.config.queue_timeout);
+                    let party = incoming.party();
+                    waiting =
+                        waiting.or_else(|| port.queue.enter(party, lane, length_max, timeout));
+                    let in_time = match &mut waiting {
+                        Some(waiting) => waiting.wait(!tried.is_empty()).await,
+                        None => false,
+                    };
+                    if !in_time {
+                        return refuse(incoming, EndReason::ResourceLimit, counters).await;
+                    }
+                    // Backends that refused this stream are in back-off by now, or have recovered.
+                    // Without trying them again it would hold up the streams behind it.
+                    (ports, tried) = (self.ports(), Set::default());
+                }
+                Choice::Take(..) | Choice::None => return refuse(incoming, reason, counters).await,
+            }
+        }
+    }
+
+    /// What status shows of the backends.
+    pub fn status(&self) -> Vec<BackendStatus> {
+        self.ports().iter().flat_map(Port::status).collect()
+    }
+}
+
+/// What a stream holds for as long as it is open.
+struct StreamHold {
+    /// A place at its backend.
+    _place: BackendPlace,
+    /// Counts it as open.
+    _open: OpenGuard,
+}
+
+/// Where the bytes of a stream are counted.
+struct Meter {
+    /// The counters of its instance or listener.
+    counters: Arc<InstanceCounters>,
+    /// Its circuit.
+    pass: Pass,
+}
+
+impl Meter {
+    /// Bytes came from the client.
+    fn add_in(&self, bytes: usize) -> Result<(), GateRefusal> {
+        self.counters.add_bytes_in(bytes);
+        self.pass.note(bytes)
+    }
+
+    /// Bytes went to the client.
+    fn add_out(&self, bytes: usize) -> Result<(), GateRefusal> {
+        self.counters.add_bytes_out(bytes);
+        self.pass.note(bytes)
+    }
+}
+
+/// What precedes a client's bytes, where they are counted, and how long a stream may be idle.
+type StreamSetup = (Option<Buffer>, Meter, Patience);
+
+/// How a client that was accepted is joined with its backend.
+trait Join<C: ClientStream>: Send + 'static {
+    /// What kind of connection the backend shall have.
+    const WAY: Way;
+
+    /// Carry bytes both ways until both sides are done.
+    fn join(
+        client: C,
+        connection: net::Stream,
+        bytes: StreamSetup,
+        held: StreamHold,
+    ) -> impl Future<Output = StreamOutcome> + Send;
+}
+
+/// The client's bytes are in user space: a stream of a Tor circuit.
+struct Relayed;
+
+impl<C: ClientStream> Join<C> for Relayed {
+    const WAY: Way = Way::Ring;
+
+    async fn join(
+        client: C,
+        connection: net::Stream,
+        (preface, meter, patience): StreamSetup,
+        held: StreamHold,
+    ) -> StreamOutcome {
+        let _held = held;
+        stream::relay(client, connection, preface, meter, patience).await
+    }
+}
+
+/// The client is a kernel socket. The stream continues in a new task, so that an idle stream does
+/// not hold the memory that choosing its backend took.
+struct Forwarded;
+
+impl Join<ListenerClient> for Forwarded {
+    const WAY: Way = Way::Kernel;
+
+    async fn join(
+        client: ListenerClient,
+        connection: net::Stream,
+        (preface, meter, patience): StreamSetup,
+        held: StreamHold,
+    ) -> StreamOutcome {
+        let backend = match connection {
+            net::Stream::Kernel(backend) => backend,
+            other => {
+                let _held = held;
+                return stream::relay(client, other, preface, meter, patience).await;
+            }
+        };
+        let (client, live, circuit) = client.into_parts();
+        runtime::spawn(async move {
+            let _held = (held, live);
+            // What became of the stream is in the counters.
+            let _ = forward::forward(client, &circuit, backend, preface, meter, patience).await;
+        });
+        StreamOutcome::Forwarded
+    }
+}
+
+/// The END reason that a client gets when this was the last attempt.
+fn reason_of(error: &ConnectError) -> EndReason {
+    match error {
+        ConnectError::Timeout => EndReason::Timeout,
+        ConnectError::Exhausted(_) => EndReason::ResourceLimit,
+        ConnectError::Refused(_) => EndReason::ConnectRefused,
+    }
+}
+
+/// A circuit has gone over a limit, is banned, or asks for a port that is not served: end the
+/// stream, or close the circuit.
+async fn turn_away(
+    incoming: impl IncomingStream,
+    refused: GateRefusal,
+    reason: EndReason,
+    counters: &InstanceCounters,
+) -> StreamOutcome {
+    if !refused.close {
+        return refuse(incoming, reason, counters).await;
+    }
+    counters.note_stream_refused();
+    incoming.close_circuit();
+    StreamOutcome::Refused(reason)
+}
+
+/// End a stream that was not accepted.
+async fn refuse(
+    incoming: impl IncomingStream,
+    reason: EndReason,
+    counters: &InstanceCounters,
+) -> StreamOutcome {
+    counters.note_stream_refused();
+    // A circuit that has closed meanwhile has ended the stream as well.
+    let _ = incoming.reject(reason).await;
+    StreamOutcome::Refused(reason)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,551 @@
+//! Listeners: clients that come over a socket and not through an instance of this process. C tor
+//! daemons (`HiddenServicePort 80 unix:/run/listener.sock`) or another balancer connect to them.
+//!
+//! ```text
+//!   core 0:  [SO_REUSEPORT socket] --accept--> which core? --here--> PROXY header --> Plane
+//!                                                  '--other--> [queue, bounded] --.
+//!   core 1:  [SO_REUSEPORT socket] --accept--> ...                                v
+//!                                              PROXY header, on the core that serves it
+//! ```
+//!
+//! The kernel spreads connections over the sockets of a TCP address by a hash, which is even only
+//! in the long run. The connections of a unix socket, or of a socket that was passed to this
+//! process ([`crate::passed`]), go to the core that accepts first. [`crate::handoff`] evens out
+//! both.
+//!
+//! A connection that is refused is reset: C tor then tells its client that the stream broke. An
+//! orderly end would look like an empty answer.
+
+mod place;
+
+use std::io;
+use std::os::fd::OwnedFd;
+use std::path::Path;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::io::{AsyncRead, AsyncWrite};
+use rustbalance_runtime::kernel_socket::KernelSocket;
+use rustbalance_runtime::net::next_connection;
+use rustbalance_runtime::{self as runtime, ring};
+use rustbalance_types::counters::InstanceCounters;
+use rustbalance_types::repeats::Repeats;
+use rustbalance_types::socket_file::{self, SocketFile};
+use rustbalance_types::stream::{CircuitId, ClientStream, EndReason, IncomingStream, Party};
+use socket2::{SockRef, Socket};
+use tokio::sync::{oneshot, watch};
+
+use self::place::{bind_tcp, can_be_made, is_free, listen_unix, unix_place};
+use crate::config::{BackendAddress, ListenConfig};
+use crate::handoff::{AcceptedConnection, Handoff, StreamGuard};
+use crate::passed::PassedSockets;
+use crate::proxy_protocol::read::{self, Extent, HeaderError, HeaderFacts};
+use crate::status::ListenStatus;
+use crate::{Plane, limits};
+
+/// How a listener finds the proxy of its service, which changes with a reload; `None` when a new
+/// client has to be refused.
+pub type FindPlane = dyn Fn(&str) -> Option<Arc<Plane>> + Send + Sync;
+
+/// One `[[listen]]`, for all cores.
+pub struct ClientListener {
+    config: ListenConfig,
+    /// Its number among listeners.
+    number: u16,
+    /// Its number among instances, for the ids of circuits.
+    instance: u16,
+    /// Reserves the address: a bound TCP socket that does not listen, or the listening unix socket,
+    /// or the listening socket that was passed to this process.
+    place: Socket,
+    /// Whether the socket was passed; other processes then share it.
+    passed: bool,
+    /// Finds the service's proxy.
+    find: Arc<FindPlane>,
+    /// Closes a client's circuit; `None` where this process cannot.
+    close: Option<Arc<CloseCircuit>>,
+    counters: Arc<InstanceCounters>,
+    accepted_total: AtomicU64,
+    /// PROXY headers that were wrong, or did not come in time.
+    headers_refused_total: AtomicU64,
+    /// Warnings of connections that could not be taken, and of sockets that could not be opened.
+    repeats: [Repeats; 2],
+    /// Numbers of connections that name no circuit.
+    next_serial: AtomicU32,
+    /// Set when no more connections shall be taken.
+    ended: watch::Sender<bool>,
+    /// The socket's file, where it has one. If another process has replaced the file, it stays.
+    file: Option<SocketFile>,
+}
+
+impl std::fmt::Debug for ClientListener {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "ClientListener({})", self.config.address)
+    }
+}
+
+/// What to do when a process already listens on the address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Occupied {
+    /// Leave the address to that process, and fail.
+    Refuse,
+    /// Take its place; that process closes its socket. Both share a TCP address until then.
+    Replace,
+}
+
+/// Why a listener cannot be opened.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot listen on {address}: {source}")]
+pub struct ListenerError {
+    address: String,
+    source: io::Error,
+}
+
+/// A listener that has its address and that clients cannot reach yet. Dropping it leaves the
+/// socket that was there before as it was.
+#[derive(Debug)]
+pub struct Prepared(ClientListener);
+
+/// Asks the process that has the circuit with this number to close it. The answer says whether the
+/// circuit was open; without an answer the sender is dropped.
+pub type CloseCircuit = dyn Fn(u32) -> oneshot::Receiver<bool> + Send + Sync;
+
+impl Prepared {
+    /// The same listener, with a function that closes its clients' circuits.
+    #[must_use]
+    pub fn closing_by(self, close: Option<Arc<CloseCircuit>>) -> Prepared {
+        Prepared(ClientListener { close, ..self.0 })
+    }
+
+    /// Let clients connect; where another process has the unix socket, take its place.
+    ///
+    /// # Errors
+    /// What `rename(2)` says of the socket's file.
+    pub fn take_place(self) -> Result<Arc<ClientListener>, ListenerError> {
+        let Prepared(mut listener) = self;
+        if let (Some(beside), BackendAddress::Unix(path)) =
+            (listener.file.take(), &listener.config.address)
+        {
+            let address = listener.config.address.to_string();
+            let moved = beside.move_to(path);
+            listener.file = Some(moved.map_err(|source| ListenerError { address, source })?);
+        }
+        Ok(Arc::new(listener))
+    }
+}
+
+impl ClientListener {
+    /// Take the address, or the socket that was passed for it. `number` is that of the listener in
+    /// the configuration.
+    ///
+    /// # Errors
+    /// When the address is not this machine's, or another program has it.
+    pub fn prepare(
+        config: ListenConfig,
+        number: u16,
+        (occupied, passed): (Occupied, &PassedSockets),
+        find: Arc<FindPlane>,
+    ) -> Result<Prepared, ListenerError> {
+        let failed = |source| ListenerError { address: config.address.to_string(), source };
+        let passed = passed.at(&config.address).map_err(failed)?;
+        let is_passed = passed.is_some();
+        let place = match (passed, &config.address) {
+            (Some(socket), _) => Ok((socket, None)),
+            (None, BackendAddress::Unix(path)) => listen_unix(path, config.backlog, occupied)
+                .map(|(socket, beside)| (socket, Some(beside))),
+            (None, BackendAddress::Tcp(address)) => {
+                let free = match occupied {
+                    Occupied::Refuse => is_free(*address),
+                    Occupied::Replace => Ok(()),
+                };
+                free.and_then(|()| bind_tcp(*address)).map(|socket| (socket, None))
+            }
+            (None, _) => Err(io::ErrorKind::Unsupported.into()),
+        };
+        let (place, file) = place.map_err(failed)?;
+        Ok(Prepared(ClientListener {
+            config,
+            number,
+            instance: limits::LISTEN_INSTANCE_FIRST.saturating_add(number),
+            place,
+            passed: is_passed,
+            find,
+            close: None,
+            counters: Arc::default(),
+            accepted_total: AtomicU64::new(0),
+            headers_refused_total: AtomicU64::new(0),
+            repeats: [const { Repeats::new() }; 2],
+            next_serial: AtomicU32::new(1),
+            ended: watch::channel(false).0,
+            file,
+        }))
+    }
+
+    /// Whether a listener can be opened there while no other process has the address. This opens
+    /// nothing, so that no client can connect meanwhile, and it does not connect either: that would
+    /// start the service of a socket unit.
+    ///
+    /// # Errors
+    /// What [`ClientListener::prepare`] would say, as far as that is known without opening.
+    pub fn check(config: &ListenConfig, passed: &PassedSockets) -> Result<(), ListenerError> {
+        let failed = |source| ListenerError { address: config.address.to_string(), source };
+        if passed.at(&config.address).map_err(failed)?.is_some() {
+            return Ok(());
+        }
+        let free = match &config.address {
+            BackendAddress::Tcp(address) => is_free(*address),
+            BackendAddress::Unix(path) => {
+                let taken = |path: &Path| Ok(socket_file::is_listened_on(path));
+                unix_place(path, taken).and_then(|()| can_be_made(path))
+            }
+            _ => Err(io::ErrorKind::Unsupported.into()),
+        };
+        free.map_err(failed)
+    }
+
+    /// Its number among listeners.
+    pub fn number(&self) -> u16 {
+        self.number
+    }
+
+    /// Close a client's circuit; `None` if it is none of this listener's, or cannot be closed.
+    pub fn close_circuit(&self, circuit: CircuitId) -> Option<oneshot::Receiver<bool>> {
+        let close = self.close.as_ref().filter(|_| circuit.instance == self.instance)?;
+        Some(close(circuit.serial))
+    }
+
+    /// Whether clients find it: the file of a unix socket may be gone.
+    pub fn is_in_place(&self) -> bool {
+        self.file.as_ref().is_none_or(SocketFile::is_there)
+    }
+
+    /// What was configured.
+    pub fn config(&self) -> &ListenConfig {
+        &self.config
+    }
+
+    /// Take no more connections. Those that the kernel has accepted, and open ones, are served.
+    pub fn end(&self) {
+        self.ended.send_replace(true);
+        if let Some(file) = &self.file {
+            file.remove();
+            // A client that still connects to it is refused, and does not wait in its queue.
+            let _ = self.place.shutdown(std::net::Shutdown::Both);
+        }
+    }
+
+    /// Take connections on the calling data core, until [`ClientListener::end`].
+    pub async fn run(self: Arc<ClientListener>, handoff: Arc<Handoff>, core: usize) {
+        let mut ended = self.ended.subscribe();
+        let taking = async {
+            loop {
+                match self.open_socket() {
+                    Ok(socket) => self.take(&socket, &handoff, core).await,
+                    Err(error) => {
+                        let (address, [_, repeats]) = (&self.config.address, &self.repeats);
+                        if let Some(more) = repeats.say() {
+                            tracing::error!(
+                                core,
+                                "cannot listen on {address}: {error}; trying again{more}"
+                            );
+                        }
+                        let wait = Duration::from_millis(limits::LISTEN_OPEN_RETRY_MS);
+                        runtime::sleep(wait).await;
+                    }
+                }
+                if *self.ended.borrow() {
+                    return;
+                }
+            }
+        };
+        tokio::select! {
+            () = taking => {}
+            // Ends the retries of a socket that cannot be opened; an open one watches `ended`
+            // itself.
+            _ = ended.wait_for(|ended| *ended) => {}
+        }
+    }
+
+    /// This core's listening socket.
+    fn open_socket(&self) -> io::Result<ring::Listener> {
+        let socket = match &self.config.address {
+            BackendAddress::Tcp(address) if !self.passed => {
+                let socket = bind_tcp(*address)?;
+                // Connections inherit it from the listening socket: the relay collects what it
+                // writes.
+                socket.set_tcp_nodelay(true)?;
+                socket.listen(i32::try_from(self.config.backlog).unwrap_or(i32::MAX))?;
+                socket
+            }
+            _ => self.place.try_clone()?,
+        };
+        ring::Listener::of_watched(OwnedFd::from(socket))
+    }
+
+    /// Accept connections on this core's socket, until the socket fails or the listener ends.
+    async fn take(
+        self: &Arc<ClientListener>,
+        socket: &ring::Listener,
+        handoff: &Arc<Handoff>,
+        core: usize,
+    ) {
+        let mut ended = self.ended.subscribe();
+        let (address, [repeats, _]) = (&self.config.address, &self.repeats);
+        let accept = || async {
+            match std::future::poll_fn(|cx| socket.poll_descriptor(cx)).await {
+                Err(error) if error.kind() == io::ErrorKind::NotConnected => Ok(None),
+                accepted => accepted.map(Some),
+            }
+        };
+        let mut in_a_row = 0_u32;
+        loop {
+            // In a burst, serve the accepted connections before accepting more: that bounds the
+            // memory of connections that are being set up.
+            in_a_row = in_a_row.wrapping_add(1);
+            if in_a_row.is_multiple_of(limits::LISTEN_IN_A_ROW_MAX) {
+                tokio::task::yield_now().await;
+            }
+            let accepted = tokio::select! {
+                biased;
+                accepted = next_connection(accept, address, repeats) => accepted,
+                _ = ended.wait_for(|ended| *ended) => return,
+            };
+            let Some(fd) = accepted else { return };
+            self.accepted_total.fetch_add(1, Ordering::Relaxed);
+            self.dispatch(fd, handoff, core);
+        }
+    }
+
+    /// Give a connection to the core that shall serve it.
+    fn dispatch(self: &Arc<ClientListener>, fd: OwnedFd, handoff: &Arc<Handoff>, core: usize) {
+        let arrival = AcceptedConnection { fd, listener: Arc::clone(self) };
+        let arrival = match handoff.other_than(core) {
+            None => arrival,
+            Some(other) => match handoff.give(other, arrival) {
+                Ok(()) => return self.counters.note_handed_off(),
+                Err(arrival) => {
+                    self.counters.note_queue_full();
+                    arrival
+                }
+            },
+        };
+        let live = handoff.count(core);
+        runtime::spawn(arrival.serve(live));
+    }
+
+    /// Serve a connection to its end, on the calling core.
+    pub(crate) async fn serve(self: Arc<ClientListener>, fd: OwnedFd, live: StreamGuard) {
+        let Ok(socket) = KernelSocket::adopt(fd) else { return };
+        let facts = match self.read_facts(&socket).await {
+            Ok(facts) => facts,
+            Err(wrong) => {
+                self.headers_refused_total.fetch_add(1, Ordering::Relaxed);
+                let address = &self.config.address;
+                tracing::debug!(listen = %address, "no PROXY header: {wrong}");
+                return reset(&socket);
+            }
+        };
+        let Some(proxy) = (self.find)(&self.config.service) else {
+            self.counters.note_stream_refused();
+            return reset(&socket);
+        };
+        let serial = facts.circuit.map(|circuit| circuit.serial);
+        let serial = serial.unwrap_or_else(|| self.next_serial.fetch_add(1, Ordering::Relaxed));
+        // The instance is the listener's, not the header's: ids of two listeners never meet.
+        let circuit = CircuitId { instance: self.instance, serial };
+        let virtual_port = self.config.virtual_port.or(facts.port).unwrap_or(0);
+        let close = facts.circuit.and(self.close.clone()).map(|close| (close, serial));
+        let client = ListenerClient { socket, live, circuit: Circuit(close) };
+        let party =
+            facts.circuit.map_or(Party::Listener(self.instance), |_| Party::Circuit(circuit));
+        let incoming = ListenerStream { client, circuit, party, virtual_port };
+        // What became of the stream is in the counters.
+        let _ = proxy.serve_socket(incoming, &self.counters, self.instance).await;
+    }
+
+    /// What the PROXY header of a connection says, where one is configured.
+    async fn read_facts(&self, socket: &KernelSocket) -> Result<HeaderFacts, NoHeader> {
+        if !self.config.proxy_protocol {
+            return Ok(HeaderFacts::default());
+        }
+        let patience = Duration::from_secs(limits::PROXY_HEADER_SECONDS);
+        runtime::timeout(patience, read_header(socket)).await.unwrap_or(Err(NoHeader::Late))
+    }
+
+    /// What status shows.
+    pub fn status(&self) -> ListenStatus {
+        let counters = &self.counters;
+        ListenStatus {
+            address: self.config.address.to_string(),
+            service: self.config.service.clone(),
+            passed: self.passed,
+            accepted_total: self.accepted_total.load(Ordering::Relaxed),
+            headers_refused_total: self.headers_refused_total.load(Ordering::Relaxed),
+            handed_off_total: counters.handed_off_total(),
+            handoff_full_total: counters.queue_full_total(),
+            streams_open: counters.streams_open(),
+            streams_total: counters.streams_total(),
+            streams_refused_total: counters.streams_refused_total(),
+            bytes_in_total: counters.bytes_in_total(),
+            bytes_out_total: counters.bytes_out_total(),
+        }
+    }
+}
+
+/// Why the PROXY header of a connection could not be read.
+#[derive(Debug, thiserror::Error)]
+enum NoHeader {
+    #[error("it did not come in time")]
+    Late,
+    /// The connection ends within it.
+    #[error("it ends too early")]
+    Partial,
+    #[error(transparent)]
+    Socket(#[from] io::Error),
+    /// It is no PROXY header, or a wrong one.
+    #[error(transparent)]
+    Header(#[from] HeaderError),
+}
+
+/// Take the PROXY header off a connection, and no other bytes. The buffer exists only while the
+/// socket is read: thousands of connections may wait for their headers.
+async fn read_header(socket: &KernelSocket) -> Result<HeaderFacts, NoHeader> {
+    let peek = |cx: &mut Context<'_>| {
+        let mut room = [0; limits::PROXY_HEADER_BYTES_MAX];
+        let seen = ready!(socket.poll_peek(cx, &mut room))?;
+        Poll::Ready(Ok::<_, NoHeader>((seen, read::extent(&room[..seen])?)))
+    };
+    let take = |cx: &mut Context<'_>, length: usize| {
+        let mut room = [0; limits::PROXY_HEADER_BYTES_MAX];
+        let taken = ready!(socket.poll_take(cx, &mut room[..length]))?;
+        Poll::Ready(Ok::<_, NoHeader>(read::parse(&room[..taken])?))
+    };
+    let mut seen_before = 0;
+    loop {
+        match std::future::poll_fn(peek).await? {
+            (_, Extent::Whole(length)) => {
+                return std::future::poll_fn(|cx| take(cx, length)).await;
+            }
+            (seen, Extent::Partial) if seen == 0 || (seen == seen_before && socket.has_end()) => {
+                return Err(NoHeader::Partial);
+            }
+            (seen, Extent::Partial) => {
+                seen_before = seen;
+                socket.wait_for_more();
+            }
+        }
+    }
+}
+
+/// Have a connection end with a reset when it is dropped.
+fn reset(socket: &KernelSocket) {
+    // A unix socket has no reset: its peer sees an end.
+    let _ = SockRef::from(socket).set_linger(Some(Duration::ZERO));
+}
+
+/// A connection that waits for an answer.
+pub(crate) struct ListenerStream {
+    client: ListenerClient,
+    circuit: CircuitId,
+    /// Its party in a queue.
+    party: Party,
+    virtual_port: u16,
+}
+
+#[async_trait]
+impl IncomingStream for ListenerStream {
+    type Stream = ListenerClient;
+
+    fn virtual_port(&self) -> u16 {
+        self.virtual_port
+    }
+
+    fn circuit_id(&self) -> CircuitId {
+        self.circuit
+    }
+
+    fn party(&self) -> Party {
+        self.party
+    }
+
+    async fn accept(self) -> io::Result<ListenerClient> {
+        Ok(self.client)
+    }
+
+    async fn reject(self, _: EndReason) -> io::Result<()> {
+        reset(&self.client.socket);
+        Ok(())
+    }
+
+    fn close_circuit(self) {
+        self.client.close_circuit();
+    }
+}
+
+pub(crate) struct ListenerClient {
+    socket: KernelSocket,
+    /// Counts it as a stream of its core.
+    live: StreamGuard,
+    circuit: Circuit,
+}
+
+/// A client's circuit, and the function that has it closed, where there is one.
+pub(crate) struct Circuit(Option<(Arc<CloseCircuit>, u32)>);
+
+impl Circuit {
+    /// Ask for it to be closed. The stream ends in any case.
+    pub(crate) fn close(&self) {
+        if let Some((close, serial)) = &self.0 {
+            drop(close(*serial));
+        }
+    }
+}
+
+impl ListenerClient {
+    /// Its connection, what counts it, and its circuit.
+    pub(crate) fn into_parts(self) -> (KernelSocket, StreamGuard, Circuit) {
+        (self.socket, self.live, self.circuit)
+    }
+}
+
+impl ClientStream for ListenerClient {
+    fn abort(self, _: EndReason) {
+        reset(&self.socket);
+    }
+
+    fn close_circuit(self) {
+        reset(&self.socket);
+        self.circuit.close();
+    }
+}
+
+impl AsyncRead for ListenerClient {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        room: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.get_mut().socket).poll_read(cx, room)
+    }
+}
+
+impl AsyncWrite for ListenerClient {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.get_mut().socket).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().socket).poll_flush(cx)
+    }
+
+    fn poll_close(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().socket).poll_close(cx)
+    }
+}

@@ -1,0 +1,421 @@
+//! The relay between a client and a backend: two directions, each with at most one buffer, and
+//! back-pressure from end to end.
+//!
+//! ```text
+//!            inward:  client.read -> buffer -> backend.write
+//!   client                                                    backend
+//!            outward: client.write <- buffer <- backend.read
+//!
+//!   each:  Open --source ends--> Closing --sink is told--> Closed
+//!            '---- outward only: the backend breaks off --> Broken
+//! ```
+//!
+//! A direction reads only when it holds no buffer, so a slow reader costs one buffer and stops the
+//! other side; an idle stream holds none. arti's writer collects bytes into cells: the relay
+//! flushes it when the backend has no more bytes ready, not after each write.
+//!
+//! **Half-close.** When the client ends the stream, the backend is told (`shutdown(SHUT_WR)`), and
+//! what the backend still sends is delivered for as long as the client takes it. Tor has no
+//! half-close (an END ends both directions), so a Tor client takes nothing more: the relay reads
+//! and drops the backend's bytes, so that the backend does not see its answer refused. An END may
+//! have come while what the client had sent before is not read yet, and then the first sign of it
+//! is that a write fails: the relay still reads to the end. A backend that takes and delivers
+//! nothing and does not close within `half_close_timeout` is left. When the backend ends first,
+//! everything is flushed to the client and the stream ends, even if the backend would still read.
+//!
+//! **A backend that breaks off** (`ECONNRESET`): the bytes that it had sent are delivered, and the
+//! stream is aborted.
+//!
+//! **A stream that is idle for too long**, or goes over a limit, is aborted, and its backend gets a
+//! reset: half an answer, or half an upload, shall not look like a whole one to a reader that reads
+//! until the connection ends. (On arti's circuits every ending has the same END, so there a
+//! client tells half a download from a whole one only by its length.)
+
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Instant;
+
+use rustbalance_runtime::{self as runtime, Sleep, net, ring};
+use rustbalance_types::stream::{ClientStream, EndReason};
+use tokio::io::{AsyncRead as TokioRead, AsyncWrite as TokioWrite, ReadBuf};
+
+use crate::buffers::Buffer;
+use crate::forward::Patience;
+use crate::gate::GateRefusal;
+use crate::idle::Idle;
+use crate::{Meter, limits};
+
+/// How a stream ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StreamOutcome {
+    /// It was never open.
+    Refused(EndReason),
+    /// Both sides are done.
+    Done,
+    /// The client, or its circuit, went away.
+    ClientGone,
+    /// The backend broke the connection.
+    BackendDied,
+    /// It was idle for too long.
+    Idle,
+    /// The client had ended it, and the backend delivered nothing for too long.
+    Left,
+    /// Its circuit has carried more bytes a second than it may.
+    OverLimit,
+    /// It is open, and goes on as a task of its own.
+    Forwarded,
+}
+
+/// The reading half of a connection to a backend.
+pub(crate) trait BackendRead: TokioRead + Unpin {
+    /// Its socket, if that is on a ring: what the ring has received goes to the client from there.
+    fn on_ring(&self) -> Option<&ring::Socket> {
+        None
+    }
+}
+
+impl BackendRead for net::ReadHalf {
+    fn on_ring(&self) -> Option<&ring::Socket> {
+        if let net::ReadHalf::Ring(socket) = self { Some(socket) } else { None }
+    }
+}
+
+/// Which side failed.
+enum FailedSide {
+    Client,
+    Backend,
+    /// None: the circuit has gone over a limit.
+    Limit(GateRefusal),
+}
+
+impl From<GateRefusal> for FailedSide {
+    fn from(refused: GateRefusal) -> FailedSide {
+        FailedSide::Limit(refused)
+    }
+}
+
+/// Where a direction stands.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Open,
+    /// The source is done; the sink is being told.
+    Closing,
+    /// The source broke off; what it had sent is being flushed.
+    Broken,
+    /// Nothing more to do.
+    Closed,
+}
+
+/// One direction.
+struct Direction {
+    phase: Phase,
+    /// What was read and is not written yet; never empty.
+    held: Option<Buffer>,
+    /// The sink takes no more: bytes that still come are dropped, so that the source's end is seen.
+    deaf: bool,
+}
+
+impl Direction {
+    /// A direction that has carried nothing yet.
+    fn new() -> Direction {
+        Direction { phase: Phase::Open, held: None, deaf: false }
+    }
+
+    /// The sink takes no more.
+    fn give_up(&mut self) {
+        self.deaf = true;
+        self.held = None;
+    }
+
+    /// `length` bytes of what is held were written.
+    fn wrote(&mut self, length: usize) {
+        if self.held.as_mut().is_some_and(|held| !held.wrote(length)) {
+            self.held = None;
+        }
+    }
+}
+
+/// Both directions of one stream.
+struct Relay<C, R, W> {
+    client: C,
+    backend_read: R,
+    backend_write: W,
+    meter: Meter,
+    /// From the client.
+    inward: Direction,
+    /// To the client.
+    outward: Direction,
+    /// Whether the client's writer holds bytes that were not flushed.
+    unflushed: bool,
+    /// How long it may be idle.
+    patience: Patience,
+    /// Once the client has ended the stream, or takes nothing more: until when the backend may take
+    /// and deliver nothing.
+    linger: Option<Sleep>,
+    /// Where an idle stream ends.
+    idle: Option<Idle>,
+}
+
+/// Carry bytes both ways until both sides are done. The backend gets `preface` first.
+pub(crate) async fn relay(
+    client: impl ClientStream,
+    connection: net::Stream,
+    preface: Option<Buffer>,
+    meter: Meter,
+    patience: Patience,
+) -> StreamOutcome {
+    let halves = connection.into_split();
+    let (outcome, (_read, write)) = run(client, halves, preface, meter, patience).await;
+    if matches!(outcome, StreamOutcome::Idle | StreamOutcome::OverLimit) {
+        write.reset_on_close();
+    }
+    outcome
+}
+
+/// The body of [`relay`]. Returns the backend's halves, which the caller drops to close it.
+pub(crate) async fn run<C, R, W>(
+    client: C,
+    (backend_read, backend_write): (R, W),
+    preface: Option<Buffer>,
+    meter: Meter,
+    patience: Patience,
+) -> (StreamOutcome, (R, W))
+where
+    C: ClientStream,
+    R: BackendRead,
+    W: TokioWrite + Unpin,
+{
+    let mut relay = Relay {
+        client,
+        backend_read,
+        backend_write,
+        meter,
+        inward: Direction { held: preface, ..Direction::new() },
+        outward: Direction::new(),
+        unflushed: false,
+        patience,
+        linger: None,
+        idle: patience.idle.map(Idle::new),
+    };
+    let ended = std::future::poll_fn(|cx| relay.poll(cx)).await;
+    let Relay { client, backend_read, backend_write, .. } = relay;
+    let outcome = match ended {
+        Ok(outcome @ (StreamOutcome::Idle | StreamOutcome::Left)) => {
+            client.abort(EndReason::Timeout);
+            outcome
+        }
+        Ok(outcome) => outcome,
+        Err(FailedSide::Client) => StreamOutcome::ClientGone,
+        Err(FailedSide::Backend) => {
+            client.abort(EndReason::ConnReset);
+            StreamOutcome::BackendDied
+        }
+        Err(FailedSide::Limit(GateRefusal { close })) => {
+            match close {
+                true => client.close_circuit(),
+                false => client.abort(EndReason::ResourceLimit),
+            }
+            StreamOutcome::OverLimit
+        }
+    };
+    (outcome, (backend_read, backend_write))
+}
+
+impl<C, R, W> Relay<C, R, W>
+where
+    C: ClientStream,
+    R: BackendRead,
+    W: TokioWrite + Unpin,
+{
+    /// Make what progress can be made; ready when the stream is over.
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<StreamOutcome, FailedSide>> {
+        let is_all_in = match self.poll_inward(cx) {
+            Poll::Ready(Err(failure)) => return Poll::Ready(Err(failure)),
+            inward => inward.is_ready(),
+        };
+        match self.poll_outward(cx) {
+            Poll::Ready(Err(failure)) => return Poll::Ready(Err(failure)),
+            // When the backend is done, END has gone out, and the client sends no more. Where its
+            // own END was there first, the backend still gets what is to be read before that.
+            Poll::Ready(Ok(())) if is_all_in || !self.outward.deaf => {
+                return Poll::Ready(Ok(StreamOutcome::Done));
+            }
+            _ => {}
+        }
+        if let Some(linger) = &mut self.linger {
+            ready!(Pin::new(linger).poll(cx));
+            return Poll::Ready(Ok(match self.inward.phase {
+                // The backend has not taken all.
+                Phase::Open => StreamOutcome::Idle,
+                // A client that takes nothing more loses nothing by that.
+                _ if self.outward.deaf => StreamOutcome::Done,
+                _ => StreamOutcome::Left,
+            }));
+        }
+        match &mut self.idle {
+            Some(idle) => idle.poll(cx).map(|()| Ok(StreamOutcome::Idle)),
+            None => Poll::Pending,
+        }
+    }
+
+    fn note_alive(&mut self) {
+        if let Some(idle) = &mut self.idle {
+            idle.note();
+        }
+    }
+
+    /// The backend has taken or delivered bytes: it has as much time again.
+    fn linger_on(&mut self) {
+        if let Some(linger) = &mut self.linger {
+            linger.reset(Instant::now() + self.patience.half_close);
+        }
+    }
+
+    /// Carry bytes from the client to the backend.
+    fn poll_inward(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), FailedSide>> {
+        for _ in 0..limits::RELAY_TURNS_MAX {
+            match self.inward.phase {
+                Phase::Closed | Phase::Broken => return Poll::Ready(Ok(())),
+                Phase::Closing => {
+                    // The time runs from here: a backend that takes nothing delays the shutdown.
+                    if self.linger.is_none() {
+                        self.linger = Some(runtime::sleep(self.patience.half_close));
+                    }
+                    // The failure of a backend that is gone is noticed when the backend is read.
+                    let _ = ready!(Pin::new(&mut self.backend_write).poll_shutdown(cx));
+                    self.inward.phase = Phase::Closed;
+                }
+                Phase::Open => match &self.inward.held {
+                    Some(held) => {
+                        let write = Pin::new(&mut self.backend_write);
+                        match ready!(write.poll_write(cx, held.waiting())) {
+                            // It may have answered before it stopped reading: that is still read.
+                            Ok(0) | Err(_) => self.inward.give_up(),
+                            Ok(written) => {
+                                self.inward.wrote(written);
+                                self.linger_on();
+                            }
+                        }
+                    }
+                    None => ready!(self.poll_read_client(cx))?,
+                },
+            }
+        }
+        // There is more: let other streams of this core have their turn first.
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    fn poll_read_client(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), FailedSide>> {
+        let mut buffer = Buffer::take();
+        match ready!(Pin::new(&mut self.client).poll_read(cx, buffer.room())) {
+            Ok(0) => self.inward.phase = Phase::Closing,
+            Ok(length) => {
+                self.meter.add_in(length)?;
+                self.note_alive();
+                if !self.inward.deaf {
+                    self.inward.held = Some(buffer.filled(length));
+                }
+            }
+            // The circuit is gone, or the client reset the stream.
+            Err(_) => return Poll::Ready(Err(FailedSide::Client)),
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Carry bytes from the backend to the client.
+    fn poll_outward(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), FailedSide>> {
+        for _ in 0..limits::RELAY_TURNS_MAX {
+            match self.outward.phase {
+                Phase::Closed => return Poll::Ready(Ok(())),
+                Phase::Closing => {
+                    let closed = ready!(Pin::new(&mut self.client).poll_close(cx));
+                    self.outward.phase = Phase::Closed;
+                    if closed.is_err() {
+                        self.client_takes_no_more();
+                    }
+                }
+                Phase::Broken => {
+                    ready!(self.poll_flush_client(cx));
+                    self.outward.phase = Phase::Closed;
+                    // For a client that has ended the stream this makes no difference.
+                    if self.linger.is_none() {
+                        return Poll::Ready(Err(FailedSide::Backend));
+                    }
+                }
+                Phase::Open => {
+                    if let Some(written) = self.write_client(cx) {
+                        self.note_written(ready!(written))?;
+                    } else if self.poll_read_backend(cx).is_pending() {
+                        ready!(self.poll_flush_client(cx));
+                        return Poll::Pending;
+                    }
+                }
+            }
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    fn poll_read_backend(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let mut buffer = Buffer::take();
+        let mut room = ReadBuf::new(buffer.room());
+        let read: io::Result<()> =
+            ready!(Pin::new(&mut self.backend_read).poll_read(cx, &mut room));
+        let length = room.filled().len();
+        match read {
+            Ok(()) if length == 0 => self.outward.phase = Phase::Closing,
+            Ok(()) if self.outward.deaf => {}
+            Ok(()) => self.outward.held = Some(buffer.filled(length)),
+            Err(_) => self.outward.phase = Phase::Broken,
+        }
+        Poll::Ready(())
+    }
+
+    /// Write some of what waits for the client; `None` if nothing does.
+    fn write_client(&mut self, cx: &mut Context<'_>) -> Option<Poll<io::Result<usize>>> {
+        let mut write = |bytes: &[u8]| Pin::new(&mut self.client).poll_write(cx, bytes);
+        match &self.outward.held {
+            Some(held) => Some(write(held.waiting())),
+            None if self.outward.deaf => None,
+            None => self.backend_read.on_ring()?.write_received(write),
+        }
+    }
+
+    fn note_written(&mut self, written: io::Result<usize>) -> Result<(), FailedSide> {
+        match written {
+            Ok(0) | Err(_) => self.client_takes_no_more(),
+            Ok(written) => {
+                self.meter.add_out(written)?;
+                self.note_alive();
+                self.outward.wrote(written);
+                self.unflushed = true;
+                self.linger_on();
+            }
+        }
+        Ok(())
+    }
+
+    /// Send the cell that is not full yet.
+    fn poll_flush_client(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if self.unflushed {
+            let flushed = ready!(Pin::new(&mut self.client).poll_flush(cx));
+            self.unflushed = false;
+            if flushed.is_err() {
+                self.client_takes_no_more();
+            }
+        }
+        Poll::Ready(())
+    }
+
+    /// A write to the client has failed: it has ended the stream, or its circuit is gone. The next
+    /// read tells which, after all that it had sent before.
+    fn client_takes_no_more(&mut self) {
+        self.unflushed = false;
+        self.outward.give_up();
+        if self.linger.is_none() {
+            self.linger = Some(runtime::sleep(self.patience.half_close));
+        }
+    }
+}

@@ -1,0 +1,16 @@
+//! The proxy against real sockets; the client's side is a pipe in memory.
+
+mod backends;
+mod checks;
+mod circuits;
+mod cut;
+mod faults;
+mod handler;
+mod listener;
+mod names;
+mod onions;
+mod queue;
+mod relay;
+mod serve;
+mod shortage;
+mod support;

@@ -1,0 +1,168 @@
+//! The results of connections to relays. When no connection is established, arti does not say how
+//! the network failed; this record does.
+//!
+//! Every core writes it at each connection; `rustbalance_tor::network` and status read it.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use crate::core::CoreGroup;
+
+/// The result of one connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConnectOutcome {
+    /// The relay, or a middlebox in its place, accepted the connection.
+    Connected,
+    /// The kernel has no route to the relay.
+    NoRoute,
+    /// The relay refused it.
+    Refused,
+    /// There was no answer.
+    Silent,
+    /// This machine's own rules forbid it.
+    Forbidden,
+    /// Something else.
+    Other,
+}
+
+/// How many of each failure since the last connection that was established.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Failures {
+    /// No route to the relay.
+    pub no_route: u64,
+    /// The connection was refused.
+    pub refused: u64,
+    /// No answer.
+    pub silent: u64,
+    /// Forbidden by this machine.
+    pub forbidden: u64,
+    /// Something else.
+    pub other: u64,
+}
+
+/// The counts of connections to relays, on all cores.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Attempts {
+    /// Since the last connection that was established.
+    pub failures: Failures,
+    /// Connections that were established so far.
+    pub connected_total: u64,
+    /// Connections that failed so far.
+    pub failed_total: u64,
+}
+
+impl Attempts {
+    /// A connection attempt has ended.
+    pub fn note(&mut self, outcome: ConnectOutcome) {
+        let failures = &mut self.failures;
+        let count = match outcome {
+            ConnectOutcome::Connected => {
+                *failures = Failures::default();
+                self.connected_total += 1;
+                return;
+            }
+            ConnectOutcome::NoRoute => &mut failures.no_route,
+            ConnectOutcome::Refused => &mut failures.refused,
+            ConnectOutcome::Silent => &mut failures.silent,
+            ConnectOutcome::Forbidden => &mut failures.forbidden,
+            ConnectOutcome::Other => &mut failures.other,
+        };
+        *count += 1;
+        self.failed_total += 1;
+    }
+}
+
+/// The meaning of an error of `connect(2)`.
+fn outcome(error: &io::Error) -> ConnectOutcome {
+    match error.kind() {
+        // ENETUNREACH, EHOSTUNREACH, ENETDOWN, and an address that this machine cannot use.
+        io::ErrorKind::NetworkUnreachable
+        | io::ErrorKind::HostUnreachable
+        | io::ErrorKind::NetworkDown
+        | io::ErrorKind::AddrNotAvailable => ConnectOutcome::NoRoute,
+        io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset => {
+            ConnectOutcome::Refused
+        }
+        io::ErrorKind::TimedOut => ConnectOutcome::Silent,
+        // A rule of the packet filter, or of the service manager (`IPAddressDeny`).
+        io::ErrorKind::PermissionDenied => ConnectOutcome::Forbidden,
+        _ => ConnectOutcome::Other,
+    }
+}
+
+/// The attempts of all cores.
+#[derive(Debug, Default)]
+pub(crate) struct Record(Mutex<Attempts>);
+
+impl Record {
+    pub(crate) fn note(&self, outcome: ConnectOutcome) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).note(outcome);
+    }
+
+    pub(crate) fn now(&self) -> Attempts {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A connection that is being made. Dropping it before its end counts as no answer.
+pub(crate) struct Attempt(Option<Arc<CoreGroup>>, Option<SocketAddr>);
+
+impl Attempt {
+    pub(crate) fn begin(group: Option<Arc<CoreGroup>>, peer: SocketAddr) -> Attempt {
+        // A client has chosen the relay of a direct link: its failure says nothing about guards.
+        Attempt(group, Some(peer).filter(|_| !crate::link_owner::opens_direct()))
+    }
+
+    pub(crate) fn end<T>(mut self, result: &io::Result<T>) {
+        if let Some(group) = self.0.take() {
+            let outcome = result.as_ref().map_or_else(outcome, |_| ConnectOutcome::Connected);
+            group.note_attempt(self.1, outcome);
+        }
+    }
+}
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        if let Some(group) = self.0.take() {
+            // A relay has several addresses: it may have answered at another one. The next
+            // connection that is established clears the count.
+            group.note_attempt(self.1, ConnectOutcome::Silent);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use super::{Attempts, ConnectOutcome, Failures, outcome};
+
+    #[test]
+    fn each_error_of_the_kernel_has_its_meaning() {
+        let meaning = |number| outcome(&io::Error::from_raw_os_error(number));
+        use nix::errno::Errno;
+        for number in [Errno::ENETUNREACH, Errno::EHOSTUNREACH, Errno::ENETDOWN] {
+            assert_eq!(meaning(number as i32), ConnectOutcome::NoRoute, "{number}");
+        }
+        assert_eq!(meaning(Errno::EADDRNOTAVAIL as i32), ConnectOutcome::NoRoute);
+        assert_eq!(meaning(Errno::ECONNREFUSED as i32), ConnectOutcome::Refused);
+        assert_eq!(meaning(Errno::ETIMEDOUT as i32), ConnectOutcome::Silent);
+        for number in [Errno::EPERM, Errno::EACCES] {
+            assert_eq!(meaning(number as i32), ConnectOutcome::Forbidden, "{number}");
+        }
+        assert_eq!(meaning(Errno::EMFILE as i32), ConnectOutcome::Other);
+    }
+
+    #[test]
+    fn what_failed_is_forgotten_with_the_next_that_connects() {
+        let mut attempts = Attempts::default();
+        for outcome in [ConnectOutcome::Refused, ConnectOutcome::Silent, ConnectOutcome::Refused] {
+            attempts.note(outcome);
+        }
+        assert_eq!((attempts.failures.refused, attempts.failures.silent), (2, 1));
+        attempts.note(ConnectOutcome::Connected);
+        assert_eq!(attempts.failures, Failures::default());
+        assert_eq!((attempts.connected_total, attempts.failed_total), (1, 3));
+    }
+}

@@ -1,0 +1,259 @@
+//! What drives a core: on a data core a ring of its own, over io_uring or epoll; on the control
+//! core tokio's `current_thread` runtime.
+//!
+//! ```text
+//!   data core:     read the clock -> wake due timers -> run a batch of tasks -> one turn of the
+//!                  ring, which waits if nothing is ready -> wake tasks of completions -> ...
+//!   control core:  the executor is a task of tokio's
+//! ```
+//!
+//! The admin socket and arti's directory code need tokio; nothing that costs much time runs there.
+//! A batch is bounded ([`crate::limits::RUNNER_BATCH_TASKS`]), so that sockets, timers and other
+//! cores are served however busy the tasks are.
+
+use std::future::Future;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::{Duration, Instant};
+
+use crate::executor::{self, Executor, RunQueue};
+use crate::ring::{self, Ring};
+use crate::timers::{self, Timers};
+use crate::{limits, time};
+
+/// What drives the sockets of data cores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Io {
+    /// An io_uring for each core.
+    Uring,
+    /// An epoll for each core, and system calls of its own thread.
+    Epoll,
+}
+
+/// What an operator asks for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum IoChoice {
+    /// io_uring if it can be used here, else epoll.
+    #[default]
+    Auto,
+    /// io_uring, else fail.
+    Uring,
+    /// epoll.
+    Epoll,
+}
+
+/// Decide what drives this many data cores. Logs a warning when it is not the best choice.
+///
+/// # Errors
+/// When io_uring is asked for and not all of them can use it.
+pub fn choose(choice: IoChoice, cores: usize) -> Result<Io, ring::ProbeError> {
+    match choice {
+        IoChoice::Epoll => Ok(Io::Epoll),
+        IoChoice::Uring => {
+            ring::probe()?;
+            match ring::probe_rings(cores) {
+                (_, None) => Ok(Io::Uring),
+                (made, Some(source)) => {
+                    Err(ring::ProbeError::TooFew { made, wanted: cores, source })
+                }
+            }
+        }
+        IoChoice::Auto => Ok(match ring::probe() {
+            Ok(()) => Io::Uring,
+            Err(error) => {
+                tracing::info!("{error}: data cores run on epoll");
+                Io::Epoll
+            }
+        }),
+    }
+}
+
+impl std::fmt::Display for Io {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Io::Uring => "uring",
+            Io::Epoll => "epoll",
+        })
+    }
+}
+
+/// The driver of one core: sockets and timers, and the executor above them.
+pub struct Driver {
+    kind: IoKind,
+    /// How long a core that has nothing to do polls before it sleeps.
+    spin: Duration,
+}
+
+enum IoKind {
+    Tokio(tokio::runtime::Runtime),
+    Ring(Box<Ring>),
+}
+
+impl Driver {
+    /// Make a driver for the control core, on the core's own thread.
+    ///
+    /// # Errors
+    /// When the kernel refuses the descriptors that the driver needs.
+    pub fn new() -> io::Result<Driver> {
+        let tokio = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .max_blocking_threads(limits::BLOCKING_THREADS_MAX)
+            // For tokio a "task" is a batch of the executor's.
+            .event_interval(1)
+            .build()?;
+        Ok(Driver { kind: IoKind::Tokio(tokio), spin: Duration::ZERO })
+    }
+
+    /// Make a driver for a data core, on the core's own thread. When memory for a ring is short
+    /// this blocks and tries again for a moment: the kernel frees the memory of another ring, a
+    /// probe's or a dead core's, some time after it was closed.
+    ///
+    /// # Errors
+    /// When the kernel refuses the descriptors or the memory that the driver needs.
+    pub fn for_data_core(io: Io) -> io::Result<Driver> {
+        let mut tries = limits::RING_TRIES_MAX;
+        let ring = loop {
+            tries -= 1;
+            match new_ring(io) {
+                Err(error) if tries > 0 && error.raw_os_error() == Some(libc::ENOMEM) => {
+                    std::thread::sleep(Duration::from_millis(limits::RING_TRY_MS));
+                }
+                made => break made?,
+            }
+        };
+        Ok(Driver { kind: IoKind::Ring(Box::new(ring)), spin: Duration::ZERO })
+    }
+
+    /// Poll for this long before sleeping: work that comes within that time is served without a
+    /// wake by the kernel, at the price of a core that is busy with nothing. Only on a data core.
+    #[must_use]
+    pub fn spinning(self, spin: Duration) -> Driver {
+        Driver { spin, ..self }
+    }
+
+    /// Run `main` to its end, and meanwhile every spawned task. All tasks are dropped when this
+    /// returns; blocking jobs are not waited for.
+    ///
+    /// # Panics
+    /// When the kernel takes no submissions any more: the core cannot go on.
+    pub fn block_on<F: Future>(self, main: F) -> F::Output {
+        match self.kind {
+            IoKind::Tokio(tokio) => {
+                let output = tokio.block_on(async {
+                    let _executor = Executor::start();
+                    main.await
+                });
+                tokio.shutdown_background();
+                output
+            }
+            IoKind::Ring(ring) => block_on_ring(*ring, self.spin, main),
+        }
+    }
+}
+
+/// Make a ring; fails where a test has asked for that.
+fn new_ring(io: Io) -> io::Result<Ring> {
+    #[cfg(feature = "fault-injection")]
+    if io == Io::Uring
+        && let (Ok(fault), Some(thread)) =
+            (std::env::var("RUSTBALANCE_FAULT"), std::thread::current().name())
+        && fault.strip_prefix("no-ring:") == Some(thread)
+    {
+        return Err(io::Error::from_raw_os_error(libc::ENOMEM));
+    }
+    Ring::new(io)
+}
+
+/// Wakes the future that the core runs.
+struct Main {
+    woken: AtomicBool,
+    /// Rung when another thread wakes it.
+    queue: Arc<RunQueue>,
+}
+
+impl Wake for Main {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        self.woken.store(true, Ordering::SeqCst);
+        self.queue.ring();
+    }
+}
+
+pub(crate) fn block_on_ring<F: Future>(ring: Ring, spin: Duration, main: F) -> F::Output {
+    let (remote_queue, waker) = (ring.remote_queue(), ring.waker());
+    // Dropped in the opposite order: tasks first, then timers, then the ring.
+    let _ring = ring::install(ring);
+    let _timers = Timers::start();
+    let executor = Executor::start_with(waker);
+    let queue = Arc::clone(executor.queue());
+    let woken = Arc::new(Main { woken: AtomicBool::new(true), queue: Arc::clone(&queue) });
+    let waker = Waker::from(Arc::clone(&woken));
+    let mut main = std::pin::pin!(main);
+    let mut wake = Vec::new();
+    let clock = time::Clock::start();
+    loop {
+        let now = clock.read();
+        timers::advance(now, &mut wake);
+        wake.drain(..).for_each(Waker::wake);
+        if woken.woken.swap(false, Ordering::SeqCst)
+            && let Poll::Ready(output) = main.as_mut().poll(&mut Context::from_waker(&waker))
+        {
+            return output;
+        }
+        let idle = executor::tick(&queue);
+        let busy = || executor::has_ready() || woken.woken.load(Ordering::SeqCst);
+        let mut idle = idle && !busy();
+        let mut next = None;
+        if idle {
+            // Includes the timers that the batch has set.
+            next = timers::advance(Instant::now(), &mut wake);
+            wake.drain(..).for_each(Waker::wake);
+            idle = !busy();
+        }
+        if idle && spin > Duration::ZERO {
+            spin_for_work(spin, next, || busy() || executor::has_remote(&queue), &mut wake);
+            next = timers::advance(Instant::now(), &mut wake);
+            wake.drain(..).for_each(Waker::wake);
+            idle = !busy();
+        }
+        let wait_max = (idle
+            && executor::park(&queue)
+            && remote_queue.fall_asleep()
+            && !woken.woken.load(Ordering::SeqCst))
+        .then(|| next.unwrap_or(LONGEST_WAIT).min(LONGEST_WAIT));
+        let turned = ring::turn(wait_max, &mut wake);
+        executor::unpark(&queue);
+        remote_queue.wake_up();
+        wake.drain(..).for_each(Waker::wake);
+        if let Err(error) = turned {
+            // The core is restarted with a new ring.
+            panic!("the core's driver failed: {error}");
+        }
+    }
+}
+
+/// Take in completions without sleeping, until there is work (`busy`), the next timer is due, or
+/// `spin` is over. After an error it returns: the turn that follows gets the error again.
+fn spin_for_work(
+    spin: Duration,
+    next: Option<Duration>,
+    busy: impl Fn() -> bool,
+    wake: &mut Vec<Waker>,
+) {
+    let until = Instant::now() + next.map_or(spin, |next| next.min(spin));
+    while ring::turn(None, wake).is_ok() {
+        wake.drain(..).for_each(Waker::wake);
+        if busy() || Instant::now() >= until {
+            return;
+        }
+        std::hint::spin_loop();
+    }
+}
+
+/// Longest sleep of a core that has nothing to do.
+const LONGEST_WAIT: Duration = Duration::from_secs(60);

@@ -1,0 +1,189 @@
+//! What the relay of a link has done as the first hop of circuits, and which relays were guards.
+//!
+//! The link's stream writes a [`FirstHop`] from the cells that pass (`rtcompat::creates`);
+//! `rustbalance_tor` and status read it.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use crate::limits;
+
+/// A relay's ed25519 identity.
+pub type RelayIdentity = [u8; 32];
+
+/// The identity of a link's relay, and how the relay has answered CREATEs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct FirstHop {
+    /// The relay, once arti has accepted its certificates.
+    pub relay: Option<RelayIdentity>,
+    /// Whether it was asked for a circuit of several hops; a directory request has one hop.
+    pub(crate) is_guard: bool,
+    /// Whether it was asked for a circuit of one hop, which a directory request takes.
+    pub(crate) is_cache: bool,
+    /// When it last made a circuit that leads further.
+    pub(crate) created_at: Option<Instant>,
+    /// When it last answered a CREATE with DESTROY.
+    pub(crate) refused_at: Option<Instant>,
+}
+
+impl FirstHop {
+    /// The relay, if it is a guard.
+    pub(crate) fn guard(&self) -> Option<RelayIdentity> {
+        self.relay.filter(|_| self.is_guard)
+    }
+
+    /// Whether the relay is in use as a guard, and makes the circuits that it is asked for.
+    pub fn makes_circuits(&self, now: Instant) -> bool {
+        is_within(self.created_at, Duration::from_secs(limits::REFUSED_SLOW_SECONDS), now)
+            && !is_within(self.refused_at, Duration::from_millis(limits::REFUSED_WINDOW_MS), now)
+    }
+}
+
+/// How the last links of a stack have ended.
+#[derive(Clone, Debug, Default)]
+pub struct LinkEnds {
+    /// When a link to a guard last closed.
+    pub(crate) closed_at: Option<Instant>,
+    /// The addresses at which no link could be opened lately, each with the last time.
+    failed: BTreeMap<SocketAddr, Instant>,
+}
+
+impl LinkEnds {
+    pub(crate) fn note_failed(&mut self, address: SocketAddr, now: Instant) {
+        let span = Duration::from_millis(limits::GUARD_DOWN_MS);
+        self.failed.retain(|_, at| is_within(Some(*at), span, now));
+        self.failed.insert(address, now);
+    }
+
+    /// Whether arti's verdicts on guards are wrong now: a guard has just refused a circuit on one
+    /// of the `open` links, or lost its link, and no guard was found to be down.
+    ///
+    /// arti tries all addresses of a relay side by side. One that has failed says nothing if the
+    /// relay of an open link `has_address`: IPv6 fails on many machines.
+    pub fn excuse_guards(
+        &self,
+        open: &[FirstHop],
+        has_address: impl Fn(&RelayIdentity, SocketAddr) -> bool,
+        now: Instant,
+    ) -> bool {
+        let is_recent = |at, ms| is_within(at, Duration::from_millis(ms), now);
+        let is_up =
+            |address| open.iter().flat_map(|hop| &hop.relay).any(|up| has_address(up, address));
+        let mut failed = self.failed.iter();
+        (is_recent(self.closed_at, limits::GUARD_VERDICT_MS_MAX)
+            || open.iter().any(|hop| is_recent(hop.refused_at, limits::GUARD_VERDICT_MS_MAX)))
+            && failed.all(|(peer, at)| !is_recent(Some(*at), limits::GUARD_DOWN_MS) || is_up(*peer))
+    }
+}
+
+fn is_within(at: Option<Instant>, span: Duration, now: Instant) -> bool {
+    at.is_some_and(|at| now.saturating_duration_since(at) < span)
+}
+
+/// What is left of the links that have ended.
+#[derive(Debug, Default)]
+pub(crate) struct GuardHistory {
+    /// The guards of the last day, each with the last time at which it had a link.
+    guards: Mutex<BTreeMap<RelayIdentity, Instant>>,
+    /// By stack.
+    ends: Mutex<BTreeMap<u16, LinkEnds>>,
+}
+
+impl GuardHistory {
+    /// Read or change how the last links of a stack have ended.
+    pub(crate) fn ends<T>(&self, stack: u16, with: impl FnOnce(&mut LinkEnds) -> T) -> T {
+        with(self.ends.lock().unwrap_or_else(PoisonError::into_inner).entry(stack).or_default())
+    }
+
+    /// The guards that still count at `now`.
+    fn counted(&self, now: Instant) -> MutexGuard<'_, BTreeMap<RelayIdentity, Instant>> {
+        let mut guards = self.guards.lock().unwrap_or_else(PoisonError::into_inner);
+        let day = Duration::from_secs(limits::GUARD_COUNTED_SECONDS);
+        guards.retain(|_, at| is_within(Some(*at), day, now));
+        guards
+    }
+
+    /// A link to this guard has closed.
+    pub(crate) fn note_closed(&self, guard: RelayIdentity, now: Instant) {
+        let mut guards = self.counted(now);
+        if guards.len() < limits::GUARDS_COUNTED_MAX || guards.contains_key(&guard) {
+            guards.insert(guard, now);
+        }
+    }
+
+    /// How many different relays were guards, with those of the `open` links.
+    pub(crate) fn count(&self, mut open: Vec<RelayIdentity>, now: Instant) -> usize {
+        open.extend(self.counted(now).keys());
+        open.sort_unstable();
+        open.dedup();
+        open.len()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use super::{FirstHop, GuardHistory, LinkEnds};
+    use crate::limits::{
+        GUARD_COUNTED_SECONDS, GUARD_DOWN_MS, GUARD_VERDICT_MS_MAX, REFUSED_SLOW_SECONDS,
+        REFUSED_WINDOW_MS,
+    };
+
+    #[test]
+    fn a_guard_counts_once_and_for_a_day_after_its_last_link() {
+        let (history, start) = (GuardHistory::default(), Instant::now());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        history.note_closed([1; 32], at(0));
+        history.note_closed([2; 32], at(0));
+        history.note_closed([2; 32], at(10));
+        assert_eq!(history.count(vec![[2; 32], [3; 32], [3; 32]], at(10)), 3);
+        assert_eq!(history.count(Vec::new(), at(GUARD_COUNTED_SECONDS)), 1);
+        assert_eq!(history.count(vec![[3; 32]], at(GUARD_COUNTED_SECONDS + 10)), 1);
+    }
+
+    #[test]
+    fn a_refusal_and_a_closed_link_excuse_guards_unless_one_is_down() {
+        let start = Instant::now();
+        let at = |ms| start + Duration::from_millis(ms);
+        let excused = |closed: Option<u64>, failed: Option<u64>, refused: Option<u64>, now| {
+            let open = [FirstHop { refused_at: refused.map(at), ..FirstHop::default() }];
+            let mut ends = LinkEnds { closed_at: closed.map(at), ..LinkEnds::default() };
+            failed.inspect(|ms| ends.note_failed(([192, 0, 2, 1], 443).into(), at(*ms)));
+            ends.excuse_guards(&open, |_, _| false, at(now))
+        };
+        assert!(!excused(None, None, None, 0));
+        assert!(excused(Some(0), None, None, 100) && excused(None, None, Some(0), 100));
+        assert!(!excused(Some(0), None, Some(0), GUARD_VERDICT_MS_MAX));
+        assert!(!excused(Some(0), Some(50), Some(100), 100), "the guard is really gone");
+        assert!(excused(None, Some(0), Some(GUARD_DOWN_MS), GUARD_DOWN_MS));
+    }
+
+    #[test]
+    fn a_guard_that_is_open_at_one_address_is_not_down_for_another() {
+        let now = Instant::now();
+        let open =
+            [FirstHop { relay: Some([1; 32]), refused_at: Some(now), ..FirstHop::default() }];
+        let [own, other] = ["[2001:db8::1]:443", "[2001:db8::2]:443"].map(|text| text.parse());
+        let has_address = |relay: &[u8; 32], address| *relay == [1; 32] && Ok(address) == own;
+        let mut ends = LinkEnds::default();
+        ends.note_failed(own.clone().expect("it is an address"), now);
+        assert!(ends.excuse_guards(&open, has_address, now));
+        ends.note_failed(other.expect("it is an address"), now);
+        assert!(!ends.excuse_guards(&open, has_address, now));
+    }
+
+    #[test]
+    fn a_guard_makes_circuits_while_it_is_used_and_refuses_none() {
+        let now = Instant::now();
+        assert!(!FirstHop::default().makes_circuits(now), "a link for the directory");
+        let used = FirstHop { created_at: Some(now), ..FirstHop::default() };
+        assert!(used.makes_circuits(now));
+        assert!(!used.makes_circuits(now + Duration::from_secs(REFUSED_SLOW_SECONDS)));
+        let refusing = FirstHop { refused_at: Some(now), ..used };
+        assert!(!refusing.makes_circuits(now));
+        assert!(refusing.makes_circuits(now + Duration::from_millis(REFUSED_WINDOW_MS)));
+    }
+}

@@ -1,0 +1,71 @@
+//! The ring of the calling thread: the driver installs and turns it, and new sockets find it here.
+
+use std::cell::RefCell;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::Waker;
+use std::time::Duration;
+
+use super::{Poller, RemoteQueue, Ring, bytes, send};
+
+thread_local! {
+    /// The ring of this thread, if it has one.
+    pub(super) static RING: RefCell<Option<Ring>> = const { RefCell::new(None) };
+}
+
+/// The ring of the calling thread, for as long as this lives.
+pub(crate) struct Installed(());
+
+pub(crate) fn install(ring: Ring) -> Installed {
+    RING.with_borrow_mut(|place| *place = Some(ring));
+    Installed(())
+}
+
+impl Drop for Installed {
+    fn drop(&mut self) {
+        // Taken out first: tasks that its end wakes may look for the thread's ring.
+        let ring = RING.with_borrow_mut(Option::take);
+        drop(ring);
+    }
+}
+
+/// [`Ring::turn`] on the thread's ring. The caller wakes the tasks in `wake` after it has marked
+/// the core as awake: the core would ring its own bell otherwise.
+///
+/// # Errors
+/// `NotConnected` on a thread without a ring; else as [`Ring::turn`].
+pub(crate) fn turn(wait_max: Option<Duration>, wake: &mut Vec<Waker>) -> io::Result<()> {
+    RING.with_borrow_mut(|ring| match ring {
+        Some(ring) => ring.turn(wait_max, wake),
+        None => Err(io::ErrorKind::NotConnected.into()),
+    })
+}
+
+/// Free the spare buffers of the calling thread's sockets.
+pub(crate) fn drop_spare() {
+    bytes::drop_spare();
+    send::drop_spare();
+}
+
+/// The remote queue of the thread's ring, if it has one.
+pub(crate) fn current_remote_queue() -> Option<Arc<RemoteQueue>> {
+    RING.try_with(|ring| ring.try_borrow().ok()?.as_ref().map(Ring::remote_queue)).ok().flatten()
+}
+
+pub(super) fn is_readiness() -> bool {
+    RING.with_borrow(|ring| {
+        ring.as_ref().is_some_and(|ring| matches!(ring.poller, Poller::Readiness(_)))
+    })
+}
+
+/// Operations in flight on the calling thread's ring, apart from the one that polls the bell; 0
+/// without a ring.
+pub fn in_flight() -> usize {
+    RING.with_borrow(|ring| ring.as_ref().map_or(0, Ring::in_flight))
+}
+
+/// Bytes that sockets of the calling thread's ring have received and that are not read yet.
+pub fn received_bytes() -> u64 {
+    current_remote_queue().map_or(0, |remote_queue| remote_queue.received.load(Ordering::Relaxed))
+}

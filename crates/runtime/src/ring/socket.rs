@@ -1,0 +1,350 @@
+//! A connected socket of a ring: the state that its handle and its operations share.
+//!
+//! ```text
+//!                 poll_read               receive.rs
+//!   handle <---- received <--------------- kernel      not above a cap
+//!          ----> outgoing ---> in flight -> kernel     one send at a time, gathers what came since
+//!                 poll_write      send.rs
+//! ```
+//!
+//! A socket stays with the ring that it was made on. Its handle may be polled and dropped on any
+//! thread: a lock that is held only briefly guards the state, and a [`RemoteOperation`] hands over
+//! what only the ring's own thread can do.
+
+use std::io;
+use std::net::Shutdown;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::pin::Pin;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Waker};
+
+use futures::io::{AsyncRead, AsyncWrite};
+use rustbalance_circuit::copy;
+
+use super::bytes::ByteQueue;
+use super::slots::OpKey;
+use super::{RemoteOperation, RemoteQueue, receive, send};
+use crate::limits;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum ReceiveEnd {
+    /// The peer has sent all it will send.
+    Done,
+    Failed(i32),
+}
+
+/// What handle and operations share.
+#[derive(Debug, Default)]
+pub(super) struct SocketState {
+    /// Received and not read yet.
+    pub(super) received: ByteQueue,
+    /// Whether the ring was asked to receive and has not begun yet.
+    pub(super) asked: bool,
+    /// The operation that receives, while there is one.
+    pub(super) receiving: Option<OpKey>,
+    pub(super) stopping: bool,
+    /// Single receives that are left before the next multishot one.
+    pub(super) receives_once: u8,
+    /// Buffers that the multishot receive has filled, in a row.
+    pub(super) full_in_a_row: u8,
+    /// Whether the last receive has filled a long buffer. The next one then waits until the reader
+    /// has read all.
+    pub(super) is_behind: bool,
+    /// Set when nothing more will be received.
+    pub(super) end: Option<ReceiveEnd>,
+    /// The task that waits for bytes.
+    pub(super) reader: Option<Waker>,
+    /// Written and not given to the kernel yet.
+    pub(super) outgoing: Vec<u8>,
+    /// The operation that sends, while there is one.
+    pub(super) sending: Option<OpKey>,
+    /// Whether the ring knows that there is something to send.
+    pub(super) dirty: bool,
+    /// Set when nothing more can be sent.
+    pub(super) send_failed: Option<i32>,
+    /// The task that waits for room, or for everything to be sent.
+    pub(super) writer: Option<Waker>,
+    /// Whether the handle is gone.
+    pub(super) closed: bool,
+}
+
+impl SocketState {
+    fn is_sent(&self) -> bool {
+        self.outgoing.is_empty() && self.sending.is_none()
+    }
+
+    /// Whether the reader has caught up, and no operation receives.
+    fn should_receive(&self) -> bool {
+        let low = if self.is_behind { 0 } else { receive::waiting_max() / 2 };
+        self.received.len() <= low && self.receiving.is_none() && self.end.is_none()
+    }
+
+    /// Whether the caller has to ask the ring for that: once.
+    fn ask_to_receive(&mut self) -> bool {
+        self.should_receive() && !std::mem::replace(&mut self.asked, true)
+    }
+}
+
+/// A socket, without its handle.
+#[derive(Debug)]
+pub(super) struct ConnectedSocket {
+    /// The descriptor; closed when the handle and the last operation are gone.
+    fd: OwnedFd,
+    remote_queue: Arc<RemoteQueue>,
+    state: Mutex<SocketState>,
+}
+
+impl ConnectedSocket {
+    pub(super) fn state(&self) -> MutexGuard<'_, SocketState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The descriptor, for an operation that keeps this alive.
+    pub(super) fn fd(&self) -> RawFd {
+        self.fd.as_raw_fd()
+    }
+
+    pub(super) fn note_received(&self, bytes: usize) {
+        self.remote_queue.received.fetch_add(bytes as u64, Ordering::Relaxed);
+    }
+
+    /// The reader has taken some bytes, or will take none of them.
+    fn note_read(&self, bytes: usize) {
+        if bytes > 0 {
+            self.remote_queue.received.fetch_sub(bytes as u64, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Drop for ConnectedSocket {
+    fn drop(&mut self) {
+        let left = self.state().received.len();
+        self.note_read(left);
+    }
+}
+
+/// A handle to a connected socket. Dropping it closes the connection: written bytes are sent before
+/// that, for at most [`limits::SOCKET_LINGER_MS`].
+#[derive(Debug)]
+pub struct Socket {
+    shared: Arc<ConnectedSocket>,
+}
+
+/// The error of a number, as the kernel gave it.
+pub(super) fn error(number: i32) -> io::Error {
+    io::Error::from_raw_os_error(number)
+}
+
+impl Socket {
+    /// Take over a connected socket. It must not be in non-blocking mode: the kernel would answer
+    /// with `EAGAIN` instead of waiting.
+    pub(super) fn new(fd: OwnedFd, remote_queue: Arc<RemoteQueue>) -> Socket {
+        let shared = ConnectedSocket { fd, remote_queue, state: Mutex::default() };
+        Socket { shared: Arc::new(shared) }
+    }
+
+    /// Take over a connected socket, in either mode, on the calling thread's ring.
+    ///
+    /// # Errors
+    /// `ENOTCONN` on a thread without a ring; what `fcntl(2)` says.
+    pub fn adopt(fd: OwnedFd) -> io::Result<Socket> {
+        let remote_queue = super::current_remote_queue().ok_or(io::ErrorKind::NotConnected)?;
+        socket2::SockRef::from(&fd).set_nonblocking(false)?;
+        Ok(Socket::new(fd, remote_queue))
+    }
+
+    /// Have the ring's own thread run this operation for the socket.
+    fn run(&self, operation: fn(Arc<ConnectedSocket>) -> RemoteOperation) {
+        self.shared.remote_queue.run(operation(Arc::clone(&self.shared)));
+    }
+
+    pub(super) fn shared(&self) -> Arc<ConnectedSocket> {
+        Arc::clone(&self.shared)
+    }
+
+    pub(super) fn has_received(&self) -> bool {
+        self.shared.state().received.len() > 0
+    }
+
+    /// Lend bytes that have come to `write`, which saves a reader's copy; as many are read as it
+    /// takes. `None` if there are none: [`Socket::poll_receive`] then tells why, and waits. `write`
+    /// must not use this socket.
+    pub fn write_received(
+        &self,
+        write: impl FnOnce(&[u8]) -> Poll<io::Result<usize>>,
+    ) -> Option<Poll<io::Result<usize>>> {
+        let mut state = self.shared.state();
+        let written = write(Some(state.received.first()).filter(|bytes| !bytes.is_empty())?);
+        if let Poll::Ready(Ok(length)) = written {
+            state.received.consume(length);
+            self.shared.note_read(length);
+            let ask = state.ask_to_receive();
+            drop(state);
+            if ask {
+                self.run(RemoteOperation::Receive);
+            }
+        }
+        Some(written)
+    }
+
+    /// Read what has come. 0 bytes when the peer is done.
+    pub fn poll_receive(&self, cx: &mut Context<'_>, wanted: &mut [u8]) -> Poll<io::Result<usize>> {
+        let mut state = self.shared.state();
+        let given = state.received.read(wanted);
+        self.shared.note_read(given);
+        let (idle, ask) = (state.should_receive(), state.ask_to_receive());
+        if given > 0 || wanted.is_empty() {
+            drop(state);
+            if ask {
+                self.run(RemoteOperation::Receive);
+            }
+            return Poll::Ready(Ok(given));
+        }
+        match state.end {
+            Some(ReceiveEnd::Done) => return Poll::Ready(Ok(0)),
+            Some(ReceiveEnd::Failed(number)) => return Poll::Ready(Err(error(number))),
+            None if self.shared.remote_queue.has_ended() => {
+                return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
+            }
+            None => set(&mut state.reader, cx),
+        }
+        drop(state);
+        if ask {
+            self.run(RemoteOperation::Receive);
+        }
+        // The ring may have ended since: then there would be no wake for the reader.
+        if idle && self.shared.remote_queue.has_ended() {
+            return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
+        }
+        Poll::Pending
+    }
+
+    /// Write as many bytes as there is room for; they are sent at the end of the core's batch.
+    pub fn poll_send(
+        &self,
+        cx: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let mut state = self.shared.state();
+        if let Some(number) = state.send_failed {
+            return Poll::Ready(Err(error(number)));
+        }
+        if self.shared.remote_queue.has_ended() {
+            return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
+        }
+        let mut room = limits::SOCKET_OUTGOING_BYTES_MAX.saturating_sub(state.outgoing.len());
+        if room == 0 {
+            set(&mut state.writer, cx);
+            return Poll::Pending;
+        }
+        if state.outgoing.capacity() == 0 && slices.iter().any(|slice| !slice.is_empty()) {
+            state.outgoing = send::spare_vector();
+        }
+        let before = state.outgoing.len();
+        for slice in slices {
+            let taken = slice.len().min(room);
+            copy::append(&mut state.outgoing, &slice[..taken]);
+            room -= taken;
+        }
+        let written = state.outgoing.len() - before;
+        let news = !state.dirty && state.sending.is_none() && written > 0;
+        state.dirty |= news;
+        drop(state);
+        if news {
+            self.run(RemoteOperation::Send);
+        }
+        Poll::Ready(Ok(written))
+    }
+
+    /// Wait until the kernel has taken everything that was written.
+    pub fn poll_sent(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut state = self.shared.state();
+        if let Some(number) = state.send_failed {
+            return Poll::Ready(Err(error(number)));
+        }
+        if self.shared.remote_queue.has_ended() {
+            return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
+        }
+        if state.is_sent() {
+            return Poll::Ready(Ok(()));
+        }
+        set(&mut state.writer, cx);
+        Poll::Pending
+    }
+
+    /// Wait until everything is sent, and tell the peer that no more bytes come.
+    pub fn poll_shutdown(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        std::task::ready!(self.poll_sent(cx))?;
+        // Not by the ring, which would leave it to a kernel thread.
+        socket2::SockRef::from(&self.shared.fd).shutdown(Shutdown::Write)?;
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsFd for Socket {
+    /// For calls that need no ring.
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.shared.fd.as_fd()
+    }
+}
+
+/// Keep the waker of the polling task.
+fn set(place: &mut Option<Waker>, cx: &Context<'_>) {
+    match place {
+        Some(waker) => waker.clone_from(cx.waker()),
+        None => *place = Some(cx.waker().clone()),
+    }
+}
+
+impl Drop for Socket {
+    fn drop(&mut self) {
+        let in_flight = {
+            let mut state = self.shared.state();
+            state.closed = true;
+            (state.reader, state.writer) = (None, None);
+            self.shared.note_read(std::mem::take(&mut state.received).len());
+            state.receiving.is_some() || state.sending.is_some() || state.dirty
+        };
+        // Closing a descriptor ends no operation: the last one to end closes it.
+        if in_flight {
+            self.run(RemoteOperation::Close);
+        }
+    }
+}
+
+impl AsyncRead for Socket {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        wanted: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_receive(cx, wanted)
+    }
+}
+
+impl AsyncWrite for Socket {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_send(cx, &[io::IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        self.poll_send(cx, slices)
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.poll_sent(cx)
+    }
+
+    fn poll_close(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.poll_shutdown(cx)
+    }
+}

@@ -1,0 +1,153 @@
+//! The poller of a ring that is an io_uring: its queues, and how the kernel is entered.
+
+use std::collections::VecDeque;
+use std::io;
+use std::mem::ManuallyDrop;
+use std::ptr::NonNull;
+use std::time::Duration;
+
+use io_uring::types::{self, SubmitArgs, Timespec};
+use io_uring::{IoUring, Submitter, opcode, squeue};
+
+use super::buffers::BufferPools;
+use super::op::Completion;
+use super::slots::OpKey;
+
+/// An io_uring's queues, and the entries that wait for room in them.
+pub(super) struct Uring {
+    /// The one submitter, so that the registered descriptor is used. Borrows `queues`.
+    submitter: ManuallyDrop<Submitter<'static>>,
+    /// The queues; from a `Box`, freed in `drop`.
+    queues: NonNull<IoUring>,
+    entries: VecDeque<squeue::Entry>,
+}
+
+impl Uring {
+    /// An io_uring with this many entries, and a completion queue that is never short of room.
+    ///
+    /// # Errors
+    /// What `io_uring_setup(2)` says.
+    pub(super) fn new(entries: u32) -> io::Result<Uring> {
+        let queues = Box::new(set_up(entries)?);
+        let queues = NonNull::from(Box::leak(queues));
+        // SAFETY: from a box that was just leaked; freed in `drop`, after the submitter's last use.
+        let mut submitter = unsafe { queues.as_ref() }.submitter();
+        // A failure does no harm: the ring works without the registered descriptor.
+        let _ = submitter.register_ring_fd();
+        let submitter = ManuallyDrop::new(submitter);
+        Ok(Uring { submitter, queues, entries: VecDeque::new() })
+    }
+
+    /// Have the kernel receive into `buffers`.
+    ///
+    /// # Errors
+    /// What `io_uring_register(2)` says.
+    pub(super) fn register(&self, buffers: &mut BufferPools) -> io::Result<()> {
+        buffers.register(&self.submitter)
+    }
+
+    /// Queue an entry for the next turn. What it points to must belong to an operation in a slot.
+    pub(super) fn push(&mut self, entry: squeue::Entry) {
+        self.entries.push_back(entry);
+    }
+
+    /// Cancel an operation. It ends with a completion of its own.
+    pub(super) fn cancel(&mut self, key: OpKey) {
+        let entry = opcode::AsyncCancel::new(key.user_data()).build();
+        self.entries.push_back(entry.user_data(OpKey::NONE));
+    }
+
+    pub(super) fn cancel_all(&mut self) {
+        let all = opcode::AsyncCancel2::new(types::CancelBuilder::any()).build();
+        self.entries.push_back(all.user_data(OpKey::NONE));
+    }
+
+    /// Entries that are not in the submission queue yet.
+    pub(super) fn waiting(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Move entries to the submission queue. `false` when it is full before all are there.
+    pub(super) fn fill_queue(&mut self) -> bool {
+        if self.entries.is_empty() {
+            return true;
+        }
+        // SAFETY: this is the only submission queue at this time, on the ring's own thread.
+        let mut queue = unsafe { self.queues.as_ref().submission_shared() };
+        while let Some(entry) = self.entries.front() {
+            // SAFETY: what the entry points to belongs to an operation in a slot, which stays there
+            // until its last completion.
+            if unsafe { queue.push(entry) }.is_err() {
+                return false;
+            }
+            self.entries.pop_front();
+        }
+        true
+    }
+
+    /// Enter the kernel, if there is a reason to.
+    ///
+    /// # Errors
+    /// When the kernel takes no submissions any more.
+    pub(super) fn enter(&mut self, wait_max: Option<Duration>) -> io::Result<()> {
+        let (idle, waiting) = {
+            // SAFETY: the only ones at this time, on the ring's own thread.
+            let (queue, completions) = unsafe {
+                let queues = self.queues.as_ref();
+                (queues.submission_shared(), queues.completion_shared())
+            };
+            let news = queue.taskrun() || queue.cq_overflow();
+            (queue.is_empty() && !news, !completions.is_empty())
+        };
+        let entered = match wait_max.filter(|wait_max| !waiting && !wait_max.is_zero()) {
+            None if idle => return Ok(()),
+            None => self.submitter.submit(),
+            Some(wait_max) => {
+                let wait_max = Timespec::from(wait_max);
+                self.submitter.submit_with_args(1, &SubmitArgs::new().timespec(&wait_max))
+            }
+        };
+        match entered {
+            Ok(_) => Ok(()),
+            Err(error) => match error.raw_os_error() {
+                // The time is over; a signal; completions have to be taken in first; memory is
+                // short. Entries that were not submitted are submitted the next time.
+                Some(libc::ETIME | libc::EINTR | libc::EBUSY | libc::EAGAIN) => Ok(()),
+                _ => Err(error),
+            },
+        }
+    }
+
+    pub(super) fn completions(&mut self, seen: &mut Vec<(u64, Completion)>) {
+        // SAFETY: the only completion queue at this time, on the ring's own thread.
+        let completions = unsafe { self.queues.as_ref().completion_shared() };
+        seen.extend(completions.map(|entry| (entry.user_data(), Completion::new(&entry))));
+    }
+}
+
+impl Drop for Uring {
+    fn drop(&mut self) {
+        // Otherwise the thread would keep the ring open until it ends.
+        let _ = self.submitter.unregister_ring_fd();
+        // SAFETY: never used again.
+        unsafe { ManuallyDrop::drop(&mut self.submitter) };
+        // SAFETY: from the box in `new`; the submitter, which borrowed it, is gone.
+        drop(unsafe { Box::from_raw(self.queues.as_ptr()) });
+    }
+}
+
+/// Make a ring with as much of what this module wants as the kernel offers.
+fn set_up(entries: u32) -> io::Result<IoUring> {
+    let mut builder = IoUring::builder();
+    builder
+        .setup_single_issuer()
+        .setup_defer_taskrun()
+        .setup_taskrun_flag()
+        .setup_submit_all()
+        .setup_clamp()
+        .setup_cqsize(entries * 4)
+        .dontfork();
+    // Known from Linux 6.6 on.
+    let without_array = builder.clone().setup_no_sqarray().build(entries);
+    without_array.or_else(|_| builder.build(entries))
+}

@@ -1,0 +1,78 @@
+//! Wake: a multishot poll of an eventfd, so that another thread can wake this one.
+//!
+//! It is edge-triggered: each write to the eventfd makes a completion, whether or not the counter
+//! was read in between. So the counter is never read, and the poll is not submitted again.
+
+use std::io;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
+use std::sync::Arc;
+
+use io_uring::{opcode, squeue, types};
+
+use super::op::{Completion, Next, Op, OpAttempt};
+
+/// The eventfd that other threads write to.
+#[derive(Debug)]
+pub(super) struct Bell(OwnedFd);
+
+impl Bell {
+    /// A new one.
+    ///
+    /// # Errors
+    /// When there is no descriptor left.
+    pub(super) fn new() -> io::Result<Arc<Bell>> {
+        let flags = nix::sys::eventfd::EfdFlags::EFD_CLOEXEC;
+        let fd = nix::sys::eventfd::EventFd::from_value_and_flags(0, flags)?;
+        Ok(Arc::new(Bell(fd.as_fd().try_clone_to_owned()?)))
+    }
+
+    /// Wake the thread whose ring polls this.
+    pub(super) fn ring(&self) {
+        // It cannot fail before the counter is full, after 2^64 - 2 writes.
+        let _ = nix::unistd::write(&self.0, &1_u64.to_ne_bytes());
+    }
+}
+
+impl std::task::Wake for Bell {
+    fn wake(self: Arc<Self>) {
+        self.ring();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        self.ring();
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Wake {
+    bell: Arc<Bell>,
+}
+
+impl Wake {
+    pub(super) fn new(bell: &Arc<Bell>) -> Wake {
+        Wake { bell: Arc::clone(bell) }
+    }
+
+    pub(super) fn entry(&self) -> squeue::Entry {
+        let bell = types::Fd(self.bell.0.as_raw_fd());
+        opcode::PollAdd::new(bell, libc::POLLIN as u32).multi(true).build()
+    }
+
+    pub(super) fn fd(&self) -> RawFd {
+        self.bell.0.as_raw_fd()
+    }
+
+    /// Whether another thread has rung.
+    pub(super) fn attempt(&self, first: bool) -> OpAttempt {
+        if first { OpAttempt::WouldWait } else { OpAttempt::GoesOn { result: 1, all: true } }
+    }
+
+    /// Another thread has rung: the core checks its queues in any case.
+    pub(super) fn complete(self, completion: Completion) -> Next {
+        match completion.result {
+            _ if completion.more => Next::Wait(Op::Wake(self)),
+            Err(libc::ECANCELED) => Next::Done,
+            _ => Next::Again(Op::Wake(self)),
+        }
+    }
+}

@@ -1,0 +1,378 @@
+//! arti's `Runtime`, as a type of size zero.
+//!
+//! arti clones and boxes its runtime for every cell sent: a type of size zero costs nothing there.
+//! All that it does goes to the *calling thread's* core, so a circuit's reactor runs on the core
+//! that asked for the circuit. The one exception is a link's reactor: arti spawns it on the core
+//! that happened to ask first, and [`CoreRuntime`] moves it to a data core, because a link on the
+//! control core would take a third of a data core's work there.
+//!
+//! How a link's reactor is recognised: `spawn_obj` is `#[track_caller]` and arti's
+//! `SpawnExt::spawn` passes the location on, so the source file of the spawn is known. This holds
+//! for the pinned arti version only; when it no longer does, the test
+//! `one_link_to_a_guard_and_reactors_where_they_belong` in `tests/end_to_end/serve.rs` fails.
+
+use std::cell::{Cell, RefCell};
+use std::future::Future;
+use std::io;
+use std::net::SocketAddr;
+use std::panic::Location;
+use std::pin::Pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll};
+use std::thread::LocalKey;
+use std::time::{Duration, Instant};
+
+use async_trait::async_trait;
+use futures::channel::oneshot;
+use futures::task::{FutureObj, Spawn, SpawnError};
+use tor_rtcompat::tls::{RustlsProvider, TlsConnector};
+use tor_rtcompat::unimpl::{FakeListener, FakeStream};
+use tor_rtcompat::{
+    Blocking, CoarseInstant, CoarseTimeProvider, NetStreamListener, NetStreamProvider,
+    RealCoarseTimeProvider, SleepProvider, TcpListenOptions, TlsProvider, UdpProvider, UdpSocket,
+    UnixListenOptions,
+};
+
+use self::link_tls::Connector;
+use crate::core::{SpawnKind, current_core, current_group, tls};
+use crate::link_stream::LinkStream;
+use crate::time::{self, Sleep};
+use crate::{blocking, executor};
+
+mod creates;
+mod late_destroy;
+mod link_tls;
+
+/// The runtime of the calling core.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CoreRuntime;
+
+/// The kind of the task, by the source file of the spawn.
+fn spawn_kind(caller: &Location<'_>) -> Option<SpawnKind> {
+    let file = caller.file();
+    if file.contains("tor-chanmgr") && file.ends_with("builder.rs") {
+        return Some(SpawnKind::Link);
+    }
+    if file.contains("tor-circmgr") && file.ends_with("build.rs") {
+        return Some(SpawnKind::Circuit);
+    }
+    None
+}
+
+thread_local! {
+    /// Whether the task that runs here builds a circuit.
+    static IN_BUILD: Cell<bool> = const { Cell::new(false) };
+    /// Whether it is a background task of a guard manager.
+    static IN_GUARD_TASK: Cell<bool> = const { Cell::new(false) };
+    /// The tasks that arti has spawned within [`without_spawning`].
+    static HELD_BACK: RefCell<Option<Vec<FutureObj<'static, ()>>>> = const { RefCell::new(None) };
+}
+
+/// Call arti, and return the tasks that it spawns meanwhile, for the caller to spawn.
+pub fn without_spawning<T>(call: impl FnOnce() -> T) -> (T, Vec<FutureObj<'static, ()>>) {
+    /// Tasks are spawned again after a panic too.
+    struct Holding;
+    impl Drop for Holding {
+        fn drop(&mut self) {
+            HELD_BACK.set(None);
+        }
+    }
+    HELD_BACK.set(Some(Vec::new()));
+    let _holding = Holding;
+    let returned = call();
+    (returned, HELD_BACK.take().unwrap_or_default())
+}
+
+fn poll_flagged(
+    flag: &'static LocalKey<Cell<bool>>,
+    task: &mut FutureObj<'static, ()>,
+    cx: &mut Context<'_>,
+) -> Poll<()> {
+    /// Unsets the flag when the poll ends, and when it panics.
+    struct Inside(&'static LocalKey<Cell<bool>>);
+    impl Drop for Inside {
+        fn drop(&mut self) {
+            self.0.set(false);
+        }
+    }
+    flag.set(true);
+    let _inside = Inside(flag);
+    Pin::new(task).poll(cx)
+}
+
+/// Whether a background task of a guard manager is the caller.
+pub fn is_guard_manager_task() -> bool {
+    IN_GUARD_TASK.get()
+}
+
+/// A background task of a guard manager: one that tor-guardmgr's `lib.rs` starts.
+struct GuardTask(FutureObj<'static, ()>);
+
+fn mark_guard_task(task: FutureObj<'static, ()>, caller: &Location<'_>) -> FutureObj<'static, ()> {
+    match caller.file().contains("tor-guardmgr") && caller.file().ends_with("src/lib.rs") {
+        true => Box::new(GuardTask(task)).into(),
+        false => task,
+    }
+}
+
+impl Future for GuardTask {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        poll_flagged(&IN_GUARD_TASK, &mut self.0, cx)
+    }
+}
+
+/// A task that builds a circuit. Of the two that tor-circmgr's `build.rs` starts for each circuit
+/// this is the first; the circuit's reactor is started from inside of it.
+struct Build(FutureObj<'static, ()>);
+
+static BUILDS: AtomicUsize = AtomicUsize::new(0);
+
+/// Circuits that arti builds now in this process, also for callers that have given up.
+pub fn circuit_builds() -> usize {
+    BUILDS.load(Ordering::Relaxed)
+}
+
+impl Build {
+    /// Count the task until it is dropped.
+    fn new(task: FutureObj<'static, ()>) -> Build {
+        BUILDS.fetch_add(1, Ordering::Relaxed);
+        Build(task)
+    }
+}
+
+impl Drop for Build {
+    fn drop(&mut self) {
+        BUILDS.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Future for Build {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        poll_flagged(&IN_BUILD, &mut self.0, cx)
+    }
+}
+
+impl Spawn for CoreRuntime {
+    #[track_caller]
+    fn spawn_obj(&self, future: FutureObj<'static, ()>) -> Result<(), SpawnError> {
+        let future = mark_guard_task(future, Location::caller());
+        if HELD_BACK.with_borrow(Option::is_some) {
+            HELD_BACK.with_borrow_mut(|held| held.get_or_insert_default().push(future));
+            return Ok(());
+        }
+        let kind = spawn_kind(Location::caller());
+        if kind == Some(SpawnKind::Circuit) && !IN_BUILD.get() {
+            return spawned(Build::new(future));
+        }
+        let group = kind.and_then(|_| current_group());
+        if let (Some(kind), Some(group)) = (kind, group) {
+            let place = match kind {
+                SpawnKind::Link => group.place_link(),
+                SpawnKind::Circuit => None,
+            };
+            if let Some(core) = place {
+                // The caller must get the error: arti would blame the guard for a dead link.
+                if !core.spawn(future) {
+                    return Err(SpawnError::shutdown());
+                }
+                group.count_spawn(kind, core.id());
+                return Ok(());
+            }
+            if let Some(here) = current_core() {
+                group.count_spawn(kind, here);
+            }
+        }
+        spawned(future)
+    }
+}
+
+/// Spawn a task on the calling core. A core that is ending has no queue: nothing is spawned there
+/// any more.
+fn spawned(task: impl Future<Output = ()> + Send + 'static) -> Result<(), SpawnError> {
+    let done = executor::current_queue().is_some_and(|queue| queue.spawn(task));
+    if done { Ok(()) } else { Err(SpawnError::shutdown()) }
+}
+
+impl SleepProvider for CoreRuntime {
+    type SleepFuture = Sleep;
+
+    fn sleep(&self, duration: Duration) -> Self::SleepFuture {
+        time::sleep(duration)
+    }
+
+    fn now(&self) -> Instant {
+        time::now()
+    }
+}
+
+impl CoarseTimeProvider for CoreRuntime {
+    fn now_coarse(&self) -> CoarseInstant {
+        RealCoarseTimeProvider::new().now_coarse()
+    }
+}
+
+/// The answer of a blocking job, or the panic that it ended with.
+pub struct ThreadHandle<T>(oneshot::Receiver<std::thread::Result<T>>);
+
+impl<T> Future for ThreadHandle<T> {
+    type Output = T;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
+        match std::task::ready!(Pin::new(&mut self.0).poll(cx)) {
+            Ok(Ok(answer)) => Poll::Ready(answer),
+            // As the trait asks: a panic of the job goes on in the task that waits for it.
+            Ok(Err(panic)) => std::panic::resume_unwind(panic),
+            // No thread could be started.
+            Err(oneshot::Canceled) => panic!("no thread for a blocking job"),
+        }
+    }
+}
+
+impl Blocking for CoreRuntime {
+    type ThreadHandle<T: Send + 'static> = ThreadHandle<T>;
+
+    fn spawn_blocking<F, T>(&self, job: F) -> ThreadHandle<T>
+    where
+        F: FnOnce() -> T + Send + 'static,
+        T: Send + 'static,
+    {
+        ThreadHandle(blocking::spawn(job))
+    }
+
+    fn reenter_block_on<F>(&self, future: F) -> F::Output
+    where
+        F: Future,
+        F::Output: Send + 'static,
+    {
+        // Called on a thread of the pool, which drives nothing itself.
+        futures::executor::block_on(future)
+    }
+}
+
+/// The error of an operation that a service never does.
+fn unsupported(what: &'static str) -> io::Error {
+    io::Error::new(io::ErrorKind::Unsupported, what)
+}
+
+#[async_trait]
+impl NetStreamProvider<SocketAddr> for CoreRuntime {
+    type Stream = LinkStream;
+    type Listener = NoListener;
+    type ConnectOptions = tor_rtcompat::TcpConnectOptions;
+    type ListenOptions = TcpListenOptions;
+
+    async fn connect(
+        &self,
+        addr: &SocketAddr,
+        _options: &Self::ConnectOptions,
+    ) -> io::Result<LinkStream> {
+        LinkStream::connect(*addr).await
+    }
+
+    async fn listen(&self, _: &SocketAddr, _: &TcpListenOptions) -> io::Result<NoListener> {
+        Err(unsupported("a service opens no Tor listener"))
+    }
+}
+
+/// A listener for links: a service has none, and this type has no values.
+pub enum NoListener {}
+
+/// The stream of connections of a [`NoListener`].
+pub enum NoStreams {}
+
+impl futures::Stream for NoStreams {
+    type Item = io::Result<(LinkStream, SocketAddr)>;
+
+    fn poll_next(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        match *self {}
+    }
+}
+
+impl NetStreamListener<SocketAddr> for NoListener {
+    type Stream = LinkStream;
+    type Incoming = NoStreams;
+
+    fn incoming(self) -> NoStreams {
+        match self {}
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        match *self {}
+    }
+}
+
+/// arti's name for the address of a unix socket.
+type UnixAddr = std::os::unix::net::SocketAddr;
+
+#[async_trait]
+impl NetStreamProvider<UnixAddr> for CoreRuntime {
+    type Stream = FakeStream;
+    type Listener = FakeListener<UnixAddr>;
+    type ConnectOptions = tor_rtcompat::UnixConnectOptions;
+    type ListenOptions = UnixListenOptions;
+
+    async fn connect(&self, _: &UnixAddr, _: &Self::ConnectOptions) -> io::Result<FakeStream> {
+        Err(unsupported("no relay is behind a unix socket"))
+    }
+
+    async fn listen(
+        &self,
+        _: &UnixAddr,
+        _: &UnixListenOptions,
+    ) -> io::Result<FakeListener<UnixAddr>> {
+        Err(unsupported("a service opens no Tor listener"))
+    }
+}
+
+/// A UDP socket: a service has none, and this type has no values.
+pub enum NoUdpSocket {}
+
+#[async_trait]
+impl UdpSocket for NoUdpSocket {
+    async fn recv(&self, _: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
+        match *self {}
+    }
+
+    async fn send(&self, _: &[u8], _: &SocketAddr) -> io::Result<usize> {
+        match *self {}
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        match *self {}
+    }
+}
+
+#[async_trait]
+impl UdpProvider for CoreRuntime {
+    type UdpSocket = NoUdpSocket;
+
+    async fn bind(&self, _: &SocketAddr) -> io::Result<NoUdpSocket> {
+        Err(unsupported("Tor runs over TCP"))
+    }
+}
+
+impl TlsProvider<LinkStream> for CoreRuntime {
+    type Connector = Connector;
+    type TlsStream = <Connector as TlsConnector<LinkStream>>::Conn;
+    type Acceptor = <RustlsProvider as TlsProvider<LinkStream>>::Acceptor;
+    type TlsServerStream = <RustlsProvider as TlsProvider<LinkStream>>::TlsServerStream;
+
+    fn tls_connector(&self) -> Self::Connector {
+        Connector::new(tls())
+    }
+
+    fn tls_acceptor(
+        &self,
+        settings: tor_rtcompat::tls::TlsAcceptorSettings,
+    ) -> io::Result<Self::Acceptor> {
+        TlsProvider::<LinkStream>::tls_acceptor(tls(), settings)
+    }
+
+    fn supports_keying_material_export(&self) -> bool {
+        TlsProvider::<LinkStream>::supports_keying_material_export(tls())
+    }
+}

@@ -1,0 +1,101 @@
+//! The circuits that `rustbalance_onion` asks for and that carry no client's streams:
+//!
+//! * [`CircuitPool::establish_point`]: the circuit of an introduction point; passes on what comes
+//!   through it;
+//! * [`CircuitPool::introduce`]: INTRODUCE1 to a point of another instance;
+//! * [`CircuitPool::ask_hsdir`]: one directory request.
+//!
+//! Callers see no type of tor-proto's but the source of an error ([`RequestError::Closed`]).
+//! Dropping a returned circuit closes it. Client circuits, which carry the bytes, are built by
+//! `rustbalance_onion::rendezvous`, mostly on [`crate::engine`].
+
+mod directory;
+mod point;
+mod probe;
+
+use std::sync::Arc;
+
+use tor_netdir::{NetDir, Timeliness, VerbatimCircTargetDecodeError};
+
+pub use self::directory::{DirCircuit, RequestError};
+pub use self::point::PointCircuit;
+use crate::load::CircuitLaunchError;
+use crate::stack::CircuitPool;
+
+/// Why a circuit could not be built or used.
+#[derive(Debug, thiserror::Error)]
+pub enum CircuitError {
+    /// There is no directory to build circuits with.
+    #[error("no usable directory: {0}")]
+    Directory(#[from] tor_netdir::Error),
+    /// The relay's link specifiers could not be decoded.
+    #[error("cannot use the relay: {0}")]
+    Relay(#[from] VerbatimCircTargetDecodeError),
+    /// The consensus's parameters are invalid for circuits.
+    #[error("the consensus's circuit parameters are not usable")]
+    Parameters,
+    /// It could not be built.
+    #[error("cannot build the circuit: {0}")]
+    Launch(#[source] Box<CircuitLaunchError>),
+    /// It was built and then failed.
+    #[error("cannot {action}: {error}")]
+    Failed {
+        /// What was done.
+        action: &'static str,
+        /// arti's error.
+        #[source]
+        error: Box<tor_circmgr::Error>,
+    },
+    /// The circuit has no key to bind ESTABLISH_INTRO to.
+    #[error("the circuit has no binding key")]
+    NoBindingKey,
+    /// A message could not be encoded.
+    #[error("cannot encode {message}: {problem}")]
+    Encode {
+        /// Its name.
+        message: &'static str,
+        /// arti's own words.
+        problem: String,
+    },
+    /// The relay did not answer in time.
+    #[error("no {0} in time")]
+    NoAnswer(&'static str),
+    /// The circuit closed before the answer.
+    #[error("the circuit closed before {0}")]
+    Closed(&'static str),
+}
+
+impl From<CircuitLaunchError> for CircuitError {
+    fn from(error: CircuitLaunchError) -> CircuitError {
+        CircuitError::Launch(Box::new(error))
+    }
+}
+
+impl CircuitError {
+    /// Turns an error of arti's after this action into a [`CircuitError`].
+    pub fn after(action: &'static str) -> impl FnOnce(tor_circmgr::Error) -> CircuitError {
+        move |error| CircuitError::Failed { action, error: Box::new(error) }
+    }
+
+    /// Whether the cause is local: nothing was asked of the relay.
+    pub fn is_ours(&self) -> bool {
+        self.is_braked() || matches!(self, CircuitError::Directory(_))
+    }
+
+    /// Whether no circuit was asked for, because too many requests wait.
+    pub fn is_braked(&self) -> bool {
+        matches!(self, CircuitError::Launch(error) if matches!(**error, CircuitLaunchError::Braked))
+    }
+
+    /// Whether the guard has refused the circuit, so that no other relay has seen it.
+    pub fn is_refused(&self) -> bool {
+        let CircuitError::Launch(error) = self else { return false };
+        matches!(&**error, CircuitLaunchError::Circuit(error) if crate::load::is_refusal(error))
+    }
+}
+
+impl CircuitPool {
+    fn netdir(&self) -> Result<Arc<NetDir>, CircuitError> {
+        Ok(self.directory().netdir(Timeliness::Timely)?)
+    }
+}

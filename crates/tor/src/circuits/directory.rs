@@ -1,0 +1,136 @@
+//! One directory request to one HSDir, over a circuit of its own.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use rustbalance_runtime::{self as runtime, CoreRuntime};
+use tor_circmgr::{ClientOnionServiceDirTunnel, ServiceOnionServiceDirTunnel};
+use tor_dirclient::request::Requestable;
+use tor_dirclient::{DirResponse, SourceInfo, send_request};
+use tor_linkspec::OwnedCircTarget;
+use tor_netdir::Timeliness;
+use tor_proto::ClientTunnel;
+use tor_proto::client::stream::DataStream;
+
+use crate::limits;
+use crate::load::CircuitLaunchError;
+use crate::stack::CircuitPool;
+
+/// What kind of circuit a request goes over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DirCircuit {
+    /// A service's circuit: for uploads. tor-proto closes it when more than a few cells come back
+    /// (`n_incoming_cells_permitted`).
+    Service,
+    /// A client's circuit: for downloads.
+    Client,
+}
+
+/// Why an HSDir has not answered.
+#[derive(Debug, thiserror::Error)]
+pub enum RequestError {
+    /// No directory.
+    #[error("no usable directory: {0}")]
+    Directory(#[source] tor_netdir::Error),
+    /// No circuit.
+    #[error("cannot reach the HSDir: {0}")]
+    Circuit(#[from] CircuitLaunchError),
+    /// The circuit closed before the request.
+    #[error("the request failed: {0}")]
+    Closed(#[source] tor_proto::Error),
+    /// The request went out, and failed on the way there or back.
+    #[error("the request failed: {0}")]
+    Failed(#[source] Box<tor_dirclient::Error>),
+    /// The HSDir's answer is invalid.
+    #[error("the request failed: {0}")]
+    Answer(#[source] Box<tor_dirclient::RequestFailedError>),
+    /// It took too long.
+    #[error("no answer in time")]
+    Timeout {
+        /// Whether the request had gone out.
+        sent: bool,
+    },
+}
+
+impl RequestError {
+    /// Whether the HSDir may have got the request.
+    pub fn was_sent(&self) -> bool {
+        matches!(self, RequestError::Failed(_) | RequestError::Timeout { sent: true })
+    }
+}
+
+enum Tunnel {
+    Service(ServiceOnionServiceDirTunnel),
+    Client(ClientOnionServiceDirTunnel),
+}
+
+impl AsRef<ClientTunnel> for Tunnel {
+    fn as_ref(&self) -> &ClientTunnel {
+        match self {
+            Tunnel::Service(tunnel) => tunnel.as_ref(),
+            Tunnel::Client(tunnel) => tunnel.as_ref(),
+        }
+    }
+}
+
+impl Tunnel {
+    /// Begin a stream to the HSDir's directory.
+    async fn begin(&self) -> tor_circmgr::Result<DataStream> {
+        match self {
+            Tunnel::Service(tunnel) => tunnel.begin_dir_stream().await,
+            Tunnel::Client(tunnel) => tunnel.begin_dir_stream().await,
+        }
+    }
+}
+
+impl CircuitPool {
+    /// Send `request` to `hsdir`, once, and wait for the answer; the caller has waited for its
+    /// turn.
+    ///
+    /// # Errors
+    /// [`RequestError`].
+    pub async fn ask_hsdir<R: Requestable>(
+        &self,
+        hsdir: OwnedCircTarget,
+        circuit: DirCircuit,
+        request: &R,
+    ) -> Result<DirResponse, RequestError> {
+        let deadline = Duration::from_millis(limits::UPLOAD_ATTEMPT_MS_MAX);
+        let sent = AtomicBool::new(false);
+        match runtime::timeout(deadline, self.request(hsdir, circuit, request, &sent)).await {
+            Ok(ended) => ended,
+            Err(_) => Err(RequestError::Timeout { sent: sent.load(Ordering::Relaxed) }),
+        }
+    }
+
+    /// See [`Self::ask_hsdir`]. `sent` is set when the HSDir may have the request.
+    async fn request<R: Requestable>(
+        &self,
+        hsdir: OwnedCircTarget,
+        circuit: DirCircuit,
+        request: &R,
+        sent: &AtomicBool,
+    ) -> Result<DirResponse, RequestError> {
+        let netdir = self.directory().netdir(Timeliness::Timely);
+        let netdir = netdir.map_err(RequestError::Directory)?;
+        let circuits = self.circuits();
+        let tunnel = match circuit {
+            DirCircuit::Service => {
+                let tunnel = circuits.get_or_launch_svc_dir(&netdir, hsdir);
+                Tunnel::Service(self.build(Box::pin(tunnel)).await?)
+            }
+            DirCircuit::Client => {
+                let tunnel = circuits.get_or_launch_client_dir(&netdir, hsdir);
+                Tunnel::Client(self.build(Box::pin(tunnel)).await?)
+            }
+        };
+        let _open = self.count_open(&tunnel.as_ref().unique_id());
+        drop(netdir);
+        let source = SourceInfo::from_tunnel(&tunnel).map_err(RequestError::Closed)?;
+        let mut stream = tunnel.begin().await.map_err(CircuitLaunchError::from)?;
+        sent.store(true, Ordering::Relaxed);
+        send_request(&CoreRuntime, request, &mut stream, source)
+            .await
+            .map_err(|error| RequestError::Failed(Box::new(error)))
+    }
+}

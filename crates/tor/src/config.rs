@@ -1,0 +1,399 @@
+//! arti's configuration: the `[arti]` tables of our file, checked, with our own defaults added.
+//!
+//! Our defaults: the place of arti's state (`storage.*` belongs to the state directory and is
+//! refused); full vanguards unless another mode is set (arti's `auto` means lite even for
+//! services); no preemptive circuits, since there is no local client; no limit to the attempts to
+//! get a directory; and no learned circuit timeout, by which arti would give up guards under load.
+//!
+//! Keys that only arti's SOCKS client reads are accepted, and listed by `without_effect`.
+
+use std::path::{Path, PathBuf};
+
+use arti_client::TorClientConfig;
+use tor_basic_utils::ByteQty;
+use tor_chanmgr::{ChannelConfig, ChannelConfigBuilder, ProxyProtocol};
+use tor_config::load::ResolutionResults;
+use tor_config::sources::MustRead;
+use tor_config::{ConfigurationSource, ConfigurationSources};
+use tor_hscrypto::pk::HsId;
+use tor_netdir::params::NetParameters;
+use tor_netdoc::doc::netstatus::NetParams;
+use tor_netdoc::types::policy::AddrPortPattern;
+
+use crate::limits;
+
+/// Keys and tables for streams to exits, which a service does not open.
+const WITHOUT_EFFECT: [&str; 4] = [
+    "stream_timeouts",
+    "address_filter.allow_onion_addrs",
+    "address_filter.allow_resolving_local_addrs",
+    "path_rules.long_lived_ports",
+];
+
+/// What is wrong with the `[arti]` tables.
+#[derive(Debug, thiserror::Error)]
+pub enum ArtiSettingsError {
+    /// A key that only RustBalance sets.
+    #[error("[arti] {key}: RustBalance keeps this in its state_dir; remove the key")]
+    Ours {
+        /// The key below `[arti]`.
+        key: String,
+    },
+    /// A key that arti does not know.
+    #[error("[arti] {key}: no such key in arti 0.47; look for a typing error or remove it")]
+    Unknown {
+        /// The key below `[arti]`.
+        key: String,
+    },
+    /// arti refuses a value.
+    #[error("[arti]: {problem}; correct the value, or remove the key")]
+    Refused {
+        /// arti's own words.
+        problem: String,
+    },
+    /// Other users can change the directory where arti will keep its state.
+    #[error(
+        "state_dir {}: {}; other users must not be able to change it or a directory above it; \
+         correct the permissions, or choose another directory with --state-dir or state_dir",
+        .path.display(),
+        report(.source)
+    )]
+    Exposed {
+        /// The state directory.
+        path: PathBuf,
+        /// What is wrong with it.
+        #[source]
+        source: fs_mistrust::Error,
+    },
+}
+
+/// A checked arti configuration.
+#[derive(Clone, Debug)]
+pub struct ArtiSettings {
+    /// What every manager of the stack reads.
+    config: TorClientConfig,
+    /// Parameters that override the consensus's (testing networks).
+    override_net_params: NetParams<i32>,
+    /// Padding and proxy of links (`channel`).
+    channel: ChannelConfig,
+    /// Whether circuits may end at private addresses (`address_filter.allow_local_addrs`).
+    allows_local_addrs: bool,
+    /// Addresses that guards may have (`path_rules.reachable_addrs`).
+    reachable: Vec<AddrPortPattern>,
+    /// How much the queues of circuits and streams may hold (`system.memory`).
+    memory: tor_memquota::Config,
+    memory_is_set: bool,
+    /// Bytes of data in queues that `memory` was made for, by [`ArtiSettings::bounded`].
+    queued_bytes_max: Option<u64>,
+    /// Whether another process may hold arti's state.
+    shares_state: bool,
+    /// The number in `system.memory.max`.
+    memory_bytes_max: Option<u64>,
+    /// Whether `channel.padding` is `reduced`.
+    has_reduced_padding: bool,
+    /// Whether clients' circuits run on [`crate::engine`].
+    has_native_circuits: bool,
+    /// Whether circuits of one hop may be built.
+    is_single_onion: bool,
+}
+
+impl ArtiSettings {
+    /// Check `tables` (what is below `[arti]`) and add our defaults. Touches no file.
+    ///
+    /// `state_dir` is RustBalance's state directory.
+    ///
+    /// # Errors
+    /// One error for each key that is wrong.
+    pub fn check(
+        tables: &toml::Table,
+        state_dir: &Path,
+    ) -> Result<ArtiSettings, Vec<ArtiSettingsError>> {
+        let mut errors = Vec::new();
+        let mut table = tables.clone();
+        for key in ["storage"] {
+            if table.remove(key).is_some() {
+                errors.push(ArtiSettingsError::Ours { key: key.to_owned() });
+            }
+        }
+        // arti would repeat the value in its error, with the password.
+        let proxy = written(tables, "channel.outbound_proxy").and_then(toml::Value::as_str);
+        if proxy.is_some_and(|url| !url.trim().is_empty() && url.parse::<ProxyProtocol>().is_err())
+        {
+            table.remove("channel");
+            let problem = "channel.outbound_proxy has to be socks5://, socks4:// or http://, then \
+                           USER:PASSWORD@ if needed, an IP address and a port";
+            errors.push(ArtiSettingsError::Refused { problem: problem.to_owned() });
+        }
+        put_defaults(&mut table, state_dir);
+        match resolve(&table) {
+            Ok(settings) if errors.is_empty() => Ok(settings),
+            Ok(_) => Err(errors),
+            Err(more) => {
+                errors.extend(more);
+                Err(errors)
+            }
+        }
+    }
+
+    /// Addresses that guards may have, as the user restricted them.
+    pub fn reachable(&self) -> &[AddrPortPattern] {
+        &self.reachable
+    }
+
+    pub(crate) fn channel(&self) -> &ChannelConfig {
+        &self.channel
+    }
+
+    pub(crate) fn allows_local_addrs(&self) -> bool {
+        self.allows_local_addrs
+    }
+
+    /// The same, for a process that takes over from another: the other locks arti's state until it
+    /// ends; until then this process only reads it.
+    #[must_use]
+    pub fn sharing_state(self) -> ArtiSettings {
+        ArtiSettings { shares_state: true, ..self }
+    }
+
+    pub(crate) fn shares_state(&self) -> bool {
+        self.shares_state
+    }
+
+    /// How much the queues of circuits and streams may hold.
+    pub fn memory(&self) -> &tor_memquota::Config {
+        &self.memory
+    }
+
+    /// The same with at most so many bytes in the queues of circuits, unless the user has set a
+    /// number.
+    #[must_use]
+    pub fn bounded(mut self, bytes: u64) -> ArtiSettings {
+        if !self.memory_is_set
+            && let Some(memory) = crate::quota::quota(bytes, 0)
+        {
+            (self.memory, self.queued_bytes_max) = (memory, Some(bytes));
+        }
+        self
+    }
+
+    /// The bytes of [`Self::bounded`], where they hold.
+    pub(crate) fn queued_bytes_max(&self) -> Option<u64> {
+        self.queued_bytes_max
+    }
+
+    /// Bytes that the queues of circuits may hold, where the user or the memory budget sets that.
+    pub(crate) fn data_bytes_max(&self) -> Option<u64> {
+        self.queued_bytes_max.or(self.memory_bytes_max)
+    }
+
+    pub(crate) fn has_reduced_padding(&self) -> bool {
+        self.has_reduced_padding
+    }
+
+    /// The same, with clients' circuits on the circuit engine or on arti.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_native_circuits(self, has_native_circuits: bool) -> ArtiSettings {
+        ArtiSettings { has_native_circuits, ..self }
+    }
+
+    /// Whether clients' circuits are on the circuit engine.
+    #[doc(hidden)]
+    pub fn has_native_circuits(&self) -> bool {
+        self.has_native_circuits
+    }
+
+    /// The same, in single onion mode or not. The mode needs the circuit engine.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_single_onion(self, is_single_onion: bool) -> ArtiSettings {
+        ArtiSettings { is_single_onion, ..self }
+    }
+
+    /// Whether circuits of one hop may be built.
+    #[doc(hidden)]
+    pub fn is_single_onion(&self) -> bool {
+        self.is_single_onion && self.has_native_circuits
+    }
+
+    /// The configuration in the form that arti's managers take.
+    pub fn config(&self) -> &TorClientConfig {
+        &self.config
+    }
+
+    pub(crate) fn override_net_params(&self) -> &NetParams<i32> {
+        &self.override_net_params
+    }
+
+    /// Check the directory where arti will keep its state: no other user may be able to change
+    /// `state_dir` or a directory above it. Creates nothing; a missing directory is fine.
+    ///
+    /// # Errors
+    /// [`ArtiSettingsError::Exposed`].
+    pub fn check_state_dir(&self, state_dir: &Path) -> Result<(), ArtiSettingsError> {
+        match self.config.fs_mistrust().verifier().require_directory().check(state_dir) {
+            Ok(()) | Err(fs_mistrust::Error::NotFound(_)) => Ok(()),
+            Err(source) => Err(ArtiSettingsError::Exposed { path: state_dir.to_owned(), source }),
+        }
+    }
+
+    /// The vanguard mode in force: `full`, `lite` or `disabled`.
+    pub fn vanguards(&self) -> String {
+        let config: &tor_guardmgr::VanguardConfig = self.config.as_ref();
+        config.mode().to_string()
+    }
+}
+
+/// A sentence for each key that arti accepts and that changes nothing.
+#[doc(hidden)]
+pub fn without_effect(table: &toml::Table) -> impl Iterator<Item = String> {
+    let for_streams = WITHOUT_EFFECT.into_iter().filter(|key| written(table, key).is_some());
+    // arti ignores a parameter that it does not know, and has no list of those that it knows.
+    let with = |name: &str, value: i32| {
+        let params: NetParams<i32> = [(name, value)].into_iter().collect();
+        format!("{:?}", NetParameters::from_map(&params))
+    };
+    let params = written(table, "override_net_params").and_then(toml::Value::as_table);
+    let params = params.into_iter().flat_map(toml::Table::keys);
+    let unknown = params.filter(move |name| with(name, i32::MIN) == with(name, i32::MAX));
+    for_streams
+        .map(|key| format!("{key} is for a Tor client's streams, and has no effect here"))
+        .chain(unknown.map(|name| format!("override_net_params has {name:?}, which arti ignores")))
+}
+
+/// The value of a key with dots, if it is set.
+fn written<'table>(table: &'table toml::Table, key: &str) -> Option<&'table toml::Value> {
+    let mut steps = key.split('.');
+    let first = table.get(steps.next()?)?;
+    steps.try_fold(first, |value, step| value.get(step))
+}
+
+/// Set `table[path] = value` unless the user has set it.
+fn put_default(table: &mut toml::Table, path: &[&str], value: toml::Value) {
+    let Some((key, above)) = path.split_last() else { return };
+    let mut place = table;
+    for step in above {
+        let below = place
+            .entry((*step).to_owned())
+            .or_insert_with(|| toml::Value::Table(toml::Table::new()));
+        let toml::Value::Table(below) = below else { return };
+        place = below;
+    }
+    place.entry((*key).to_owned()).or_insert(value);
+}
+
+fn put_defaults(table: &mut toml::Table, state_dir: &Path) {
+    let arti_dir = state_dir.join("arti");
+    // A literal path: `~` and `${...}` in a directory's name are not expanded.
+    let literal = |path: &Path| {
+        let mut literal = toml::Table::new();
+        literal.insert("literal".to_owned(), path.display().to_string().into());
+        toml::Value::Table(literal)
+    };
+    put_default(table, &["storage", "state_dir"], literal(&arti_dir.join("state")));
+    put_default(table, &["storage", "cache_dir"], literal(&arti_dir.join("cache")));
+    put_default(table, &["vanguards", "mode"], "full".into());
+    // Without a network the process waits, so attempts are not limited.
+    let attempts = i64::from(limits::DIRECTORY_ATTEMPTS_MAX).into();
+    put_default(table, &["download_schedule", "retry_bootstrap", "attempts"], attempts);
+    // No local client asks for exits: build no circuits in advance.
+    put_default(table, &["preemptive_circuits", "disable_at_threshold"], 0.into());
+    let no_ports = toml::Value::Array(Vec::new());
+    put_default(table, &["preemptive_circuits", "initial_predicted_ports"], no_ports);
+    // Callers have deadlines of their own, which blame no guard: see `super::guards`.
+    let timeout = i64::try_from(limits::GUARD_ANSWER_MS_MAX).unwrap_or(i64::MAX);
+    put_default(table, &["override_net_params", "cbtdisabled"], 1.into());
+    put_default(table, &["override_net_params", "cbtinitialtimeout"], timeout.into());
+}
+
+/// Let arti read and check the tables.
+fn resolve(table: &toml::Table) -> Result<ArtiSettings, Vec<ArtiSettingsError>> {
+    let refused = |problem| vec![ArtiSettingsError::Refused { problem }];
+    let text = toml::to_string(table).map_err(|error| refused(error.to_string()))?;
+    let mut sources = ConfigurationSources::new_empty();
+    sources.push_source(ConfigurationSource::from_verbatim(text), MustRead::MustRead);
+    let tree = sources.load().map_err(|error| refused(report(&error)))?;
+    let resolved: ResolutionResults<TorClientConfig> =
+        tor_config::load::resolve_return_results(&tree, &Default::default())
+            .map_err(|error| refused(report(&error)))?;
+    let unknown: Vec<_> = resolved
+        .unrecognized
+        .iter()
+        .map(|key| ArtiSettingsError::Unknown { key: key.to_string() })
+        .collect();
+    if !unknown.is_empty() {
+        return Err(unknown);
+    }
+    let config = resolved.value;
+    let reachable = reachable_addresses(table);
+    let (memory, memory_is_set) = queue_memory(table).map_err(|error| vec![error])?;
+    let directory = config.dir_mgr_config().map_err(|error| refused(report(&error)))?;
+    let override_net_params = directory.override_net_params;
+    let channel = written(table, "channel").cloned().map(toml::Value::try_into).transpose();
+    let channel: Option<ChannelConfigBuilder> =
+        channel.map_err(|error: toml::de::Error| refused(error.message().to_owned()))?;
+    let channel = channel.unwrap_or_default().build().map_err(|error| refused(report(&error)))?;
+    let allows_local_addrs = written(table, "address_filter.allow_local_addrs");
+    let allows_local_addrs = allows_local_addrs.and_then(toml::Value::as_bool).unwrap_or(false);
+    let memory_max = written(table, "system.memory.max").cloned();
+    let memory_max = memory_max.and_then(|bytes| bytes.try_into::<ByteQty>().ok());
+    let padding = written(table, "channel.padding").and_then(toml::Value::as_str);
+    Ok(ArtiSettings {
+        config,
+        override_net_params,
+        channel,
+        allows_local_addrs,
+        reachable,
+        memory,
+        memory_is_set,
+        queued_bytes_max: None,
+        shares_state: false,
+        memory_bytes_max: memory_max.map(|bytes| bytes.as_usize() as u64),
+        has_reduced_padding: padding == Some("reduced"),
+        has_native_circuits: false,
+        is_single_onion: false,
+    })
+}
+
+/// The user's `system.memory`, which arti has checked and does not show, and whether it was set; by
+/// default C tor's value of `MaxMemInQueues` for this machine.
+fn queue_memory(table: &toml::Table) -> Result<(tor_memquota::Config, bool), ArtiSettingsError> {
+    let refused = |problem| ArtiSettingsError::Refused { problem };
+    let written = written(table, "system.memory");
+    let builder = match written {
+        Some(memory) => memory.clone().try_into().map_err(|error| refused(error.to_string()))?,
+        None => tor_memquota::ConfigBuilder::default(),
+    };
+    let memory = builder.build().map_err(|error| refused(report(&error)))?;
+    Ok((memory, written.is_some()))
+}
+
+/// The user's `path_rules.reachable_addrs`, which arti has checked and does not show.
+fn reachable_addresses(table: &toml::Table) -> Vec<AddrPortPattern> {
+    let listed = written(table, "path_rules.reachable_addrs").and_then(toml::Value::as_array);
+    let parse = |one: &toml::Value| one.as_str()?.parse().ok();
+    match listed {
+        Some(listed) => listed.iter().filter_map(parse).collect(),
+        None => vec![AddrPortPattern::new_all()],
+    }
+}
+
+/// What is wrong with `<56 characters>.onion`, if anything.
+pub fn onion_address_problem(text: &str) -> Option<String> {
+    text.parse::<HsId>().err().map(|error| report(&error))
+}
+
+/// An error and its causes, in one line.
+pub fn report(error: &dyn std::error::Error) -> String {
+    let mut text = error.to_string();
+    let mut cause = error.source();
+    while let Some(error) = cause {
+        let more = error.to_string();
+        if !text.contains(&more) {
+            text.push_str(": ");
+            text.push_str(&more);
+        }
+        cause = error.source();
+    }
+    text
+}

@@ -1,0 +1,101 @@
+//! Direct links, for single onion mode: links to the relays at which circuits of one hop end.
+//!
+//! arti opens and verifies each, so a relay has one link; arti closes a link after 180 to 270 s
+//! without a circuit. The core that asks first owns the link. Clients choose these relays, so no
+//! such link counts as a guard's or is used to measure clock skew.
+
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use nix::sys::resource::{Resource, getrlimit};
+use rustbalance_runtime::link_owner::as_direct;
+use rustbalance_runtime::{self as runtime, CoreRuntime};
+use tor_chanmgr::{ChanMgr, ChanProvenance, ChannelUsage};
+use tor_circmgr::build::exit_circparams_from_netparams;
+use tor_linkspec::OwnedChanTarget;
+use tor_netdir::{NetDir, Relay};
+use tor_netdoc::types::policy::AddrPortPattern;
+use tor_proto::ClientTunnel;
+use tor_proto::channel::Channel;
+use tor_proto::client::circuit::TimeoutEstimator;
+
+use crate::limits;
+
+/// For circuits that arti's manager does not build: their callers have deadlines.
+pub(crate) struct NoTimeouts;
+
+impl TimeoutEstimator for NoTimeouts {
+    fn circuit_build_timeout(&self, _: usize) -> Duration {
+        Duration::from_millis(limits::GUARD_ANSWER_MS_MAX)
+    }
+}
+
+pub(crate) struct DirectLinks {
+    /// The stack's links.
+    manager: Arc<ChanMgr<CoreRuntime>>,
+    /// Addresses that may be dialled.
+    reachable: Vec<AddrPortPattern>,
+    /// How many there may be: backends and state files need descriptors too.
+    most: usize,
+    /// Those that were opened here. Locked for a new link, never for a client of an open one.
+    open: Mutex<Vec<Weak<Channel>>>,
+}
+
+impl DirectLinks {
+    pub(crate) fn new(
+        manager: Arc<ChanMgr<CoreRuntime>>,
+        reachable: Vec<AddrPortPattern>,
+    ) -> DirectLinks {
+        let files = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft);
+        let most = usize::try_from(files / 4).unwrap_or(usize::MAX).min(limits::DIRECT_LINKS_MAX);
+        DirectLinks { manager, reachable, most, open: Mutex::default() }
+    }
+
+    /// The link to a relay, at an address that the consensus lists; `None` if none opens, or if
+    /// there are [`limits::DIRECT_LINKS_MAX`] with a circuit each.
+    pub(crate) async fn channel(&self, relay: &Relay<'_>) -> Option<Arc<Channel>> {
+        let mut target = OwnedChanTarget::from_chan_target(relay);
+        let may_dial = |address: &_| self.reachable.iter().any(|one| one.matches_sockaddr(address));
+        target.chan_method_mut().retain_addrs(may_dial).ok()?;
+        let open = as_direct(self.manager.get_or_launch(&target, ChannelUsage::UserTraffic));
+        let opened = open.await.inspect_err(|error| tracing::debug!("no direct link: {error}"));
+        let (channel, provenance) = opened.ok()?;
+        if provenance == ChanProvenance::NewlyCreated && !self.admit(&channel) {
+            channel.terminate();
+            return None;
+        }
+        Some(channel)
+    }
+
+    /// Count a new link, and close the one that is idle for longest if there are too many.
+    fn admit(&self, channel: &Arc<Channel>) -> bool {
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        // arti calls a link new for every caller that has waited for it.
+        if open.iter().rev().any(|one| std::ptr::eq(one.as_ptr(), Arc::as_ptr(channel))) {
+            return true;
+        }
+        if open.len() >= self.most {
+            open.retain(|one| one.upgrade().is_some_and(|one| !one.is_closing()));
+        }
+        if open.len() >= self.most {
+            let idle =
+                |(at, one): (_, &Weak<Channel>)| Some((one.upgrade()?.duration_unused()?, at));
+            let Some((_, at)) = open.iter().enumerate().filter_map(idle).max() else {
+                return false;
+            };
+            open.swap_remove(at).upgrade().inspect(|oldest| oldest.terminate());
+        }
+        open.push(Arc::downgrade(channel));
+        true
+    }
+
+    /// A circuit of arti's with this relay as its only hop, on the calling core.
+    pub(crate) async fn tunnel(&self, netdir: &NetDir, relay: &Relay<'_>) -> Option<ClientTunnel> {
+        let params = exit_circparams_from_netparams(netdir.params()).ok()?;
+        let channel = self.channel(relay).await?;
+        let (pending, reactor) = channel.new_tunnel(Arc::new(NoTimeouts)).await.ok()?;
+        runtime::spawn(Box::pin(reactor.run()).map(drop));
+        pending.create_firsthop(relay, params).await.ok()
+    }
+}

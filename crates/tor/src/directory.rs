@@ -1,0 +1,272 @@
+//! The network's directory, as arti's managers and the rest of the program have it.
+//!
+//! arti's directory manager ends its task at the first file that it cannot write, and its vanguard
+//! manager at the first directory that is not timely. Neither restarts: a disk that was full for a
+//! moment, or a clock that was set, would take the service down hours later. So this module
+//!
+//! * hides a directory that is not timely, and announces it once it is;
+//! * replaces a manager that has fetched no consensus for long; the new manager keeps its cache in
+//!   memory while the disk cannot be written;
+//! * adds and announces microdescriptors that arrive late ([`completed`]).
+
+mod completed;
+
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
+use std::time::{Duration, SystemTime};
+
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use nix::fcntl::posix_fallocate;
+use rustbalance_runtime::{self as runtime, CoreRuntime};
+use tempfile::TempDir;
+use tokio::sync::broadcast;
+use tor_circmgr::CircMgr;
+use tor_dirmgr::{DirMgr, DirMgrConfig, DirMgrStore};
+use tor_netdir::params::NetParameters;
+use tor_netdir::{DirEvent, NetDir, NetDirProvider, Timeliness};
+use tor_netdoc::doc::netstatus::ProtoStatuses;
+
+use self::completed::Completed;
+use crate::limits;
+use crate::stack::{StackError, manager};
+
+type Manager = DirMgr<CoreRuntime>;
+
+/// How often to check whether the directory has become timely, which sends no event.
+const POLL: Duration = Duration::from_secs(limits::DIRECTORY_POLL_SECONDS);
+
+/// The directory of all stacks: arti's manager, replaced when it gets no consensus.
+pub(crate) struct Directory {
+    manager: RwLock<Arc<Manager>>,
+    /// Its directory with the microdescriptors that it has left out.
+    completed: Completed,
+    /// Kept to start a new manager with.
+    config: DirMgrConfig,
+    /// The cache; clones share it.
+    store: DirMgrStore<CoreRuntime>,
+    /// Device and inode of its database: SQLite writes to no other.
+    database: Option<(u64, u64)>,
+    /// Where the manager has its cache instead, if it has.
+    in_memory: Mutex<Option<TempDir>>,
+    circmgr: Arc<CircMgr<CoreRuntime>>,
+    /// Announces changes of the directory.
+    events: broadcast::Sender<DirEvent>,
+}
+
+impl Directory {
+    /// A directory that is still to be fetched. Call on the control core.
+    ///
+    /// # Errors
+    /// When its cache cannot be used.
+    pub(crate) fn new(
+        config: DirMgrConfig,
+        circmgr: Arc<CircMgr<CoreRuntime>>,
+    ) -> Result<Arc<Directory>, StackError> {
+        let store = DirMgrStore::new(&config, CoreRuntime, false)
+            .map_err(manager("open the directory cache"))?;
+        let (made, circuits) = (config.clone(), Arc::clone(&circmgr));
+        let manager = DirMgr::create_unbootstrapped(made, CoreRuntime, store.clone(), circuits)
+            .map_err(manager("start the directory manager"))?;
+        let (events, _) = broadcast::channel(limits::DIRECTORY_EVENTS_MAX);
+        let database = database(&config);
+        let (manager, in_memory) = (RwLock::new(manager), Mutex::default());
+        let completed = Completed::default();
+        let directory =
+            Directory { manager, completed, config, store, database, in_memory, circmgr, events };
+        let directory = Arc::new(directory);
+        runtime::spawn(pass_on(Arc::downgrade(&directory)));
+        Ok(directory)
+    }
+
+    pub(crate) fn manager(&self) -> Arc<Manager> {
+        Arc::clone(&self.manager.read().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Whether the manager's cache is on a disk that cannot be written: its task has ended, or will
+    /// soon.
+    pub(crate) fn is_stuck(&self) -> bool {
+        !self.is_in_memory() && !self.takes_writes()
+    }
+
+    /// Whether the manager has its cache in memory, and the disk can be written again. A process
+    /// that takes over begins with what is on the disk.
+    pub(crate) fn can_return(&self) -> bool {
+        self.is_in_memory() && self.takes_writes()
+    }
+
+    fn is_in_memory(&self) -> bool {
+        self.in_memory.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+    }
+
+    /// Whether the cache has room for a directory, and is where it was.
+    fn takes_writes(&self) -> bool {
+        let netdir = self.netdir(Timeliness::Unchecked);
+        let bytes = cache_bytes(netdir.map_or(0, |netdir| netdir.all_relays().count()));
+        let written = tempfile::tempfile_in(&self.config.cache_dir)
+            .and_then(|file| posix_fallocate(file, 0, bytes).map_err(io::Error::from));
+        written.is_ok() && self.database == database(&self.config)
+    }
+
+    /// Start a new manager, which replaces the old one once it has a directory. Dropping the future
+    /// before that changes nothing.
+    ///
+    /// # Errors
+    /// When the new manager cannot start or cannot fetch a directory.
+    pub(crate) async fn renew(&self) -> Result<(), StackError> {
+        let (mut config, mut store, mut in_memory) =
+            (self.config.clone(), self.store.clone(), None);
+        if !self.takes_writes() {
+            let place = memory_dir().map_err(manager("make a directory in memory"))?;
+            let place = in_memory.insert(place);
+            place.path().clone_into(&mut config.cache_dir);
+            store = DirMgrStore::new(&config, CoreRuntime, false)
+                .map_err(manager("open a directory cache in memory"))?;
+            let path = self.config.cache_dir.display();
+            tracing::warn!("cannot write to {path}: the Tor directory is kept in memory");
+        }
+        let circmgr = Arc::clone(&self.circmgr);
+        let next = DirMgr::create_unbootstrapped(config, CoreRuntime, store, circmgr)
+            .map_err(manager("start another directory manager"))?;
+        next.bootstrap().await.map_err(manager("fetch a directory"))?;
+        // What it has found on the disk may be older than what is in use.
+        let begins = |manager: &Manager| {
+            let now = manager.netdir(Timeliness::Unchecked).ok();
+            now.map(|netdir| netdir.lifetime().valid_after())
+        };
+        while begins(&next) < begins(&self.manager()) {
+            runtime::sleep(POLL).await;
+        }
+        *self.manager.write().unwrap_or_else(PoisonError::into_inner) = next;
+        *self.in_memory.lock().unwrap_or_else(PoisonError::into_inner) = in_memory;
+        Ok(())
+    }
+}
+
+/// Room that a disk needs for the directory of so many relays.
+fn cache_bytes(relays: usize) -> i64 {
+    let relays = i64::try_from(relays).unwrap_or(i64::MAX);
+    relays.saturating_mul(limits::DIRECTORY_BYTES_PER_RELAY).max(limits::DIRECTORY_BYTES_MAX)
+}
+
+/// Device and inode of the database in a cache.
+fn database(config: &DirMgrConfig) -> Option<(u64, u64)> {
+    let found = std::fs::metadata(config.cache_dir.join("dir.sqlite3")).ok()?;
+    Some((found.dev(), found.ino()))
+}
+
+/// The beginning of the names of directories in memory; the number of their process follows.
+const IN_MEMORY: &str = "rustbalance-directory-";
+
+/// A directory in memory for our own user alone, which is gone when it is dropped. Those of
+/// processes that were killed go with it.
+fn memory_dir() -> io::Result<TempDir> {
+    let given = std::env::var_os("RUNTIME_DIRECTORY").map(PathBuf::from);
+    let places = given.into_iter().chain(["/dev/shm".into(), std::env::temp_dir()]);
+    let prefix = format!("{IN_MEMORY}{}-", std::process::id());
+    let mut last = io::Error::from(io::ErrorKind::NotFound);
+    for place in places {
+        remove_left(&place);
+        match tempfile::Builder::new().prefix(&prefix).tempdir_in(place) {
+            Ok(made) => return Ok(made),
+            Err(error) => last = error,
+        }
+    }
+    Err(last)
+}
+
+/// Remove the directories of processes that have ended.
+fn remove_left(place: &Path) {
+    for found in std::fs::read_dir(place).into_iter().flatten().flatten() {
+        let name = found.file_name();
+        let process =
+            name.to_str().and_then(|name| name.strip_prefix(IN_MEMORY)?.split('-').next());
+        if process.is_some_and(|process| !Path::new("/proc").join(process).exists()) {
+            // It may be another user's.
+            let _ = std::fs::remove_dir_all(found.path());
+        }
+    }
+}
+
+impl NetDirProvider for Directory {
+    fn netdir(&self, timeliness: Timeliness) -> tor_netdir::Result<Arc<NetDir>> {
+        use tor_netdir::Error::{DirExpired, DirNotYetValid, NoInfo};
+        match self.manager().netdir(timeliness) {
+            Ok(netdir) => Ok(self.completed.or(netdir)),
+            Err(DirExpired | DirNotYetValid) => Err(NoInfo),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn events(&self) -> BoxStream<'static, DirEvent> {
+        use broadcast::error::RecvError;
+        let receiver = self.events.subscribe();
+        let events = futures::stream::unfold(receiver, |mut receiver| async {
+            match receiver.recv().await {
+                Ok(event) => Some((event, receiver)),
+                // A new consensus is announced only while it is timely, which is not known here.
+                Err(RecvError::Lagged(_)) => Some((DirEvent::NewDescriptors, receiver)),
+                Err(RecvError::Closed) => None,
+            }
+        });
+        events.boxed()
+    }
+
+    fn params(&self) -> Arc<dyn AsRef<NetParameters>> {
+        self.manager().params()
+    }
+
+    fn protocol_statuses(&self) -> Option<(SystemTime, Arc<ProtoStatuses>)> {
+        self.manager().protocol_statuses()
+    }
+}
+
+/// Pass the manager's events on, for as long as the directory is used. A consensus is announced
+/// only while it is timely, and again each time that it becomes timely. Late microdescriptors send
+/// no event, so they are polled.
+async fn pass_on(directory: Weak<Directory>) {
+    let mut subscription: Option<(Weak<Manager>, BoxStream<'static, DirEvent>)> = None;
+    let mut is_announced = false;
+    loop {
+        let event = match &mut subscription {
+            Some((_, events)) => tokio::select! {
+                event = events.next() => event,
+                () = runtime::sleep(POLL) => None,
+            },
+            None => None,
+        };
+        // No other strong reference lasts over a wait.
+        let Some(now) = directory.upgrade() else { return };
+        let manager = now.manager();
+        if subscription.as_ref().is_none_or(|(of, _)| of.as_ptr() != Arc::as_ptr(&manager)) {
+            subscription = Some((Arc::downgrade(&manager), manager.events()));
+            is_announced = false;
+        }
+        let has_more = now.completed.add_cached(&manager);
+        let is_timely = now.netdir(Timeliness::Timely).is_ok();
+        let event = match event {
+            Some(DirEvent::NewConsensus) => is_timely.then_some(DirEvent::NewConsensus),
+            None => (is_timely && !is_announced).then_some(DirEvent::NewConsensus),
+            other => other,
+        };
+        is_announced = is_timely && (is_announced || matches!(event, Some(DirEvent::NewConsensus)));
+        for event in event.into_iter().chain(has_more.then_some(DirEvent::NewDescriptors)) {
+            // The event may have no receiver.
+            let _ = now.events.send(event);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::cache_bytes;
+
+    #[test]
+    fn a_disk_needs_room_for_the_directory_that_the_network_has() {
+        // arti's cache of the public network's 10,261 relays takes 51 MB.
+        assert!(cache_bytes(10_261) > 51_000_000 * 3 / 2);
+        assert_eq!(cache_bytes(16), 32 << 20);
+    }
+}

@@ -1,0 +1,283 @@
+//! A circuit of the engine and its streams, for tasks on the engine's core.
+
+use std::collections::VecDeque;
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Wake};
+
+use futures::io::{AsyncRead, AsyncWrite};
+use rustbalance_circuit::message::reason;
+use rustbalance_circuit::{
+    BuildError, CircuitKey, CloseCause, Event, Hop, Rendezvous, StreamError, StreamKey,
+};
+use rustbalance_runtime::time;
+use tokio::sync::Notify;
+use tor_netdir::params::NetParameters;
+
+use super::build::HeldLink;
+use super::driver::{DrivenEngine, EngineDriver, StreamSide};
+use super::{NativeError, relays};
+use crate::load::CountedCircuit;
+
+/// What the engine has reported of one circuit. As a waker it wakes every task that waits for more.
+#[derive(Default)]
+pub(super) struct CircuitNews {
+    /// Written by the driver.
+    events: Mutex<CircuitEvents>,
+    /// Notified after the driver has written.
+    changed: Notify,
+}
+
+#[derive(Default)]
+struct CircuitEvents {
+    /// Whether the last hop that was asked for has answered.
+    is_extended: bool,
+    /// Streams that no task has taken, with their ports.
+    begun: VecDeque<(StreamKey, u16)>,
+    closed: Option<CloseCause>,
+}
+
+/// A circuit. Dropping it closes it.
+pub struct NativeCircuit {
+    driver: Arc<EngineDriver>,
+    key: CircuitKey,
+    news: Arc<CircuitNews>,
+    /// Keeps its link open.
+    pub(super) link: Arc<HeldLink>,
+    /// Counts it as in use, once a client has it.
+    pub(super) counted: Option<CountedCircuit>,
+    /// Whether the rendezvous point is its only relay.
+    pub(super) is_direct: bool,
+}
+
+/// A client's stream. Dropping it ends it as a failed one, unless it was closed.
+pub struct NativeStream {
+    /// Its circuit, which it keeps open.
+    circuit: Arc<NativeCircuit>,
+    key: StreamKey,
+    port: u16,
+    /// Whether its END is queued.
+    is_ended: bool,
+}
+
+impl CircuitNews {
+    fn events(&self) -> MutexGuard<'_, CircuitEvents> {
+        self.events.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn note(&self, event: Event) {
+        let mut events = self.events();
+        match event {
+            Event::Extended(_) => events.is_extended = true,
+            Event::Begin { stream, port, .. } => events.begun.push_back((stream, port)),
+            Event::Closed(_, cause) => events.closed = Some(cause),
+            Event::Refused(_) | Event::Readable(_) | Event::Writable(_) => {}
+        }
+    }
+
+    /// Wait until `found` finds something in the events.
+    async fn until<T>(&self, found: impl Fn(&mut CircuitEvents) -> Option<T>) -> T {
+        loop {
+            let changed = self.changed.notified();
+            if let Some(found) = found(&mut self.events()) {
+                return found;
+            }
+            changed.await;
+        }
+    }
+}
+
+impl Wake for CircuitNews {
+    fn wake(self: Arc<Self>) {
+        self.changed.notify_waiters();
+    }
+}
+
+impl NativeCircuit {
+    /// Send a CREATE2 to the relay of a link.
+    pub(super) fn create(
+        driver: &Arc<EngineDriver>,
+        link: Arc<HeldLink>,
+        hop: &Hop,
+    ) -> Result<NativeCircuit, BuildError> {
+        let news = Arc::new(CircuitNews::default());
+        let key = driver.with(|state| {
+            let key = state.engine.create(link.key, hop);
+            key.inspect(|key| state.follow(*key, Arc::clone(&news)))
+        })?;
+        Ok(NativeCircuit {
+            driver: Arc::clone(driver),
+            key,
+            news,
+            link,
+            counted: None,
+            is_direct: false,
+        })
+    }
+
+    pub(super) fn extend(&self, hop: &Hop) -> Result<(), BuildError> {
+        self.driver.with(|state| state.engine.extend(self.key, hop))
+    }
+
+    /// Wait for the answer to the last CREATE2 or EXTEND2.
+    pub(super) async fn extended(&self) -> Result<(), CloseCause> {
+        let answer = |events: &mut CircuitEvents| match events.closed {
+            Some(cause) => Some(Err(cause)),
+            None => std::mem::take(&mut events.is_extended).then_some(Ok(())),
+        };
+        self.news.until(answer).await
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.news.events().closed.is_none()
+    }
+
+    /// Make a client the last hop, with the keys of its handshake, and send it RENDEZVOUS1 with
+    /// its cookie and our answer.
+    ///
+    /// # Errors
+    /// If the circuit has closed.
+    pub fn meet(
+        &self,
+        (cookie, answer, keys): (&[u8; 20], &[u8; 64], &[u8; 128]),
+        params: &NetParameters,
+        congestion_control: bool,
+        streams_max: u32,
+    ) -> Result<(), NativeError> {
+        let parameters = relays::parameters(params, congestion_control, self.is_direct);
+        let client = Rendezvous { cookie, answer, keys, parameters, streams_max };
+        Ok(self.driver.with(|state| state.engine.meet(self.key, &client, time::now()))?)
+    }
+
+    /// The next stream that the client begins; `None` once the circuit has closed.
+    pub async fn next_stream(self: &Arc<Self>) -> Option<NativeStream> {
+        let next = |events: &mut CircuitEvents| match events.closed {
+            Some(_) => Some(None),
+            None => events.begun.pop_front().map(Some),
+        };
+        let (key, port) = self.news.until(next).await?;
+        Some(NativeStream { circuit: Arc::clone(self), key, port, is_ended: false })
+    }
+
+    /// Wait until the circuit has closed.
+    pub async fn closed(&self) -> CloseCause {
+        self.news.until(|events| events.closed).await
+    }
+
+    /// Close the circuit, with its streams.
+    pub fn close(&self) {
+        self.driver.with(|state| state.engine.close(self.key));
+    }
+}
+
+impl Drop for NativeCircuit {
+    fn drop(&mut self) {
+        let begun = std::mem::take(&mut self.news.events().begun);
+        self.driver.with(|state| {
+            state.engine.close(self.key);
+            for (stream, _) in begun {
+                state.engine.end(stream, reason::MISC, time::now());
+            }
+        });
+    }
+}
+
+impl NativeStream {
+    /// The port that the client has asked for.
+    pub fn port(&self) -> u16 {
+        self.port
+    }
+
+    /// Its circuit.
+    pub fn circuit(&self) -> &NativeCircuit {
+        &self.circuit
+    }
+
+    /// Tell the client that the stream is open.
+    ///
+    /// # Errors
+    /// If the circuit has closed.
+    pub fn accept(&self) -> io::Result<()> {
+        self.circuit.driver.with(|state| state.engine.accept(self.key, time::now())).map_err(error)
+    }
+
+    /// End the stream, after what was written, with the reason of an END.
+    pub fn end(&mut self, reason: u8) {
+        if !std::mem::replace(&mut self.is_ended, true) {
+            let _waiters = self.circuit.driver.with(|state| {
+                state.engine.end(self.key, reason, time::now());
+                [StreamSide::Reader, StreamSide::Writer]
+                    .map(|side| state.waiter(self.key, side).take())
+            });
+        }
+    }
+
+    /// Read or write; if the stream has to wait, the task is woken when it can go on.
+    fn poll(
+        &self,
+        side: StreamSide,
+        cx: &mut Context<'_>,
+        call: impl FnOnce(&mut DrivenEngine) -> Result<usize, StreamError>,
+    ) -> Poll<io::Result<usize>> {
+        self.circuit.driver.with(|state| match call(state) {
+            Err(StreamError::Blocked) => {
+                let waiter = state.waiter(self.key, side);
+                if !waiter.as_ref().is_some_and(|waiter| waiter.will_wake(cx.waker())) {
+                    *waiter = Some(cx.waker().clone());
+                }
+                Poll::Pending
+            }
+            done => Poll::Ready(done.map_err(error)),
+        })
+    }
+}
+
+/// The error of a stream that has ended, with its true reason inside.
+fn error(end: StreamError) -> io::Error {
+    let kind = match end {
+        StreamError::Ended(_) => io::ErrorKind::ConnectionReset,
+        StreamError::Closed(_) | StreamError::Blocked => io::ErrorKind::NotConnected,
+    };
+    io::Error::new(kind, end)
+}
+
+impl Drop for NativeStream {
+    fn drop(&mut self) {
+        self.end(reason::MISC);
+    }
+}
+
+impl AsyncRead for NativeStream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        room: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll(StreamSide::Reader, cx, |state| state.engine.read(self.key, room, time::now()))
+    }
+}
+
+impl AsyncWrite for NativeStream {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.poll(StreamSide::Writer, cx, |state| state.engine.write(self.key, bytes, time::now()))
+    }
+
+    /// What was written leaves with the next batch.
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    /// Fails if the client has ended the stream first: its last bytes can still be read then.
+    fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if !self.is_ended {
+            std::task::ready!(self.as_mut().poll_write(cx, &[]))?;
+            self.end(reason::DONE);
+        }
+        Poll::Ready(Ok(()))
+    }
+}

@@ -1,0 +1,218 @@
+//! The relays of a stem, by arti's rules (vanguards-spec, "Path construction").
+//!
+//! | vanguards | stem | a hop differs from |
+//! |---|---|---|
+//! | full | guard, L2, L3, middle | the two hops before it |
+//! | lite | guard, L2, middle | the same |
+//! | disabled | guard, middle, middle | the families and subnets of all other hops |
+//!
+//! The same holds for the rendezvous point. arti goes through all relays for each middle hop; here
+//! that is done once for each directory.
+
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+use rand::RngExt as _;
+use rand::seq::{IndexedRandom as _, IteratorRandom as _};
+use rustbalance_runtime::CoreRuntime;
+use tor_chanmgr::ChanMgr;
+use tor_circmgr::CircMgrConfig as _;
+use tor_guardmgr::vanguards::VanguardMgr;
+use tor_guardmgr::{VanguardConfig, VanguardMode};
+use tor_linkspec::{HasRelayIds as _, RelayIds};
+use tor_llcrypto::pk::ed25519::Ed25519Identity;
+use tor_netdir::params::NetParameters;
+use tor_netdir::{FamilyRules, NetDir, NetDirProvider, Relay, SubnetConfig, WeightRole};
+use tor_relay_selection::{LowLevelRelayPredicate as _, RelayUsage};
+
+use super::vanguards::{StoredVanguard, StoredVanguards};
+use super::{EngineCounts, NativeError};
+use crate::config::ArtiSettings;
+use crate::direct::DirectLinks;
+use crate::guards::GuardKeeper;
+use crate::limits;
+use crate::load::Load;
+use crate::stack::StackError;
+
+/// Draws for a middle hop before all relays are searched for one that may be it.
+const DRAWS_MAX: usize = 64;
+
+/// What the engines of one stack need to build circuits.
+pub(crate) struct StackPaths {
+    pub(super) stack: u16,
+    pub(super) guards: Arc<GuardKeeper>,
+    pub(super) links: Arc<ChanMgr<CoreRuntime>>,
+    /// Its direct links, in single onion mode.
+    pub(crate) direct: Option<Arc<DirectLinks>>,
+    pub(super) load: Arc<Load>,
+    pub(super) directory: Arc<dyn NetDirProvider>,
+    pub(super) counts: Arc<EngineCounts>,
+    /// Bytes that the engines of the process may hold.
+    pub(super) memory_bytes_max: u64,
+    has_reduced_padding: bool,
+    pub(super) chooser: RelayChooser,
+    /// With vanguards lite, the manager of the engine's set.
+    _vanguards: Option<Arc<VanguardMgr<CoreRuntime>>>,
+}
+
+/// Chooses the hops after the guard.
+pub(super) struct RelayChooser {
+    pub(super) mode: VanguardMode,
+    vanguards: StoredVanguards,
+    /// Which addresses are too close to each other.
+    subnets: SubnetConfig,
+    /// The middle relays of the last directory.
+    middles: Mutex<(Weak<NetDir>, Arc<Middles>)>,
+}
+
+/// The relays that may be middle hops, each with the sum of the weights up to its own.
+type Middles = Vec<(f64, Ed25519Identity)>;
+
+impl StackPaths {
+    /// For a stack with these managers, whose own vanguards go to `vanguards` if arti stores them.
+    pub(crate) fn new(
+        settings: &ArtiSettings,
+        stack: u16,
+        guards: Arc<GuardKeeper>,
+        links: Arc<ChanMgr<CoreRuntime>>,
+        load: Arc<Load>,
+        directory: Arc<dyn NetDirProvider>,
+        vanguards: StoredVanguards,
+    ) -> Result<StackPaths, StackError> {
+        let mode = AsRef::<VanguardConfig>::as_ref(settings.config()).mode();
+        let own = (mode == VanguardMode::Lite).then(|| vanguards.manage(&directory)).transpose()?;
+        let subnets = settings.config().path_rules().subnet_config();
+        let direct = || Arc::new(DirectLinks::new(Arc::clone(&links), settings.reachable().into()));
+        Ok(StackPaths {
+            stack,
+            direct: settings.is_single_onion().then(direct),
+            guards,
+            links,
+            load,
+            directory,
+            counts: Arc::default(),
+            memory_bytes_max: settings
+                .data_bytes_max()
+                .unwrap_or(limits::ENGINE_MEMORY_BYTES_DEFAULT),
+            has_reduced_padding: settings.has_reduced_padding(),
+            chooser: RelayChooser { mode, vanguards, subnets, middles: Mutex::default() },
+            _vanguards: own,
+        })
+    }
+
+    pub(super) fn padding(&self, params: &NetParameters) -> (Duration, Duration) {
+        let (low, high) = match self.has_reduced_padding {
+            true => (params.nf_ito_low_reduced, params.nf_ito_high_reduced),
+            false => (params.nf_ito_low, params.nf_ito_high),
+        };
+        let time = |ms: u32| Duration::from_millis(ms.into());
+        (time(low.as_millis().get_u32()), time(high.as_millis().get_u32()))
+    }
+}
+
+impl RelayChooser {
+    /// A stem from this guard that [fits](Self::fits) the rendezvous `point`, if that is known. A
+    /// vanguard that `is_failing` is chosen only where no other can be.
+    pub(super) fn stem<'a>(
+        &self,
+        netdir: &'a Arc<NetDir>,
+        guard: Relay<'a>,
+        point: Option<&RelayIds>,
+        is_failing: impl Fn(&Ed25519Identity) -> bool,
+    ) -> Result<Vec<Relay<'a>>, NativeError> {
+        let sets = self.vanguards.sets();
+        let (l2, l3) = (Some(&sets.l2_vanguards[..]), Some(&sets.l3_vanguards[..]));
+        let layers: &[Option<&[StoredVanguard]>] = match self.mode {
+            VanguardMode::Disabled => &[None, None],
+            VanguardMode::Lite => &[l2, None],
+            _ => &[l2, l3, None],
+        };
+        let (mut hops, usage) = (vec![guard], middle_usage());
+        for (at, layer) in layers.iter().enumerate() {
+            let point = point.filter(|_| at + 2 >= layers.len());
+            let may_be = |relay: &Relay<'_>| {
+                !hops.iter().rev().take(2).any(|hop| self.are_close(netdir, hop, relay))
+                    && !point.is_some_and(|point| self.is_close_to_point(netdir, relay, point))
+            };
+            let hop = match layer {
+                None => self.middle(netdir, may_be).ok_or(NativeError::NoRelay("middle hop"))?,
+                Some(set) => {
+                    let listed = set.iter().filter_map(|one| netdir.by_ids(&one.id));
+                    let fit = listed.filter(|one| usage.low_level_predicate_permits_relay(one));
+                    let (failing, others): (Vec<_>, Vec<_>) =
+                        fit.filter(|one| may_be(one)).partition(|one| is_failing(one.id()));
+                    let chosen = others.choose(&mut rand::rng());
+                    let chosen = chosen.or_else(|| failing.choose(&mut rand::rng()));
+                    chosen.ok_or(NativeError::NoRelay("vanguard"))?.clone()
+                }
+            };
+            hops.push(hop);
+        }
+        Ok(hops)
+    }
+
+    /// Whether the directory lists all relays of a stem, and the stem may lead to this point.
+    pub(super) fn fits(&self, netdir: &NetDir, stem: &[Ed25519Identity], point: &RelayIds) -> bool {
+        stem.iter().rev().enumerate().all(|(before, identity)| {
+            let is_far = before >= 2 && self.mode != VanguardMode::Disabled;
+            let relay = netdir.by_id(identity);
+            relay.is_some_and(|relay| is_far || !self.is_close_to_point(netdir, &relay, point))
+        })
+    }
+
+    /// Whether two relays may not be near each other in a path.
+    fn are_close(&self, netdir: &NetDir, one: &Relay<'_>, other: &Relay<'_>) -> bool {
+        let details = one.low_level_details();
+        one.id() == other.id()
+            || self.mode == VanguardMode::Disabled
+                && (details.in_same_subnet(other, &self.subnets)
+                    || details.in_same_family(other, FamilyRules::from(netdir.params())))
+    }
+
+    /// The same for a rendezvous point, which the directory may not list.
+    fn is_close_to_point(&self, netdir: &NetDir, relay: &Relay<'_>, point: &RelayIds) -> bool {
+        relay.has_any_relay_id_from(point)
+            || netdir.by_ids(point).is_some_and(|point| self.are_close(netdir, relay, &point))
+    }
+
+    /// A middle relay, by its weight.
+    fn middle<'a>(
+        &self,
+        netdir: &'a Arc<NetDir>,
+        may_be: impl Fn(&Relay<'_>) -> bool,
+    ) -> Option<Relay<'a>> {
+        let (middles, mut rng) = (self.middles(netdir), rand::rng());
+        let total = middles.last()?.0;
+        let draw = |_| {
+            let at = rng.random_range(0.0..total);
+            netdir.by_id(&middles.get(middles.partition_point(|(sum, _)| *sum <= at))?.1)
+        };
+        let drawn = (0..DRAWS_MAX).filter_map(draw).find(|relay| may_be(relay));
+        drawn.or_else(|| {
+            let all = middles.iter().filter_map(|(_, identity)| netdir.by_id(identity));
+            all.filter(|relay| may_be(relay)).choose(&mut rng)
+        })
+    }
+
+    fn middles(&self, netdir: &Arc<NetDir>) -> Arc<Middles> {
+        let mut last = self.middles.lock().unwrap_or_else(PoisonError::into_inner);
+        if !std::ptr::eq(last.0.as_ptr(), Arc::as_ptr(netdir)) {
+            let (usage, mut sum) = (middle_usage(), 0.0);
+            let fit =
+                netdir.relays().filter(|relay| usage.low_level_predicate_permits_relay(relay));
+            let weighted = fit.map(|relay| {
+                let weight = netdir.relay_weight(&relay, WeightRole::Middle).checked_div(1.into());
+                // Where no relay has a weight, all have the same.
+                sum += weight.unwrap_or_default().max(1e-6);
+                (sum, *relay.id())
+            });
+            *last = (Arc::downgrade(netdir), Arc::new(weighted.collect()));
+        }
+        Arc::clone(&last.1)
+    }
+}
+
+/// What every hop after the guard has to be: fast and stable.
+fn middle_usage() -> RelayUsage {
+    RelayUsage::middle_relay(Some(&RelayUsage::new_intro_point()))
+}

@@ -1,0 +1,278 @@
+//! The stems of one core, built ahead so that a client waits for one hop alone.
+//!
+//! A core keeps as many as clients have lately taken in twice the time of a build. A client that
+//! finds none has one built, and takes the first that is ready; a late stem goes to the next
+//! client. Nothing is built ahead while circuits are rationed ([`crate::turns`]), nor in single
+//! onion mode, where only a second attempt takes a stem.
+
+use std::sync::{Arc, Mutex, Weak};
+use std::time::{Duration, Instant};
+
+use futures::channel::oneshot;
+use rand::RngExt as _;
+use rustbalance_runtime::core::data_core_count;
+use rustbalance_runtime::{self as runtime, time};
+use tor_linkspec::{CircTarget, RelayIds};
+use tor_netdir::{NetDir, Timeliness};
+
+use super::build::{Stem, StemBuilder, lock};
+use super::driver::EngineDriver;
+use super::{NativeCircuit, NativeError, StackPaths, relays};
+use crate::limits;
+
+/// Rendezvous circuits for one core. Clones share the engine and its stems.
+#[derive(Clone)]
+pub struct CoreEngine(Arc<StemPool>);
+
+struct StemPool {
+    builder: StemBuilder,
+    state: Mutex<Stems>,
+}
+
+struct Stems {
+    /// Those that no client has, the oldest first.
+    ready: Vec<ReadyStem>,
+    /// Clients without a stem, the oldest first.
+    waiting: Vec<StemRequest>,
+    building: usize,
+    requests: u64,
+    /// How many stems clients call for.
+    demand: StemDemand,
+}
+
+/// A stem that waits for a client.
+struct ReadyStem {
+    stem: Stem,
+    built_at: Instant,
+    age_max: Duration,
+}
+
+/// A client that waits for a stem.
+struct StemRequest {
+    /// Its number, which the build that it has caused knows.
+    number: u64,
+    point: RelayIds,
+    /// Takes a stem, or the error of its own build.
+    answer: oneshot::Sender<Result<Stem, NativeError>>,
+}
+
+/// How many clients come while stems are built for them.
+struct StemDemand {
+    /// Clients in about the time of two builds, as of `at`.
+    recent: f64,
+    /// The most that `recent` has been lately, as of `at`.
+    peak: f64,
+    /// When the last client came.
+    at: Instant,
+    /// Seconds for a stem, as a moving mean.
+    build_seconds: f64,
+}
+
+impl StemDemand {
+    fn new(now: Instant) -> StemDemand {
+        StemDemand { recent: 0.0, peak: 0.0, at: now, build_seconds: 1.0 }
+    }
+
+    /// What is left `now` of a value that falls by a factor of e in so many seconds.
+    fn decayed(&self, value: f64, seconds: f64, now: Instant) -> f64 {
+        value * (-now.saturating_duration_since(self.at).as_secs_f64() / seconds).exp()
+    }
+
+    fn note_client(&mut self, now: Instant) {
+        self.recent = self.decayed(self.recent, 2.0 * self.build_seconds, now) + 1.0;
+        self.peak = self.decayed(self.peak, limits::STEM_PEAK_SECONDS, now).max(self.recent);
+        self.at = now;
+    }
+
+    fn note_built(&mut self, time: Duration) {
+        self.build_seconds += (time.as_secs_f64() - self.build_seconds) / 8.0;
+    }
+
+    /// Stems to have ready or under way.
+    fn stems(&self, now: Instant) -> usize {
+        let peak = self.decayed(self.peak, limits::STEM_PEAK_SECONDS, now) as usize;
+        peak.saturating_add(limits::STEMS_MIN).min(limits::STEMS_MAX)
+    }
+}
+
+impl CoreEngine {
+    pub(crate) fn start(paths: &Arc<StackPaths>) -> CoreEngine {
+        let driver = EngineDriver::start(Arc::clone(&paths.counts), memory_share(paths));
+        let demand = StemDemand::new(time::now());
+        let (ready, waiting) = (Vec::new(), Vec::new());
+        let state = Mutex::new(Stems { ready, waiting, building: 0, requests: 0, demand });
+        let pool =
+            Arc::new(StemPool { builder: StemBuilder::new(Arc::clone(paths), driver), state });
+        runtime::spawn(StemPool::keep(Arc::downgrade(&pool)));
+        CoreEngine(pool)
+    }
+
+    /// Build a circuit to a rendezvous point, once; the caller has waited for its turn.
+    ///
+    /// # Errors
+    /// [`NativeError`].
+    pub async fn circuit_to(
+        &self,
+        netdir: &NetDir,
+        point: &impl CircTarget,
+    ) -> Result<NativeCircuit, NativeError> {
+        let hop = relays::hop(point, netdir.params()).ok_or(NativeError::NoRelay("point"))?;
+        let stem = self.0.request(netdir, RelayIds::from_relay_ids(point));
+        self.0.refill();
+        let mut circuit = stem.await.unwrap_or(Err(NativeError::Braked))?.circuit;
+        circuit.extend(&hop)?;
+        circuit.extended().await.map_err(NativeError::Closed)?;
+        circuit.counted = Some(self.0.builder.paths.load.open_on(&circuit.link.channel));
+        Ok(circuit)
+    }
+
+    /// Build a circuit with a rendezvous point as its only hop; `None` unless the stack is in
+    /// single onion mode and the consensus lists the point. No address of the client's is used.
+    pub async fn direct_circuit_to(
+        &self,
+        netdir: &NetDir,
+        point: &impl CircTarget,
+    ) -> Option<Result<NativeCircuit, NativeError>> {
+        let relay = netdir.by_ids(point).filter(|_| self.0.builder.paths.direct.is_some())?;
+        Some(self.0.builder.direct(netdir, &relay).await)
+    }
+}
+
+impl StemPool {
+    /// A stem for this point: at once, or when one is built.
+    fn request(
+        self: &Arc<Self>,
+        netdir: &NetDir,
+        point: RelayIds,
+    ) -> oneshot::Receiver<Result<Stem, NativeError>> {
+        let (answer, answered) = oneshot::channel();
+        let (chooser, mut state) = (&self.builder.paths.chooser, lock(&self.state));
+        state.demand.note_client(time::now());
+        state.ready.retain(|ready| ready.stem.circuit.is_open());
+        let fits = |ready: &ReadyStem| chooser.fits(netdir, &ready.stem.relays, &point);
+        if let Some(at) = state.ready.iter().position(fits) {
+            let _ = answer.send(Ok(state.ready.remove(at).stem));
+        } else if state.building < limits::STEMS_BUILDING_MAX {
+            state.requests += 1;
+            let number = state.requests;
+            state.waiting.push(StemRequest { number, point: point.clone(), answer });
+            self.launch(&mut state, Some((number, point)));
+        }
+        answered
+    }
+
+    /// Build as many stems ahead as are missing.
+    fn refill(self: &Arc<Self>) {
+        let mut state = lock(&self.state);
+        state.waiting.retain(|request| !request.answer.is_canceled());
+        let coming = state.building.saturating_sub(state.waiting.len());
+        let missing = state.demand.stems(time::now()).saturating_sub(state.ready.len() + coming);
+        let paths = &self.builder.paths;
+        if missing > 0 && paths.direct.is_none() && !paths.load.is_rationed() {
+            (0..missing).for_each(|_| self.launch(&mut state, None));
+        }
+    }
+
+    /// Build a stem in a task of its own, which goes on when its client has left.
+    fn launch(self: &Arc<Self>, state: &mut Stems, request: Option<(u64, RelayIds)>) {
+        state.building += 1;
+        let pool = Arc::clone(self);
+        runtime::spawn(async move {
+            let ((number, point), begun) = (request.unzip(), time::now());
+            let built = pool.builder.build(point.as_ref()).await;
+            pool.deliver(built, number, begun);
+        });
+    }
+
+    /// Give a stem to the client that has caused it, else to the newest that it fits, else to the
+    /// pool. An error goes only to the client that has caused the build.
+    fn deliver(&self, built: Result<Stem, NativeError>, number: Option<u64>, begun: Instant) {
+        let (paths, mut state, now) = (&self.builder.paths, lock(&self.state), time::now());
+        state.building -= 1;
+        state.waiting.retain(|request| !request.answer.is_canceled());
+        let own = state.waiting.iter().position(|request| Some(request.number) == number);
+        let stem = match built {
+            Ok(stem) => stem,
+            Err(error) => {
+                tracing::debug!("no stem: {error}");
+                let _ = own.map(|at| state.waiting.remove(at).answer.send(Err(error)));
+                return;
+            }
+        };
+        state.demand.note_built(now.saturating_duration_since(begun));
+        let other = || {
+            let netdir = paths.directory.netdir(Timeliness::Timely).ok()?;
+            state
+                .waiting
+                .iter()
+                .rposition(|one| paths.chooser.fits(&netdir, &stem.relays, &one.point))
+        };
+        if let Some(at) = own.or_else(other) {
+            let _ = state.waiting.remove(at).answer.send(Ok(stem));
+        } else if state.ready.len() < limits::STEMS_MAX {
+            let age_max = Duration::from_secs(rand::rng().random_range(limits::STEM_AGE_SECONDS));
+            state.ready.push(ReadyStem { stem, built_at: now, age_max });
+        }
+    }
+
+    /// Replace stems that are old or closed, and close those that are not needed, while the pool
+    /// lives. The checks begin close together: the first may find no vanguards yet.
+    async fn keep(pool: Weak<StemPool>) {
+        let mut wait_ms = limits::STEM_CHECK_MS.start;
+        while let Some(pool) = pool.upgrade() {
+            pool.expire();
+            pool.refill();
+            pool.builder.trim(memory_share(&pool.builder.paths));
+            drop(pool);
+            runtime::sleep(Duration::from_millis(wait_ms)).await;
+            wait_ms = (2 * wait_ms).min(limits::STEM_CHECK_MS.end);
+        }
+    }
+
+    fn expire(&self) {
+        let (mut state, now) = (lock(&self.state), time::now());
+        let mut spare = state.ready.len().saturating_sub(state.demand.stems(now));
+        state.ready.retain(|ready| {
+            let age = now.saturating_duration_since(ready.built_at);
+            let is_spare = spare > 0 && age >= Duration::from_secs(limits::STEM_SPARE_SECONDS);
+            spare -= usize::from(is_spare);
+            !is_spare && age < ready.age_max && ready.stem.circuit.is_open()
+        });
+    }
+}
+
+/// The bytes that one core's engine may hold.
+fn memory_share(paths: &StackPaths) -> usize {
+    usize::try_from(paths.memory_bytes_max).unwrap_or(usize::MAX) / data_core_count().max(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use super::StemDemand;
+    use crate::limits::{STEMS_MAX, STEMS_MIN};
+
+    #[test]
+    fn stems_follow_the_rate_of_clients_and_the_time_of_a_build() {
+        let start = Instant::now();
+        let at = |ms| start + Duration::from_millis(ms);
+        let mut demand = StemDemand::new(start);
+        assert_eq!(demand.stems(start), STEMS_MIN);
+        (0..2000).for_each(|client| demand.note_client(at(50 * client)));
+        assert_eq!(demand.stems(at(99_950)), STEMS_MIN + 40, "20 a second, for two builds");
+        (0..100).for_each(|_| demand.note_built(Duration::from_secs(10)));
+        (2000..3000).for_each(|client| demand.note_client(at(50 * client)));
+        assert_eq!(demand.stems(at(150_000)), STEMS_MAX);
+        assert_eq!(demand.stems(at(3_600_000)), STEMS_MIN);
+    }
+
+    #[test]
+    fn stems_are_kept_for_the_next_burst_of_clients() {
+        let start = Instant::now();
+        let mut demand = StemDemand::new(start);
+        (0..24).for_each(|_| demand.note_client(start));
+        demand.note_client(start + Duration::from_secs(10));
+        assert_eq!(demand.stems(start + Duration::from_secs(30)), STEMS_MIN + 21);
+    }
+}

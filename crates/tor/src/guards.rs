@@ -1,0 +1,100 @@
+//! Keeps a stack's guards while their links are open.
+//!
+//! arti takes a guard for unreachable when a CREATE gets no CREATED, and then dials another one.
+//! Clients can cause that by load, and repeat it until the guard is a relay of theirs.
+//!
+//! | the CREATE | arti | here |
+//! |---|---|---|
+//! | is answered late | after a learned time, about 1 s | after 60 s ([`crate::config`]) |
+//! | is answered with DESTROY | at once | not: the verdict is undone |
+//! | is lost with its link | at once | not: the verdict is undone |
+//! | cannot be sent: no link opens | at once | at once |
+//!
+//! arti passes its verdicts in one task. While they are wrong, each of its polls is followed by
+//! `mark_all_guards_retriable`, and no task that chooses guards runs between the two. The call
+//! cannot tell guards apart: one that is really gone is dialled again, and once that has failed,
+//! verdicts stand for [`crate::limits::GUARD_DOWN_MS`], so that another guard takes its place.
+
+use std::future::{Future, poll_fn};
+use std::net::SocketAddr;
+use std::pin::{Pin, pin};
+use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
+
+use futures::task::FutureObj;
+use rustbalance_runtime::core::link_ends;
+use rustbalance_runtime::first_hop::{FirstHop, RelayIdentity};
+use rustbalance_runtime::{self as runtime, CoreRuntime, open_links};
+use tor_guardmgr::GuardMgr;
+use tor_linkspec::HasAddrs as _;
+use tor_llcrypto::pk::ed25519::Ed25519Identity;
+use tor_netdir::{NetDirProvider, Timeliness};
+
+/// The first hops of a stack's open links.
+pub(crate) fn first_hops(stack: u16) -> impl Iterator<Item = FirstHop> {
+    let links = open_links().into_iter();
+    links.filter(move |link| link.stack == stack && !link.is_direct()).map(|link| link.first_hop())
+}
+
+/// arti's guard manager, with its wrong verdicts undone.
+pub(crate) struct GuardKeeper {
+    pub(crate) manager: GuardMgr<CoreRuntime>,
+    /// The directory, once there is one: it has the addresses of relays.
+    pub(crate) directory: OnceLock<Weak<dyn NetDirProvider>>,
+    stack: u16,
+    /// Read during each poll that may choose a guard; written while a verdict is passed and undone.
+    choice: RwLock<()>,
+}
+
+impl GuardKeeper {
+    /// Spawn the `tasks` of a stack's new guard `manager` on the calling core.
+    pub(crate) fn start(
+        manager: GuardMgr<CoreRuntime>,
+        tasks: Vec<FutureObj<'static, ()>>,
+        stack: u16,
+    ) -> Arc<GuardKeeper> {
+        let (directory, choice) = Default::default();
+        let guards = Arc::new(GuardKeeper { manager, directory, stack, choice });
+        for mut task in tasks {
+            // The tasks end with the manager, so they must not keep it.
+            let guards = Arc::downgrade(&guards);
+            runtime::spawn(poll_fn(move |cx| match guards.upgrade() {
+                Some(guards) => guards.undoing_verdicts(|| Pin::new(&mut task).poll(cx)),
+                None => Pin::new(&mut task).poll(cx),
+            }));
+        }
+        guards
+    }
+
+    /// Run a future that may choose guards: it never sees a verdict that is about to be undone.
+    pub(crate) async fn choosing<F: Future>(&self, future: F) -> F::Output {
+        let mut future = pin!(future);
+        poll_fn(|cx| {
+            let _choice = self.choice.read().unwrap_or_else(PoisonError::into_inner);
+            future.as_mut().poll(cx)
+        })
+        .await
+    }
+
+    /// Whether the directory lists this address for a relay.
+    fn has_address(&self, relay: &RelayIdentity, address: SocketAddr) -> Option<bool> {
+        let netdir = self.directory.get()?.upgrade()?.netdir(Timeliness::Unchecked).ok()?;
+        Some(netdir.by_id(&Ed25519Identity::new(*relay))?.addrs().any(|own| own == address))
+    }
+
+    /// Let arti pass its verdicts, and undo them if they are wrong.
+    fn undoing_verdicts<T>(&self, pass: impl FnOnce() -> T) -> T {
+        let are_wrong = || {
+            let open: Vec<FirstHop> = first_hops(self.stack).collect();
+            let has_address = |relay: &_, address| self.has_address(relay, address) == Some(true);
+            link_ends(self.stack).excuse_guards(&open, has_address, runtime::time::now())
+        };
+        let lock = || self.choice.write().unwrap_or_else(PoisonError::into_inner);
+        let _choice = are_wrong().then(lock);
+        let passed = pass();
+        // A link may have closed during the poll: its verdict is undone too, without the lock.
+        if are_wrong() {
+            self.manager.mark_all_guards_retriable();
+        }
+        passed
+    }
+}

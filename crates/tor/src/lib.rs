@@ -1,0 +1,35 @@
+//! The Tor stack: directory, guards and vanguards, links, circuit pools, and arti's configuration.
+//!
+//! `rustbalance_node` builds the first stack on the control core; by default every core of the
+//! process shares it: one guard set, one vanguard set, one link to a guard. Further stacks, if
+//! configured, are built on data cores ([`stack`]). `rustbalance_onion` asks for circuits
+//! ([`circuits`]), and for those of clients from the circuit [`engine`]; nothing here knows our
+//! onion services.
+
+pub mod circuits;
+pub mod config;
+mod direct;
+mod directory;
+pub mod engine;
+mod guards;
+pub mod limits;
+pub mod load;
+pub mod network;
+mod partition;
+mod pool;
+mod protocols;
+mod quota;
+mod sharing;
+mod skew;
+pub mod stack;
+mod state;
+pub mod status;
+pub mod turns;
+mod visit;
+
+pub use self::config::{ArtiSettings, ArtiSettingsError};
+pub use self::partition::GuardPlan;
+pub use self::quota::QueueQuota;
+pub use self::stack::{StackError, TorStack};
+pub use self::turns::GuardShare;
+pub use self::visit::OnionClient;

@@ -1,0 +1,184 @@
+//! The bounds of this crate, and the relations between them.
+
+pub(crate) use rustbalance_runtime::limits::*;
+pub(crate) use rustbalance_types::limits::*;
+
+/// Links of a stack in single onion mode. Beyond it the one that is idle for longest closes; where
+/// none is idle, the client gets three hops.
+pub(crate) const DIRECT_LINKS_MAX: usize = 5000;
+
+/// How long an introduction point's circuit of one hop may take, before one of three is built.
+pub(crate) const DIRECT_POINT_MS_MAX: u64 = 10_000;
+
+/// Bytes in the buffers of all engines together, where no memory limit says otherwise.
+pub(crate) const ENGINE_MEMORY_BYTES_DEFAULT: u64 = 1 << 30;
+
+/// Stems that a core has ready without any client.
+pub(crate) const STEMS_MIN: usize = 2;
+
+/// Stems that a core builds ahead at most; further clients wait for a whole build.
+pub(crate) const STEMS_MAX: usize = 128;
+
+/// Stems that a core builds at a time; with more, no rendezvous asks for one.
+pub(crate) const STEMS_BUILDING_MAX: usize = 2048;
+
+/// The stems that a burst of clients calls for fall by a factor of e in this time.
+pub(crate) const STEM_PEAK_SECONDS: f64 = 300.0;
+
+/// A stem that clients do not call for closes at this age.
+pub(crate) const STEM_SPARE_SECONDS: u64 = 120;
+
+/// Any stem closes at an age between these, since its vanguards may have been replaced.
+pub(crate) const STEM_AGE_SECONDS: std::ops::Range<u64> = 1800..3600;
+
+/// Least and most time from one check of a core's stems to the next.
+pub(crate) const STEM_CHECK_MS: std::ops::Range<u64> = 250..16_000;
+
+/// After this many failed extensions in a row a vanguard is passed over, if its set has another.
+pub(crate) const VANGUARD_FAILURES_MAX: u32 = 3;
+
+/// How long a failing vanguard is passed over.
+pub(crate) const VANGUARD_PASSED_OVER_SECONDS: u64 = 60;
+
+/// Circuits that arti builds at a time in one process; with more, no rendezvous asks for one. arti
+/// goes on with each for up to `GUARD_ANSWER_MS_MAX` after its client has left, in 42 kB. At 100
+/// kB/s a link sends all their CREATEs in a third of that time.
+pub(crate) const CIRCUIT_BUILDS_MAX: usize = 4096;
+
+/// The circuit to an introduction point is given up after this time: a relay on its path is silent.
+pub(crate) const POINT_BUILD_MS_MAX: u64 = 15_000;
+
+/// Introduction points that wait for their turn to ask for a circuit.
+pub const POINT_TURNS_MAX: usize = 8192;
+
+/// Uploads and polls of HSDirs that wait for their turn: all that services start at once.
+pub const DESCRIPTOR_TURNS_MAX: usize = 2 * UPLOADS_AT_ONCE_MAX * SERVICES_MAX;
+
+/// Least time between the beginnings of two uploads, or of two polls, of all services together.
+/// Hundreds of circuits that begin together delay each other, and those of clients.
+pub const DESCRIPTOR_TURNS_APART_MS: u64 = 2;
+
+/// Polls of HSDirs and points wait behind all other requests, but one goes after this many turns.
+pub const TURNS_PER_POLL: u32 = 8;
+
+/// Rendezvous that wait for their turn; one more drops the oldest.
+pub const RENDEZVOUS_TURNS_MAX: usize = 40;
+
+/// Circuits that a guard makes in a second for an address with two links or more
+/// (`DoSCircuitCreationRate` of the public network; arti does not tell the consensus's value).
+pub const GUARD_CREATES_PER_SECOND: u64 = 2;
+
+/// Circuits that it makes at once (`DoSCircuitCreationBurst` of the public network).
+pub const GUARD_CREATES_BURST: u64 = 60;
+
+/// Of these, how many both processes of an upgrade leave unused: for circuits that were under way,
+/// and for those that arti makes on its own.
+pub const GUARD_CREATES_RESERVE: u64 = 10;
+
+/// Between two circuits of the old process while clients come to it.
+pub const SHARE_PAUSE_MS_OLD: u64 = 850;
+
+/// The same for the new process, which asks only for its points and uploads.
+pub const SHARE_PAUSE_MS_NEW: u64 = 1_400;
+
+/// The same for the process to which all clients come while the other drains.
+pub const SHARE_PAUSE_MS_SERVING: u64 = 700;
+
+/// The same for the process that ends.
+pub const SHARE_PAUSE_MS_LEAVING: u64 = 3_000;
+
+/// While there is no directory, one is asked for at least this often. arti leaves relays alone that
+/// have just failed, and does so for longer: 150 s and more.
+pub const NETWORK_RETRY_SECONDS: u64 = 30;
+
+/// How often to check whether a directory has become timely: a clock may have been set.
+pub const DIRECTORY_POLL_SECONDS: u64 = 5;
+
+/// Directory events that wait for one receiver; an hour brings a few.
+pub const DIRECTORY_EVENTS_MAX: usize = 16;
+
+/// Room that a disk needs for the directory of a network of few relays.
+pub const DIRECTORY_BYTES_MAX: i64 = 32 << 20;
+
+/// Room that it needs for each relay of a larger one. arti's cache takes 5 kB for a relay of the
+/// public network; most of that is the family in its microdescriptor.
+pub(crate) const DIRECTORY_BYTES_PER_RELAY: i64 = 8 << 10;
+
+/// For so long a consensus's lists of subprotocols are obeyed: longer than arti uses the consensus.
+/// Afterwards a process may fetch another consensus, whose lists may differ.
+pub(crate) const PROTOCOLS_OBEYED_SECONDS: u64 = 4 * 24 * 3600;
+
+/// How often a new consensus is asked for while the last one has expired and is still usable (arti
+/// allows three days). After three times as long arti's directory manager is replaced; that wait
+/// doubles with each replacement.
+pub const DIRECTORY_RENEW_SECONDS: u64 = 300;
+/// The longest such wait: the manager may have ended, as at a full disk, and only a new one helps.
+pub const DIRECTORY_RENEW_SECONDS_MAX: u64 = 3600;
+
+/// How often the results of connections to relays are checked while there is no directory.
+pub const NETWORK_POLL_MS: u64 = 1_000;
+
+/// Downloads of a directory before arti gives up for good, and the process with it: a network may
+/// be away for months.
+pub const DIRECTORY_ATTEMPTS_MAX: u32 = u32::MAX;
+
+/// How often a Tor stack with which no service publishes checks for new links. A check is quick.
+pub const LINKS_POLL_SECONDS: u64 = 5;
+
+/// Circuits that a guard refuses within `REFUSED_WINDOW_MS` before fewer are asked for. A busy
+/// relay refuses one now and then.
+pub const REFUSED_MAX: usize = 3;
+
+/// Between two circuits that are asked for once a guard refuses them: the rate that the public
+/// network's guards allow (`DoSCircuitCreationRate=2`).
+pub const REFUSED_PAUSE_MS_MIN: u64 = 500;
+
+/// The same after many refusals.
+pub const REFUSED_PAUSE_MS_MAX: u64 = 4_000;
+
+/// A client gets no turn to ask for a circuit once its introduction is this old. On the public
+/// network a C tor client leaves its rendezvous point after about 4 s, and the circuit takes 1 s.
+pub const REFUSED_WAIT_MS_MAX: u64 = 3_000;
+
+/// Wait for INTRO_ESTABLISHED, besides the circuit timeouts.
+pub const POINT_ESTABLISH_MS_MAX: u64 = 30_000;
+
+/// Uploads that run at the same time.
+pub const UPLOADS_AT_ONCE_MAX: usize = 16;
+
+/// One attempt to upload one descriptor to one HSDir.
+pub const UPLOAD_ATTEMPT_MS_MAX: u64 = 30_000;
+
+/// Wait for a link that is already open, to learn what its relay said about our clock.
+pub const CLOCK_SKEW_ASK_MS_MAX: u64 = 5_000;
+
+/// With a clock that is proven to be ahead by this much the process publishes nothing: a revision
+/// counter from the future would block the next publisher.
+pub const CLOCK_SKEW_PUBLISH_MS_MAX: u64 = 300_000;
+
+/// Relays whose median proves a skew: with this many, one relay that lies changes nothing.
+pub const CLOCK_RELAYS_MIN: usize = 3;
+
+/// What arti's quota counts for a circuit or a stream whose queues are empty, at most: 16 KiB for
+/// each end of a queue (`MAX_CACHE` in tor-memquota). A stream has two queues; a circuit has two,
+/// and an end of its link's.
+pub const QUEUE_ADVANCES_BYTES_MAX: u64 = 5 * 16 * 1024;
+
+/// The same for a new one, in whose two queues only one end has an advance.
+pub const QUEUE_ADVANCES_BYTES_NEW: u64 = 2 * 16 * 1024;
+
+const _: () = assert!(POINT_BUILD_MS_MAX < GUARD_ANSWER_MS_MAX);
+const _: () = assert!(RENDEZVOUS_TURNS_MAX as u64 * REFUSED_PAUSE_MS_MIN >= REFUSED_WAIT_MS_MAX);
+const _: () = assert!(2 * GUARD_CREATES_RESERVE <= GUARD_CREATES_BURST);
+// Both processes together ask for less than the guard allows.
+const _: () = assert!(
+    1_000 * (SHARE_PAUSE_MS_OLD + SHARE_PAUSE_MS_NEW)
+        < GUARD_CREATES_PER_SECOND * SHARE_PAUSE_MS_OLD * SHARE_PAUSE_MS_NEW
+);
+const _: () = assert!(
+    1_000 * (SHARE_PAUSE_MS_SERVING + SHARE_PAUSE_MS_LEAVING)
+        < GUARD_CREATES_PER_SECOND * SHARE_PAUSE_MS_SERVING * SHARE_PAUSE_MS_LEAVING
+);
+const _: () = assert!(POINT_TURNS_MAX > INSTANCES_MAX as usize * INTRO_POINTS_MAX as usize);
+const _: () = assert!(REFUSED_PAUSE_MS_MIN < REFUSED_PAUSE_MS_MAX);
+const _: () = assert!(REFUSED_PAUSE_MS_MIN < REFUSED_WAIT_MS_MAX);

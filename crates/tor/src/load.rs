@@ -1,0 +1,403 @@
+//! Counts, for each link, our open circuits and those that its relay has refused. While all guards
+//! refuse circuits, or another process has a link to the guard, fewer circuits are asked for:
+//! [`crate::turns`] decides whose turn it is. Uploads and polls, which all services may want at the
+//! same moment, always begin one after another.
+//!
+//! A guard refuses a circuit by DESTROY instead of CREATED, which is what its defence against
+//! denial of service does (dos-spec, `DoSCircuitCreation*`): asking on at full speed keeps that
+//! defence up. Only the relay at the other end of a link can answer so: refusals by later relays
+//! look different, and do not slow us down. Nor does one busy guard while another makes circuits.
+//!
+//! The circuit pools of one stack share this, as they share its links. Circuits that arti builds
+//! ahead are counted when we use them; refusals of them are not seen here. arti builds one at a
+//! time, and pauses for half a minute when several have failed.
+
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use rustbalance_runtime as runtime;
+use tor_circmgr::Error as ArtiError;
+use tor_proto::Error as ProtocolError;
+use tor_proto::channel::Channel;
+use tor_proto::circuit::UniqId;
+
+use crate::guards::first_hops;
+use crate::limits;
+use crate::turns::{GuardAllowance, GuardShare, Purpose, Turn, Turns};
+
+#[doc(hidden)]
+#[deprecated = "use `CircuitLaunchError` and `CountedCircuit`"]
+pub use self::{CircuitLaunchError as LaunchError, CountedCircuit as OpenCircuit};
+
+/// Why there is no circuit.
+#[derive(Debug, thiserror::Error)]
+pub enum CircuitLaunchError {
+    /// It was not asked for: guards refuse circuits or do not answer, or another process has a link
+    /// to them, and too many requests wait.
+    #[error("circuit building is rate-limited, and too many requests wait")]
+    Braked,
+    /// It could not be built.
+    #[error(transparent)]
+    Circuit(#[from] ArtiError),
+}
+
+#[derive(Debug, Default)]
+struct LinkLoad {
+    /// Circuits of ours that are open on it.
+    open: AtomicU64,
+    /// Circuits that its relay refused to make.
+    refused_total: AtomicU64,
+}
+
+/// Links, by arti's number of the channel.
+#[derive(Debug, Default)]
+struct Links {
+    by_channel: BTreeMap<u64, Arc<LinkLoad>>,
+    /// arti's number of each link, by ours.
+    channels: BTreeMap<u64, u64>,
+}
+
+/// Counts a circuit as open until dropped.
+#[derive(Debug)]
+pub struct CountedCircuit(Option<Arc<LinkLoad>>);
+
+impl CountedCircuit {
+    fn on(link: Option<Arc<LinkLoad>>) -> CountedCircuit {
+        link.as_ref().inspect(|link| _ = link.open.fetch_add(1, Ordering::Relaxed));
+        CountedCircuit(link)
+    }
+}
+
+impl Drop for CountedCircuit {
+    fn drop(&mut self) {
+        if let Some(link) = &self.0 {
+            link.open.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+}
+
+/// The circuit counts of a stack's links, and the queue of its requests for circuits.
+#[derive(Debug)]
+pub(crate) struct Load {
+    stack: u16,
+    links: Mutex<Links>,
+    /// Decides when requests have to wait.
+    turns: Mutex<Turns>,
+    /// Held by the upload that begins next, for [`limits::DESCRIPTOR_TURNS_APART_MS`].
+    next_upload: tokio::sync::Mutex<()>,
+    /// The same for polls.
+    next_poll: tokio::sync::Mutex<()>,
+    /// What guards still allow.
+    allowance: Mutex<GuardAllowance>,
+    /// Circuits that relays refused to make, on links that have closed as well.
+    refused_total: AtomicU64,
+}
+
+impl Load {
+    /// No circuits yet; with this share of what guards allow.
+    pub(crate) fn new(stack: u16, share: Option<GuardShare>) -> Load {
+        let now = Instant::now();
+        let mut turns = Turns::default();
+        turns.share(share, now);
+        let allowance = Mutex::new(GuardAllowance::new(now));
+        let (links, refused_total) = (Mutex::default(), AtomicU64::new(0));
+        let (next_upload, next_poll) = Default::default();
+        let turns = Mutex::new(turns);
+        Load { stack, links, turns, next_upload, next_poll, allowance, refused_total }
+    }
+
+    fn links(&self) -> MutexGuard<'_, Links> {
+        self.links.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn turns(&self) -> MutexGuard<'_, Turns> {
+        self.turns.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn allowance(&self) -> MutexGuard<'_, GuardAllowance> {
+        self.allowance.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Note which of arti's channels a link is.
+    pub(crate) fn name(&self, link: u64, channel: &Channel) {
+        if let Some(channel) = channel_number(channel) {
+            self.links().channels.insert(link, channel);
+        }
+    }
+
+    /// Forget links that have closed.
+    pub(crate) fn keep_only(&self, open: &[u64]) {
+        let mut links = self.links();
+        links.channels.retain(|link, _| open.contains(link));
+        let Links { by_channel, channels } = &mut *links;
+        let in_use = |load: &LinkLoad| load.open.load(Ordering::Relaxed) > 0;
+        by_channel.retain(|channel, load| {
+            in_use(load) || channels.values().any(|known| known == channel)
+        });
+    }
+
+    /// The counts of the channel that a circuit is on.
+    fn link_of(&self, circuit: &UniqId) -> Option<Arc<LinkLoad>> {
+        let text = circuit.display_chan_circ().to_string();
+        let channel = number_after(text.split_once('.')?.0, "")?;
+        Some(Arc::clone(self.links().by_channel.entry(channel).or_default()))
+    }
+
+    /// Open circuits on a link, and those that its relay refused; `None` for a link that was opened
+    /// only for the directory, or a moment ago.
+    pub(crate) fn of_link(&self, link: u64) -> Option<(u64, u64)> {
+        let links = self.links();
+        let load = links.by_channel.get(links.channels.get(&link)?);
+        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        Some(load.map_or((0, 0), |load| (read(&load.open), read(&load.refused_total))))
+    }
+
+    /// Count a circuit as open until the returned value is dropped.
+    pub(crate) fn open(&self, circuit: &UniqId) -> CountedCircuit {
+        CountedCircuit::on(self.link_of(circuit))
+    }
+
+    /// The same for a circuit of the engine, on this channel.
+    pub(crate) fn open_on(&self, channel: &Channel) -> CountedCircuit {
+        CountedCircuit::on(self.of_channel(channel))
+    }
+
+    fn of_channel(&self, channel: &Channel) -> Option<Arc<LinkLoad>> {
+        Some(Arc::clone(self.links().by_channel.entry(channel_number(channel)?).or_default()))
+    }
+
+    /// Whether circuits have to wait for their turn now.
+    pub(crate) fn is_rationed(&self) -> bool {
+        self.turns().is_slow(Instant::now())
+    }
+
+    pub(crate) fn note_built(&self) {
+        self.turns().back_off.note_built(Instant::now());
+    }
+
+    /// Whether points or uploads wait for their turn.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.turns().is_behind()
+    }
+
+    /// Ask for a circuit whose turn has come.
+    pub(crate) async fn build<T>(
+        &self,
+        circuit: impl Future<Output = Result<T, ArtiError>>,
+    ) -> Result<T, CircuitLaunchError> {
+        let built = circuit.await;
+        match &built {
+            Ok(_) => self.note_built(),
+            Err(error) => self.note_failed(error),
+        }
+        Ok(built?)
+    }
+
+    /// Wait for a turn. An upload also waits for earlier uploads to begin, and a poll for polls.
+    pub(crate) async fn turn(&self, purpose: Purpose) -> Result<(), CircuitLaunchError> {
+        let spacing = match purpose {
+            Purpose::Upload => &self.next_upload,
+            Purpose::Look => &self.next_poll,
+            Purpose::Point => return self.queue(purpose, Instant::now()).await,
+            Purpose::Rendezvous => return self.client_turn(Instant::now()).await,
+        };
+        loop {
+            let was_slow = self.turns().is_slow(Instant::now());
+            self.queue(purpose, Instant::now()).await?;
+            // A busy core wakes the sleeper late, so circuits begin no faster than the core builds
+            // them. A bound on their number would also slow them down where only relays are far.
+            let _next = spacing.lock().await;
+            runtime::sleep(Duration::from_millis(limits::DESCRIPTOR_TURNS_APART_MS)).await;
+            // A turn does not count if refusals or an upgrade have begun since.
+            if was_slow || !self.turns().is_slow(Instant::now()) {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Wait for the turn of a client whose introduction has `arrived`.
+    pub(crate) async fn client_turn(&self, arrived: Instant) -> Result<(), CircuitLaunchError> {
+        if runtime::rtcompat::circuit_builds() >= limits::CIRCUIT_BUILDS_MAX {
+            return Err(CircuitLaunchError::Braked);
+        }
+        self.queue(Purpose::Rendezvous, arrived).await
+    }
+
+    /// Wait in the queue of [`Turns`]. Each waiting task, when it wakes, also gives due turns to
+    /// the first in the queue.
+    async fn queue(&self, purpose: Purpose, since: Instant) -> Result<(), CircuitLaunchError> {
+        let mut granted = match self.turns().ask(purpose, since, Instant::now()) {
+            Turn::Now => return Ok(()),
+            Turn::Later(granted) => granted,
+            Turn::Never => return Err(CircuitLaunchError::Braked),
+        };
+        let until = purpose.deadline(since);
+        loop {
+            let next = self.turns().next(Instant::now());
+            let wake = until.map_or(next, |until| until.min(next));
+            tokio::select! {
+                biased;
+                granted = &mut granted => return granted.map_err(|_| CircuitLaunchError::Braked),
+                () = runtime::sleep_until(wake) => {}
+            }
+            let now = Instant::now();
+            if until.is_some_and(|until| until <= now) {
+                // A turn that arrived at the last moment is used.
+                return granted.try_recv().map_err(|_| CircuitLaunchError::Braked);
+            }
+            self.turns().advance(now);
+        }
+    }
+
+    /// Set our share of what guards allow; `None`: all of it.
+    pub(crate) fn share(&self, share: Option<GuardShare>) {
+        self.turns().share(share, Instant::now());
+        if share.is_none() {
+            self.allowance().was_shared();
+        }
+    }
+
+    /// Note how many circuits were `started` on our links so far; returns how many more guards
+    /// would make now.
+    pub(crate) fn note_started(&self, started: u64) -> u64 {
+        let mut allowance = self.allowance();
+        allowance.note(started, Instant::now());
+        allowance.left()
+    }
+
+    /// Note a failure, if the first relay has refused the circuit.
+    fn note_failed(&self, error: &ArtiError) {
+        let (true, ArtiError::Protocol { unique_id, .. }) = (is_refusal(error), error) else {
+            return;
+        };
+        self.note_refused(unique_id.as_ref().and_then(|circuit| self.link_of(circuit)));
+    }
+
+    /// The relay of this channel has refused a circuit of the engine.
+    pub(crate) fn note_refused_on(&self, channel: &Channel) {
+        self.note_refused(self.of_channel(channel));
+    }
+
+    /// The relay of a link has refused a circuit.
+    fn note_refused(&self, link: Option<Arc<LinkLoad>>) {
+        self.refused_total.fetch_add(1, Ordering::Relaxed);
+        if let Some(link) = link {
+            link.refused_total.fetch_add(1, Ordering::Relaxed);
+        }
+        let now = Instant::now();
+        let has_another = first_hops(self.stack).any(|hop| hop.makes_circuits(now));
+        if !has_another && self.turns().back_off.note_refused(now) {
+            tracing::warn!("a guard refuses circuits: building circuits more slowly for a while");
+        }
+    }
+
+    pub(crate) fn refused_total(&self) -> u64 {
+        self.refused_total.load(Ordering::Relaxed)
+    }
+
+    /// Whether a relay refuses circuits now.
+    pub(crate) fn is_refused(&self) -> bool {
+        self.turns().back_off.is_on(Instant::now())
+    }
+}
+
+/// Whether the first relay has refused a circuit.
+pub(crate) fn is_refusal(error: &ArtiError) -> bool {
+    matches!(error, ArtiError::Protocol { error: ProtocolError::CircRefused(_), .. })
+}
+
+fn channel_number(channel: &Channel) -> Option<u64> {
+    number_after(&channel.unique_id().to_string(), "Chan ")
+}
+
+/// The number that stands behind `prefix`, and nothing else.
+fn number_after(text: &str, prefix: &str) -> Option<u64> {
+    text.strip_prefix(prefix)?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::time::{Duration, Instant};
+
+    use futures::future::{join, join_all};
+    use futures::{FutureExt as _, poll};
+    use tor_circmgr::Error as ArtiError;
+    use tor_proto::Error as ProtocolError;
+
+    use super::{CircuitLaunchError, GuardShare, Load, Purpose, number_after};
+    use crate::limits;
+
+    /// A circuit that ended so at the first hop.
+    fn failed(error: ProtocolError) -> ArtiError {
+        ArtiError::Protocol { action: "creating first hop", peer: None, error, unique_id: None }
+    }
+
+    #[test]
+    fn the_numbers_of_channels_are_read_as_arti_writes_them() {
+        assert_eq!(number_after("Chan 17", "Chan "), Some(17));
+        assert_eq!(number_after("17", ""), Some(17));
+        assert_eq!(number_after("Circ 17", "Chan "), None);
+    }
+
+    #[tokio::test]
+    async fn uploads_and_polls_begin_one_after_another_and_hold_up_nothing_else() {
+        let load = Load::new(0, None);
+        let begin = async |purpose| {
+            load.turn(purpose).await.expect("no relay refuses");
+            Instant::now()
+        };
+        let ten = |purpose| join_all([purpose; 10].map(begin));
+        let mut all = pin!(join(ten(Purpose::Look), ten(Purpose::Upload)));
+        assert!(poll!(&mut all).is_pending());
+        for purpose in [Purpose::Point, Purpose::Rendezvous] {
+            assert!(matches!(load.turn(purpose).now_or_never(), Some(Ok(()))), "{purpose:?}");
+        }
+        let (polls, uploads) = all.await;
+        assert!(uploads[0] < polls[9], "uploads do not wait for the polls");
+        let apart = Duration::from_millis(limits::DESCRIPTOR_TURNS_APART_MS);
+        for begun in [polls, uploads] {
+            assert!(begun.windows(2).all(|pair| pair[1] >= pair[0] + apart), "{begun:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn an_upload_that_has_not_begun_keeps_to_the_share_of_an_upgrade() {
+        let load = Load::new(0, None);
+        let mut upload = pin!(load.turn(Purpose::Upload));
+        assert!(poll!(&mut upload).is_pending());
+        let shared = Instant::now();
+        load.share(Some(GuardShare::Old(0)));
+        upload.await.expect("its turn comes");
+        assert!(shared.elapsed() >= Duration::from_millis(limits::SHARE_PAUSE_MS_OLD));
+    }
+
+    #[tokio::test]
+    async fn once_a_guard_refuses_clients_that_have_left_get_no_turn() {
+        let load = Load::new(0, None);
+        let fail = |error| async { Err::<(), _>(failed(error)) };
+        // What fails further on is no refusal.
+        for _ in 0..10 {
+            load.build(fail(ProtocolError::CircuitClosed)).await.expect_err("it fails");
+        }
+        let patience = Duration::from_millis(limits::REFUSED_WAIT_MS_MAX);
+        let long_ago = Instant::now().checked_sub(patience).expect("the machine runs for longer");
+        for _ in 0..limits::REFUSED_MAX {
+            assert!(!load.is_refused());
+            load.client_turn(long_ago).await.expect("circuits are not rationed");
+            let error = load.build(fail(ProtocolError::CircRefused("no"))).await;
+            assert!(matches!(error, Err(CircuitLaunchError::Circuit(_))));
+        }
+        assert!(load.is_refused());
+        assert!(matches!(load.client_turn(long_ago).await, Err(CircuitLaunchError::Braked)));
+        load.turn(Purpose::Rendezvous).await.expect("the first waits for nothing");
+        let mut waiting = pin!(load.turn(Purpose::Rendezvous));
+        assert!(poll!(&mut waiting).is_pending());
+        // A point has its turn before it.
+        load.turn(Purpose::Point).await.expect("it waits for one pause");
+        assert!(!matches!(poll!(&mut waiting), std::task::Poll::Ready(Ok(()))), "it came first");
+    }
+}

@@ -1,0 +1,101 @@
+//! The circuits of one core: arti's pool, behind the stack's turns ([`crate::load`]) and guards
+//! ([`crate::guards`]). `TorStack::circuit_pool` makes it.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Instant;
+
+use rustbalance_runtime::CoreRuntime;
+use tor_circmgr::hspool::HsCircPool;
+use tor_netdir::NetDirProvider;
+use tor_proto::circuit::UniqId;
+use tor_rtcompat::scheduler::TaskHandle;
+
+use crate::direct::DirectLinks;
+use crate::engine::CoreEngine;
+use crate::guards::GuardKeeper;
+use crate::load::{CircuitLaunchError, CountedCircuit, Load};
+use crate::turns::Purpose;
+
+/// Circuits for one core.
+#[derive(Clone)]
+pub struct CircuitPool {
+    pub(crate) pool: Arc<HsCircPool<CoreRuntime>>,
+    pub(crate) directory: Arc<dyn NetDirProvider>,
+    pub(crate) guards: Arc<GuardKeeper>,
+    /// Circuits by link, and refusals.
+    pub(crate) load: Arc<Load>,
+    pub(crate) allows_local_addrs: bool,
+    /// The core's circuit engine, where clients' circuits are native.
+    pub(crate) engine: Option<CoreEngine>,
+    /// The stack's direct links, in single onion mode.
+    pub(crate) direct: Option<Arc<DirectLinks>>,
+    /// Schedules of the pool's tasks.
+    pub(crate) _tasks: Arc<Vec<TaskHandle>>,
+}
+
+impl CircuitPool {
+    /// arti's pool: for [`crate::circuits`], and for rendezvous circuits that run on arti.
+    pub fn circuits(&self) -> &Arc<HsCircPool<CoreRuntime>> {
+        &self.pool
+    }
+
+    /// Ask for a circuit: when its turn has come, if a guard refuses circuits or another process
+    /// has a link to it; else at once. The future is boxed: arti's futures that build circuits are
+    /// large, and the tasks that ask for them live on with what is built.
+    ///
+    /// # Errors
+    /// [`CircuitLaunchError`].
+    pub async fn launch<T>(
+        &self,
+        purpose: Purpose,
+        circuit: Pin<Box<impl Future<Output = tor_circmgr::Result<T>>>>,
+    ) -> Result<T, CircuitLaunchError> {
+        self.turn(purpose).await?;
+        self.build(circuit).await
+    }
+
+    /// Wait until a circuit may be asked for, which [`Self::build`] then does: for callers whose
+    /// deadline begins with the turn.
+    ///
+    /// # Errors
+    /// [`CircuitLaunchError`].
+    pub async fn turn(&self, purpose: Purpose) -> Result<(), CircuitLaunchError> {
+        self.load.turn(purpose).await
+    }
+
+    /// [`Self::turn`] for a client whose introduction has `arrived`: where circuits are asked for
+    /// slowly, the newest client is first, and one that has left by now gets no turn.
+    ///
+    /// # Errors
+    /// [`CircuitLaunchError`].
+    pub async fn client_turn(&self, arrived: Instant) -> Result<(), CircuitLaunchError> {
+        self.load.client_turn(arrived).await
+    }
+
+    /// Ask for a circuit whose turn has come; see [`Self::launch`] for the box.
+    ///
+    /// # Errors
+    /// [`CircuitLaunchError`].
+    pub async fn build<T>(
+        &self,
+        circuit: Pin<Box<impl Future<Output = tor_circmgr::Result<T>>>>,
+    ) -> Result<T, CircuitLaunchError> {
+        self.load.build(self.guards.choosing(circuit)).await
+    }
+
+    /// Count a circuit as open until the returned value is dropped.
+    pub fn count_open(&self, circuit: &UniqId) -> CountedCircuit {
+        self.load.open(circuit)
+    }
+
+    /// Whether `[arti.address_filter] allow_local_addrs` is set, as on a private network.
+    pub fn allows_local_addrs(&self) -> bool {
+        self.allows_local_addrs
+    }
+
+    /// The directory of the pool.
+    pub fn directory(&self) -> &Arc<dyn NetDirProvider> {
+        &self.directory
+    }
+}

@@ -1,0 +1,130 @@
+//! arti's quota for the queues of links, circuits and streams, kept at a part of the memory budget.
+//!
+//! Above its quota, tor-memquota closes the owners of queues that hold data, the oldest data first,
+//! until its count is below a low-water mark. The count also has an advance for each end of each
+//! queue, which an empty queue keeps and which is no memory. If the advances alone are above the
+//! mark, every queue with a cell in it is closed: that of a link too, with all of its circuits. So
+//! the quota and the mark follow the number of circuits and streams.
+
+use std::sync::Arc;
+
+use rustbalance_runtime::CoreRuntime;
+use tor_config::Reconfigure;
+use tor_memquota::{Config, ConfigBuilder, MemoryQuotaTracker, StartupError};
+
+use crate::config::{ArtiSettings, report};
+use crate::limits;
+
+/// The quota for arti's queues. All stacks of a process share it.
+#[derive(Clone, Debug)]
+pub struct QueueQuota {
+    /// Counts what queues hold.
+    pub(crate) tracker: Arc<MemoryQuotaTracker>,
+    /// Bytes of data that they may hold; `None` where `[arti.system.memory]` decides.
+    data_bytes_max: Option<u64>,
+}
+
+impl QueueQuota {
+    /// As `settings` say. Starts a task on the calling core.
+    pub(crate) fn new(settings: &ArtiSettings) -> Result<QueueQuota, StartupError> {
+        let tracker = MemoryQuotaTracker::new(&CoreRuntime, settings.memory().clone())?;
+        Ok(QueueQuota { tracker, data_bytes_max: settings.queued_bytes_max() })
+    }
+
+    /// Leave room for the advances of so many `open` circuits and streams, counted together. Data
+    /// can fill the part of that room which advances do not take. So while the memory budget
+    /// `is_overrun`, the room is only what new queues need.
+    pub fn follow(&self, open: u64, is_overrun: bool) {
+        let advances = open.saturating_mul(match is_overrun {
+            true => limits::QUEUE_ADVANCES_BYTES_NEW,
+            false => limits::QUEUE_ADVANCES_BYTES_MAX,
+        });
+        let quota = self.data_bytes_max.and_then(|bytes| quota(bytes, advances));
+        let Some(quota) = quota else { return };
+        if let Err(error) = self.tracker.reconfigure(quota, Reconfigure::AllOrNothing) {
+            tracing::warn!("cannot change the quota of arti's queues: {}", report(&error));
+        }
+    }
+}
+
+/// The quota for `data_bytes_max` in queues, beside so many bytes of `advances`; `None` if arti
+/// takes none that is so small.
+pub(crate) fn quota(data_bytes_max: u64, advances: u64) -> Option<Config> {
+    let low_water = (data_bytes_max / 4 * 3).saturating_add(advances);
+    // arti wants the mark 2 % below the quota at least, and reads `usize::MAX` as no quota.
+    let max = data_bytes_max.saturating_add(advances).max(low_water.saturating_add(low_water / 32));
+    let size = |bytes: u64| usize::try_from(bytes).ok().filter(|bytes| *bytes < usize::MAX);
+    ConfigBuilder::default().max(size(max)?).low_water(size(low_water)?).build().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::executor::LocalPool;
+    use futures::{FutureExt as _, SinkExt as _};
+    use rustbalance_runtime::CoreRuntime;
+    use tor_memquota::mq_queue::{ChannelSpec as _, MpscSpec, Receiver, Sender};
+    use tor_memquota::{Account, EnabledToken, HasMemoryCost, MemoryQuotaTracker};
+    use tor_rtcompat::DynTimeProvider;
+
+    use super::{QueueQuota, quota};
+
+    /// What queues may hold here.
+    const DATA_BYTES_MAX: u64 = 4_000_000;
+
+    /// Stands for so many bytes in a queue.
+    #[derive(Debug)]
+    struct QueuedBytes(usize);
+
+    impl HasMemoryCost for QueuedBytes {
+        fn memory_cost(&self, _: EnabledToken) -> usize {
+            self.0
+        }
+    }
+
+    /// A queue with an account of its own.
+    fn queue(
+        of: &QueueQuota,
+    ) -> (Sender<QueuedBytes, MpscSpec>, Receiver<QueuedBytes, MpscSpec>, Account) {
+        let account = of.tracker.new_account(None).expect("the tracker lives");
+        let ends = MpscSpec::new(8).new_mq(DynTimeProvider::new(CoreRuntime), &account);
+        let (sender, receiver) = ends.expect("the account lives");
+        (sender, receiver, account)
+    }
+
+    /// Whether a queue with so many bytes in it stays open beside 500 streams with empty queues,
+    /// `known` of which the quota was told of.
+    fn stays_open(bytes: usize, known: u64, is_overrun: bool) -> bool {
+        let mut tasks = LocalPool::new();
+        let config = quota(DATA_BYTES_MAX, 0).expect("it is large enough");
+        let tracker = MemoryQuotaTracker::new(&tasks.spawner(), config).expect("tasks run");
+        let quota = QueueQuota { tracker, data_bytes_max: Some(DATA_BYTES_MAX) };
+        let (mut sender, _receiver, _account) = queue(&quota);
+        let mut takes =
+            |bytes| sender.send(QueuedBytes(bytes)).now_or_never().expect("it has room").is_ok();
+        assert!(takes(bytes));
+        let _empty: Vec<_> = (0..2 * 500).map(|_| queue(&quota)).collect();
+        quota.follow(known, is_overrun);
+        tasks.run_until_stalled();
+        takes(1)
+    }
+
+    #[test]
+    fn empty_queues_close_no_other_queue_and_data_above_the_quota_still_does() {
+        assert!(!stays_open(514, 0, false), "arti counts no advances: this module can go");
+        assert!(stays_open(514, 500, false));
+        assert!(!stays_open(50_000_000, 500, false));
+    }
+
+    #[test]
+    fn empty_queues_make_no_room_for_data_in_a_process_that_is_over_its_budget() {
+        assert!(stays_open(3_900_000, 500, true));
+        assert!(!stays_open(4_100_000, 500, true));
+    }
+
+    #[test]
+    fn arti_takes_the_quota_for_any_number_of_streams() {
+        for advances in (0..48).map(|bits| 1 << bits) {
+            assert!(quota(DATA_BYTES_MAX, advances).is_some(), "{advances}");
+        }
+    }
+}

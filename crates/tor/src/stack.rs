@@ -1,0 +1,489 @@
+//! A Tor stack: link manager, guard manager, circuit manager and directory, without a TorClient.
+//! One for the whole process by default; further ones have their own guards, or those of another
+//! stack ([`TorStack::beside`]).
+//!
+//! ```text
+//!      data core 0         data core 1          control core
+//!     HsCircPool          HsCircPool           HsCircPool, DirMgr
+//!          \                   |                   /
+//!           '--------- CircMgr, GuardMgr, ChanMgr (one, shared) ---- one link to a guard
+//! ```
+//!
+//! The first stack is made on the control core *after* the data cores have entered their group: a
+//! bootstrap opens the guard's link first, and the link's reactor has to go to a data core. Manager
+//! tasks run on the core that made the stack; each pool's tasks on the core that made the pool.
+
+mod managers;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant, SystemTime};
+
+use futures::StreamExt;
+use rustbalance_runtime::rtcompat::without_spawning;
+use rustbalance_runtime::{self as runtime, CoreRuntime, circuits_started, open_links};
+use tor_chanmgr::ChannelUsage;
+use tor_circmgr::hspool::HsCircPool;
+use tor_dirmgr::DirProvider;
+use tor_linkspec::{HasRelayIds as _, OwnedChanTarget};
+use tor_llcrypto::pk::ed25519::Ed25519Identity;
+use tor_netdir::{MdReceiver as _, NetDirProvider, Timeliness};
+use tor_netdoc::types::policy::AddrPortPattern;
+use tor_rtcompat::scheduler::TaskHandle;
+
+use self::managers::Managers;
+use crate::config::{ArtiSettings, report};
+use crate::directory::Directory;
+use crate::engine::{CoreEngine, StackPaths};
+use crate::load::Load;
+use crate::network::{self, DirectoryReport};
+use crate::partition::GuardPlan;
+pub use crate::pool::CircuitPool;
+use crate::quota::QueueQuota;
+use crate::sharing::AdvanceBuilds;
+use crate::skew::{FastProof, Skews};
+use crate::turns::GuardShare;
+use crate::{limits, protocols};
+
+/// Why a Tor stack could not be made or started.
+#[derive(Debug, thiserror::Error)]
+pub enum StackError {
+    /// arti's state below the state directory cannot be used.
+    #[error("cannot use the Tor state in {path}: {problem}")]
+    State {
+        /// The directory.
+        path: PathBuf,
+        /// arti's own words.
+        problem: String,
+    },
+    /// Another process holds arti's state.
+    #[error("another process uses the Tor state in {path}")]
+    Locked {
+        /// The directory.
+        path: PathBuf,
+    },
+    /// A manager could not be made.
+    #[error("cannot {action}: {problem}")]
+    Manager {
+        /// What was done.
+        action: &'static str,
+        /// arti's own words.
+        problem: String,
+    },
+    /// The directory cannot be fetched at all.
+    #[error("cannot get a Tor directory: {problem}")]
+    Bootstrap {
+        /// arti's own words.
+        problem: String,
+    },
+}
+
+/// Turn an error of arti's into [`StackError::Manager`].
+pub(crate) fn manager<E: std::error::Error>(action: &'static str) -> impl FnOnce(E) -> StackError {
+    move |error| StackError::Manager { action, problem: report(&error) }
+}
+
+/// A Tor stack: the one that all cores share, or one of several.
+pub struct TorStack {
+    managers: Managers,
+    /// The directory with its manager, in the first stack.
+    fetched: Option<Arc<Directory>>,
+    /// The directory, the same for all stacks.
+    directory: Arc<dyn NetDirProvider>,
+    plan: GuardPlan,
+    number: u16,
+    /// Addresses that guards may have, as the user restricted them.
+    reachable: Vec<AddrPortPattern>,
+    allows_local_addrs: bool,
+    /// What relays report of our clock.
+    skews: Skews,
+    /// Circuits by link, and refusals.
+    load: Arc<Load>,
+    /// What its circuit engines need to build circuits.
+    pub(crate) paths: Option<Arc<StackPaths>>,
+    advance_builds: AdvanceBuilds,
+    /// Bounds what circuits and streams of all stacks hold in their queues: above `[arti]
+    /// system.memory.max` arti closes the circuit whose data has waited longest. Without the bound
+    /// a client could make one stream's queue grow to a gigabyte.
+    memory: QueueQuota,
+    /// Schedules of the managers' tasks: dropping one stops it.
+    #[expect(dead_code, reason = "kept for its Drop")]
+    tasks: Vec<TaskHandle>,
+}
+
+/// How far the bootstrap is, for people.
+#[derive(Clone, Debug, PartialEq)]
+pub struct BootstrapProgress {
+    /// 0.0 to 1.0.
+    pub fraction: f32,
+    /// What is being done.
+    pub text: String,
+    /// Why the bootstrap does not advance.
+    pub trouble: Option<String>,
+    /// When it is tried again at the latest.
+    pub next_try: SystemTime,
+}
+
+/// How often a directory is asked for while there is none.
+const NETWORK_RETRY: Duration = Duration::from_secs(limits::NETWORK_RETRY_SECONDS);
+/// How often a new consensus is asked for while the last one is of use though it has run out.
+const DIRECTORY_RENEW: Duration = Duration::from_secs(limits::DIRECTORY_RENEW_SECONDS);
+/// Longest time from one change of arti's directory manager to the next.
+const DIRECTORY_RENEW_MAX: Duration = Duration::from_secs(limits::DIRECTORY_RENEW_SECONDS_MAX);
+/// How often the failures of connections are read during a bootstrap.
+const NETWORK_POLL: Duration = Duration::from_millis(limits::NETWORK_POLL_MS);
+
+impl TorStack {
+    /// Make the first stack of a process, which has the directory; with this `share` of what guards
+    /// allow, if another process has links to them. Call on the control core, when the data cores
+    /// are in the group.
+    ///
+    /// # Errors
+    /// [`StackError`]; nothing is running afterwards.
+    pub fn new(
+        settings: &ArtiSettings,
+        plan: GuardPlan,
+        share: Option<GuardShare>,
+    ) -> Result<Arc<TorStack>, StackError> {
+        let config = settings.config();
+        let directory = config.dir_mgr_config().map_err(manager("read arti's configuration"))?;
+        let memory = QueueQuota::new(settings).map_err(manager("account for memory"))?;
+        let managers = Managers::new(settings, plan, 0, &memory)?;
+        let fetched = Directory::new(directory, Arc::clone(&managers.circmgr))?;
+        let provider = plan.directory(Arc::clone(&fetched) as _);
+        protocols::check(provider.as_ref())?;
+        let (advance_builds, tasks) = managers.launch(&provider, share)?;
+        let load = Arc::new(Load::new(0, share));
+        Ok(Arc::new(TorStack {
+            paths: managers.paths(settings, 0, &load, &provider)?,
+            managers,
+            fetched: Some(fetched),
+            directory: provider,
+            plan,
+            number: 0,
+            reachable: settings.reachable().to_vec(),
+            allows_local_addrs: settings.allows_local_addrs(),
+            skews: Skews::default(),
+            load,
+            advance_builds,
+            memory,
+            tasks,
+        }))
+    }
+
+    /// Make a further stack. Its guards are those of its leader in the plan; a stack that leads has
+    /// guards that no other leader has. Call on the data core that the stack belongs to, when
+    /// `first` has a directory and the leader has written its guards ([`TorStack::store_state`]).
+    ///
+    /// # Errors
+    /// [`StackError`]; nothing is running afterwards.
+    pub fn beside(
+        first: &TorStack,
+        settings: &ArtiSettings,
+        number: u16,
+        share: Option<GuardShare>,
+    ) -> Result<Arc<TorStack>, StackError> {
+        let memory = first.memory.clone();
+        let plan = first.plan;
+        let managers = Managers::new(settings, plan, number, &memory)?;
+        let directory = first.directory();
+        let (advance_builds, tasks) = managers.launch(&directory, share)?;
+        // Before any task of the managers runs and asks for a guard.
+        let reachable = settings.reachable().to_vec();
+        plan.share(number).apply(&reachable, &managers.guards.manager, &directory);
+        let (fetched, skews) = (None, Skews::default());
+        let load = Arc::new(Load::new(number, share));
+        Ok(Arc::new(TorStack {
+            paths: managers.paths(settings, number, &load, &directory)?,
+            managers,
+            fetched,
+            directory,
+            plan,
+            number,
+            reachable,
+            allows_local_addrs: first.allows_local_addrs,
+            skews,
+            load,
+            advance_builds,
+            memory,
+            tasks,
+        }))
+    }
+
+    /// Keep this stack's guards apart from the others' and up to date with the directory, for as
+    /// long as the future is polled. Each of several stacks needs it.
+    pub async fn keep_guards_apart(&self) {
+        let mut events = self.directory.events();
+        let state = || {
+            let netdir = self.directory.netdir(Timeliness::Timely).ok()?;
+            Some((netdir.lifetime().valid_after(), netdir.n_missing()))
+        };
+        let mut bound = state();
+        self.bind_guards();
+        while events.next().await.is_some() {
+            // arti also sends an event for each attempt to fetch a microdescriptor that fails.
+            if std::mem::replace(&mut bound, state()) != bound {
+                self.bind_guards();
+            }
+        }
+    }
+
+    /// Restrict this stack's guards to its share of the relays, by the current directory. Call
+    /// before any circuit is asked for.
+    pub fn bind_guards(&self) {
+        if self.plan.stacks() > 1 {
+            let share = self.plan.share(self.number);
+            share.apply(&self.reachable, &self.managers.guards.manager, &self.directory);
+        }
+    }
+
+    /// Ends when a consensus requires a subprotocol that this program lacks: the process has to end
+    /// then. Warns of recommended ones.
+    pub async fn watch_protocols(&self) -> StackError {
+        protocols::watch(self.directory.as_ref()).await
+    }
+
+    /// Fetch a directory that circuits can be built with, however long it takes. Cancel by
+    /// dropping.
+    ///
+    /// # Errors
+    /// When something on this machine makes it impossible.
+    pub async fn bootstrap(&self) -> Result<(), StackError> {
+        let Some(fetched) = &self.fetched else { return Ok(()) };
+        loop {
+            match fetched.manager().bootstrap().await {
+                Ok(()) if self.directory.netdir(Timeliness::Unchecked).is_ok() => return Ok(()),
+                // arti gives up when the network is away for long enough: try again.
+                Ok(()) | Err(tor_dirmgr::Error::CantAdvanceState) => {}
+                Err(error) => return Err(StackError::Bootstrap { problem: report(&error) }),
+            }
+            runtime::sleep(NETWORK_RETRY).await;
+        }
+    }
+
+    /// Call `tell` with each step of the bootstrap and with its obstacles, for as long as the
+    /// future is polled.
+    pub async fn watch_bootstrap(&self, mut tell: impl FnMut(BootstrapProgress)) {
+        let Some(fetched) = &self.fetched else { return std::future::pending().await };
+        let mut directories = fetched.manager().bootstrap_events();
+        let mut links = self.managers.chanmgr.bootstrap_events();
+        let mut skews = self.managers.circmgr.skew_events();
+        let (mut directory, mut reported) = (None, DirectoryReport::default());
+        // By a clock that cannot be set.
+        let mut retry_at = Instant::now() + NETWORK_RETRY;
+        loop {
+            tokio::select! {
+                Some(now) = directories.next() => directory = Some(now),
+                Some(now) = links.next() => reported.links = now.blockage(),
+                Some(now) = skews.next() => reported.skew = now,
+                // The counters of connections send no events, so they are polled.
+                () = runtime::sleep(NETWORK_POLL) => {}
+            }
+            let now = SystemTime::now();
+            if retry_at <= Instant::now() {
+                self.retry_directory();
+                retry_at = Instant::now() + NETWORK_RETRY;
+            }
+            let next_try = now + retry_at.saturating_duration_since(Instant::now());
+            let Some(directory) = &directory else { continue };
+            reported.directory = directory.blockage(now);
+            let failures = runtime::connect_attempts().failures;
+            let trouble = network::trouble(failures, &reported);
+            let (fraction, text) = (directory.frac_at(now), directory.to_string());
+            tell(BootstrapProgress { fraction, text, trouble, next_try });
+        }
+    }
+
+    /// Have arti ask for a directory at once if it is waiting: its waits double without a bound, so
+    /// that it would sleep for hours after the network is back.
+    fn retry_directory(&self) {
+        let manager = self.fetched.as_ref().map(|fetched| fetched.manager());
+        if let Some(task) = manager.as_ref().and_then(DirProvider::download_task_handle) {
+            task.fire();
+        }
+    }
+
+    /// Make arti ask for a directory while the current one has run out, for as long as the future
+    /// is polled; and replace its directory manager if that does not help.
+    pub async fn keep_directory(&self) {
+        let Some(fetched) = &self.fetched else { return std::future::pending().await };
+        let have = |timeliness| self.directory.netdir(timeliness).ok();
+        let mut asked_at: Option<Instant> = None;
+        // Since when there was no other consensus, and how long the manager is left to itself.
+        let (mut out_since, mut renew_after) = (None, DIRECTORY_RENEW * 3);
+        loop {
+            runtime::sleep(NETWORK_RETRY).await;
+            let Some(last) = have(Timeliness::Unchecked) else { continue };
+            let has_run_out = last.lifetime().valid_until() < SystemTime::now();
+            let is_of_use = have(Timeliness::Timely).is_some();
+            if !has_run_out {
+                (asked_at, out_since, renew_after) = (None, None, DIRECTORY_RENEW * 3);
+            }
+            if !is_of_use
+                || has_run_out && asked_at.is_none_or(|at| at.elapsed() >= DIRECTORY_RENEW)
+            {
+                asked_at = Some(Instant::now());
+                self.retry_directory();
+            }
+            let mut waited = || out_since.get_or_insert_with(Instant::now).elapsed();
+            let is_over = has_run_out && (fetched.is_stuck() || waited() >= renew_after);
+            if is_over || fetched.can_return() {
+                tracing::debug!("another manager asks for a directory");
+                if let Ok(Err(error)) = runtime::timeout(DIRECTORY_RENEW, fetched.renew()).await {
+                    tracing::warn!("{error}");
+                }
+                // If the network has no consensus, or the clock is wrong, a new manager does not
+                // help: wait longer each time.
+                (out_since, renew_after) = (None, (renew_after * 2).min(DIRECTORY_RENEW_MAX));
+            }
+        }
+    }
+
+    /// Why there is no link to any relay, in words; `None` if one is open or no connection has
+    /// failed.
+    pub fn why_unreachable(&self) -> Option<String> {
+        match open_links().is_empty() {
+            true => network::unreachable(runtime::connect_attempts().failures),
+            false => None,
+        }
+    }
+
+    /// The network's directory: current consensus, parameters, and events when they change.
+    pub fn directory(&self) -> Arc<dyn NetDirProvider> {
+        Arc::clone(&self.directory)
+    }
+
+    /// The quota for the queues of all stacks.
+    pub fn queue_quota(&self) -> &QueueQuota {
+        &self.memory
+    }
+
+    /// A circuit pool for the calling core: circuits asked of it run there.
+    ///
+    /// # Errors
+    /// When the core is shutting down.
+    pub fn circuit_pool(&self) -> Result<CircuitPool, StackError> {
+        let pool = Arc::new(HsCircPool::new(&self.managers.circmgr));
+        let provider = self.directory();
+        let (tasks, futures) = without_spawning(|| {
+            pool.launch_background_tasks(&CoreRuntime, &provider)
+                .map_err(manager("start a circuit pool's tasks"))
+        });
+        let tasks = tasks?;
+        let guards = Arc::clone(&self.managers.guards);
+        for future in futures {
+            let guards = Arc::clone(&guards);
+            runtime::spawn(async move { guards.choosing(future).await });
+        }
+        let (load, tasks) = (Arc::clone(&self.load), Arc::new(tasks));
+        self.advance_builds.add(&tasks);
+        let allows_local_addrs = self.allows_local_addrs;
+        let is_data_core = runtime::current_core().is_some_and(|core| core.data_index().is_some());
+        Ok(CircuitPool {
+            direct: self.paths.as_ref().and_then(|paths| paths.direct.clone()),
+            engine: self.paths.as_ref().filter(|_| is_data_core).map(CoreEngine::start),
+            pool,
+            directory: provider,
+            guards,
+            load,
+            allows_local_addrs,
+            _tasks: tasks,
+        })
+    }
+
+    /// Take no more than this share of what guards allow from now on, and have arti build nothing
+    /// in advance; `None` removes the limit. For a stack whose guards another process has links to.
+    pub fn share_guards(&self, share: Option<GuardShare>) {
+        if self.advance_builds.set(share) {
+            self.load.share(share);
+        }
+    }
+
+    /// Whether points or descriptors wait for their turn to ask for a circuit.
+    pub fn is_behind(&self) -> bool {
+        self.load.is_behind()
+    }
+
+    /// How many circuits a guard would still make at once if another link to it opened now.
+    pub fn creates_left(&self) -> u64 {
+        self.load.note_started(circuits_started(self.number))
+    }
+
+    /// Call [`Self::meet_links`] again and again, for as long as the future is polled: for a stack
+    /// without a publisher.
+    pub async fn keep_meeting_links(&self) {
+        loop {
+            self.meet_links().await;
+            runtime::sleep(Duration::from_secs(limits::LINKS_POLL_SECONDS)).await;
+        }
+    }
+
+    /// Find the channels of new links, and read what their relays report of our clock.
+    pub async fn meet_links(&self) {
+        self.creates_left();
+        let links = open_links();
+        let links: Vec<_> =
+            links.iter().filter(|link| link.stack == self.number && !link.is_direct()).collect();
+        let numbers: Vec<u64> = links.iter().map(|link| link.number).collect();
+        self.skews.keep_only(&numbers);
+        self.load.keep_only(&numbers);
+        let Ok(netdir) = self.directory.netdir(Timeliness::Unchecked) else { return };
+        // When arti gets the lock of its state after an upgrade, it learns a circuit timeout until
+        // it is told the parameters again.
+        self.managers.circmgr.builder().update_network_parameters(netdir.params());
+        for link in links.into_iter().filter(|link| !self.skews.knows(link.number)) {
+            let Some(identity) = link.first_hop().relay else { continue };
+            let relay = netdir.by_id(&Ed25519Identity::new(identity));
+            // Not in the consensus: a directory cache that was used before there was one.
+            let Some(relay) = relay.map(|relay| OwnedChanTarget::from_chan_target(&relay)) else {
+                self.skews.note_silent(link.number);
+                continue;
+            };
+            // The link is open, so this only finds it.
+            let open = self.managers.chanmgr.get_or_launch(&relay, ChannelUsage::UserTraffic);
+            let wait = Duration::from_millis(limits::CLOCK_SKEW_ASK_MS_MAX);
+            match (runtime::timeout(wait, open).await, relay.rsa_identity()) {
+                (Ok(Ok((channel, _))), Some(identity)) => {
+                    self.load.name(link.number, &channel);
+                    self.skews.note(link.number, *identity, channel.clock_skew());
+                }
+                _ => self.skews.note_silent(link.number),
+            }
+        }
+    }
+
+    /// How far our clock is off, as relays report: positive when it is behind theirs. `None` while
+    /// none has reported.
+    pub fn clock_skew_ms(&self) -> Option<i64> {
+        self.skews.median_ms()
+    }
+
+    /// The proof that our clock is too fast to publish with, if there is one.
+    pub fn proof_of_fast_clock(&self) -> Option<FastProof> {
+        let netdir = self.directory.netdir(Timeliness::Unchecked).ok();
+        self.skews.proof_of_fast(netdir.as_ref().map(|netdir| netdir.lifetime()))
+    }
+
+    /// Our open circuits on a link, and those that its relay refused; `None` for a link that was
+    /// opened only for the directory, or a moment ago.
+    pub fn circuits_on(&self, link: u64) -> Option<(u64, u64)> {
+        self.load.of_link(link)
+    }
+
+    /// Circuits that relays refused so far, on links that have closed as well.
+    pub fn creates_refused_total(&self) -> u64 {
+        self.load.refused_total()
+    }
+
+    /// Whether a guard has recently refused several circuits, so that fewer are asked for.
+    pub fn is_refused_circuits(&self) -> bool {
+        self.load.is_refused()
+    }
+
+    /// Write guards and vanguards to disk now.
+    pub fn store_state(&self) {
+        if let Err(error) = self.managers.guards.manager.store_persistent_state() {
+            tracing::warn!("cannot write the guard state: {}", report(&error));
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! Makes and starts arti's managers for one stack.
+
+use std::sync::Arc;
+
+use rustbalance_runtime::rtcompat::without_spawning;
+use rustbalance_runtime::{self as runtime, CoreRuntime};
+use tor_chanmgr::{ChanMgr, ChanMgrConfig, Dormancy};
+use tor_circmgr::CircMgr;
+use tor_guardmgr::GuardMgr;
+use tor_netdir::NetDirProvider;
+use tor_netdir::params::NetParameters;
+use tor_persist::{FsStateMgr, StateMgr};
+use tor_rtcompat::scheduler::TaskHandle;
+
+use super::{StackError, manager};
+use crate::config::{ArtiSettings, report};
+use crate::engine::StackPaths;
+use crate::guards::GuardKeeper;
+use crate::load::Load;
+use crate::partition::GuardPlan;
+use crate::quota::QueueQuota;
+use crate::sharing::AdvanceBuilds;
+use crate::state::StateFiles;
+use crate::turns::GuardShare;
+
+pub(super) struct Managers {
+    /// Guards: asked for their persistent state and for clock skew.
+    pub(super) guards: Arc<GuardKeeper>,
+    /// Circuits: every pool stands on it.
+    pub(super) circmgr: Arc<CircMgr<CoreRuntime>>,
+    pub(super) chanmgr: Arc<ChanMgr<CoreRuntime>>,
+    /// Where guards and vanguards are kept.
+    state: StateFiles,
+}
+
+impl Managers {
+    /// Make the managers of stack `number` of the plan. Their state is beside the directory cache.
+    pub(super) fn new(
+        settings: &ArtiSettings,
+        plan: GuardPlan,
+        number: u16,
+        memory: &QueueQuota,
+    ) -> Result<Managers, StackError> {
+        let (runtime, config) = (CoreRuntime, settings.config());
+        if settings.has_native_circuits() {
+            runtime::core::share_links();
+        }
+        let directory = config.dir_mgr_config().map_err(manager("read arti's configuration"))?;
+        let state_dir = |stack: u16| match stack {
+            0 => directory.cache_dir.with_file_name("state"),
+            _ => directory.cache_dir.with_file_name(format!("state-{stack}")),
+        };
+        let state_error = |error: tor_persist::Error| StackError::State {
+            path: state_dir(number),
+            problem: report(&error),
+        };
+        let files = |stack| {
+            let files = FsStateMgr::from_path_and_mistrust(state_dir(stack), config.fs_mistrust());
+            files.map_err(state_error)
+        };
+        let leader = Some(plan.leader(number)).filter(|leader| *leader != number);
+        let leader = leader.map(files).transpose()?;
+        let state = StateFiles::new(files(number)?, leader);
+        // arti's own task takes the lock when the other process has ended.
+        let locked = state.try_lock().map_err(state_error)?.held() || state.has_own();
+        if !locked && !settings.shares_state() {
+            return Err(StackError::Locked { path: state_dir(number) });
+        }
+        let params = NetParameters::from_map(settings.override_net_params());
+        let chanmgr = ChanMgr::new(
+            runtime,
+            ChanMgrConfig::new(settings.channel().clone()),
+            Dormancy::Active,
+            &params,
+            Arc::clone(&memory.tracker),
+        )
+        .map_err(manager("start the link manager"))?;
+        let chanmgr = Arc::new(chanmgr);
+        let (guardmgr, tasks) = without_spawning(|| {
+            GuardMgr::new(runtime, state.clone(), config)
+                .map_err(manager("start the guard manager"))
+        });
+        let guards = GuardKeeper::start(guardmgr?, tasks, number);
+        let circmgr =
+            CircMgr::new(config, state.clone(), &runtime, Arc::clone(&chanmgr), &guards.manager)
+                .map_err(manager("start the circuit manager"))?;
+        Ok(Managers { guards, circmgr: Arc::new(circmgr), chanmgr, state })
+    }
+
+    /// Start their tasks on the calling core; with this `share` of what guards allow.
+    pub(super) fn launch(
+        &self,
+        directory: &Arc<dyn NetDirProvider>,
+        share: Option<GuardShare>,
+    ) -> Result<(AdvanceBuilds, Vec<TaskHandle>), StackError> {
+        let _ = self.guards.directory.set(Arc::downgrade(directory));
+        let circuits = self
+            .circmgr
+            .launch_background_tasks(&CoreRuntime, directory, self.state.clone())
+            .map_err(manager("start the circuit manager's tasks"))?;
+        let links = self
+            .chanmgr
+            .launch_background_tasks(&CoreRuntime, Arc::clone(directory))
+            .map_err(manager("start the link manager's tasks"))?;
+        Ok((AdvanceBuilds::new(circuits, share), links))
+    }
+
+    /// What the circuit engines of stack `number` need, where clients' circuits are native.
+    pub(super) fn paths(
+        &self,
+        settings: &ArtiSettings,
+        number: u16,
+        load: &Arc<Load>,
+        directory: &Arc<dyn NetDirProvider>,
+    ) -> Result<Option<Arc<StackPaths>>, StackError> {
+        let (guards, links, load) =
+            (Arc::clone(&self.guards), Arc::clone(&self.chanmgr), Arc::clone(load));
+        let (directory, vanguards) = (Arc::clone(directory), self.state.vanguards.clone());
+        let paths = || StackPaths::new(settings, number, guards, links, load, directory, vanguards);
+        Ok(settings.has_native_circuits().then(paths).transpose()?.map(Arc::new))
+    }
+}

@@ -1,0 +1,220 @@
+//! Turns at given times: which requests get them, and when.
+
+use std::time::{Duration, Instant};
+
+use tokio::sync::oneshot;
+use tokio::sync::oneshot::error::TryRecvError;
+
+use super::{BackOff, CircuitRate, GuardAllowance, GuardShare, Purpose, Turn, Turns};
+use crate::limits;
+
+/// A request that has to wait.
+fn wait(turns: &mut Turns, purpose: Purpose, now: Instant) -> oneshot::Receiver<()> {
+    match turns.ask(purpose, now, now) {
+        Turn::Later(told) => told,
+        other => panic!("{purpose:?}: {other:?}"),
+    }
+}
+
+/// Turns with the back-off on; the first turn is taken.
+fn backed_off(now: Instant) -> Turns {
+    let mut turns = Turns::default();
+    for _ in 0..limits::REFUSED_MAX {
+        turns.back_off.note_refused(now);
+    }
+    assert!(matches!(turns.ask(Purpose::Rendezvous, now, now), Turn::Now));
+    turns
+}
+
+#[test]
+fn polls_come_last_and_one_has_its_turn_after_so_many_others() {
+    let start = Instant::now();
+    let mut turns = backed_off(start);
+    let mut poll = wait(&mut turns, Purpose::Look, start);
+    let mut clients = vec![wait(&mut turns, Purpose::Rendezvous, start)];
+    assert!(!turns.is_behind(), "neither has its turn before clients");
+    let pause = Duration::from_millis(limits::REFUSED_PAUSE_MS_MIN);
+    let mut before = 0;
+    for turn in 1.. {
+        turns.advance(start + pause * turn);
+        clients.push(wait(&mut turns, Purpose::Rendezvous, start + pause * turn));
+        if poll.try_recv().is_ok() {
+            break;
+        }
+        before += 1;
+        assert!(before <= limits::TURNS_PER_POLL, "it starves");
+    }
+    assert_eq!(before, limits::TURNS_PER_POLL);
+    let served = clients.iter_mut().filter_map(|told| told.try_recv().ok()).count();
+    assert_eq!(served as u32, limits::TURNS_PER_POLL);
+}
+
+#[test]
+fn points_come_first_then_uploads_each_in_order_then_the_newest_rendezvous() {
+    let start = Instant::now();
+    let mut turns = backed_off(start);
+    let pause = Duration::from_millis(limits::REFUSED_PAUSE_MS_MIN);
+    // The requests of a loaded service that loses a point, in order.
+    use Purpose::{Point, Rendezvous, Upload};
+    let asked = [Rendezvous, Upload, Point, Rendezvous, Upload, Point];
+    let mut waiting: Vec<_> =
+        asked.iter().map(|purpose| wait(&mut turns, *purpose, start)).enumerate().collect();
+    let mut had = Vec::new();
+    for turn in 1..=5 {
+        let at = start + pause * turn;
+        turns.advance(at - Duration::from_millis(1));
+        assert!(waiting.iter_mut().all(|(_, told)| told.try_recv().is_err()), "too early");
+        turns.advance(at);
+        let before = waiting.len();
+        waiting.retain_mut(|(number, told)| {
+            let told = told.try_recv().is_ok();
+            if told {
+                had.push(*number);
+            }
+            !told
+        });
+        assert_eq!(waiting.len() + 1, before, "one a pause");
+    }
+    assert_eq!(had, [2, 5, 1, 4, 3]);
+}
+
+#[test]
+fn a_full_row_of_clients_drops_the_oldest_and_the_others_go_on() {
+    let start = Instant::now();
+    let at = |ms: usize| start + Duration::from_millis(ms as u64);
+    let mut turns = backed_off(start);
+    let mut waiting: Vec<_> = (1..=limits::RENDEZVOUS_TURNS_MAX + 1)
+        .map(|ms| wait(&mut turns, Purpose::Rendezvous, at(ms)))
+        .collect();
+    assert_eq!(waiting[0].try_recv(), Err(TryRecvError::Closed));
+    assert_eq!(waiting[1].try_recv(), Err(TryRecvError::Empty));
+    assert!(matches!(turns.ask(Purpose::Rendezvous, start, at(100)), Turn::Never), "it is older");
+    let mut point = wait(&mut turns, Purpose::Point, at(100));
+    // A request that is dropped costs no turn.
+    waiting.pop();
+    let pause = Duration::from_millis(limits::REFUSED_PAUSE_MS_MIN);
+    turns.advance(start + pause);
+    point.try_recv().expect("the point is first");
+    turns.advance(start + 2 * pause);
+    waiting.pop().expect("many wait").try_recv().expect("the newest is second");
+}
+
+/// Five clients a second for a minute, during an upgrade, and then none.
+#[test]
+fn no_turn_goes_to_a_client_that_has_left() {
+    let (start, mut turns) = (Instant::now(), Turns::default());
+    turns.share(Some(GuardShare::Old(0)), start);
+    let (mut waiting, mut waited) = (Vec::new(), Vec::new());
+    for ms in (0..120_000).step_by(10) {
+        let now = start + Duration::from_millis(ms);
+        turns.advance(now);
+        if ms < 60_000 && ms % 200 == 0 {
+            waiting.push((ms, wait(&mut turns, Purpose::Rendezvous, now)));
+        }
+        let served = waiting.extract_if(.., |(_, told)| told.try_recv().is_ok());
+        waited.extend(served.map(|(arrived, _)| ms - arrived));
+    }
+    assert!(waited.len() as u64 >= 60_000 / limits::SHARE_PAUSE_MS_OLD, "{waited:?}");
+    assert!(waited.iter().all(|ms| *ms < 3_000), "{waited:?}");
+}
+
+#[test]
+fn several_refusals_in_a_short_time_slow_down_and_it_passes() {
+    let start = Instant::now();
+    let at = |ms: u64| start + Duration::from_millis(ms);
+    let mut back_off = BackOff::default();
+    // A few refusals, far apart: no back-off.
+    for turn in 0..5 {
+        assert!(!back_off.note_refused(at(turn * limits::REFUSED_WINDOW_MS)));
+    }
+    let begun = 6 * limits::REFUSED_WINDOW_MS;
+    assert_eq!(back_off.next(at(begun)), at(begun));
+    let put_on: Vec<bool> =
+        (0..limits::REFUSED_MAX).map(|_| back_off.note_refused(at(begun))).collect();
+    assert!(put_on.last() == Some(&true) && put_on.iter().filter(|on| **on).count() == 1);
+    // Circuits one after another, each after the pause.
+    for turn in 0..20 {
+        assert_eq!(back_off.next(at(begun)), at(begun + turn * limits::REFUSED_PAUSE_MS_MIN));
+        back_off.take(at(begun));
+    }
+    // The pause grows with each refusal, up to a bound, and shrinks with each circuit that is
+    // built.
+    for _ in 0..20 {
+        assert!(!back_off.note_refused(at(begun)));
+    }
+    assert_eq!(back_off.pause, Duration::from_millis(limits::REFUSED_PAUSE_MS_MAX));
+    (0..20).for_each(|_| back_off.note_built(at(begun)));
+    assert_eq!(back_off.pause, Duration::from_millis(limits::REFUSED_PAUSE_MS_MIN));
+    assert!(back_off.refused.len() <= limits::REFUSED_MAX);
+    let passed = begun + limits::REFUSED_SLOW_SECONDS * 1000;
+    assert!(back_off.is_on(at(passed - 1)) && !back_off.is_on(at(passed)));
+    assert_eq!(back_off.next(at(passed)), at(passed));
+}
+
+/// Circuits that this share allows from `from` on, if each is asked for as soon as possible.
+fn greedy(pace: &mut CircuitRate, from: Instant, seconds: u64) -> Vec<Instant> {
+    let mut at = from;
+    let end = from + Duration::from_secs(seconds);
+    std::iter::from_fn(|| {
+        at = at.max(pace.next(at));
+        (at < end).then(|| pace.take(at))?;
+        Some(at)
+    })
+    .collect()
+}
+
+#[test]
+fn two_processes_that_share_a_guard_stay_below_what_it_allows() {
+    let start = Instant::now();
+    let burst = (limits::GUARD_CREATES_BURST - limits::GUARD_CREATES_RESERVE) / 2;
+    let (old, new) = (GuardShare::Old(burst), GuardShare::New(burst));
+    let (mut old, mut new) =
+        (CircuitRate::new(burst, old, start), CircuitRate::new(burst, new, start));
+    let mut asked = greedy(&mut old, start, 60);
+    asked.extend(greedy(&mut new, start, 60));
+    assert!(asked.iter().filter(|at| **at == start).count() as u64 == 2 * burst, "at once");
+    let settled = start + Duration::from_secs(60);
+    let (mut old, mut new) =
+        (old.slowed(GuardShare::Leaving, settled), new.slowed(GuardShare::Serving, settled));
+    asked.extend(greedy(&mut old, settled, 60));
+    asked.extend(greedy(&mut new, settled, 60));
+    asked.sort();
+    let mut guard = GuardAllowance::new(start);
+    let least = (1..).zip(&asked).map(|(number, at)| {
+        guard.note(number, *at);
+        guard.left()
+    });
+    assert!(least.min() >= Some(limits::GUARD_CREATES_RESERVE - 1), "the guard has refused some");
+    // Circuits are allowed up to the end.
+    let last = asked.last().expect("some were asked for");
+    assert!(*last > settled + Duration::from_secs(50) && asked.len() > 200, "{}", asked.len());
+}
+
+#[test]
+fn what_a_guard_allows_comes_back_and_is_not_known_after_another_process() {
+    let start = Instant::now();
+    let at = |seconds| start + Duration::from_secs(seconds);
+    let mut allowance = GuardAllowance::new(start);
+    allowance.note(50, start);
+    assert_eq!(allowance.left(), limits::GUARD_CREATES_BURST - 50);
+    allowance.note(50, at(5));
+    assert_eq!(allowance.left(), 20);
+    allowance.note(1_000, at(6));
+    assert_eq!(allowance.left(), 0);
+    allowance.note(1_000, at(600));
+    assert_eq!(allowance.left(), limits::GUARD_CREATES_BURST);
+    allowance.was_shared();
+    assert_eq!(allowance.left(), limits::GUARD_CREATES_RESERVE);
+}
+
+#[test]
+fn a_share_that_ends_lets_all_go_that_wait() {
+    let start = Instant::now();
+    let mut turns = Turns::default();
+    turns.share(Some(GuardShare::Old(1)), start);
+    assert!(matches!(turns.ask(Purpose::Rendezvous, start, start), Turn::Now));
+    let mut waiting: Vec<_> =
+        (0..5).map(|_| wait(&mut turns, Purpose::Rendezvous, start)).collect();
+    turns.share(None, start);
+    assert!(waiting.iter_mut().all(|told| told.try_recv().is_ok()));
+}

@@ -1,0 +1,33 @@
+//! What all crates of RustBalance share. This crate depends on none of them, and knows no Tor code.
+//!
+//! | for | modules |
+//! |---|---|
+//! | streams and instances | [`stream`], [`role`], [`stage`], [`name32`] |
+//! | counting and limiting | [`counters`], [`histogram`], [`overload`], [`allowance`], [`limits`] |
+//! | the log | [`log_book`], [`redact`], [`repeats`], [`lost_lines`] |
+//! | stored state | [`state_dir`], [`whole_file`], [`file_version`] |
+//! | other files, secrets | [`bounded_file`], [`no_follow`], [`socket_file`], [`secret`] |
+//! | time | [`clock`], [`timers`] |
+
+pub mod allowance;
+pub mod bounded_file;
+pub mod clock;
+pub mod counters;
+pub mod file_version;
+pub mod histogram;
+pub mod limits;
+pub mod log_book;
+pub mod lost_lines;
+pub mod name32;
+pub mod no_follow;
+pub mod overload;
+pub mod redact;
+pub mod repeats;
+pub mod role;
+pub mod secret;
+pub mod socket_file;
+pub mod stage;
+pub mod state_dir;
+pub mod stream;
+pub mod timers;
+pub mod whole_file;

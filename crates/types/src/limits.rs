@@ -1,0 +1,78 @@
+//! The bounds of this crate, and those that crates share which do not depend on each other.
+//!
+//! A change here compiles the whole workspace again, so every other bound is in the crate that uses
+//! it.
+
+/// Buffers that a multishot receive fills in a row before the kernel does anything else
+/// (`MULTISHOT_MAX_RETRY` of `io_uring/net.c`).
+pub const RING_MULTISHOT_RETRIES: usize = 32;
+
+/// Clients that another node is asked to serve at a time.
+pub const REFERRALS_AT_ONCE: usize = 32;
+
+/// A file of the state directory. The largest are arti's guards, and the digests of descriptors.
+pub const STATE_FILE_BYTES_MAX: usize = 64 << 20;
+
+/// Introduction points in a descriptor: above this C tor clients reject the whole descriptor
+/// (`HS_CONFIG_V3_MAX_INTRO_POINTS`).
+pub const INTRO_POINTS_MAX: u8 = 20;
+
+/// Lifetime of an introduction point at least and at most; drawn at random between them (C tor:
+/// `INTRO_POINT_LIFETIME_MIN_SECONDS`, `..MAX..`).
+pub const POINT_LIFETIME_SECONDS_MIN: u64 = 18 * 3600;
+/// See [`POINT_LIFETIME_SECONDS_MIN`].
+pub const POINT_LIFETIME_SECONDS_MAX: u64 = 24 * 3600;
+
+/// How long a point that was replaced still answers: the lifetime of the descriptors that name it.
+pub const POINT_LINGER_SECONDS: u64 = DESCRIPTOR_LIFETIME_MINUTES as u64 * 60;
+
+/// Lifetime written into a descriptor (C tor: 3 hours).
+pub const DESCRIPTOR_LIFETIME_MINUTES: u16 = 180;
+
+/// After the burst, one round in this time, unless every published point is gone.
+pub const PUBLISH_ROUND_INTERVAL_SECONDS: u64 = 60;
+
+/// The buffer of each direction of a stream: two full TLS records' worth of cells.
+pub const RELAY_BUFFER_BYTES: usize = 32 * 1024;
+
+/// The first listener's number among instances: above every instance's number, so that the ids of
+/// circuits at listeners and those at instances never meet.
+pub const LISTEN_INSTANCE_FIRST: u16 = 1024;
+
+/// Time periods that are published for at the same time (rend-spec-v3, section 2.2.4).
+pub const PERIODS_LIVE_MAX: usize = 2;
+
+/// Different documents of one period: one for each of three positions that clients ask of two
+/// replicas (`hsdir_spread_fetch`, `hsdir_n_replicas`).
+pub const DOCUMENTS_PER_PERIOD_MAX: usize = 6;
+
+/// Services in one configuration.
+pub const SERVICES_MAX: usize = 64;
+
+/// In-process instances, each on a data core of its own: more than any machine has CPUs.
+pub const INSTANCES_MAX: u16 = 256;
+
+/// Free bytes and inodes that a start needs: for counters and keys, with a margin.
+pub const STATE_BYTES_MIN: u64 = 1 << 20;
+/// See [`STATE_BYTES_MIN`].
+pub const STATE_FILES_MIN: u64 = 16;
+
+/// One cause is warned of once in this time; what was left out is counted.
+pub const REPEAT_SECONDS: u64 = 60;
+
+/// Causes whose last warning is remembered; each costs the text of a line.
+pub const REPEAT_CAUSES_MAX: usize = 256;
+
+/// Events that a log book keeps; a new one takes the place of the oldest.
+pub const EVENTS_MAX: usize = 1000;
+
+/// Bytes of one event's text; the rest is cut off.
+pub const EVENT_TEXT_BYTES_MAX: usize = 2048;
+
+/// Above this share of the memory budget, or of `RENDEZVOUS_OPEN_MAX` on one core, circuits without
+/// a stream are closed: the rest is kept for new clients.
+pub const SHORT_PERCENT: u64 = 75;
+
+const _: () = assert!(POINT_LIFETIME_SECONDS_MIN < POINT_LIFETIME_SECONDS_MAX);
+const _: () = assert!(POINT_LINGER_SECONDS >= DESCRIPTOR_LIFETIME_MINUTES as u64 * 60);
+const _: () = assert!(RELAY_BUFFER_BYTES >= 498);

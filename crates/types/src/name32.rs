@@ -1,0 +1,36 @@
+//! Identities and nonces of 32 bytes, written in hexadecimal.
+
+use serde::{Deserialize, Serialize};
+
+/// 32 bytes: a blinded key, a machine's identity, a ticket's ID.
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
+#[serde(into = "String", try_from = "String")]
+pub struct Name32(pub [u8; 32]);
+
+impl From<Name32> for String {
+    fn from(name: Name32) -> String {
+        name.0.iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+}
+
+/// A text is not a [`Name32`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("this is not 32 bytes in hexadecimal")]
+pub struct NotHex32;
+
+impl TryFrom<String> for Name32 {
+    type Error = NotHex32;
+
+    fn try_from(text: String) -> Result<Name32, Self::Error> {
+        let mut bytes = [0; 32];
+        if text.len() != 64 || !text.is_ascii() {
+            return Err(NotHex32);
+        }
+        for (byte, at) in bytes.iter_mut().zip((0..64).step_by(2)) {
+            *byte = u8::from_str_radix(&text[at..at + 2], 16).map_err(|_| NotHex32)?;
+        }
+        Ok(Name32(bytes))
+    }
+}

@@ -1,0 +1,76 @@
+//! Finds C tor's client authorization beside a key: `authorized_clients/NAME.auth` in a
+//! `HiddenServiceDir` (tor(1), CLIENT AUTHORIZATION). Without `[service.clients]` RustBalance would
+//! serve every client under that key, so `node::preflight` refuses it, and commands that copy a key
+//! warn. No `.auth` file is opened.
+
+use std::path::{Path, PathBuf};
+use std::{fmt, io};
+
+/// Links that are followed from a key's path: as many as Linux follows (path_resolution(7)).
+const LINKS_MAX: usize = 40;
+
+/// What shows, or may hide, that C tor serves an address to some clients only.
+#[derive(Debug)]
+pub enum AuthorizedClients {
+    /// The file of one of the clients.
+    Listed(PathBuf),
+    /// The directory, which cannot be read.
+    Unreadable(PathBuf, io::Error),
+}
+
+impl AuthorizedClients {
+    /// Look beside a file of keys that exists, and beside each file that it is a symbolic link to.
+    pub fn beside(key: &Path) -> Option<AuthorizedClients> {
+        key.metadata().ok()?;
+        let target = |link: &PathBuf| Some(link.parent()?.join(link.read_link().ok()?));
+        let mut files = std::iter::successors(Some(key.to_owned()), target).take(LINKS_MAX + 1);
+        files.find_map(|file| {
+            let directory = file.with_file_name("authorized_clients");
+            match first_client(&directory) {
+                Ok(client) => client.map(AuthorizedClients::Listed),
+                Err(error) if is_absent(&error) => None,
+                Err(error) => Some(AuthorizedClients::Unreadable(directory, error)),
+            }
+        })
+    }
+
+    /// What a command says that copies the key, or names it in a configuration.
+    pub fn warning(&self) -> String {
+        format!(
+            "{self}; RustBalance serves everybody who knows the address, unless `directory` in \
+             [service.clients] names those files"
+        )
+    }
+}
+
+impl fmt::Display for AuthorizedClients {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            AuthorizedClients::Listed(file) => {
+                write!(out, "C tor serves this key to authorized clients only ({})", file.display())
+            }
+            AuthorizedClients::Unreadable(directory, error) => write!(
+                out,
+                "C tor may serve this key to authorized clients only (cannot read {}: {error})",
+                directory.display()
+            ),
+        }
+    }
+}
+
+/// A file in the directory that C tor takes for a client's. C tor makes the directory for every
+/// service, so an empty one says nothing.
+fn first_client(directory: &Path) -> io::Result<Option<PathBuf>> {
+    for entry in std::fs::read_dir(directory)? {
+        let entry = entry?;
+        if entry.file_name().as_encoded_bytes().ends_with(b".auth") {
+            return Ok(Some(entry.path()));
+        }
+    }
+    Ok(None)
+}
+
+/// Whether an error says that there is no such directory.
+fn is_absent(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
+}

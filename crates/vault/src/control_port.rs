@@ -1,0 +1,61 @@
+//! A master key as tor's control port prints and takes it: `ED25519-V3:` and the expanded key in
+//! base64 (control-spec, `ADD_ONION`). Only `key import` reads this form.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use zeroize::Zeroizing;
+
+use crate::error::KeyFormatError;
+use crate::format::{TOR_FILE_BYTES, TOR_HEADER};
+use crate::{MasterKey, stack};
+
+/// What stands before the key, in any letter case.
+const LABEL: &[u8] = b"ED25519-V3:";
+
+/// Characters of 64 bytes in base64, without padding.
+const KEY_CHARS: usize = 86;
+
+/// Why a text with the label holds no key.
+#[derive(Debug, thiserror::Error)]
+pub enum ControlKeyError {
+    /// More than one label.
+    #[error("it has several ED25519-V3 keys; give one at a time")]
+    Several,
+    /// No 64 bytes.
+    #[error("ED25519-V3: is not followed by 64 bytes in base64; copy the whole key, on one line")]
+    Damaged,
+    /// 64 bytes that are no key.
+    #[error(transparent)]
+    Key(KeyFormatError),
+}
+
+/// What follows each label in a text.
+fn labelled(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let windows = text.windows(LABEL.len()).enumerate();
+    let labels = windows.filter(|(_, window)| window.eq_ignore_ascii_case(LABEL));
+    labels.map(move |(at, _)| &text[at + LABEL.len()..])
+}
+
+/// Whether a text has the label.
+pub fn has_key(text: &[u8]) -> bool {
+    labelled(text).next().is_some()
+}
+
+/// The key in a text, which may be a whole reply (`250-PrivateKey=ED25519-V3:...`) or command.
+pub fn parse(text: &[u8]) -> Result<MasterKey, ControlKeyError> {
+    let mut found = labelled(text);
+    let rest = found.next().ok_or(ControlKeyError::Damaged)?;
+    if found.next().is_some() {
+        return Err(ControlKeyError::Several);
+    }
+    let is_base64 = |byte: &&u8| byte.is_ascii_alphanumeric() || b"+/".contains(byte);
+    if rest.iter().take_while(is_base64).count() != KEY_CHARS {
+        return Err(ControlKeyError::Damaged);
+    }
+    let mut file = Zeroizing::new(vec![0; TOR_FILE_BYTES]);
+    let (header, key) = file.split_at_mut(TOR_HEADER.len());
+    header.copy_from_slice(TOR_HEADER);
+    stack::wiped(|| STANDARD_NO_PAD.decode_slice(&rest[..KEY_CHARS], key))
+        .map_err(|_| ControlKeyError::Damaged)?;
+    MasterKey::from_tor_file_bytes(&file).map_err(ControlKeyError::Key)
+}

@@ -1,0 +1,429 @@
+//! A file of period credentials: with it a node publishes for a window of time periods, without the
+//! master key. `rustbalance key derive` writes it where the master key is, which needs no network.
+//!
+//! Version 1 of the file; numbers are big-endian:
+//!
+//! | bytes | what |
+//! |---|---|
+//! | 24 | `rustbalance credentials` and a line feed |
+//! | 4 | version |
+//! | 32 | public identity key, which is the onion address |
+//! | 4, 4 | length of a time period in minutes, offset of the first one from 1970 in seconds |
+//! | 8, 4 | number of the first period, how many periods |
+//! | for each period: 32, 32 | seed of the signing key, counter key |
+//! | and 64 for each hour of [`expiry_hours`] | signature of the signing key's certificate |
+//! | 32 | SHA3-256 of everything before |
+//!
+//! The rest of a certificate, the blinded key and the subcredential follow from these. The digest
+//! finds damage; against other users the file is kept as a key file is ([`crate::file`]).
+
+use std::fmt;
+use std::path::Path;
+use std::time::{Duration, SystemTime};
+
+use digest::Digest as _;
+use rustbalance_types::clock::rfc3339;
+use rustbalance_types::redact::REDACTED;
+use tor_hscrypto::pk::HsId;
+use tor_hscrypto::time::TimePeriod;
+use tor_llcrypto::d::Sha3_256;
+use zeroize::Zeroizing;
+
+use crate::address::OnionAddress;
+use crate::error::{CredentialsError, KeyError};
+use crate::file;
+use crate::file_protection::FileProtection;
+use crate::format::CREDENTIALS_MAGIC;
+use crate::key::MasterKey;
+use crate::limits::{
+    CREDENTIALS_PERIODS_MAX, CREDENTIALS_WARN_DAYS_DEFAULT, PERIOD_MINUTES_MAX, PERIOD_MINUTES_MIN,
+};
+use crate::memory::{Protection, SecretSlice};
+use crate::period::{PeriodCredentials, PublicPeriod, SignError, SignatureBytes, expiry_hours};
+
+/// The version that is read and written.
+const VERSION: u32 = 1;
+
+const HEADER_BYTES: usize = 80;
+
+/// Bytes of the digest at the end.
+const DIGEST_BYTES: usize = 32;
+
+/// Bytes of a period before its signatures.
+const KEYS_BYTES: usize = 64;
+
+/// Why there are no credentials for a period.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NoCredentials {
+    /// The window is over.
+    #[error("the credentials ended at {until}: {RENEW}", until = rfc3339(*.until))]
+    Ended {
+        /// The end of the last period.
+        until: SystemTime,
+    },
+    /// The window is about to be over.
+    #[error("the credentials end at {until}: {RENEW}", until = rfc3339(*.until))]
+    Ending {
+        /// The end of the last period.
+        until: SystemTime,
+    },
+    /// The window is to come.
+    #[error(
+        "the credentials begin at {from}, after the current time period: wait, or derive others \
+         with `--from`", from = rfc3339(*.from)
+    )]
+    NotYet {
+        /// The beginning of the first period.
+        from: SystemTime,
+    },
+    /// The network has periods of another length.
+    #[error(
+        "the credentials are for time periods of {ours} minutes, and the network's have {theirs}: \
+         derive others with `--period-minutes {theirs}`"
+    )]
+    Length {
+        /// The length in the file.
+        ours: u32,
+        /// The length that the consensus says.
+        theirs: u32,
+    },
+    /// What is sealed is locked.
+    #[error(
+        "the keys are locked since {since}, so time period {period} is not published: open them \
+         with `rustbalance vault unlock`", since = rfc3339(*.since)
+    )]
+    Locked {
+        /// Number of the period.
+        period: u64,
+        /// Since when.
+        since: SystemTime,
+    },
+    /// The vault failed.
+    #[error(transparent)]
+    Sign(#[from] SignError),
+}
+
+/// What an operator does at the end of a window.
+const RENEW: &str = "derive new ones where the master key is (`rustbalance key derive`), put the \
+    file in the place of the old one, and reload (SIGHUP)";
+
+/// Consecutive time periods.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Window {
+    first: TimePeriod,
+    periods: u32,
+}
+
+impl Window {
+    /// `periods` periods that begin with the one containing `from`, plus the one before, which is
+    /// published as well. `None` where a number is out of range.
+    pub fn new(
+        from: SystemTime,
+        periods: u32,
+        period_minutes: u32,
+        offset_minutes: u32,
+    ) -> Option<Window> {
+        if period_minutes < PERIOD_MINUTES_MIN {
+            return None;
+        }
+        let minutes = |minutes: u32| Duration::from_secs(u64::from(minutes) * 60);
+        let current = TimePeriod::new(minutes(period_minutes), from, minutes(offset_minutes));
+        Window::checked(current.ok()?.prev()?, periods.checked_add(1)?)
+    }
+
+    /// A window, if its numbers are in range.
+    fn checked(first: TimePeriod, periods: u32) -> Option<Window> {
+        let window = Window { first, periods };
+        let minutes = first.length().as_minutes();
+        let fits = (PERIOD_MINUTES_MIN..=PERIOD_MINUTES_MAX).contains(&minutes)
+            && (2..=CREDENTIALS_PERIODS_MAX + 1).contains(&periods)
+            // Certificates count hours in 32 bits.
+            && first.interval_num() < u64::from(u32::MAX)
+            && *expiry_hours(window.last()).end() <= u64::from(u32::MAX);
+        fits.then_some(window)
+    }
+
+    /// This period, and so many after it.
+    pub fn starting(first: TimePeriod, after: u32) -> Option<Window> {
+        Window::checked(first, after.checked_add(1)?)
+    }
+
+    /// The same beginning, and so many periods after the first.
+    pub fn lasting(self, after: u32) -> Option<Window> {
+        Window::starting(self.first, after)
+    }
+
+    /// The periods that are in both. `None` where there are fewer than two.
+    fn common(self, other: Window) -> Option<Window> {
+        let first = self.first_number().max(other.first_number());
+        let last = self.last_number().min(other.last_number());
+        let index = u32::try_from(first - self.first_number()).ok()?;
+        Window::starting(self.period(index), u32::try_from(last.checked_sub(first)?).ok()?)
+    }
+
+    /// All its periods.
+    pub fn periods(self) -> impl Iterator<Item = TimePeriod> {
+        (0..self.periods).map(move |index| self.period(index))
+    }
+
+    fn period(self, index: u32) -> TimePeriod {
+        let number = self.first.interval_num() + u64::from(index);
+        let minutes = self.first.length().as_minutes();
+        TimePeriod::from_parts(minutes, number, self.first.epoch_offset_in_sec())
+    }
+
+    /// The number of the first period.
+    pub fn first_number(self) -> u64 {
+        self.first.interval_num()
+    }
+
+    fn last(self) -> TimePeriod {
+        self.period(self.periods.saturating_sub(1))
+    }
+
+    /// The number of the last period.
+    pub fn last_number(self) -> u64 {
+        self.last().interval_num()
+    }
+
+    /// The end of the last period: from then on clients ask for another one.
+    pub fn until(self) -> SystemTime {
+        self.last().range().map_or(SystemTime::UNIX_EPOCH, |range| range.end)
+    }
+
+    /// How long each period is.
+    pub fn period_length(self) -> Duration {
+        Duration::from_secs(u64::from(self.first.length().as_minutes()) * 60)
+    }
+
+    /// The index of a period. The offset does not matter: keys are derived without it.
+    fn index(self, period: TimePeriod) -> Result<u32, NoCredentials> {
+        let (ours, theirs) = (self.first.length().as_minutes(), period.length().as_minutes());
+        if ours != theirs {
+            return Err(NoCredentials::Length { ours, theirs });
+        }
+        let begin = || self.first.range().map_or(SystemTime::UNIX_EPOCH, |range| range.start);
+        let after = period.interval_num().checked_sub(self.first_number());
+        let after = after.ok_or_else(|| NoCredentials::NotYet { from: begin() })?;
+        let index = u32::try_from(after).ok().filter(|index| *index < self.periods);
+        index.ok_or_else(|| NoCredentials::Ended { until: self.until() })
+    }
+
+    fn period_bytes(self, period: TimePeriod) -> usize {
+        let hours = expiry_hours(period);
+        let count = usize::try_from(hours.end() - hours.start() + 1).unwrap_or(usize::MAX);
+        KEYS_BYTES.saturating_add(count.saturating_mul(size_of::<SignatureBytes>()))
+    }
+
+    fn file_bytes(self) -> usize {
+        let periods = self.periods().map(|period| self.period_bytes(period));
+        periods.fold(HEADER_BYTES + DIGEST_BYTES, usize::saturating_add)
+    }
+}
+
+/// The credentials of a window of periods. `Debug` prints `[redacted]`.
+pub struct Credentials {
+    address: OnionAddress,
+    window: Window,
+    /// The checked file: its only copy in memory.
+    bytes: SecretSlice,
+    /// What protects the file, if it was read from one.
+    guard: Option<FileProtection>,
+    /// How long before their end the operator wants to be told.
+    warn_before: Duration,
+}
+
+const WARN_BEFORE_DEFAULT: Duration =
+    Duration::from_secs(CREDENTIALS_WARN_DAYS_DEFAULT * 24 * 3600);
+
+impl Credentials {
+    /// Derive the credentials of these periods.
+    ///
+    /// # Errors
+    /// [`SignError`], with a chance of one in 2^250.
+    pub fn derive(master: &MasterKey, window: Window) -> Result<Credentials, SignError> {
+        Credentials::collect(master.onion_address(), window, |public| master.period(public))
+    }
+
+    /// The credentials of these periods only. `None` where fewer than two are present.
+    ///
+    /// # Errors
+    /// [`NoCredentials`], where the file is damaged.
+    pub(crate) fn excerpt(&self, window: Window) -> Result<Option<Credentials>, NoCredentials> {
+        let common = self.window.common(window);
+        let collect = |window| Credentials::collect(self.address, window, |one| self.period(one));
+        common.map(collect).transpose()
+    }
+
+    /// The credentials that `of` gives for each of these periods.
+    fn collect<E: From<SignError>>(
+        address: OnionAddress,
+        window: Window,
+        of: impl Fn(PublicPeriod) -> Result<PeriodCredentials, E>,
+    ) -> Result<Credentials, E> {
+        // The buffer never grows, so no copy of it stays in memory.
+        let mut bytes = Zeroizing::new(Vec::with_capacity(window.file_bytes()));
+        bytes.extend_from_slice(CREDENTIALS_MAGIC);
+        bytes.extend_from_slice(&VERSION.to_be_bytes());
+        bytes.extend_from_slice(address.public_key());
+        bytes.extend_from_slice(&window.first.length().as_minutes().to_be_bytes());
+        bytes.extend_from_slice(&window.first.epoch_offset_in_sec().to_be_bytes());
+        bytes.extend_from_slice(&window.first_number().to_be_bytes());
+        bytes.extend_from_slice(&window.periods.to_be_bytes());
+        for period in window.periods() {
+            let credentials = of(PublicPeriod::of(address, period)?)?;
+            let (signing, counter_key, signatures) = credentials.parts();
+            bytes.extend_from_slice(signing);
+            bytes.extend_from_slice(counter_key);
+            signatures.iter().for_each(|signature| bytes.extend_from_slice(signature));
+        }
+        let digest = Sha3_256::digest(&*bytes);
+        bytes.extend_from_slice(&digest);
+        Ok(Credentials::new(address, window, bytes))
+    }
+
+    /// The credentials in the contents of this file.
+    ///
+    /// # Errors
+    /// [`KeyError::Credentials`].
+    pub fn parse(
+        path: &Path,
+        bytes: Zeroizing<Vec<u8>>,
+        guard: FileProtection,
+    ) -> Result<Credentials, KeyError> {
+        let credentials = Credentials::from_bytes(bytes)
+            .map_err(|source| KeyError::Credentials { path: path.to_owned(), source })?;
+        Ok(Credentials { guard: Some(guard), ..credentials })
+    }
+
+    /// Read the contents of a file.
+    ///
+    /// # Errors
+    /// [`CredentialsError`].
+    pub fn from_bytes(bytes: Zeroizing<Vec<u8>>) -> Result<Credentials, CredentialsError> {
+        let Some(rest) = bytes.strip_prefix(CREDENTIALS_MAGIC) else {
+            return Err(CredentialsError::Unknown);
+        };
+        let cut_off = CredentialsError::Damaged("the file is cut off");
+        // The version comes first: whatever follows may have another form.
+        let version = rest.first_chunk().ok_or_else(|| cut_off.clone())?;
+        match u32::from_be_bytes(*version) {
+            VERSION => {}
+            0 => return Err(CredentialsError::Damaged("it has no version")),
+            later => return Err(CredentialsError::Later(later)),
+        }
+        let header = bytes.first_chunk::<HEADER_BYTES>().ok_or_else(|| cut_off.clone())?;
+        let number = |at: usize| {
+            let bytes = header[at..].first_chunk().expect("it is within the header");
+            u32::from_be_bytes(*bytes)
+        };
+        let first = u64::from(number(68)) << 32 | u64::from(number(72));
+        let (minutes, offset, periods) = (number(60), number(64), number(76));
+        let out_of_range = CredentialsError::Damaged("a number is out of range");
+        if minutes > PERIOD_MINUTES_MAX || first >= u64::from(u32::MAX) {
+            return Err(out_of_range);
+        }
+        let first = TimePeriod::from_parts(minutes, first, offset);
+        let window = Window::checked(first, periods).ok_or(out_of_range)?;
+        match bytes.len().cmp(&window.file_bytes()) {
+            std::cmp::Ordering::Less => return Err(cut_off),
+            std::cmp::Ordering::Greater => {
+                return Err(CredentialsError::Damaged("there are bytes after its end"));
+            }
+            std::cmp::Ordering::Equal => {}
+        }
+        let (contents, digest) = bytes.split_at(bytes.len() - DIGEST_BYTES);
+        if Sha3_256::digest(contents).as_slice() != digest {
+            return Err(CredentialsError::Damaged("its digest does not fit its contents"));
+        }
+        let key: &[u8; 32] = header[28..].first_chunk().expect("it is within the header");
+        let address = OnionAddress::from(HsId::from(*key));
+        PublicPeriod::of(address, first).map_err(|_| CredentialsError::Address)?;
+        Ok(Credentials::new(address, window, bytes))
+    }
+
+    fn new(address: OnionAddress, window: Window, bytes: Zeroizing<Vec<u8>>) -> Credentials {
+        let bytes = SecretSlice::copied_from(&bytes);
+        Credentials { address, window, bytes, guard: None, warn_before: WARN_BEFORE_DEFAULT }
+    }
+
+    pub(crate) fn protection(&self) -> Protection {
+        self.bytes.protection()
+    }
+
+    /// Set how long before their end the operator is warned.
+    #[must_use]
+    pub fn with_warning(self, warn_before: Duration) -> Credentials {
+        Credentials { warn_before, ..self }
+    }
+
+    /// How long before their end the operator wants to be told.
+    pub fn warn_before(&self) -> Duration {
+        self.warn_before
+    }
+
+    /// Whether a file begins like a file of credentials.
+    pub fn is_one(bytes: &[u8]) -> bool {
+        bytes.starts_with(CREDENTIALS_MAGIC)
+    }
+
+    /// The contents of a file of them.
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
+    /// Write them to a new file: mode 0600, whole or not at all, synced to the disk when this
+    /// returns.
+    ///
+    /// # Errors
+    /// The file exists (it is never overwritten), its directory is not safe, or the system refuses.
+    pub fn create_new(&self, path: &Path) -> Result<(), KeyError> {
+        file::create_new(path, &self.bytes)
+    }
+
+    /// The service's address.
+    pub fn onion_address(&self) -> OnionAddress {
+        self.address
+    }
+
+    /// The periods.
+    pub fn window(&self) -> Window {
+        self.window
+    }
+
+    /// What protects the file that they were read from.
+    pub fn guard(&self) -> Option<FileProtection> {
+        self.guard
+    }
+
+    /// Whether both were read from the same bytes, and are used in the same way.
+    pub(crate) fn is_same(&self, other: &Credentials) -> bool {
+        // No comparison in constant time: the caller has both secrets.
+        let digest = |one: &Credentials| one.bytes.last_chunk::<DIGEST_BYTES>().copied();
+        digest(self) == digest(other) && self.warn_before == other.warn_before
+    }
+
+    /// The credentials of one period.
+    ///
+    /// # Errors
+    /// [`NoCredentials`].
+    pub(crate) fn period(&self, public: PublicPeriod) -> Result<PeriodCredentials, NoCredentials> {
+        let index = self.window.index(public.time_period)?;
+        let before = (0..index).map(|index| self.window.period_bytes(self.window.period(index)));
+        let begin = HEADER_BYTES + before.sum::<usize>();
+        let length = self.window.period_bytes(self.window.period(index));
+        let bytes = &self.bytes[begin..begin + length];
+        // By the file's own offset, which says when its certificates expire.
+        let public = PublicPeriod { time_period: self.window.period(index), ..public };
+        let (keys, signatures) = bytes.split_at(KEYS_BYTES);
+        let key = |at: usize| keys[at..].first_chunk().expect("there are two keys of 32 bytes");
+        let signatures = signatures.as_chunks().0.to_vec();
+        Ok(PeriodCredentials::from_parts(public, key(0), key(32), signatures))
+    }
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "Credentials({REDACTED})")
+    }
+}

@@ -1,0 +1,249 @@
+//! Key files: read only if no other user can read or replace them, written whole or not at all.
+
+use std::fs::{DirBuilder, File, Metadata, OpenOptions};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use fs_mistrust::Mistrust;
+use rustbalance_types::{no_follow, secret, whole_file};
+use zeroize::Zeroizing;
+
+use crate::error::KeyError;
+use crate::file_protection::{self, FileProtection};
+use crate::format;
+use crate::limits::CREDENTIALS_FILE_BYTES_MAX;
+
+/// Read a file of keys, of `bytes_max` bytes at most, after checking that only we (or root) can
+/// read and replace it, or that a platform guards it ([`FileProtection`]).
+///
+/// The file may be a symbolic link; every directory that a link leads through is checked.
+///
+/// # Errors
+/// No regular file, permissions for group or others, another owner, a directory anywhere on the
+/// path that others can write to (above the file's own directory a sticky bit is enough), a file
+/// that is too long, an error of the system.
+pub fn read(
+    path: &Path,
+    bytes_max: usize,
+) -> Result<(Zeroizing<Vec<u8>>, FileProtection), KeyError> {
+    let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
+    read_beside(path, bytes_max, credentials.as_deref())
+}
+
+/// [`read`], with `credentials` as systemd's `$CREDENTIALS_DIRECTORY`.
+pub(crate) fn read_beside(
+    path: &Path,
+    bytes_max: usize,
+    credentials: Option<&Path>,
+) -> Result<(Zeroizing<Vec<u8>>, FileProtection), KeyError> {
+    let unreadable = "give this user the right to read it, or another path";
+    // O_NONBLOCK: opening a pipe must not wait for a writer.
+    let file = OpenOptions::new()
+        .read(true)
+        .custom_flags(nix::fcntl::OFlag::O_NONBLOCK.bits())
+        .open(path)
+        .map_err(|source| match source.kind() {
+            io::ErrorKind::NotFound => KeyError::missing(path),
+            _ => KeyError::io("open it", path, source, unreadable),
+        })?;
+    let metadata = file
+        .metadata()
+        .map_err(|source| KeyError::io("read its metadata", path, source, unreadable))?;
+    if !metadata.is_file() {
+        return Err(KeyError::NotAFile { path: path.to_owned() });
+    }
+    let protection = protection(path, &file, &metadata, credentials)?;
+
+    // One byte more than there should be, to notice longer files.
+    let expected = usize::try_from(metadata.len()).unwrap_or(usize::MAX);
+    let room = expected.min(bytes_max) + 1;
+    let bytes = secret::read(&file, room)
+        .map_err(|source| KeyError::io("read it", path, source, unreadable))?;
+    if bytes.len() > bytes_max {
+        let source = format::unknown(&bytes, expected);
+        return Err(KeyError::Format { path: path.to_owned(), source });
+    }
+    if bytes.len() == room {
+        let source = io::Error::other("it grew while it was read");
+        return Err(KeyError::io("read it", path, source, "try again"));
+    }
+    Ok((bytes, protection))
+}
+
+/// Write `contents` to a new file of mode 0600: write a temporary file beside it, sync it, link it
+/// to its name, which fails if the name is taken, then sync the directory.
+///
+/// # Errors
+/// [`KeyError::Exists`], a directory that others can write to, or an answer of the system.
+pub fn create_new(path: &Path, contents: &[u8]) -> Result<(), KeyError> {
+    if path.symlink_metadata().is_ok() {
+        return Err(KeyError::Exists { path: path.to_owned() });
+    }
+    let fix = "choose a directory that exists and that this user may write to";
+    let failed = |action, source| KeyError::io(action, path, source, fix);
+    let Some(name) = path.file_name() else {
+        let source = io::Error::from(io::ErrorKind::InvalidFilename);
+        return Err(failed("create a file of this name", source));
+    };
+    let directory = parent(path);
+    match mistrust().and_then(|mistrust| check_directory(&mistrust, &directory)) {
+        Err(fs_mistrust::Error::NotFound(_)) => {
+            return Err(failed("find its directory", io::ErrorKind::NotFound.into()));
+        }
+        checked => checked.map_err(|refusal| KeyError::exposed(path, refusal, None))?,
+    }
+
+    let mut temporary_name = std::ffi::OsString::from(".");
+    temporary_name.push(name);
+    temporary_name.push(format!(".{:016x}", rand::random::<u64>()));
+    let temporary = Temporary(directory.join(temporary_name));
+    let mut file = no_follow::options()
+        .write(true)
+        .create_new(true)
+        .open(&temporary.0)
+        .map_err(|source| failed("create a file beside it", source))?;
+    file.write_all(contents).map_err(|source| failed("write it", source))?;
+    file.sync_all().map_err(|source| failed("sync it to the disk", source))?;
+    // link(2), unlike rename(2), does not replace a file that was created in between.
+    std::fs::hard_link(&temporary.0, path).map_err(|source| match source.kind() {
+        io::ErrorKind::AlreadyExists => KeyError::Exists { path: path.to_owned() },
+        _ => failed("link the new file to this name", source),
+    })?;
+    drop(temporary);
+    File::open(&directory)
+        .and_then(|directory| directory.sync_all())
+        .map_err(|source| failed("sync its directory to the disk", source))
+}
+
+/// Where the address of a sealed file's keys stands, for a start that cannot open them.
+pub fn sealed_address_file(sealed: &Path) -> PathBuf {
+    let mut path = sealed.as_os_str().to_owned();
+    path.push(".address");
+    path.into()
+}
+
+/// Overwrite a file with zeros, and remove it, also where it cannot be overwritten. A disk may keep
+/// the old bytes elsewhere. A symbolic link is removed, and its target stays as it is.
+///
+/// # Errors
+/// An answer of the system.
+pub fn wipe(path: &Path) -> Result<(), KeyError> {
+    let failed =
+        |action, source| KeyError::io(action, path, source, "overwrite and remove it yourself");
+    let overwritten = if path.is_symlink() { Ok(()) } else { overwrite(path) };
+    std::fs::remove_file(path).map_err(|source| failed("remove it", source))?;
+    whole_file::sync_name(path)
+        .map_err(|source| failed("sync its directory to the disk", source))?;
+    overwritten.map_err(|source| failed("overwrite it", source))
+}
+
+/// [`wipe`] a sealed file. Where `path` is a symbolic link, its target is wiped as well, if
+/// [`read`] accepts the way to it and it is sealed: no other file is lost through a link.
+///
+/// # Errors
+/// As [`wipe`] and [`read`]; a link to a file that is not sealed.
+pub fn wipe_sealed(path: &Path) -> Result<(), KeyError> {
+    if path.is_symlink() {
+        let failed = |source| KeyError::io("wipe it", path, source, "remove the key yourself");
+        let target = path.canonicalize().map_err(failed)?;
+        if !format::is_sealed(&read(path, CREDENTIALS_FILE_BYTES_MAX)?.0) {
+            return Err(failed(io::Error::other("it is a link to a file that is not sealed")));
+        }
+        wipe(&target)?;
+    }
+    wipe(path)
+}
+
+fn overwrite(path: &Path) -> io::Result<()> {
+    let mut file = no_follow::options().write(true).open(path)?;
+    let length = file.metadata()?.len();
+    io::copy(&mut io::repeat(0).take(length), &mut file)?;
+    file.sync_all()
+}
+
+/// Whether only this user and root can change what is in a directory, or can make it if it is not
+/// there.
+pub fn is_protected(directory: &Path) -> bool {
+    let checked = mistrust().and_then(|mistrust| check_directory(&mistrust, directory));
+    matches!(checked, Ok(()) | Err(fs_mistrust::Error::NotFound(_)))
+}
+
+/// Make the directory of `path`, and those above it, with mode 0700, if they do not exist.
+///
+/// # Errors
+/// An answer of the system.
+pub fn make_directory(path: &Path) -> Result<(), KeyError> {
+    let directory = parent(path);
+    DirBuilder::new().recursive(true).mode(0o700).create(&directory).map_err(|source| {
+        KeyError::io("make its directory", path, source, "choose another state_dir or key")
+    })
+}
+
+/// A temporary file, removed when dropped.
+struct Temporary(PathBuf);
+
+impl Drop for Temporary {
+    fn drop(&mut self) {
+        // The file may not exist; one that cannot be removed does no harm.
+        let _ = std::fs::remove_file(&self.0);
+    }
+}
+
+/// The directory that a path lies in.
+fn parent(path: &Path) -> PathBuf {
+    match path.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => parent.to_owned(),
+        _ => PathBuf::from("."),
+    }
+}
+
+/// The rules for the path to a file: every directory belongs to us or root, and others cannot
+/// write. No environment variable switches them off.
+fn mistrust() -> Result<Mistrust, fs_mistrust::Error> {
+    let us = nix::unistd::geteuid().as_raw();
+    Mistrust::builder().ignore_environment().trust_user(us).trust_no_group_id().build()
+}
+
+/// What protects the file at `path`, which is open as `file`.
+fn protection(
+    path: &Path,
+    file: &File,
+    metadata: &Metadata,
+    credentials: Option<&Path>,
+) -> Result<FileProtection, KeyError> {
+    let refusal = match permissions(path, metadata) {
+        Ok(()) => return Ok(FileProtection::Permissions),
+        Err(refusal) => refusal,
+    };
+    // If the path cannot be inspected, no platform guards it.
+    let facts = file_protection::inspect(path, file, metadata, credentials).map_err(|_| None);
+    facts
+        .and_then(|facts| file_protection::decide(&facts))
+        .map_err(|clause| KeyError::exposed(path, refusal, clause))
+}
+
+/// Whether the permissions of the file and of its whole path keep other users out.
+fn permissions(path: &Path, metadata: &Metadata) -> Result<(), fs_mistrust::Error> {
+    let mistrust = mistrust()?;
+    mistrust.verifier().require_file().check(path)?;
+    // In its own directory a sticky bit excuses nothing: others could have made the file first.
+    check_directory(&mistrust, &parent(path))?;
+    let inspect = |error: io::Error| {
+        fs_mistrust::Error::CouldNotInspect(path.to_owned(), std::sync::Arc::new(error))
+    };
+    let real = path.canonicalize().map_err(inspect)?;
+    check_directory(&mistrust, &parent(&real))?;
+    // The open file is the one that was checked, unless it was replaced in between.
+    let there = real.metadata().map_err(inspect)?;
+    if (there.dev(), there.ino()) != (metadata.dev(), metadata.ino()) {
+        let changed = io::Error::other("it was replaced while it was read; try again");
+        return Err(inspect(changed));
+    }
+    Ok(())
+}
+
+/// Refuse a directory if others can replace a file in it, or a directory on the path to it.
+fn check_directory(mistrust: &Mistrust, directory: &Path) -> Result<(), fs_mistrust::Error> {
+    mistrust.verifier().require_directory().permit_readable().check(directory)
+}

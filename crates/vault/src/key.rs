@@ -1,0 +1,190 @@
+//! The master key: the identity of an onion service.
+
+use std::fmt;
+use std::path::Path;
+
+use rand::TryRng;
+use rustbalance_types::redact::REDACTED;
+use rustbalance_types::secret::SecretBytes;
+use tor_hscrypto::pk::{HsIdKey, HsIdKeypair};
+use tor_llcrypto::pk::ed25519::ExpandedKeypair;
+use zeroize::Zeroizing;
+
+use crate::address::OnionAddress;
+use crate::error::{KeyError, KeyFormatError};
+use crate::file_protection::FileProtection;
+use crate::limits::KEY_FILE_BYTES_MAX;
+use crate::memory::{Protection, SecretMemory};
+use crate::period::{PeriodCredentials, PublicPeriod, SignError};
+use crate::shield::Shielded;
+use crate::{file, format, stack};
+
+/// The identity of an onion service: an expanded Ed25519 key (rend-spec-v3, `KP_hs_id`).
+///
+/// Kept in the form of tor's file, scalar and nonce prefix, byte for byte, so that an imported key
+/// can be written as it was read. It is in memory once, and leaves the vault only into a file:
+/// other components get [`PeriodCredentials`]. `Debug` prints `[redacted]`.
+pub struct MasterKey {
+    secret: Shielded<64>,
+    address: OnionAddress,
+    /// What protects the file that it was read from, if it was read from one.
+    guard: Option<FileProtection>,
+}
+
+/// Scalar (32 bytes, little endian) and nonce prefix (32 bytes).
+pub type Secret = SecretMemory<64>;
+
+impl MasterKey {
+    /// A new key from the kernel's random numbers.
+    pub fn generate() -> MasterKey {
+        let mut seed = SecretBytes::<32>::zeroed();
+        rand::rngs::SysRng
+            .try_fill_bytes(seed.expose_mut())
+            .expect("the kernel's random numbers do not fail after boot");
+        MasterKey::new(stack::wiped(|| format::expand(seed.expose())), None)
+    }
+
+    /// Read tor's `hs_ed25519_secret_key`: 32 bytes of header, 64 of expanded key.
+    ///
+    /// # Errors
+    /// A wrong length or header, an invalid scalar, a constant nonce prefix.
+    pub fn from_tor_file_bytes(bytes: &[u8]) -> Result<MasterKey, KeyFormatError> {
+        Ok(MasterKey::new(stack::wiped(|| format::parse_tor(bytes))?, None))
+    }
+
+    /// Read a PKCS#8 Ed25519 private key in PEM (RFC 8410), as OnionBalance writes them.
+    ///
+    /// # Errors
+    /// Damaged or encrypted PEM, another algorithm.
+    pub fn from_pem(text: &str) -> Result<MasterKey, KeyFormatError> {
+        Ok(MasterKey::new(stack::wiped(|| format::parse_pem(text.as_bytes()))?, None))
+    }
+
+    /// Read a key file of either form; the file must be safe where it is: see [`file::read`].
+    ///
+    /// # Errors
+    /// [`KeyError`], each with what to do about it.
+    pub fn load(path: &Path) -> Result<MasterKey, KeyError> {
+        MasterKey::load_with_format(path).map(|(key, _)| key)
+    }
+
+    /// [`MasterKey::load`], with the form of the file.
+    ///
+    /// # Errors
+    /// As [`MasterKey::load`].
+    pub fn load_with_format(path: &Path) -> Result<(MasterKey, format::KeyFormat), KeyError> {
+        let (bytes, guard) = file::read(path, KEY_FILE_BYTES_MAX)?;
+        MasterKey::parse(path, &bytes, guard)
+    }
+
+    /// The key in the contents of this file, with their form.
+    ///
+    /// # Errors
+    /// [`KeyError::Format`].
+    pub fn parse(
+        path: &Path,
+        bytes: &[u8],
+        guard: FileProtection,
+    ) -> Result<(MasterKey, format::KeyFormat), KeyError> {
+        let (secret, format) = stack::wiped(|| format::parse(bytes))
+            .map_err(|source| KeyError::Format { path: path.to_owned(), source })?;
+        Ok((MasterKey::new(secret, Some(guard)), format))
+    }
+
+    /// Read a file of the first RustBalance: a bare seed of 32 bytes (RFC 8032). The file must be
+    /// as safe as any key file. Only for an import: nothing but its length shows that it is a key.
+    ///
+    /// # Errors
+    /// As [`MasterKey::load`].
+    pub fn load_seed(path: &Path) -> Result<MasterKey, KeyError> {
+        let (bytes, guard) = file::read(path, KEY_FILE_BYTES_MAX)?;
+        let secret = stack::wiped(|| format::parse_seed(&bytes))
+            .map_err(|source| KeyError::Format { path: path.to_owned(), source })?;
+        Ok(MasterKey::new(secret, Some(guard)))
+    }
+
+    /// [`MasterKey::load`]; if there is no such file, make a new key and write it there, with its
+    /// directory (mode 0700) if necessary. Returns `true` for a new key.
+    ///
+    /// # Errors
+    /// As [`MasterKey::load`] and [`MasterKey::create_new`].
+    pub fn load_or_create(path: &Path) -> Result<(MasterKey, bool), KeyError> {
+        match MasterKey::load(path) {
+            Err(KeyError::Missing { .. }) => {}
+            loaded => return loaded.map(|key| (key, false)),
+        }
+        file::make_directory(path)?;
+        let key = MasterKey::generate();
+        key.create_new(path)?;
+        Ok((key, true))
+    }
+
+    /// Write the key to a new file in tor's form: mode 0600, whole or not at all, synced to the
+    /// disk when this returns.
+    ///
+    /// # Errors
+    /// The file exists (it is never overwritten), its directory is not safe, or the system refuses.
+    pub fn create_new(&self, path: &Path) -> Result<(), KeyError> {
+        file::create_new(path, &self.to_tor_file_bytes())
+    }
+
+    /// The contents of tor's `hs_ed25519_secret_key` for this key, 96 bytes.
+    pub fn to_tor_file_bytes(&self) -> Zeroizing<Vec<u8>> {
+        self.secret.with(format::write_tor)
+    }
+
+    /// The service's address.
+    pub fn onion_address(&self) -> OnionAddress {
+        self.address
+    }
+
+    /// What protects the file that the key was read from; `None` for a key that was made here.
+    pub fn guard(&self) -> Option<FileProtection> {
+        self.guard
+    }
+
+    /// What keeps others from the key in memory.
+    pub fn protection(&self) -> Protection {
+        self.secret.protection()
+    }
+
+    /// The credentials of one period of this key's address.
+    ///
+    /// # Errors
+    /// [`SignError`], with a chance of one in 2^250.
+    pub(crate) fn period(&self, public: PublicPeriod) -> Result<PeriodCredentials, SignError> {
+        self.secret.with(|secret| PeriodCredentials::derive(secret, public))
+    }
+
+    /// Sign a message of `vault::grant`, which begins with a label that no Tor document has.
+    #[cfg(feature = "cluster")]
+    pub(crate) fn sign(&self, message: &[u8]) -> [u8; 64] {
+        let sign = |secret: &Secret| keypair(secret).as_ref().sign(message).to_bytes();
+        self.secret.with(|secret| stack::wiped(|| sign(secret)))
+    }
+
+    /// The key in arti's type, by value: for the vault's tests, which verify signatures.
+    #[cfg(test)]
+    pub(crate) fn keypair(&self) -> HsIdKeypair {
+        self.secret.with(keypair)
+    }
+
+    /// Wrap an expanded key that was checked.
+    fn new(secret: Secret, guard: Option<FileProtection>) -> MasterKey {
+        let public = stack::wiped(|| HsIdKey::from(&keypair(&secret)));
+        MasterKey { secret: Shielded::new(secret), address: public.id().into(), guard }
+    }
+}
+
+impl fmt::Debug for MasterKey {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "MasterKey({REDACTED})")
+    }
+}
+
+/// Scalar and nonce prefix together, never one without the other. Moving the value leaves copies on
+/// the stack: call this inside [`stack::wiped`].
+pub(crate) fn keypair(secret: &Secret) -> HsIdKeypair {
+    let pair = ExpandedKeypair::from_secret_key_bytes(*secret.expose());
+    HsIdKeypair::from(pair.expect("every 64 bytes are an expanded key"))
+}

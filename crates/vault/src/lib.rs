@@ -1,0 +1,61 @@
+//! The vault: the master key, which is the onion service's identity, and what is derived from it.
+//!
+//! ```text
+//!   key file --------if it is protected------> bytes --tor or PEM--> MasterKey
+//!                                                                       | for a time period
+//!   file of credentials <-- Credentials, for a window of them <-- PeriodCredentials --> publisher
+//!            '---------------- on a node without the master key ----------------------------^
+//! ```
+//!
+//! `control` loads keys through [`unlock`], `onion::publish::period` gets a period's credentials,
+//! and `config::generate` and `cli` make and import keys. `cluster::keys` and `cluster::vault` hand
+//! keys to another node: `transfer` seals them, and `grant` signs which node may have them.
+//!
+//! The master key leaves the vault only into a key file, or sealed for another node. Its scalar is
+//! in memory once, a blinded one only while a period's credentials are derived. Every signature is
+//! made with an expanded key (scalar and nonce prefix) through arti's types, never a bare scalar.
+
+pub mod address;
+pub mod authorized_clients;
+pub mod client_keys;
+pub mod config;
+pub mod control_port;
+mod counter;
+pub mod credentials;
+pub mod error;
+pub mod file;
+pub mod file_protection;
+mod format;
+#[cfg(any(test, fuzzing))]
+pub mod fuzzing;
+#[cfg(feature = "cluster")]
+pub mod grant;
+pub mod key;
+pub mod limits;
+pub mod memory;
+mod pem;
+pub mod period;
+#[cfg(feature = "sealed")]
+pub mod sealed;
+#[cfg(not(feature = "sealed"))]
+#[path = "no_sealed.rs"]
+pub mod sealed;
+pub mod service;
+mod shield;
+mod stack;
+#[cfg(feature = "cluster")]
+pub mod transfer;
+pub mod unlock;
+
+#[cfg(test)]
+mod tests;
+
+pub use self::address::{OnionAddress, OnionAddressError};
+pub use self::credentials::{Credentials, NoCredentials, Window};
+pub use self::error::{CredentialsError, KeyError, KeyFormatError};
+pub use self::file_protection::FileProtection;
+pub use self::format::KeyFormat;
+pub use self::key::MasterKey;
+pub use self::memory::Protection;
+pub use self::period::{PeriodCredentials, PublicPeriod, SignError};
+pub use self::service::{Ending, KeysKind, Locked, ServiceKeys};

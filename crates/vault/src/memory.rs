@@ -1,0 +1,315 @@
+//! Memory for secret keys: hidden from other processes, core dumps and swap, with guard pages
+//! against overruns.
+//!
+//! ```text
+//!   | guard page |  ...  canary  secret | guard page |
+//!                 '--- the only page that may be touched
+//! ```
+//!
+//! The page is one of memfd_secret(2), which the kernel takes out of its own map, so that root
+//! reads nothing from `/proc/PID/mem`. Where the kernel refuses, it is locked (mlock(2)) and left
+//! out of core dumps, and where that is refused as well (`RLIMIT_MEMLOCK`), only left out of core
+//! dumps. [`Protection`] says which. A child has none of the three pages.
+//!
+//! The crate `memsec` has guard pages as well, and locks without telling whether it could.
+
+#![expect(unsafe_code, reason = "pages of their own for secrets, by system calls on addresses")]
+
+mod boxed;
+
+use std::alloc::Layout;
+use std::ffi::c_void;
+use std::num::NonZeroUsize;
+use std::ops::Range;
+use std::os::fd::{FromRawFd as _, OwnedFd, RawFd};
+use std::ptr::NonNull;
+use std::sync::OnceLock;
+use std::{fmt, io};
+
+use nix::errno::Errno;
+use nix::sys::memfd::{MFdFlags, memfd_create};
+use nix::sys::mman::{
+    MapFlags, MmapAdvise, ProtFlags, madvise, mlock, mmap, mmap_anonymous, mprotect, munmap,
+};
+use nix::sys::stat::fstat;
+use nix::unistd::{SysconfVar, ftruncate, sysconf};
+use rustbalance_types::redact::REDACTED;
+use serde::{Deserialize, Serialize};
+use zeroize::{Zeroize as _, Zeroizing};
+
+pub(crate) use self::boxed::{SecretBox, SecretSlice};
+use crate::limits::SHARED_BYTES_MAX;
+
+/// What keeps others from a secret in memory, from the weakest on.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Protection {
+    /// Nothing: it may be swapped, and root can read it.
+    #[default]
+    Plain,
+    /// It is neither swapped nor dumped; root can read it.
+    Locked,
+    /// Only this process can read it.
+    Secret,
+}
+
+/// What would keep others from a master key in memory now.
+pub fn protection() -> Protection {
+    SecretMemory::<64>::zeroed().protection()
+}
+
+/// `N` secret bytes in pages of their own. `Debug` prints `[redacted]`.
+pub struct SecretMemory<const N: usize> {
+    pages: Pages,
+}
+
+impl<const N: usize> SecretMemory<N> {
+    /// All zero, to be filled through [`SecretMemory::expose_mut`].
+    pub fn zeroed() -> SecretMemory<N> {
+        SecretMemory::at_most(Protection::Secret)
+    }
+
+    /// The same, with no better protection than this.
+    pub(crate) fn at_most(best: Protection) -> SecretMemory<N> {
+        const { assert!(N + CANARY_BYTES <= PAGE_BYTES_MIN, "it has to fit on a page") };
+        let pages = Pages::new(best, PAGE_BYTES_MIN);
+        let canary = pages.canary(N);
+        // SAFETY: `canary` is in the page that may be written, with `CANARY_BYTES` before the
+        // secret's N; no other code has a pointer to it yet.
+        unsafe { canary.write(*expected_canary()) };
+        SecretMemory { pages }
+    }
+
+    /// A copy of `bytes`; the caller wipes the original.
+    pub fn copied_from(bytes: &[u8; N]) -> SecretMemory<N> {
+        let mut secret = SecretMemory::zeroed();
+        secret.expose_mut().copy_from_slice(bytes);
+        secret
+    }
+
+    /// What keeps others from it.
+    pub fn protection(&self) -> Protection {
+        self.pages.protection
+    }
+
+    /// The bytes, to read.
+    pub fn expose(&self) -> &[u8; N] {
+        // SAFETY: the last N bytes of a page that is mapped for as long as `self` lives, and that
+        // was zero when it came; every alignment is right for bytes. `&self` keeps writers away.
+        unsafe { self.pages.end(N).cast::<[u8; N]>().as_ref() }
+    }
+
+    /// The bytes, to fill.
+    pub fn expose_mut(&mut self) -> &mut [u8; N] {
+        // SAFETY: as for `expose`; `&mut self` excludes every other reference.
+        unsafe { self.pages.end(N).cast::<[u8; N]>().as_mut() }
+    }
+}
+
+impl<const N: usize> Drop for SecretMemory<N> {
+    fn drop(&mut self) {
+        self.expose_mut().zeroize();
+        // SAFETY: written by `at_most`, and the page is still mapped.
+        let canary = unsafe { self.pages.canary(N).read() };
+        if canary != *expected_canary() {
+            // Something has written where it must not: nothing in this process can be trusted.
+            tracing::error!("memory before a secret was overwritten; the process ends");
+            std::process::abort();
+        }
+    }
+}
+
+impl<const N: usize> fmt::Debug for SecretMemory<N> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(REDACTED)
+    }
+}
+
+const PAGE_BYTES_MIN: usize = 4096;
+
+/// The bytes before a secret, which show that something ran into it from below.
+const CANARY_BYTES: usize = 16;
+
+/// The canary's value, random in each process.
+fn expected_canary() -> &'static [u8; CANARY_BYTES] {
+    static CANARY: OnceLock<[u8; CANARY_BYTES]> = OnceLock::new();
+    CANARY.get_or_init(rand::random)
+}
+
+/// Pages between two guard pages.
+struct Pages {
+    /// The first guard page.
+    start: NonNull<c_void>,
+    /// The page size.
+    page: usize,
+    /// The size of the usable pages together.
+    bytes: usize,
+    protection: Protection,
+}
+
+// SAFETY: the pages belong to this value alone, whichever thread has it.
+unsafe impl Send for Pages {}
+// SAFETY: a shared reference only reads.
+unsafe impl Sync for Pages {}
+
+impl Pages {
+    /// New pages for so many bytes, all zero, with no better protection than `best`. Ends the
+    /// process where there is no memory, as `Box::new` does.
+    fn new(best: Protection, bytes: usize) -> Pages {
+        let page = sysconf(SysconfVar::PAGE_SIZE).ok().flatten();
+        let page = page.and_then(|size| usize::try_from(size).ok()).unwrap_or(PAGE_BYTES_MIN);
+        let bytes = bytes.max(1).next_multiple_of(page);
+        let secret = (best == Protection::Secret).then(|| map_secret(page, bytes));
+        let (start, protection) = match secret {
+            Some(Ok(start)) => (start, Protection::Secret),
+            _ => {
+                let Ok(start) = map_plain(bytes + 2 * page) else {
+                    std::alloc::handle_alloc_error(Layout::new::<[u8; PAGE_BYTES_MIN]>())
+                };
+                (start, Protection::Plain)
+            }
+        };
+        let mut pages = Pages { start, page, bytes, protection };
+        let middle = pages.middle().cast::<c_void>();
+        // SAFETY: the mapping has `bytes` between two pages, and belongs to `pages`.
+        unsafe {
+            if protection != Protection::Secret
+                && best != Protection::Plain
+                && mlock(middle, bytes).is_ok()
+            {
+                pages.protection = Protection::Locked;
+            }
+            // A refusal of any of these leaves the secret as usable as it was.
+            let _ = madvise(start, bytes + 2 * page, MmapAdvise::MADV_DONTDUMP);
+            let _ = madvise(start, bytes + 2 * page, MmapAdvise::MADV_DONTFORK);
+            let _ = mprotect(start, page, ProtFlags::PROT_NONE);
+            let _ = mprotect(start.byte_add(page + bytes), page, ProtFlags::PROT_NONE);
+        }
+        pages
+    }
+
+    /// The first page between the guards.
+    fn middle(&self) -> NonNull<u8> {
+        // SAFETY: the mapping has three pages at least.
+        unsafe { self.start.byte_add(self.page) }.cast()
+    }
+
+    /// The last `count` bytes that may be touched.
+    fn end(&self, count: usize) -> NonNull<u8> {
+        assert!(count <= self.bytes, "the pages were made for so many bytes");
+        // SAFETY: by the assertion this stays inside of the mapping.
+        unsafe { self.middle().byte_add(self.bytes - count) }
+    }
+
+    /// The canary of a secret of `count` bytes.
+    fn canary(&self, count: usize) -> NonNull<[u8; CANARY_BYTES]> {
+        self.end(count + CANARY_BYTES).cast()
+    }
+}
+
+impl Drop for Pages {
+    fn drop(&mut self) {
+        // SAFETY: mapped by `new` with this length, and nothing borrows from it any more. It fails
+        // for a wrong argument only.
+        let _ = unsafe { munmap(self.start, self.bytes + 2 * self.page) };
+    }
+}
+
+/// A file in memory that only processes with its descriptor can read.
+fn secret_file() -> Result<OwnedFd, Errno> {
+    // SAFETY: memfd_secret(2) takes flags alone, and makes a descriptor.
+    let fd = unsafe { libc::syscall(libc::SYS_memfd_secret, libc::O_CLOEXEC) };
+    let fd = RawFd::try_from(Errno::result(fd)?).map_err(|_| Errno::EBADF)?;
+    // SAFETY: it was just made, and no other code owns it.
+    Ok(unsafe { OwnedFd::from_raw_fd(fd) })
+}
+
+/// Map so many bytes of a file in memory.
+fn map_file(fd: &OwnedFd, length: usize) -> Result<NonNull<c_void>, Errno> {
+    let length = NonZeroUsize::new(length).ok_or(Errno::EINVAL)?;
+    let protection = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
+    // SAFETY: the kernel chooses the address, so no memory of ours is touched; the mapping keeps
+    // the file after its descriptor is closed.
+    unsafe { mmap(None, length, protection, MapFlags::MAP_SHARED, fd, 0) }
+}
+
+/// Give a new file in memory so many bytes, all zero, and map it. The pages in `used` are there.
+///
+/// Some kernels (seen: Linux 7.3) charge a page of memfd_secret(2) to `RLIMIT_MEMLOCK` at its first
+/// use and not at mmap(2), and answer with SIGBUS where the limit is reached. So the kernel itself
+/// writes to each page first: that fails with EFAULT. `MADV_POPULATE_WRITE` refuses such pages.
+fn map_new(fd: &OwnedFd, length: usize, used: Range<usize>) -> Result<NonNull<c_void>, Errno> {
+    assert!(used.end <= length, "what is used is part of the file");
+    ftruncate(fd, i64::try_from(length).map_err(|_| Errno::EINVAL)?)?;
+    let start = map_file(fd, length)?;
+    for offset in used.step_by(PAGE_BYTES_MIN) {
+        // SAFETY: the byte is in the new mapping, whose address no other code has. It is written
+        // here only after the kernel could write it; after munmap(2) nothing is touched.
+        unsafe {
+            let byte = start.byte_add(offset).cast::<u8>();
+            // Not the C library's function, which may write from user space.
+            let written = libc::syscall(libc::SYS_getrandom, byte.as_ptr(), 1_usize, 0_usize);
+            if let Err(error) = Errno::result(written) {
+                munmap(start, length)?;
+                return Err(error);
+            }
+            byte.write(0);
+        }
+    }
+    Ok(start)
+}
+
+/// So many bytes between two pages, which only this process can read.
+fn map_secret(page: usize, bytes: usize) -> Result<NonNull<c_void>, Errno> {
+    map_new(&secret_file()?, bytes + 2 * page, page..page + bytes)
+}
+
+/// A descriptor of a file in memory with these bytes, for a child of this process. Where the kernel
+/// has no memfd_secret(2), it is a common one (`memfd_create(2)`).
+///
+/// # Errors
+/// What the system says.
+pub(crate) fn share(bytes: &[u8]) -> io::Result<OwnedFd> {
+    let fill = |fd: OwnedFd| {
+        let mapped = map_new(&fd, bytes.len(), 0..bytes.len())?;
+        // SAFETY: the new mapping has as many bytes, and no other code has its address; it is gone
+        // afterwards.
+        unsafe {
+            mapped.cast::<u8>().copy_from_nonoverlapping(NonNull::from(bytes).cast(), bytes.len());
+            munmap(mapped, bytes.len())?;
+        }
+        Ok::<_, Errno>(fd)
+    };
+    let common = || memfd_create("keys", MFdFlags::MFD_CLOEXEC).and_then(fill);
+    Ok(secret_file().and_then(fill).or_else(|_| common())?)
+}
+
+/// The bytes of such a file, [`SHARED_BYTES_MAX`] at most.
+///
+/// # Errors
+/// What the system says.
+pub(crate) fn shared(fd: &OwnedFd) -> io::Result<Zeroizing<Vec<u8>>> {
+    let length = usize::try_from(fstat(fd)?.st_size).map_err(io::Error::other)?;
+    if length > SHARED_BYTES_MAX {
+        return Err(io::ErrorKind::FileTooLarge.into());
+    }
+    let mut bytes = Zeroizing::new(vec![0; length]);
+    let mapped = map_file(fd, length)?;
+    // SAFETY: the file is as long as the mapping, whose address no other code has and which is gone
+    // afterwards; the process that made the file has filled it before.
+    unsafe {
+        NonNull::from(&mut bytes[..]).cast().copy_from_nonoverlapping(mapped.cast::<u8>(), length);
+        munmap(mapped, length)?;
+    }
+    Ok(bytes)
+}
+
+fn map_plain(length: usize) -> Result<NonNull<c_void>, Errno> {
+    let length = NonZeroUsize::new(length).ok_or(Errno::EINVAL)?;
+    let protection = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
+    // SAFETY: the kernel chooses the address, so no memory of ours is touched.
+    unsafe { mmap_anonymous(None, length, protection, MapFlags::MAP_PRIVATE) }
+}
+
+#[cfg(test)]
+mod tests;

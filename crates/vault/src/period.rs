@@ -1,0 +1,236 @@
+//! The credentials of one time period: all that publishing needs, and nothing that gives the master
+//! key away.
+//!
+//! ```text
+//!   master's scalar --blind--> blinded secret --sign--> certificates of a signing key, one an hour
+//!                              (for an instant)  '----> counter key (a digest)
+//!                                                           | together with the signing key
+//!                     onion::descriptor <-- PeriodCredentials <-- a file (`vault::credentials`)
+//! ```
+//!
+//! Made here from the master key, or read from a file by [`crate::credentials`]; used by `onion`.
+//! The blinded secret never leaves [`PeriodCredentials::derive`]: with the onion address, which is
+//! public, it gives the master's scalar (a = a'/h, and h is public; `vault::tests::offline` does
+//! it). A process with the credentials of a period can publish in that period, and in no other.
+
+use std::fmt;
+use std::time::{Duration, SystemTime};
+
+use digest::Digest as _;
+use rustbalance_types::redact::REDACTED;
+use tor_cert::{CertType, CertifiedKey, Ed25519Cert, EncodedEd25519Cert};
+use tor_hscrypto::Subcredential;
+use tor_hscrypto::pk::{HsBlindIdKey, HsBlindIdKeypair, HsIdKey};
+use tor_hscrypto::time::TimePeriod;
+use tor_llcrypto::d::Sha3_256;
+use tor_llcrypto::pk::ed25519;
+use tor_netdoc::doc::hsdesc::create_desc_sign_key_cert;
+use zeroize::Zeroizing;
+
+use crate::address::OnionAddress;
+use crate::counter::CounterKey;
+use crate::key::{Secret, keypair};
+use crate::limits::DESCRIPTOR_CERT_LIFETIME_SECONDS;
+use crate::memory::SecretBox;
+use crate::stack;
+
+/// Why the vault cannot provide what a period needs.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SignError {
+    /// The key cannot be blinded (a chance of one in 2^250).
+    #[error("cannot blind the master key: {0}")]
+    Blinding(String),
+    /// The certificate could not be made.
+    #[error("cannot certify the descriptor's signing key: {0}")]
+    Certificate(String),
+    /// The certificate is not signed by the period's blinded key: the credentials are damaged.
+    #[error("the credentials of this period are damaged; derive them again")]
+    Damaged,
+}
+
+/// The public half of a period, which the onion address alone gives.
+#[derive(Clone)]
+pub struct PublicPeriod {
+    /// The period.
+    pub time_period: TimePeriod,
+    /// The blinded key, under which HSDirs store the descriptor.
+    pub blinded: HsBlindIdKey,
+    /// A part of the keys of every INTRODUCE2.
+    pub subcredential: Subcredential,
+}
+
+impl PublicPeriod {
+    /// The public half of this period, for this address.
+    ///
+    /// # Errors
+    /// [`SignError::Blinding`], with a chance of one in 2^250, or where the address is no key.
+    pub fn of(address: OnionAddress, time_period: TimePeriod) -> Result<PublicPeriod, SignError> {
+        let failed = |error: &dyn fmt::Display| SignError::Blinding(error.to_string());
+        let public = HsIdKey::try_from(address.hs_id()).map_err(|error| failed(&error))?;
+        let (blinded, subcredential) =
+            public.compute_blinded_key(time_period).map_err(|error| failed(&error))?;
+        Ok(PublicPeriod { time_period, blinded, subcredential })
+    }
+}
+
+pub(crate) type SignatureBytes = [u8; 64];
+
+/// A period's signing key, certificates and counter key. `Debug` prints `[redacted]`.
+pub struct PeriodCredentials {
+    public: PublicPeriod,
+    /// Signs descriptors (`KS_hs_desc_sign`).
+    signing: SecretBox<ed25519::Keypair>,
+    counter_key: CounterKey,
+    /// The signatures of the signing key's certificates, one for each of [`expiry_hours`].
+    signatures: Vec<SignatureBytes>,
+}
+
+impl PeriodCredentials {
+    /// Make the credentials of one period, with a new signing key.
+    ///
+    /// # Errors
+    /// [`SignError`].
+    pub(crate) fn derive(
+        secret: &Secret,
+        public: PublicPeriod,
+    ) -> Result<PeriodCredentials, SignError> {
+        stack::wiped(|| {
+            let signing = SecretBox::new(ed25519::Keypair::generate(&mut rand::rng()));
+            let blinded = keypair(secret).compute_blinded_key(public.time_period);
+            let (_, pair, _) = blinded.map_err(|error| SignError::Blinding(error.to_string()))?;
+            let expanded: &ed25519::ExpandedKeypair = pair.as_ref();
+            let counter_key = CounterKey::derive(&Zeroizing::new(expanded.to_secret_key_bytes()));
+            let sign = |hour| certify(&signing.verifying_key(), &pair, hour);
+            let signatures =
+                expiry_hours(public.time_period).map(sign).collect::<Result<_, _>>()?;
+            Ok(PeriodCredentials { public, signing, counter_key, signatures })
+        })
+    }
+
+    /// Credentials that were derived before, from their parts in a file.
+    pub(crate) fn from_parts(
+        public: PublicPeriod,
+        signing: &[u8; 32],
+        counter_key: &[u8; 32],
+        signatures: Vec<SignatureBytes>,
+    ) -> PeriodCredentials {
+        let signing = stack::wiped(|| SecretBox::new(ed25519::Keypair::from_bytes(signing)));
+        let counter_key = CounterKey::copied_from(counter_key);
+        PeriodCredentials { public, signing, counter_key, signatures }
+    }
+
+    /// The parts for a file: signing key, counter key, signatures.
+    pub(crate) fn parts(&self) -> (&[u8; 32], &[u8; 32], &[SignatureBytes]) {
+        (self.signing.as_bytes(), self.counter_key.expose(), &self.signatures)
+    }
+
+    /// The key that signs the period's descriptors.
+    pub fn signing_key(&self) -> &ed25519::Keypair {
+        &self.signing
+    }
+
+    /// The certificate of the signing key for a descriptor that is published at `now`
+    /// (rend-spec-v3, section 2.4, `descriptor-signing-key-cert`). It expires when that of every
+    /// other publisher would; where the clock is outside the time in which the period is published,
+    /// it is the nearest that there is.
+    ///
+    /// # Errors
+    /// [`SignError::Damaged`].
+    pub fn certificate(&self, now: SystemTime) -> Result<EncodedEd25519Cert, SignError> {
+        let hours = expiry_hours(self.public.time_period);
+        let hour = expiry_hour(now).clamp(*hours.start(), *hours.end());
+        let index = usize::try_from(hour - hours.start()).map_err(|_| SignError::Damaged)?;
+        let signature = self.signatures.get(index).ok_or(SignError::Damaged)?;
+        let issuer = Signed { by: self.public.blinded.as_ref(), signature };
+        let certificate = Ed25519Cert::builder()
+            .cert_type(CertType::HS_BLINDED_ID_V_SIGNING)
+            .expiration(time_of(hour))
+            .signing_key(issuer.by.into())
+            .cert_key(CertifiedKey::Ed25519(self.signing.verifying_key().into()))
+            .encode_and_sign(&issuer)
+            .map_err(|error| SignError::Certificate(error.to_string()))?;
+        let signed = &certificate[..certificate.len() - signature.len()];
+        match issuer.by.verify(signed, &ed25519::Signature::from(*signature)) {
+            Ok(()) => Ok(certificate),
+            Err(_) => Err(SignError::Damaged),
+        }
+    }
+
+    /// The secret key with which the service reads its own descriptors under client authorization.
+    /// It is the same on every node, and opens nothing else.
+    pub fn reader_key(&self) -> [u8; 32] {
+        let digest = Sha3_256::new().chain_update("rustbalance descriptor reader 1\n");
+        stack::wiped(|| digest.chain_update(self.counter_key.expose()).finalize().into())
+    }
+
+    /// The revision counter that C tor would use, so many seconds after the beginning of the
+    /// period's shared random run.
+    pub fn counter(&self, seconds: u32) -> u64 {
+        self.counter_key.at(seconds)
+    }
+
+    /// The seed of proof of work with this number: the same wherever the period has credentials.
+    pub fn pow_seed(&self, number: u64) -> [u8; 32] {
+        stack::wiped(|| self.counter_key.pow_seed(number))
+    }
+}
+
+impl fmt::Debug for PeriodCredentials {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "PeriodCredentials({REDACTED})")
+    }
+}
+
+/// A certificate's issuer whose signature was made before.
+struct Signed<'a> {
+    by: &'a ed25519::PublicKey,
+    signature: &'a SignatureBytes,
+}
+
+impl ed25519::Ed25519PublicKey for Signed<'_> {
+    fn public_key(&self) -> ed25519::PublicKey {
+        *self.by
+    }
+}
+
+impl ed25519::Ed25519SigningKey for Signed<'_> {
+    fn sign(&self, _: &[u8]) -> ed25519::Signature {
+        ed25519::Signature::from(*self.signature)
+    }
+}
+
+/// The signature of the certificate that expires at this hour.
+fn certify(
+    signing: &ed25519::PublicKey,
+    blinded: &HsBlindIdKeypair,
+    hour: u64,
+) -> Result<SignatureBytes, SignError> {
+    let certificate = create_desc_sign_key_cert(signing, blinded, time_of(hour))
+        .map_err(|error| SignError::Certificate(error.to_string()))?;
+    let signature = certificate.last_chunk();
+    Ok(*signature.expect("a certificate ends with its signature"))
+}
+
+/// The hours, counted from 1970, at which certificates of this period's signing key may expire: a
+/// period is published from half a period before it begins until half a period after its end, and
+/// an hour more on both sides is for clocks.
+pub(crate) fn expiry_hours(time_period: TimePeriod) -> std::ops::RangeInclusive<u64> {
+    let length = u64::from(time_period.length().as_minutes()) * 60;
+    let begin = u64::from(time_period.epoch_offset_in_sec())
+        .saturating_add(length.saturating_mul(time_period.interval_num()));
+    let margin = length / 2 + 3600;
+    let at = |seconds: u64| seconds.saturating_add(DESCRIPTOR_CERT_LIFETIME_SECONDS).div_ceil(3600);
+    at(begin.saturating_sub(margin))..=at(begin.saturating_add(length + margin))
+}
+
+/// The hour at which the certificate of a descriptor expires that is published at `now`.
+fn expiry_hour(now: SystemTime) -> u64 {
+    let since = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let seconds = since.as_secs() + u64::from(since.subsec_nanos() > 0);
+    seconds.saturating_add(DESCRIPTOR_CERT_LIFETIME_SECONDS).div_ceil(3600)
+}
+
+/// The time at the beginning of an hour.
+fn time_of(hour: u64) -> SystemTime {
+    SystemTime::UNIX_EPOCH + Duration::from_secs(hour * 3600)
+}

@@ -1,0 +1,221 @@
+//! Sealed files: a master key or credentials, encrypted in the format of `age`
+//! (<https://age-encryption.org/v1>), to a passphrase or to X25519 recipients. `age` itself opens
+//! ours, and we open its files, binary and armored.
+//!
+//! ```text
+//!   key file --seal--> sealed file --Opener, from what the configuration says--> key file's bytes
+//! ```
+//!
+//! Called by [`crate::unlock`] for every file of keys, and by `cli::key`. The whole file is sealed,
+//! byte for byte. Without the feature `sealed` such a file is recognized and refused.
+
+mod visible;
+
+use std::fmt;
+use std::io::Write as _;
+
+use age::armor::ArmoredReader;
+use age::secrecy::{ExposeSecret as _, SecretString};
+use age::{DecryptError, Decryptor, Encryptor, IdentityFile, scrypt, x25519};
+use rustbalance_types::redact::REDACTED;
+use rustbalance_types::secret;
+use zeroize::Zeroizing;
+
+use self::visible::visible;
+use crate::error::SealedError;
+use crate::limits::{SCRYPT_LOG_MAX, SCRYPT_LOG_NEW};
+
+/// What a file is sealed to.
+pub enum SealTo {
+    /// A passphrase.
+    Passphrase(Passphrase),
+    /// These public keys, `age1...`; at least one.
+    Recipients(Vec<x25519::Recipient>),
+}
+
+impl SealTo {
+    /// The owners of these keys.
+    ///
+    /// # Errors
+    /// [`SealedError::Recipient`].
+    pub fn recipients(keys: &[String]) -> Result<SealTo, SealedError> {
+        // What is no recipient may be a secret key or a passphrase.
+        let wrong = |_| SealedError::Recipient(REDACTED.to_owned());
+        let parse = |key: &String| key.parse().map_err(wrong);
+        Ok(SealTo::Recipients(keys.iter().map(parse).collect::<Result<_, _>>()?))
+    }
+}
+
+/// The passphrase of sealed files, for `[vault] unlock` without a prompt; see [`Self::from_bytes`].
+/// A file is sealed to the visible text: without control characters, zero-width characters, and
+/// space at its ends. `Debug` prints `[redacted]`.
+#[derive(Clone)]
+pub struct Passphrase(SecretString);
+
+impl Passphrase {
+    /// A passphrase from UTF-8 bytes. One final newline is dropped. The caller wipes `bytes`.
+    ///
+    /// # Errors
+    /// [`SealedError::NoPassphrase`] where nothing is left, or something that is no text.
+    pub fn from_bytes(bytes: &[u8]) -> Result<Passphrase, SealedError> {
+        let text = bytes.strip_suffix(b"\n").unwrap_or(bytes);
+        match std::str::from_utf8(text) {
+            Ok(text) if !text.is_empty() => Ok(Passphrase(SecretString::from(text.to_owned()))),
+            _ => Err(SealedError::NoPassphrase),
+        }
+    }
+
+    /// The text that a new file is sealed to.
+    fn for_sealing(&self) -> Result<SecretString, SealedError> {
+        let several = "the passphrase has several lines, which cannot be typed; give one line";
+        match visible(self.0.expose_secret()) {
+            Some(text) if text.is_empty() => Err(SealedError::NoPassphrase),
+            Some(text) => Ok(SecretString::from(text.as_str())),
+            None => Err(SealedError::Seal(several.to_owned())),
+        }
+    }
+
+    /// The texts that a file may be sealed to, each once. `age` and older versions seal to the text
+    /// as it is given, which from a file with CR LF ends in a CR that no terminal passes on.
+    fn for_opening(&self) -> Vec<SecretString> {
+        let mut texts = Vec::from_iter(self.for_sealing().ok());
+        let with_cr = texts.first().map(|text| [text.expose_secret(), "\r"].concat().into());
+        for text in [self.0.clone()].into_iter().chain(with_cr) {
+            if texts.iter().all(|known| known.expose_secret() != text.expose_secret()) {
+                texts.push(text);
+            }
+        }
+        texts
+    }
+}
+
+impl fmt::Debug for Passphrase {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(REDACTED)
+    }
+}
+
+/// Opens sealed files. `Debug` prints `[redacted]`.
+pub enum Opener {
+    /// With a passphrase.
+    Passphrase(Passphrase),
+    /// With the keys of recipients.
+    Identities(Vec<Box<dyn age::Identity + Send + Sync>>),
+}
+
+impl Opener {
+    /// The identities in a file of `age-keygen`, or else a passphrase.
+    ///
+    /// # Errors
+    /// [`SealedError::NoPassphrase`], [`SealedError::NoIdentity`].
+    pub fn from_bytes(bytes: &[u8]) -> Result<Opener, SealedError> {
+        let begins = |line: &[u8]| line.starts_with(b"AGE-SECRET-KEY-");
+        match bytes.split(|byte| *byte == b'\n').any(begins) {
+            true => Opener::identities(bytes),
+            false => Passphrase::from_bytes(bytes).map(Opener::Passphrase),
+        }
+    }
+
+    /// The identities in a file of `age-keygen`.
+    ///
+    /// # Errors
+    /// [`SealedError::NoIdentity`].
+    pub fn identities(bytes: &[u8]) -> Result<Opener, SealedError> {
+        let file = IdentityFile::from_buffer(bytes).map_err(|_| SealedError::NoIdentity)?;
+        let identities = file.into_identities().map_err(|_| SealedError::NoIdentity)?;
+        match identities.is_empty() {
+            true => Err(SealedError::NoIdentity),
+            false => Ok(Opener::Identities(identities)),
+        }
+    }
+
+    /// The contents of a sealed file.
+    ///
+    /// # Errors
+    /// [`SealedError`].
+    pub fn open(&self, sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, SealedError> {
+        let passphrase = match self {
+            Opener::Passphrase(passphrase) => passphrase,
+            Opener::Identities(identities) => {
+                let identities = identities.iter().map(|one| &**one as &dyn age::Identity);
+                return decrypt(sealed, false, identities);
+            }
+        };
+        for text in passphrase.for_opening() {
+            let mut identity = scrypt::Identity::new(text);
+            // Checked before any allocation: scrypt takes 1 GiB at most.
+            identity.set_max_work_factor(SCRYPT_LOG_MAX);
+            match decrypt(sealed, true, std::iter::once(&identity as &dyn age::Identity)) {
+                Err(SealedError::Wrong) => {}
+                opened => return opened,
+            }
+        }
+        Err(SealedError::Wrong)
+    }
+}
+
+/// The contents of a sealed file, by identities that are those of a passphrase or of recipients.
+fn decrypt<'a>(
+    sealed: &[u8],
+    is_passphrase: bool,
+    identities: impl Iterator<Item = &'a dyn age::Identity>,
+) -> Result<Zeroizing<Vec<u8>>, SealedError> {
+    let file = Decryptor::new_buffered(ArmoredReader::new(sealed)).map_err(refusal)?;
+    match (file.is_scrypt(), is_passphrase) {
+        (true, false) => return Err(SealedError::WantsPassphrase),
+        (false, true) => return Err(SealedError::WantsIdentity),
+        _ => {}
+    }
+    let reader = file.decrypt(identities).map_err(refusal)?;
+    // The contents are shorter than the sealed file, so this reads to their end.
+    secret::read(reader, sealed.len()).map_err(|_| SealedError::Damaged)
+}
+
+impl fmt::Debug for Opener {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "Opener({REDACTED})")
+    }
+}
+
+/// Seal a file.
+///
+/// # Errors
+/// [`SealedError::Seal`], also for a passphrase of several lines; [`SealedError::NoPassphrase`] for
+/// one of which nothing is visible.
+pub fn seal(contents: &[u8], to: &SealTo) -> Result<Vec<u8>, SealedError> {
+    seal_with(contents, to, SCRYPT_LOG_NEW)
+}
+
+/// [`seal`], with 2^`log` as scrypt's work for a passphrase.
+pub fn seal_with(contents: &[u8], to: &SealTo, log: u8) -> Result<Vec<u8>, SealedError> {
+    let failed = |error: &dyn fmt::Display| SealedError::Seal(error.to_string());
+    let of_passphrase;
+    let recipients: Vec<&dyn age::Recipient> = match to {
+        SealTo::Passphrase(passphrase) => {
+            let mut recipient = scrypt::Recipient::new(passphrase.for_sealing()?);
+            recipient.set_work_factor(log);
+            of_passphrase = recipient;
+            vec![&of_passphrase]
+        }
+        SealTo::Recipients(recipients) => {
+            recipients.iter().map(|one| one as &dyn age::Recipient).collect()
+        }
+    };
+    let encryptor =
+        Encryptor::with_recipients(recipients.into_iter()).map_err(|error| failed(&error))?;
+    let mut sealed = Vec::new();
+    let mut writer = encryptor.wrap_output(&mut sealed).map_err(|error| failed(&error))?;
+    writer.write_all(contents).map_err(|error| failed(&error))?;
+    writer.finish().map_err(|error| failed(&error))?;
+    Ok(sealed)
+}
+
+fn refusal(error: DecryptError) -> SealedError {
+    match error {
+        DecryptError::ExcessiveWork { required, .. } => SealedError::Work(required),
+        // The key of a passphrase is tried on the file's key; a wrong one does not fit.
+        DecryptError::DecryptionFailed | DecryptError::KeyDecryptionFailed => SealedError::Wrong,
+        DecryptError::NoMatchingKeys => SealedError::NotForUs,
+        _ => SealedError::Damaged,
+    }
+}

@@ -1,0 +1,47 @@
+//! Runs code that uses secrets so that nothing of them stays on the stack.
+//!
+//! A key that is passed by value is copied wherever it moves, and arithmetic writes intermediate
+//! numbers to the stack; no destructor knows of those copies. So the vault runs such code in
+//! [`wiped`], which overwrites the part of the stack that the code has used. The code may return a
+//! secret only behind a pointer.
+
+use std::hint::black_box;
+
+use zeroize::Zeroize as _;
+
+use crate::limits::SECRET_STACK_BYTES;
+
+/// A gap between the calling frame and the working frames: [`overwrite`] has a few words of its own
+/// above its array, which it does not overwrite.
+const GAP_BYTES: usize = 256;
+
+/// Call `work`, then overwrite the stack below this frame. If `work` panics, nothing is
+/// overwritten.
+pub(crate) fn wiped<R>(work: impl FnOnce() -> R) -> R {
+    let result = below(work);
+    overwrite();
+    result
+}
+
+#[inline(never)]
+fn below<R>(work: impl FnOnce() -> R) -> R {
+    let mut gap = [0_u8; GAP_BYTES];
+    black_box(&mut gap);
+    let result = apart(work);
+    black_box(&mut gap);
+    result
+}
+
+/// A frame for `work`, below the gap however much the compiler inlines.
+#[inline(never)]
+fn apart<R>(work: impl FnOnce() -> R) -> R {
+    work()
+}
+
+/// Overwrite the part of the stack that [`below`] has used.
+#[inline(never)]
+fn overwrite() {
+    let mut bytes = [0_u8; SECRET_STACK_BYTES];
+    bytes.zeroize();
+    black_box(&mut bytes);
+}

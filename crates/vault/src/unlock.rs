@@ -1,0 +1,399 @@
+//! Reads files of keys and credentials, opens those that are sealed, and locks them again.
+//!
+//! ```text
+//!   file --plain-------------------------------------------------------------> keys
+//!     '--sealed--> same bytes as those that are open? --yes--> the same keys
+//!                       | no
+//!                       |--> passphrase or identity: given, typed, from a file --> keys
+//!                       '--> locked, or no operator to ask --> Found::Sealed
+//! ```
+//!
+//! A process has one [`Unlocker`]. It runs on the thread that calls it, which is none that serves.
+//! A passphrase that was typed or given is kept until the start is done, for the other services,
+//! and then wiped. The process that takes over gets the contents of what is open in a descriptor
+//! ([`Unlocker::hand_over`]), so that no passphrase is asked for again.
+
+#[cfg(feature = "cluster")]
+pub mod handed;
+
+use std::fmt;
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use digest::Digest as _;
+use rustbalance_types::file_version;
+use tor_llcrypto::d::Sha3_256;
+use zeroize::Zeroizing;
+
+use crate::config::Unlock;
+use crate::credentials::Credentials;
+use crate::error::{KeyError, SealedError};
+use crate::file_protection::FileProtection;
+use crate::format::{IN_MEMORY, is_sealed, sealed_version};
+use crate::key::MasterKey;
+use crate::limits::{CREDENTIALS_FILE_BYTES_MAX, KEY_FILE_BYTES_MAX, PASSPHRASE_TRIES_MAX};
+use crate::sealed::{Opener, Passphrase};
+use crate::service::ServiceKeys;
+use crate::{file, memory};
+
+/// Asks the operator for the passphrase of this file, or says why the operator cannot be asked.
+pub type Prompt = fn(&Path) -> Result<Passphrase, SealedError>;
+
+/// A file of keys.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum KeySource {
+    /// A master key.
+    Master(PathBuf),
+    /// Credentials, and how long before their end the operator wants to be told.
+    Credentials(PathBuf, Duration),
+}
+
+/// What was found.
+#[derive(Clone, Debug)]
+pub enum Found {
+    /// Keys.
+    Keys(Arc<ServiceKeys>),
+    /// A sealed file, which was not opened.
+    Sealed(FileProtection),
+}
+
+/// The digest of a sealed file, SHA3-256.
+type SealedDigest = [u8; 32];
+
+/// Loads files of keys, and tracks the sealed ones that are open. `Debug` prints no secret.
+pub struct Unlocker {
+    /// What the configuration says; `None`: nothing is opened.
+    unlock: Mutex<Option<Unlock>>,
+    prompt: Mutex<Option<Prompt>>,
+    /// A passphrase that was given or typed.
+    passphrase: Mutex<Option<Passphrase>>,
+    /// Keys that are in use, by the digest of their sealed file.
+    opened: Mutex<Vec<(SealedDigest, Weak<ServiceKeys>)>>,
+    /// What the process before this one had open, by the digest of the sealed file.
+    inherited: Mutex<Vec<(SealedDigest, Zeroizing<Vec<u8>>)>>,
+    /// Whether the operator has locked what is sealed.
+    is_locked: AtomicBool,
+}
+
+fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
+    of.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl KeySource {
+    /// The file.
+    pub fn path(&self) -> &Path {
+        match self {
+            KeySource::Master(path) | KeySource::Credentials(path, _) => path,
+        }
+    }
+
+    /// The most that it may have, sealed or not.
+    fn bytes_max(&self) -> usize {
+        match self {
+            KeySource::Master(_) => KEY_FILE_BYTES_MAX,
+            KeySource::Credentials(..) => CREDENTIALS_FILE_BYTES_MAX,
+        }
+    }
+
+    fn parse(
+        &self,
+        bytes: Zeroizing<Vec<u8>>,
+        guard: FileProtection,
+    ) -> Result<ServiceKeys, KeyError> {
+        Ok(match self {
+            KeySource::Master(path) => MasterKey::parse(path, &bytes, guard)?.0.into(),
+            KeySource::Credentials(path, warn_before) => {
+                let credentials = Credentials::parse(path, bytes, guard)?;
+                ServiceKeys::Credentials(credentials.with_warning(*warn_before))
+            }
+        })
+    }
+}
+
+impl Found {
+    /// What protects the file.
+    pub fn guard(&self) -> Option<FileProtection> {
+        match self {
+            Found::Keys(keys) => keys.guard(),
+            Found::Sealed(guard) => Some(*guard),
+        }
+    }
+}
+
+impl Unlocker {
+    /// Opens sealed files as the configuration says.
+    pub fn new(unlock: Unlock) -> Unlocker {
+        Unlocker {
+            unlock: Mutex::new(Some(unlock)),
+            prompt: Mutex::default(),
+            passphrase: Mutex::default(),
+            opened: Mutex::default(),
+            inherited: Mutex::default(),
+            is_locked: AtomicBool::new(false),
+        }
+    }
+
+    /// Opens nothing: a sealed file is [`Found::Sealed`].
+    pub fn closed() -> Unlocker {
+        Unlocker { unlock: Mutex::new(None), ..Unlocker::new(Unlock::Prompt) }
+    }
+
+    /// The same, which can ask the operator.
+    #[must_use]
+    pub fn with_prompt(self, prompt: Prompt) -> Unlocker {
+        *lock(&self.prompt) = Some(prompt);
+        self
+    }
+
+    /// The same, with a passphrase for every sealed file.
+    #[must_use]
+    pub fn with_passphrase(self, passphrase: Passphrase) -> Unlocker {
+        *lock(&self.passphrase) = Some(passphrase);
+        self
+    }
+
+    /// The same, with what the process before this one had open, as [`Unlocker::hand_over`] has
+    /// written it.
+    ///
+    /// # Errors
+    /// What the system says, or that the descriptor has something else.
+    pub fn with_inherited(self, fd: OwnedFd) -> std::io::Result<Unlocker> {
+        let bytes = memory::shared(&fd)?;
+        let mut rest = &bytes[..];
+        while !rest.is_empty() {
+            let one = rest.split_first_chunk::<32>().and_then(|(digest, after)| {
+                let (length, after) = after.split_first_chunk::<4>()?;
+                let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
+                let (contents, after) = after.split_at_checked(length)?;
+                Some((*digest, contents, after))
+            });
+            let (digest, contents, after) = one.ok_or(std::io::ErrorKind::InvalidData)?;
+            lock(&self.inherited).push((digest, Zeroizing::new(contents.to_vec())));
+            rest = after;
+        }
+        Ok(self)
+    }
+
+    /// The configuration says something else now.
+    pub fn follow(&self, unlock: &Unlock) {
+        *lock(&self.unlock) = Some(unlock.clone());
+    }
+
+    /// Everything is read: wipe the passphrase, and ask for none any more.
+    pub fn forget(&self) {
+        *lock(&self.passphrase) = None;
+        *lock(&self.prompt) = None;
+        lock(&self.inherited).clear();
+    }
+
+    /// Open nothing from now on, until [`Unlocker::unlock`]. The caller drops the keys.
+    pub fn lock(&self) {
+        self.forget();
+        self.is_locked.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the operator has locked the keys, and not opened them since.
+    pub fn is_locked(&self) -> bool {
+        self.is_locked.load(Ordering::Relaxed)
+    }
+
+    /// Open this file with the passphrase, or as the configuration says; then others are opened as
+    /// well.
+    ///
+    /// # Errors
+    /// As [`Unlocker::load`]; what was locked is locked still.
+    pub fn unlock(
+        &self,
+        source: &KeySource,
+        passphrase: Option<Passphrase>,
+    ) -> Result<Found, KeyError> {
+        let was_locked = self.is_locked.swap(false, Ordering::Relaxed);
+        *lock(&self.passphrase) = passphrase;
+        let found = self.load(source);
+        *lock(&self.passphrase) = None;
+        if !matches!(found, Ok(Found::Keys(_))) {
+            self.is_locked.store(was_locked, Ordering::Relaxed);
+        }
+        found
+    }
+
+    /// Whether these keys are from a sealed file.
+    pub fn has_opened(&self, keys: &Arc<ServiceKeys>) -> bool {
+        let of_them = |known: &Weak<ServiceKeys>| std::ptr::eq(known.as_ptr(), Arc::as_ptr(keys));
+        lock(&self.opened).iter().any(|(_, known)| of_them(known))
+    }
+
+    /// The contents of all sealed files that are open, for the process that takes over: a process
+    /// with the descriptor can read them. `None` where none is.
+    ///
+    /// # Errors
+    /// What the system says.
+    pub fn hand_over(&self) -> std::io::Result<Option<OwnedFd>> {
+        let known = lock(&self.opened).clone();
+        let open: Vec<(SealedDigest, Arc<ServiceKeys>)> =
+            known.iter().filter_map(|(digest, keys)| Some((*digest, keys.upgrade()?))).collect();
+        let contents: Vec<_> =
+            open.iter().filter_map(|(digest, keys)| Some((digest, keys.contents()?))).collect();
+        if contents.is_empty() {
+            return Ok(None);
+        }
+        // The buffer never grows, so no copy of it stays in memory.
+        let length = contents.iter().map(|(_, contents)| 32 + 4 + contents.len()).sum();
+        let mut bytes = Zeroizing::new(Vec::with_capacity(length));
+        for (digest, contents) in contents {
+            let length = u32::try_from(contents.len()).map_err(std::io::Error::other)?;
+            bytes.extend_from_slice(digest);
+            bytes.extend_from_slice(&length.to_be_bytes());
+            bytes.extend_from_slice(&contents);
+        }
+        memory::share(&bytes).map(Some)
+    }
+
+    /// The keys in a file.
+    ///
+    /// # Errors
+    /// [`KeyError`]; where it is [locked](KeyError::is_locked), the file itself is right.
+    pub fn load(&self, source: &KeySource) -> Result<Found, KeyError> {
+        let path = source.path();
+        let (bytes, guard) =
+            file::read(path, source.bytes_max()).map_err(|error| match (error, source) {
+                (KeyError::Missing { path, .. }, KeySource::Credentials(..)) => {
+                    KeyError::NoCredentials { path }
+                }
+                (error, _) => error,
+            })?;
+        if !is_sealed(&bytes) {
+            return Ok(Found::Keys(Arc::new(source.parse(bytes, guard)?)));
+        }
+        let digest: SealedDigest = Sha3_256::digest(&*bytes).into();
+        let known = lock(&self.opened).iter().find(|(known, _)| *known == digest).cloned();
+        let known = known.and_then(|(_, keys)| keys.upgrade());
+        // After a lock, another component may hold these keys and be about to drop them.
+        if let Some(keys) = known.filter(|_| !self.is_locked.load(Ordering::Relaxed)) {
+            return Ok(Found::Keys(keys));
+        }
+        let inherited = lock(&self.inherited).iter().find(|(known, _)| *known == digest).cloned();
+        let bytes = match inherited {
+            Some((_, contents)) => contents,
+            None => match self.open(path, &bytes)? {
+                Some(bytes) => bytes,
+                None => return Ok(Found::Sealed(guard)),
+            },
+        };
+        let keys = Arc::new(source.parse(bytes, guard)?);
+        self.note_opened(digest, &keys);
+        Ok(Found::Keys(keys))
+    }
+
+    /// These are the keys of the sealed file with this digest.
+    fn note_opened(&self, digest: SealedDigest, keys: &Arc<ServiceKeys>) {
+        let mut opened = lock(&self.opened);
+        opened.retain(|(_, keys)| keys.strong_count() > 0);
+        // First: credentials in memory are renewed under the same digest.
+        opened.insert(0, (digest, Arc::downgrade(keys)));
+    }
+
+    /// The contents of a file, which may be sealed.
+    ///
+    /// # Errors
+    /// As [`Self::load`].
+    pub fn read(
+        &self,
+        path: &Path,
+        bytes_max: usize,
+    ) -> Result<(Zeroizing<Vec<u8>>, FileProtection), KeyError> {
+        let (bytes, guard) = file::read(path, bytes_max)?;
+        if !is_sealed(&bytes) {
+            return Ok((bytes, guard));
+        }
+        let source = SealedError::NoTerminal;
+        let closed = || KeyError::Sealed { path: path.to_owned(), source };
+        Ok((self.open(path, &bytes)?.ok_or_else(closed)?, guard))
+    }
+
+    /// Open a sealed file; `None` where nothing is to be opened, or the operator cannot be asked.
+    fn open(&self, path: &Path, sealed: &[u8]) -> Result<Option<Zeroizing<Vec<u8>>>, KeyError> {
+        let failed = |source| KeyError::Sealed { path: path.to_owned(), source };
+        sealed_version(sealed).map_or(Ok(()), file_version::check).map_err(|error| {
+            KeyError::io("read", path, error, "run that RustBalance, or seal the key with this one")
+        })?;
+        let Some(unlock) = lock(&self.unlock).clone() else { return Ok(None) };
+        if self.is_locked.load(Ordering::Relaxed) || sealed.starts_with(IN_MEMORY) {
+            return Ok(None);
+        }
+        let known = lock(&self.passphrase).clone();
+        if let Some(passphrase) = known {
+            match Opener::Passphrase(passphrase).open(sealed) {
+                // It was typed for another service's key.
+                Err(SealedError::Wrong) if lock(&self.prompt).is_some() => {}
+                opened => return opened.map(Some).map_err(failed),
+            }
+        }
+        match opener(&unlock, path)? {
+            Some(opener) => opener.open(sealed).map(Some).map_err(failed),
+            None if unlock == Unlock::Wait => Ok(None),
+            None => match self.ask(path, sealed) {
+                Err(SealedError::NoTerminal) => Ok(None),
+                opened => opened.map(Some).map_err(failed),
+            },
+        }
+    }
+
+    /// Ask the operator for the passphrase, and again while it is wrong.
+    fn ask(&self, path: &Path, sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, SealedError> {
+        let prompt = lock(&self.prompt).ok_or(SealedError::NoTerminal)?;
+        let mut last = SealedError::Wrong;
+        for _ in 0..PASSPHRASE_TRIES_MAX {
+            let passphrase = prompt(path)?;
+            match Opener::Passphrase(passphrase.clone()).open(sealed) {
+                Err(error @ SealedError::Wrong) => last = error,
+                opened => {
+                    *lock(&self.passphrase) = Some(passphrase);
+                    return opened;
+                }
+            }
+        }
+        Err(last)
+    }
+}
+
+/// What opens the file `sealed`, where the configuration names a file that has it.
+///
+/// # Errors
+/// [`KeyError`].
+pub fn opener(unlock: &Unlock, sealed: &Path) -> Result<Option<Opener>, KeyError> {
+    let failed = |source| KeyError::Sealed { path: sealed.to_owned(), source };
+    let read = |file: &Path| match file::read(file, KEY_FILE_BYTES_MAX) {
+        Err(KeyError::Missing { .. }) => {
+            let source = std::io::Error::other(format!("there is no file {}", file.display()));
+            let fix = "correct `unlock` in [vault], or put that file back";
+            Err(KeyError::io("open it", sealed, source, fix))
+        }
+        read => read.map(|(bytes, _)| bytes),
+    };
+    let opener = match unlock {
+        Unlock::Wait | Unlock::Prompt => return Ok(None),
+        Unlock::File(file) => Passphrase::from_bytes(&read(file)?).map(Opener::Passphrase),
+        Unlock::Identity(file) => Opener::identities(&read(file)?),
+        Unlock::Credential(name) => {
+            let directory = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
+            let directory = directory.ok_or_else(|| failed(SealedError::NoCredential))?;
+            Opener::from_bytes(&read(&directory.join(name))?)
+        }
+    };
+    opener.map(Some).map_err(failed)
+}
+
+/// Whether a file stands for credentials that a node keeps in memory only.
+pub fn is_in_memory(path: &Path) -> bool {
+    file::read(path, KEY_FILE_BYTES_MAX).is_ok_and(|(bytes, _)| bytes.starts_with(IN_MEMORY))
+}
+
+impl fmt::Debug for Unlocker {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "Unlocker({:?})", lock(&self.unlock))
+    }
+}

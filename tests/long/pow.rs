@@ -1,0 +1,201 @@
+//! Proof of work with the real timers: beside a C tor service with its defence on, for the
+//! service's own visits, and together with Hydra.
+
+use std::net::{SocketAddr, TcpListener};
+use std::time::{Duration, Instant};
+
+use nix::sys::signal::Signal;
+use rustbalance_lab::{Client, Lab, OnionServiceSpec, Size, wait_until};
+use support::arti_client::ArtiClient;
+use support::introducer::{Introducer, Meeting};
+use support::service::{Service, Spec, echo, reaches};
+
+/// Each flood is of 20 introductions a second at most.
+const PACE: Duration = Duration::from_millis(300);
+/// Requests of each kind of client to each service.
+const REQUESTS: usize = 20;
+/// C tor computes its effort 300 s after its start, and then publishes it.
+const C_TOR_REACTS: Duration = Duration::from_secs(325);
+/// What the log says when all points are replaced.
+const RENEWAL: &str = "so that clients fetch the puzzle";
+
+/// A lab, a client, and a rendezvous point that never answers.
+struct Site {
+    lab: Lab,
+    client: Client,
+    silent: TcpListener,
+}
+
+impl Site {
+    fn new() -> Site {
+        let lab = Lab::shared(Size::Full).expect("a lab can be had");
+        let client = lab.client("pow").expect("a client starts");
+        Site { lab, client, silent: TcpListener::bind("127.0.0.1:0").expect("loopback has ports") }
+    }
+
+    /// Flood the points of the descriptor that HSDirs have now.
+    fn flood(&self, onion: &str) -> Introducer {
+        let nowhere: SocketAddr = self.silent.local_addr().expect("it is bound");
+        Introducer::start(&self.lab, &self.client, onion, Meeting::Nowhere(nowhere), PACE)
+    }
+}
+
+/// An echoing service whose queue lets five clients a second through.
+fn spec(turbo_lines: &str) -> Spec {
+    let service_lines = "[service.pow]\nenabled = true\nqueue_rate = 5\nqueue_burst = 5\n".into();
+    Spec {
+        backends: vec![echo()],
+        service_lines,
+        turbo_lines: turbo_lines.into(),
+        ..Spec::default()
+    }
+}
+
+fn wait_for(service: &Service, what: &str, is_so: impl Fn(&serde_json::Value) -> bool) {
+    wait_until(what, 200, || is_so(&service.service_status()).then_some(()))
+        .unwrap_or_else(|error| panic!("{error}: {:#}\n{}", service.status(), service.log()));
+}
+
+/// C tor shows its effort only inside its descriptor, so the test goes by C tor's timer.
+fn wait_for_time(at: Instant) {
+    wait_until("it is time", 400, || (Instant::now() >= at).then_some(())).expect("time passes");
+}
+
+/// Make the requests for up to two minutes, and print how they fared; returns how many succeeded.
+fn served(who: &str, request: impl Fn() -> bool) -> usize {
+    let until = Instant::now() + Duration::from_secs(120);
+    let timed = |_| {
+        let begun = Instant::now();
+        (begun < until).then(|| request().then(|| begun.elapsed().as_millis()))
+    };
+    let tried: Vec<Option<u128>> = (0..REQUESTS).map_while(timed).collect();
+    let mut times: Vec<u128> = tried.iter().flatten().copied().collect();
+    times.sort_unstable();
+    println!("{who}: {} of {} served, in {times:?} ms", times.len(), tried.len());
+    times.len()
+}
+
+#[test]
+fn honest_clients_and_our_own_visits_are_served_in_a_flood_beside_c_tor() {
+    let site = Site::new();
+    let extra = "HiddenServicePoWDefensesEnabled 1\nHiddenServicePoWQueueRate 5\n\
+                 HiddenServicePoWQueueBurst 5";
+    let peer =
+        OnionServiceSpec { ports: vec![(80, echo())], vanguards_lite: true, extra: extra.into() };
+    let peer = site.lab.onion_service(&peer).expect("C tor starts").hostname;
+    let reacts_at = Instant::now() + C_TOR_REACTS;
+    let ours = Service::start(&site.lab, &Spec { vanguards: Some("lite"), ..spec("") });
+    wait_until("C tor has published", 200, || reaches(&site.client, &peer).then_some(()))
+        .expect("it serves");
+    wait_for_time(reacts_at - Duration::from_secs(70));
+    let _of_peer = site.flood(&peer);
+    let first = site.flood(&ours.onion);
+    wait_for(&ours, "the effort rises", |status| status["pow"]["suggested_effort"] != 0);
+    wait_for_time(reacts_at.max(Instant::now() + Duration::from_secs(25)));
+    // The attacker follows to the new points.
+    let _of_ours = site.flood(&ours.onion);
+    drop(first);
+
+    let tor = site.lab.client("honest").expect("a client starts");
+    let (tor, arti) = (tor.with_timeout(Duration::from_secs(30)), ArtiClient::start(&site.lab));
+    let request = |onion: &str, by_arti: bool| match by_arti {
+        true => arti.echo(onion, b"hello").is_ok(),
+        false => reaches(&tor, onion),
+    };
+    for (who, by_arti) in [("C tor", false), ("arti", true)] {
+        wait_for(&ours, "the flood goes on", |status| status["pow"]["queue"].as_u64() > Some(5));
+        let count = served(&format!("{who} at RustBalance"), || request(&ours.onion, by_arti));
+        assert!(count * 100 >= REQUESTS * 95, "{}", ours.log());
+        served(&format!("{who} at C tor"), || request(&peer, by_arti));
+    }
+
+    let backends = vec![format!("{}:80", ours.onion)];
+    let verified = || ours.service_status()["pow"]["verified_total"].as_u64();
+    let before = verified();
+    let front = Service::start(&site.lab, &Spec { backends, ..Spec::default() });
+    wait_until("the visit is served", 120, || reaches(&site.client, &front.onion).then_some(()))
+        .unwrap_or_else(|error| panic!("{error}\n{}", front.log()));
+    assert!(verified() > before, "{:#}", ours.service_status());
+}
+
+/// CPU time of a process's threads. The ticks of `/proc/PID/stat` are too coarse.
+fn cpu_nanoseconds(pid: u32) -> u64 {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("it runs");
+    let of_thread = |thread: std::fs::DirEntry| {
+        let stat = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
+        stat.split(' ').next()?.parse::<u64>().ok()
+    };
+    threads.flatten().filter_map(of_thread).sum()
+}
+
+/// Prints the CPU of each process for an introduction with a solution; the times decide nothing.
+#[test]
+fn every_solution_of_a_flood_is_verified_and_the_cost_is_printed_beside_c_tor() {
+    const INTRODUCTIONS: usize = 200;
+    let site = Site::new();
+    // One rendezvous a second: nearly all of the cost is that of receiving and verifying.
+    let extra = "HiddenServicePoWDefensesEnabled 1\nHiddenServicePoWQueueRate 1\n\
+                 HiddenServicePoWQueueBurst 1";
+    let peer =
+        OnionServiceSpec { ports: vec![(80, echo())], vanguards_lite: true, extra: extra.into() };
+    let peers = [(); 2].map(|()| site.lab.onion_service(&peer).expect("C tor starts"));
+    let service_lines = "[service.pow]\nenabled = true\nqueue_rate = 1\nqueue_burst = 1\n".into();
+    let spec = Spec { service_lines, vanguards: Some("lite"), ..spec("") };
+    let meeting = Meeting::Solved(site.silent.local_addr().expect("it is bound"));
+    let cost = |onion: &str, pid: u32| {
+        wait_until("it is published", 200, || reaches(&site.client, onion).then_some(()))
+            .expect("it serves");
+        let flood = Introducer::start(&site.lab, &site.client, onion, meeting, PACE);
+        let at_least = |count| {
+            let sent = wait_until("introductions", 120, || {
+                Some(flood.sent()).filter(|&sent| sent >= count)
+            });
+            let sent = sent.unwrap_or_else(|error| panic!("{error}: {}", flood.failure()));
+            (sent, cpu_nanoseconds(pid))
+        };
+        let (first, before) = at_least(10);
+        let (last, after) = at_least(first + INTRODUCTIONS);
+        (last as u64, (after - before) / 1000 / (last - first) as u64)
+    };
+    for _ in 0..3 {
+        // A new one in each round: a flood that lasts has the points replaced.
+        let ours = Service::start(&site.lab, &spec);
+        let (sent, our_cost) = cost(&ours.onion, ours.pid());
+        wait_for(&ours, "all are verified", |status| {
+            status["pow"]["verified_total"].as_u64() >= Some(sent)
+        });
+        assert_eq!(ours.service_status()["pow"]["invalid_total"], 0);
+        drop(ours);
+        let [one, other] = peers.each_ref().map(|peer| cost(&peer.hostname, peer.pid).1);
+        println!("RustBalance {our_cost} us, C tor {one} us, a second C tor {other} us");
+    }
+}
+
+#[test]
+fn one_flood_causes_one_decision_whichever_defence_is_first() {
+    let site = Site::new();
+    let in_mode = |mode| spec(&format!("[hydra]\nstandby = 1\nmode = {mode:?}\nrate_floor = 1"));
+    let [swaps, renews] = ["auto", "manual"].map(|mode| Service::start(&site.lab, &in_mode(mode)));
+    for service in [&swaps, &renews] {
+        wait_for(service, "the standby has its points", |status| {
+            let mut instances = status["instances"].as_array().into_iter().flatten();
+            instances.all(|one| one["intro_points"] == 3)
+        });
+    }
+    let _floods = [&swaps, &renews].map(|service| site.flood(&service.onion));
+    wait_for(&renews, "all points are being replaced", |_| renews.log().contains(RENEWAL));
+    renews.configure(&site.lab, &in_mode("auto"));
+    renews.signal(Signal::SIGHUP);
+    wait_for(&renews, "Hydra may swap, and sees the flood", |status| {
+        status["hydra"]["mode"] == "auto" && status["hydra"]["state"] == "attack"
+    });
+    for service in [&swaps, &renews] {
+        wait_for(service, "the flood is over", |status| {
+            status["pow"]["suggested_effort"] == 0 && status["hydra"]["state"] == "calm"
+        });
+        let swapped = service.service_status()["hydra"]["swaps_total"].as_u64().expect("a count");
+        let renewed = service.log().matches(RENEWAL).count() as u64;
+        println!("{swapped} swaps, {renewed} renewals");
+        assert_eq!(swapped + renewed, 1, "{}", service.log());
+    }
+}
