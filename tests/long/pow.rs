@@ -118,16 +118,6 @@ fn honest_clients_and_our_own_visits_are_served_in_a_flood_beside_c_tor() {
     assert!(verified() > before, "{:#}", ours.service_status());
 }
 
-/// CPU time of a process's threads. The ticks of `/proc/PID/stat` are too coarse.
-fn cpu_nanoseconds(pid: u32) -> u64 {
-    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).expect("it runs");
-    let of_thread = |thread: std::fs::DirEntry| {
-        let stat = std::fs::read_to_string(thread.path().join("schedstat")).ok()?;
-        stat.split(' ').next()?.parse::<u64>().ok()
-    };
-    threads.flatten().filter_map(of_thread).sum()
-}
-
 /// Prints the CPU of each process for an introduction with a solution; the times decide nothing.
 #[test]
 fn every_solution_of_a_flood_is_verified_and_the_cost_is_printed_beside_c_tor() {
@@ -151,11 +141,11 @@ fn every_solution_of_a_flood_is_verified_and_the_cost_is_printed_beside_c_tor() 
                 Some(flood.sent()).filter(|&sent| sent >= count)
             });
             let sent = sent.unwrap_or_else(|error| panic!("{error}: {}", flood.failure()));
-            (sent, cpu_nanoseconds(pid))
+            (sent, support::cpu_time(pid))
         };
         let (first, before) = at_least(10);
         let (last, after) = at_least(first + INTRODUCTIONS);
-        (last as u64, (after - before) / 1000 / (last - first) as u64)
+        (last as u64, (after - before).as_micros() / (last - first) as u128)
     };
     for _ in 0..3 {
         // A new one in each round: a flood that lasts has the points replaced.

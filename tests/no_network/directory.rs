@@ -3,6 +3,7 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant, SystemTime};
 
+use support::cpu_time;
 use support::directory::{Directory, PROTOCOLS};
 use support::program::Place;
 use support::running::Process;
@@ -19,13 +20,6 @@ fn place(directory: &Directory, stacks: u16) -> Place {
     place
 }
 
-/// The CPU time that a process has had.
-fn cpu_time(process: &Process<'_>) -> Duration {
-    let pid = i32::try_from(process.child.id()).expect("pids are small");
-    let clock = nix::time::clock_getcpuclockid(nix::unistd::Pid::from_raw(pid));
-    clock.and_then(nix::time::ClockId::now).expect("it runs").into()
-}
-
 /// A guard manager that weighs the directory every second takes a whole core in this build, so no
 /// three seconds would be as quiet.
 #[test]
@@ -37,8 +31,8 @@ fn several_stacks_come_to_rest_on_ten_thousand_relays() {
     let rested = rustbalance_lab::wait_until("it rests", 180, || {
         let (began, before) = since.get();
         let has_stacks = place.path("state/arti/state-1").exists();
-        if !has_stacks || cpu_time(&process) - before > Duration::from_millis(150) {
-            since.set((Instant::now(), cpu_time(&process)));
+        if !has_stacks || cpu_time(process.child.id()) - before > Duration::from_millis(150) {
+            since.set((Instant::now(), cpu_time(process.child.id())));
             return None;
         }
         // It answers, so it is not merely kept waiting.

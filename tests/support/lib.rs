@@ -26,6 +26,7 @@ pub mod upgrading;
 
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
+use std::time::Duration;
 
 /// The binary that is tested. cargo puts it one directory above the test programs.
 pub fn binary() -> &'static str {
@@ -33,9 +34,11 @@ pub fn binary() -> &'static str {
     BINARY.get_or_init(|| profile_dir().join("rustbalance").display().to_string())
 }
 
-/// The root of the repository.
-fn repository() -> &'static str {
-    env!("CARGO_MANIFEST_DIR").strip_suffix("/tests/support").expect("this crate stands there")
+/// The CPU time that a process has had, finer than the ticks of `/proc/PID/stat`.
+pub fn cpu_time(pid: u32) -> Duration {
+    let pid = i32::try_from(pid).expect("pids are small");
+    let clock = nix::time::clock_getcpuclockid(nix::unistd::Pid::from_raw(pid));
+    clock.and_then(nix::time::ClockId::now).expect("it runs").into()
 }
 
 /// The directory that test programs know as `CARGO_TARGET_TMPDIR`.

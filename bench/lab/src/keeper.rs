@@ -54,7 +54,7 @@ fi
 rm -rf "$dir"
 "#;
 
-/// See the module.
+/// The shell that cleans up, and the lists that it reads.
 pub(crate) struct Keeper {
     /// The directory with the lists.
     dir: PathBuf,

@@ -319,5 +319,6 @@ pub(crate) fn set_private(dir: &Path) -> Result<()> {
 
 /// The root of the repository, for tests that read its files.
 pub fn repository() -> &'static std::path::Path {
-    std::path::Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."))
+    let root = env!("CARGO_MANIFEST_DIR").strip_suffix("/bench/lab");
+    std::path::Path::new(root.expect("this crate stands there"))
 }

@@ -40,7 +40,7 @@ impl Latency {
     }
 }
 
-/// See the module. Clones are the same path.
+/// A path with a delay and a rate. Clones are the same path.
 #[derive(Clone, Debug, Default)]
 pub struct NetworkPath(Arc<Mutex<Latency>>);
 

@@ -21,6 +21,7 @@ use std::path::Path;
 
 use rustbalance_admin::status::{EventStatus, ProcessStatus, PublishedStatus, VerifiedStatus};
 use rustbalance_admin::{StatusSource, metrics};
+use rustbalance_lab::repository;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -58,11 +59,6 @@ impl Release {
         let with_line = |line| Some(format!("{}: {kind} {line}: {}", self.name, problem(line)?));
         self.lines(kind).into_iter().filter_map(with_line).collect()
     }
-}
-
-/// The root of the repository.
-fn repository() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
 /// Fail with all that `check` finds broken in any release, and if no list has a line of this kind.
