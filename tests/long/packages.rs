@@ -27,7 +27,9 @@ fn run(command: &mut Command) -> String {
 
 /// Have the sources in `repository` build everything, into `out`. `target` is where cargo works.
 fn release(repository: &Path, out: &Path, target: Option<&Path>) {
-    let mut command = Command::new(repository.join("scripts/release"));
+    // The tests beside this one wait for Tor networks, which must not wait for the compiler.
+    let mut command = Command::new("nice");
+    command.arg(repository.join("scripts/release"));
     command.arg(out).args(["--profile", "demo"]).env("SOURCE_DATE_EPOCH", EPOCH);
     // The lints' compiler is for our own builds.
     command.env_remove("RUSTC_WORKSPACE_WRAPPER");
