@@ -15,6 +15,8 @@ mod circles;
 mod documents;
 #[path = "tidy/errors.rs"]
 mod errors;
+#[path = "tidy/locks.rs"]
+mod locks;
 #[path = "tidy/logs.rs"]
 mod logs;
 #[path = "tidy/mask.rs"]
@@ -70,6 +72,11 @@ fn banned_words_have_a_replacement() {
 #[test]
 fn log_lines_at_info_and_above_name_nobody() {
     expect_none("logs", logs::check(&Tree::of_this_repository()));
+}
+
+#[test]
+fn the_replicated_state_is_read_without_holding_its_lock() {
+    expect_none("locks", locks::check(&Tree::of_this_repository()));
 }
 
 #[test]

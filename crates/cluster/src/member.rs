@@ -365,7 +365,13 @@ impl Member {
         self.pace
     }
 
-    /// The replicated state.
+    /// The replicated state as it is now; the caller holds no lock.
+    pub fn current(&self) -> Arc<State> {
+        self.log.current()
+    }
+
+    /// Notifies when the replicated state changes. To read it, use [`Member::current`]: a thread
+    /// that borrows twice waits for ever if the log applies an entry in between.
     pub fn state(&self) -> watch::Receiver<Arc<State>> {
         self.log.state().clone()
     }
@@ -382,7 +388,7 @@ impl Member {
     /// What other members have said within this time.
     pub fn heard(&self, lately: Duration) -> BTreeMap<MemberId, Report> {
         let (mut heard, now) = (lock(&self.heard), clock::now());
-        let state = self.log.state().borrow();
+        let state = self.log.current();
         heard.retain(|id, _| !state.has_removed(*id));
         let recent = heard.iter().filter(|(_, said)| now.saturating_sub(said.at) < lately);
         recent.map(|(id, said)| (*id, said.report.clone())).collect()
@@ -428,7 +434,7 @@ impl Member {
 
     /// The endpoints of all members, for a ticket.
     pub fn doors(&self) -> Vec<PeerEndpoint> {
-        let state = self.log.state().borrow();
+        let state = self.log.current();
         let endpoint = |member: &MemberRecord| PeerEndpoint {
             machine: member.machine,
             addresses: member.addresses.clone(),
@@ -437,7 +443,7 @@ impl Member {
     }
 
     pub(crate) fn voters(&self) -> Vec<Name32> {
-        let state = self.log.state().borrow();
+        let state = self.log.current();
         let all = self.log.voters().into_iter();
         all.filter_map(|id| Some(state.members().get(&id)?.machine)).collect()
     }

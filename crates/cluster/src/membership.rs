@@ -425,7 +425,7 @@ impl Membership {
     pub fn check_ticket(&self, ticket: &Ticket) -> Result<bool, CommandError> {
         let node = self.node()?;
         let (cluster, me) = node.member().whose();
-        let state = Arc::clone(&node.member().state().borrow());
+        let state = node.member().current();
         let checked = ticket.check(cluster, &state, me, SystemTime::now())?;
         Ok(state.was_used(checked.nonce))
     }
@@ -475,7 +475,7 @@ impl Membership {
     ) -> Result<String, CommandError> {
         let node = self.node()?;
         let member = node.member();
-        let place = (member.doors(), member.state().borrow().last());
+        let place = (member.doors(), member.current().last());
         let now = SystemTime::now();
         let ticket = Ticket::new(member.whose(), lifetime, (grant, holder), place, now)?;
         let signed = ticket.sign(&self.host.identity);
@@ -506,7 +506,7 @@ impl Membership {
     /// that.
     pub async fn make_room(&self) {
         let Ok(node) = self.node() else { return };
-        if node.member().state().borrow().members().len() < 2 {
+        if node.member().current().members().len() < 2 {
             return;
         }
         let is_spared = async {
@@ -543,7 +543,7 @@ impl Membership {
     /// [`CommandError`].
     pub async fn replace(&self, name: &str) -> Result<u64, CommandError> {
         let node = self.node()?;
-        let state = Arc::clone(&node.member().state().borrow());
+        let state = node.member().current();
         let mut named = state.members().iter().filter(|(_, one)| one.name == name);
         let by_number = name.parse().ok().filter(|id| state.members().contains_key(id));
         let id = match (named.next(), named.next()) {

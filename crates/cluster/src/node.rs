@@ -206,8 +206,7 @@ impl Node {
     /// Then a descriptor that no member knows was made with a stolen key.
     pub fn hears_all(&self) -> bool {
         let lately = self.member.pace().ms(CLUSTER_POINTS_SILENCE_MS);
-        let (heard, state) = (self.member.heard(lately), self.member.state());
-        let state = state.borrow();
+        let (heard, state) = (self.member.heard(lately), self.member.current());
         let is_known = |report: &Report| !report.hands_in;
         let is_here = |id: &MemberId| match *id == self.member.id() {
             true => is_known(&self.report.borrow()),
@@ -230,10 +229,10 @@ impl Node {
 
     /// Whether a majority of the other voters is heard.
     pub fn can_be_spared(&self) -> bool {
-        let (mut others, state) = (self.member.log().voters(), self.member.state());
+        let (mut others, state) = (self.member.log().voters(), self.member.current());
         others.remove(&self.member.id());
         // A member that has left cleanly is about to lose its vote.
-        others.retain(|id| state.borrow().members().contains_key(id));
+        others.retain(|id| state.members().contains_key(id));
         let heard = self.member.heard(self.member.pace().ms(CLUSTER_SILENCE_MS));
         others.iter().filter(|id| heard.contains_key(id)).count() * 2 > others.len()
     }
@@ -260,7 +259,7 @@ impl Node {
 
     /// Whether machines were lost that may be a cluster of their own, and publish.
     pub fn has_lost_some(&self) -> bool {
-        !self.member.state().borrow().lost().is_empty()
+        !self.member.current().lost().is_empty()
     }
 
     /// Announce documents before they are uploaded. Their counter has to be above all that were
@@ -288,7 +287,7 @@ impl Node {
 
     /// Whether documents were announced: the answer to that may have been lost.
     fn has_announced(&self, key: Name32, counter: u64, document: Option<DocumentName>) -> bool {
-        let state = Arc::clone(&self.member.state().borrow());
+        let state = self.member.current();
         let known = state.published().of(key);
         document.zip(known).is_some_and(|(document, known)| {
             known.counter == counter && known.documents.contains(&document)
@@ -317,7 +316,7 @@ impl Node {
         let mut since = None;
         loop {
             tokio::time::sleep(clock::until_next(POLL)).await;
-            let lacks_members = self.member.state().borrow().lacks_members();
+            let lacks_members = self.member.current().lacks_members();
             if self.has_quorum() && !lacks_members {
                 since = None;
             } else if clock::now().saturating_sub(*since.get_or_insert_with(clock::now))
@@ -374,7 +373,7 @@ impl Node {
             heard.insert(me, self.report.borrow().clone());
             self.settle_voters(&heard).await;
             self.remove_silent(&mut silent).await;
-            let state = Arc::clone(&self.member.state().borrow());
+            let state = self.member.current();
             if let Some(command) = self.decide(&mut rotation, &state, &heard) {
                 match self.member.propose(&command).await {
                     Ok(_) => tracing::debug!("another member publishes: {command:?}"),
@@ -389,7 +388,7 @@ impl Node {
     async fn remove_silent(&self, silent: &mut BTreeMap<MemberId, Duration>) {
         let (now, me) = (clock::now(), self.member.id());
         let heard = self.member.heard(self.waits.evict);
-        let state = Arc::clone(&self.member.state().borrow());
+        let state = self.member.current();
         silent.retain(|id, _| state.members().contains_key(id) && !heard.contains_key(id));
         let unheard = state.members().keys().filter(|id| **id != me && !heard.contains_key(id));
         for id in unheard {
@@ -406,7 +405,7 @@ impl Node {
         let silence = Duration::from_secs(CLUSTER_VOTER_SILENCE_SECONDS);
         let alive = self.member.heard(silence);
         let is_lost = |id: &MemberId| !alive.contains_key(id) && !heard.contains_key(id);
-        let state = Arc::clone(&self.member.state().borrow());
+        let state = self.member.current();
         let lost = state.members().keys().copied().filter(is_lost).collect();
         // A member that is heard but unreachable gets no vote.
         let reached = heard.keys().copied().filter(|id| self.member.reaches(*id)).collect();

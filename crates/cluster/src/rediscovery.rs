@@ -229,7 +229,7 @@ pub(crate) async fn find_better(
     loop {
         tokio::time::sleep(Duration::from_secs(CLUSTER_OTHERS_SECONDS)).await;
         let machines: BTreeSet<Name32> =
-            member.state().borrow().members().values().map(|one| one.machine).collect();
+            member.current().members().values().map(|one| one.machine).collect();
         let ours = (member.whose().0, machines.len() as u64);
         let away: Vec<PeerEndpoint> = endpoints()
             .into_iter()

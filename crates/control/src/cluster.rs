@@ -474,7 +474,7 @@ impl LocalNode {
             let tenure = node.as_ref().map(|node| node.tenure());
             self.set_permit(service);
             // Read first, so that the service follows this state or a later one.
-            let state = node.as_ref().map(|node| Arc::clone(&node.member().state().borrow()));
+            let state = node.as_ref().map(|node| node.member().current());
             self.follow_peers(service, node.as_deref(), &mut peers);
             let cluster = node.as_deref().zip(state.as_deref());
             service.peer_state.note_turn(selection::turn(cluster, self.hydra_mode), Instant::now());

@@ -186,7 +186,7 @@ impl Member {
     }
 
     fn is_at(&self, address: IpAddr) -> bool {
-        let state = self.log.state().borrow();
+        let state = self.log.current();
         let mut all = state.members().values().flat_map(|member| &member.addresses);
         // An IPv6 socket reports IPv4 addresses in mapped form.
         let address = address.to_canonical();
@@ -280,7 +280,7 @@ impl Member {
         if length > CLUSTER_COMMAND_BYTES_MAX {
             return Err(LinkError::TooLong(u32::try_from(length).unwrap_or(u32::MAX)));
         }
-        let command = self.log.state().borrow().without_leap(command);
+        let command = self.log.current().without_leap(command);
         Ok(match self.write(command).await {
             Ok(Wrote::Committed(index, outcome)) => Some((index, outcome)),
             Ok(Wrote::Elsewhere(_)) | Err(_) => None,
@@ -300,7 +300,7 @@ impl Member {
         asked: KeyRequest,
     ) -> Result<Vec<Result<Sealed, NotGiven>>, NotGiven> {
         let (keeper, (cluster, me)) = (Arc::clone(&self.keeper), self.whose());
-        let state = Arc::clone(&self.log.state().borrow());
+        let state = self.log.current();
         // Deriving credentials would delay this thread's heartbeats.
         let handed = tokio::task::spawn_blocking(move || {
             hand_out(&*keeper, cluster, me, machine, &state, &asked, SystemTime::now())
@@ -320,7 +320,7 @@ impl Member {
     async fn met(&self, machine: Name32) -> Met {
         // While its own log is behind, its list of members may be incomplete.
         let is_able = self.log.leader().await.is_some() && self.has_quorum() && !self.is_behind();
-        let state = self.log.state().borrow();
+        let state = self.log.current();
         match (is_able, state.is_known(machine)) {
             (true, true) => {
                 let members = state.members().len() as u64;
@@ -336,7 +336,7 @@ impl Member {
         if bytes > CLUSTER_SERVES_BYTES_MAX {
             return Err(LinkError::TooLong(u32::try_from(bytes).unwrap_or(u32::MAX)));
         }
-        let state = self.log.state().borrow();
+        let state = self.log.current();
         self.served.send_modify(|all| {
             // Keep members whose admission has not reached this log yet.
             all.retain(|id, _| !state.has_removed(*id));
@@ -348,7 +348,7 @@ impl Member {
     /// Whether there is such a member: by the log, or by what another member has told while the log
     /// is behind.
     fn has_member(&self, is_meant: impl Fn(MemberId, Name32) -> bool) -> bool {
-        let (state, told) = (self.log.state().borrow(), lock(&self.told));
+        let (state, told) = (self.log.current(), lock(&self.told));
         let (told, by) = &*told;
         // The list of an evicted member is ignored.
         let is_believed = by.is_none_or(|by| !state.has_removed(by));
@@ -360,12 +360,12 @@ impl Member {
 
     /// Whether this member's log is behind what others have told.
     fn is_behind(&self) -> bool {
-        lock(&self.told).0.at > self.log.state().borrow().last()
+        lock(&self.told).0.at > self.log.current().last()
     }
 
     /// The answer to a report from member `id`, whose log is at index `last`.
     fn standing(&self, id: MemberId, last: u64, is_member: bool) -> Standing {
-        let state = self.log.state().borrow();
+        let state = self.log.current();
         match () {
             () if state.has_removed(id) => Standing::Removed,
             () if is_member && state.changed() > last => Standing::Behind(MemberList::of(&state)),
@@ -386,7 +386,7 @@ impl Member {
                 "the contacted node is still joining the cluster".to_owned(),
             ));
         }
-        let state = Arc::clone(&self.log.state().borrow());
+        let state = self.log.current();
         // A request that is sure to be refused never enters the log.
         let texts = addresses.iter().chain([&name]);
         if texts.map(String::len).max() > Some(CLUSTER_TEXT_BYTES_MAX)
@@ -413,7 +413,7 @@ impl Member {
                 Err(error) => error,
             };
             // It was committed before, and the answer was lost.
-            let now = Arc::clone(&self.log.state().borrow());
+            let now = self.log.current();
             if let Some(id) = lives(&now).into_iter().find(|id| !replaces.contains(id)) {
                 break id;
             }
@@ -468,7 +468,7 @@ impl Member {
     async fn take_in(&self, id: MemberId, peer: Peer, passed_on: bool) -> bool {
         let Some(leader) = self.log.leader().await else { return false };
         if leader != self.asker.id {
-            let known = self.log.state().borrow().members().get(&leader).cloned();
+            let known = self.log.current().members().get(&leader).cloned();
             let Some(there) = known.filter(|_| !passed_on) else { return false };
             let there = super::peer(there.machine, &there.addresses);
             let mut line = self.line(leader, there);

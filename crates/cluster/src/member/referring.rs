@@ -38,7 +38,7 @@ impl Member {
         while !clients.is_empty()
             && let Some((_, id)) = order.pop()
         {
-            let there = self.log.state().borrow().members().get(&id).cloned();
+            let there = self.log.current().members().get(&id).cloned();
             let Some(there) = there else { continue };
             let line = lines
                 .entry(id)

@@ -91,7 +91,7 @@ impl Member {
     /// Log the members that have fallen silent since those `before` were heard.
     pub(crate) fn log_silence(&self, before: &mut BTreeSet<MemberId>) {
         let now = self.heard(self.pace.ms(CLUSTER_POINTS_SILENCE_MS)).into_keys().collect();
-        let state = Arc::clone(&self.log.state().borrow());
+        let state = self.log.current();
         for member in before.difference(&now).filter_map(|id| state.members().get(id)) {
             let (heard, all) = (now.len() + 1, state.members().len());
             tracing::warn!("node {:?} does not answer; {heard} of {all} nodes do", member.name);

@@ -1,7 +1,5 @@
 //! The operator takes another machine out of the cluster.
 
-use std::sync::Arc;
-
 use super::{CommandError, Membership};
 use crate::command::{Away, Command, MemberId, Name32};
 use crate::files::StoredMembership;
@@ -14,7 +12,7 @@ impl Membership {
     /// [`CommandError`].
     pub async fn evict(&self, name: &str) -> Result<(), CommandError> {
         let node = self.node()?;
-        let state = Arc::clone(&node.member().state().borrow());
+        let state = node.member().current();
         let by_number = name.parse().ok().filter(|id| state.members().contains_key(id));
         let named = state.members().iter().filter(|(_, one)| one.name == name);
         let named: Vec<MemberId> = named.map(|(id, _)| *id).collect();

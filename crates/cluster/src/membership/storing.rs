@@ -16,7 +16,7 @@ use crate::ticket::PeerEndpoint;
 
 /// Store the membership. Machines that are away keep their last addresses and names.
 pub(super) fn keep(member: &Member, state_dir: &Path) -> Result<(), FileError> {
-    let state = Arc::clone(&member.state().borrow());
+    let state = member.current();
     store(member.whose().0, member.doors(), member.voters(), &state, state_dir)
 }
 
@@ -81,8 +81,8 @@ impl KeptNames {
 
 /// Store the membership when this member ends: the voters may have just changed.
 pub(super) fn keep_last(node: &Node, state_dir: &Path) {
-    let (member, state) = (node.member(), node.member().state());
-    let counts = counts(member, &state.borrow());
+    let member = node.member();
+    let counts = counts(member, &member.current());
     if counts && let Err(error) = keep(member, state_dir) {
         tracing::warn!("{error}: this node remembers an earlier state of its cluster");
     }
@@ -105,17 +105,15 @@ pub(super) async fn keep_up(node: &Node, state_dir: &Path, closed: &Closed) {
         // The set of voters is not part of the state.
         let _ = tokio::time::timeout(RETRY * 5, state.changed()).await;
         let member = node.member();
-        let (changed, counts) = {
-            let state = state.borrow_and_update();
-            (state.changed(), counts(member, &state))
-        };
+        let current = Arc::clone(&state.borrow_and_update());
+        let (changed, counts) = (current.changed(), counts(member, &current));
         let now = (changed, member.voters());
         if !counts || kept.as_ref() == Some(&now) {
             continue;
         }
         // A slow disk holds up no heartbeat.
         let (cluster, endpoints, voters) = (member.whose().0, member.doors(), member.voters());
-        let (state, state_dir) = (Arc::clone(&member.state().borrow()), state_dir.to_owned());
+        let (state, state_dir) = (member.current(), state_dir.to_owned());
         let closed = Arc::clone(closed);
         let stored = move || {
             let closed = closed.lock().unwrap_or_else(PoisonError::into_inner);

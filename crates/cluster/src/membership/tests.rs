@@ -97,7 +97,7 @@ impl Machine {
     /// How many members it knows, if it is one.
     fn members(&self) -> usize {
         let node = self.process.as_ref().and_then(|(life, _)| life.node().ok());
-        node.map_or(0, |node| node.member().state().borrow().members().len())
+        node.map_or(0, |node| node.member().current().members().len())
     }
 
     /// Whether it publishes.
@@ -191,7 +191,7 @@ fn machines_that_are_all_started_anew_are_one_cluster_again() {
         until("one publishes", || publishers() == 1).await;
         let knows = |one: &Machine, key| {
             let node = one.membership().node();
-            node.is_ok_and(|node| node.member().state().borrow().published().of(key).is_some())
+            node.is_ok_and(|node| node.member().current().published().of(key).is_some())
         };
         until("all know what was published", || {
             machines.iter().all(|one| knows(one, together) && knows(one, alone))

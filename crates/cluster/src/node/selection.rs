@@ -81,7 +81,7 @@ impl Node {
 
     /// Record when the current epoch began.
     pub(super) fn check_epoch(&self) {
-        let state = self.member.state().borrow().clone();
+        let state = self.member.current();
         let members = machines(&state);
         self.scheduler().look(clock::now(), (state.naming(), &members), &mut rand::rng());
         self.see_selection(&state);
@@ -104,7 +104,7 @@ impl Node {
 
     /// The last swap that this member has seen.
     pub fn last_swap(&self) -> Option<SeenSwap> {
-        let state = self.member.state().borrow().clone();
+        let state = self.member.current();
         self.see_selection(&state).swap
     }
 
@@ -118,7 +118,7 @@ impl Node {
     /// Whether the next selection waits for HSDirs to accept the last one, which it does for
     /// [`HYDRA_UPLOADS_SECONDS_MAX`] at most.
     fn is_switching(&self) -> bool {
-        let state = self.member.state().borrow().clone();
+        let state = self.member.current();
         self.see_selection(&state).change.is_some_and(|(index, at)| {
             clock::now() < at + Duration::from_secs(HYDRA_UPLOADS_SECONDS_MAX)
                 && !self.serves().iter().all(|one| self.is_accepted(&one.onion, index))
@@ -127,13 +127,13 @@ impl Node {
 
     /// Why a flooded member is still published, as the leader reports.
     pub fn kept(&self) -> Option<Kept> {
-        let state = self.member.state().borrow().clone();
+        let state = self.member.current();
         state.members().keys().find_map(|id| self.report(*id).kept)
     }
 
     /// Whether the next epoch waits for members that can be drawn, as the leader reports.
     pub fn is_put_off(&self) -> bool {
-        let state = self.member.state().borrow().clone();
+        let state = self.member.current();
         state.members().keys().any(|id| self.report(*id).puts_off)
     }
 
@@ -204,7 +204,7 @@ impl Node {
     /// How many members Roulette needs, if there are fewer.
     pub fn members_needed(&self) -> Option<usize> {
         let needed = MEMBERS_MIN.max(2 * self.waits.naming.draw);
-        (self.member.state().borrow().members().len() < needed).then_some(needed)
+        (self.member.current().members().len() < needed).then_some(needed)
     }
 
     /// Set Roulette's level.
@@ -212,7 +212,7 @@ impl Node {
     /// # Errors
     /// [`MemberError`]; nothing has changed then.
     pub async fn set_level(&self, level: Level) -> Result<(), MemberError> {
-        let state = self.member.state().borrow().clone();
+        let state = self.member.current();
         self.commit_selection(&state, state.naming().at(level, self.waits.naming.level))
             .await
             .map(drop)
@@ -238,7 +238,7 @@ impl Node {
     /// Whether a member is published, and a machine just replaced without a flood may soon stand
     /// by.
     fn expects_standby(&self, id: MemberId) -> bool {
-        let state = self.member.state().borrow().clone();
+        let state = self.member.current();
         let (selection, members) = (state.naming(), state.members());
         let longest = Duration::from_secs(HYDRA_FRESH_POINTS_SECONDS_MAX);
         let mut replaced =
@@ -250,7 +250,7 @@ impl Node {
 
     /// [`Self::replace`], by a machine that stands by now.
     async fn replace_now(&self, id: MemberId) -> Result<u64, MemberError> {
-        let state = self.member.state().borrow().clone();
+        let state = self.member.current();
         let machine = state.members().get(&id).ok_or(Rejection::NoMember)?.machine;
         let (points, _) = self.able(&state);
         let mut able: BTreeSet<Name32> = points.keys().copied().collect();
@@ -269,7 +269,7 @@ impl Node {
 
     /// The current level, and the latest time of the next draw, unless the draw is postponed.
     pub fn level(&self) -> (Level, Option<SystemTime>) {
-        let state = self.member.state().borrow().clone();
+        let state = self.member.current();
         let (level, length) = self.waits.naming.level(state.naming());
         let seen = self.see_selection(&state).epoch;
         let length = length.filter(|_| !state.naming().named.is_empty() && !self.is_put_off());

@@ -81,7 +81,7 @@ async fn until(what: &str, is_so: impl Fn() -> bool) {
 
 /// How many members this one knows.
 fn members(worker: &Worker) -> usize {
-    worker.node.member().state().borrow().members().len()
+    worker.node.member().current().members().len()
 }
 
 /// Which of them publishes, once one does.
@@ -267,10 +267,10 @@ fn every_member_sees_that_a_flooded_one_was_replaced_and_why_another_one_is_not(
         };
         serve(Some(u64::MAX));
         let machine = |one: &Worker| {
-            let state = one.node.member().state().borrow().clone();
+            let state = one.node.member().current();
             state.members()[&one.node.member().id()].machine
         };
-        let naming = |one: &Worker| one.node.member().state().borrow().naming().clone();
+        let naming = |one: &Worker| one.node.member().current().naming().clone();
         until("one stands by", || workers.iter().all(|one| naming(one).named.len() == 2)).await;
         let named = |one: &&Worker| naming(one).names(machine(one));
         let flooded = workers.iter().find(named).expect("two are named");

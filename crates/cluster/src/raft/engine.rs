@@ -88,7 +88,12 @@ impl RaftLog {
         self.raft.initialize(alone).await.map_err(|error| EngineError::new(&error))
     }
 
-    /// The replicated state.
+    /// The replicated state as it is now; the caller holds no lock.
+    pub(crate) fn current(&self) -> Arc<State> {
+        Arc::clone(&self.state.borrow())
+    }
+
+    /// Notifies when the replicated state changes.
     pub fn state(&self) -> &watch::Receiver<Arc<State>> {
         &self.state
     }

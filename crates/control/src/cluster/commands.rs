@@ -109,7 +109,7 @@ impl LocalNode {
             ClusterCommand::Roulette { level } => {
                 self.membership.set_level(selection::level_of(level)).await?;
                 let node = self.membership.node()?;
-                let members = node.member().state().borrow().members().len();
+                let members = node.member().current().members().len();
                 node.members_needed().filter(|_| level != RouletteLevel::Off).map(|needed| {
                     format!(
                         "Roulette is set, but draws nothing: it needs {needed} nodes, and the \

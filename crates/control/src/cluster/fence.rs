@@ -44,7 +44,7 @@ impl Fence for NodeFence {
 
     fn announced(&self, key: [u8; 32]) -> Announced {
         let Ok(node) = self.local_node.membership.node() else { return Announced::default() };
-        let state = Arc::clone(&node.member().state().borrow());
+        let state = node.member().current();
         let known = state.published().of(Name32(key));
         known.map_or_else(Announced::default, |known| Announced {
             counter: known.counter,

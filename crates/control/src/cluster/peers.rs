@@ -38,7 +38,7 @@ impl LocalNode {
     ) {
         selection::follow(&service.service, node, None);
         let peers = node.map(Node::sisters).unwrap_or_default();
-        let names = node.map(|node| Arc::clone(&node.member().state().borrow()));
+        let names = node.map(|node| node.member().current());
         let keys = service.publisher.borrow().live_keys.clone();
         if let Some((node, state)) = node.zip(names.as_ref())
             && node.member().is_in(state)

@@ -66,7 +66,7 @@ pub(super) fn follow(
     node: Option<&Node>,
     external: Option<(MemberId, &ExternalInstance)>,
 ) {
-    let state = node.map(|node| node.member().state().borrow().clone());
+    let state = node.map(|node| node.member().current());
     let named = |id| state.as_ref().is_none_or(|state| is_selected(state, id));
     match external {
         Some((id, external)) => service.set_external_named(external, named(id)),
@@ -159,7 +159,7 @@ impl LocalNode {
     /// Whether every published service has announced descriptors after log entry `index`, and
     /// `also` holds for its onion address.
     fn is_published(&self, node: &Node, index: u64, also: impl Fn(&str) -> bool) -> bool {
-        let state = node.member().state().borrow().clone();
+        let state = node.member().current();
         let (mut all, ledger) = (self.keys.live_keys(), state.published());
         all.retain(|(_, keys)| {
             keys.is_empty() || keys.iter().any(|key| ledger.of(Name32(*key)).is_some())
@@ -171,7 +171,7 @@ impl LocalNode {
 
     /// Which of the `members` stand by, and what became of those that were flooded.
     pub(super) fn hydra(&self, node: &Node, members: &[NodeStatus]) -> NodesHydraStatus {
-        let (swap, log) = (node.last_swap(), node.member().state().borrow().clone());
+        let (swap, log) = (node.last_swap(), node.member().current());
         let longest = Duration::from_secs(limits::CLUSTER_SWAP_SECONDS_MAX);
         let is_under_way = |swap: &SeenSwap| {
             swap.at.elapsed().is_ok_and(|since| since < longest)
@@ -205,7 +205,7 @@ impl LocalNode {
     /// Roulette's level, and the nodes that are selected now.
     pub(super) fn roulette(&self) -> RouletteStatus {
         let Ok(node) = self.membership.node() else { return RouletteStatus::default() };
-        let state = node.member().state().borrow().clone();
+        let state = node.member().current();
         let (selection, (level, next)) = (state.naming(), node.level());
         let named = state.members().values().filter(|one| selection.names(one.machine));
         RouletteStatus {

@@ -20,7 +20,7 @@ use crate::registry::ServiceShared;
 
 /// The name of the node that holds the publish permit, unless it can sign nothing.
 pub(super) fn publisher(node: &Node) -> Option<String> {
-    let state = Arc::clone(&node.member().state().borrow());
+    let state = node.member().current();
     let holder = state.publisher()?.holder;
     let report = node.report(holder);
     let lacks_keys = matches!(report.cannot_publish, Some(Unable::NoCredentials | Unable::NoKeys));
@@ -30,9 +30,9 @@ pub(super) fn publisher(node: &Node) -> Option<String> {
 
 /// How many instances of a service are on selected members that do not answer.
 pub(super) fn silent_instances(node: &Node, service: &ServiceShared) -> usize {
-    let (state, heard) = (Arc::clone(&node.member().state().borrow()), node.sisters());
-    let (all, externals) =
-        (node.member().served().borrow().clone(), service.service.external_instances());
+    let (state, heard) = (node.member().current(), node.sisters());
+    let all = node.member().served().borrow().clone();
+    let externals = service.service.external_instances();
     // Until the next poll, a silent member still counts as an external instance.
     let has_left =
         |member: &MemberRecord| externals.iter().all(|one| one.config.label != member.name);
@@ -79,7 +79,7 @@ impl LocalNode {
             MembershipStage::Gathering => return ClusterStatus { role: NodeRole::Island, ..alone },
             MembershipStage::Member(node) => Arc::clone(node),
         };
-        let state = Arc::clone(&node.member().state().borrow());
+        let state = node.member().current();
         let (next, takeovers_total) = node.turns();
         let members = self.members(&node, &state);
         ClusterStatus {
