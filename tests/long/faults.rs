@@ -113,7 +113,7 @@ fn a_clock_that_jumps_both_ways_is_survived_without_a_restart() {
 /// Wait for the warning of a slow clock, which stops nothing.
 fn warned_and_ready(service: &Service, word: &str) {
     wait_until("a warning", 60, || {
-        service.log().contains(&format!("s {word}: set it")).then_some(())
+        service.log().contains(&format!("s {word}; set it")).then_some(())
     })
     .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
     let main = service.service_status();

@@ -179,6 +179,9 @@ fn one_flood_causes_one_decision_whichever_defence_is_first() {
     wait_for(&renews, "Hydra may swap, and sees the flood", |status| {
         status["hydra"]["mode"] == "auto" && status["hydra"]["state"] == "attack"
     });
+    wait_for(&swaps, "one of the defences decides", |status| {
+        status["hydra"]["swaps_total"] != 0 || swaps.log().contains(RENEWAL)
+    });
     for service in [&swaps, &renews] {
         wait_for(service, "the flood is over", |status| {
             status["pow"]["suggested_effort"] == 0 && status["hydra"]["state"] == "calm"

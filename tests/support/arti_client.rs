@@ -24,6 +24,10 @@ pub fn new_user() -> IsolationToken {
 /// Longest wait for an answer: arti itself gives a service's introduction points up later.
 const FETCH_SECONDS_MAX: u64 = 90;
 
+/// On loopback the client would learn to give a circuit up after 0.1 s, which a busy machine takes
+/// for one. Round trips of the public network give it more than this.
+const CIRCUIT_TIMEOUT: &str = "[override_net_params]\ncbtmintimeout = 1000";
+
 /// A client with a thread of its own.
 pub struct ArtiClient {
     /// What runs it.
@@ -43,7 +47,9 @@ fn config(tables: &str, dir: &std::path::Path) -> TorClientConfig {
         dir.display()
     );
     let mut sources = ConfigurationSources::new_empty();
-    sources.push_source(ConfigurationSource::from_verbatim(text), MustRead::MustRead);
+    for text in [CIRCUIT_TIMEOUT.to_owned(), text] {
+        sources.push_source(ConfigurationSource::from_verbatim(text), MustRead::MustRead);
+    }
     let tree = sources.load().expect("the tables are TOML");
     tor_config::load::resolve_ignore_warnings(&tree).expect("the tables are arti's")
 }
