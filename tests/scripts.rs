@@ -11,6 +11,9 @@ use std::process::{Command, Output};
 
 use hanging::{Directory, root, run};
 
+/// Each has one thread.
+const SHELLCHECKS_AT_ONCE: usize = 4;
+
 /// Run commands of bash with what the scripts share.
 fn bash(directory: &Path, commands: &str) -> (bool, String) {
     let library = root().join("scripts/lib.sh");
@@ -143,10 +146,18 @@ fn shellcheck_finds_nothing_in_any_script() {
     let mut scripts = Vec::new();
     shell_scripts(&root(), &mut scripts);
     assert!(scripts.len() > 15, "{scripts:?}");
+    std::thread::scope(|scope| {
+        for some in scripts.chunks(scripts.len().div_ceil(SHELLCHECKS_AT_ONCE)) {
+            scope.spawn(move || shellcheck(some));
+        }
+    });
+}
+
+fn shellcheck(scripts: &[PathBuf]) {
     let said = Command::new("shellcheck")
         .args(["--external-sources", "--source-path=SCRIPTDIR", "--color=never", "--source-path"])
         .arg(root())
-        .args(&scripts)
+        .args(scripts)
         .output()
         .expect("there is shellcheck: scripts/setup installs it");
     assert!(said.status.success(), "{}", String::from_utf8_lossy(&said.stdout));

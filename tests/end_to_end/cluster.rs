@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::introducer::{Introducer, Meeting};
 use crate::nodes::{
-    Keys, NAMES, Node, agreed, cluster, cluster_of, cluster_with, fetch, named, publisher_of,
+    Keys, NAMES, Node, aggregated, agreed, cluster, cluster_of, cluster_with, fetch, named, publisher_of,
     right, taken,
 };
 use crate::recovery::served_again;
@@ -31,13 +31,7 @@ fn nodes_serve_one_address_and_one_of_them_publishes_whichever_dies() {
         let mut others = nodes.iter().filter(|node| !node.publishes());
         others.all(is_ready).then_some(())
     });
-    agreed(&nodes, "each node knows what all serve", || {
-        let knows = |node: &Node| {
-            let summary = node.service.service_status()["summary"].clone();
-            summary.as_str().is_some_and(|summary| summary.contains("3/3 Instances"))
-        };
-        nodes.iter().all(knows).then_some(())
-    });
+    aggregated(&nodes, 3);
     (0..10).for_each(|_| fetch(client, &nodes));
 
     let first = publisher_of(&nodes, 9);
@@ -303,10 +297,8 @@ fn some_nodes_stand_by_and_others_are_drawn() {
     assert!(said.contains(NAMES[drawn[0]]) && said.contains("epoch 1"), "{said}");
     nodes[2].order(&["roulette", "off"]);
     named(&nodes, 2);
-    agreed(&nodes, "those that stand by do not count", || {
-        let summary = |node: &Node| node.service.service_status()["summary"].to_string();
-        nodes.iter().all(|node| summary(node).contains("2/2 Instances")).then_some(())
-    });
+    // Those that stand by do not count.
+    aggregated(&nodes, 2);
 }
 
 /// Proves that a node whose introduction points are flooded leaves the descriptors, that one which

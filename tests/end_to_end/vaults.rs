@@ -8,7 +8,7 @@ use std::process::Command;
 use nix::sys::signal::Signal;
 use rustbalance_lab::Lab;
 use serde_json::Value;
-use support::nodes::{Node, agreed};
+use support::nodes::{Node, aggregated, agreed};
 
 use crate::sealed::{PASSPHRASE, vault, with_passphrase};
 use crate::secrets::files;
@@ -163,6 +163,8 @@ fn one_unlock_serves_through_all_restarts_and_the_key_is_on_no_disk() {
         |nodes: &[Node]| agreed(nodes, "a page", || client.fetch_fresh(&onion, 80, "/").ok());
     for number in 0..3 {
         let other = (number + 1) % 3;
+        // A node is ready before the others have heard of its points.
+        aggregated(&nodes, 3);
         kill(&mut nodes[number]);
         let (status, name) =
             (|| nodes[other].service.service_status(), support::nodes::NAMES[number]);

@@ -110,6 +110,13 @@ pub fn agreed<T>(nodes: &[Node], what: &str, is_so: impl FnMut() -> Option<T>) -
     })
 }
 
+/// Wait until every node counts so many instances in the cluster, all of them published.
+pub fn aggregated(nodes: &[Node], instances: usize) {
+    let all = format!("Aggregating {instances}/{instances} Instances");
+    let knows = |node: &Node| node.service.service_status()["summary"].to_string().contains(&all);
+    agreed(nodes, &all, || nodes.iter().all(knows).then_some(()));
+}
+
 /// Wait until the descriptors of the node that publishes name so many points; its index. Up to two
 /// may be missing: of two nodes' points at one relay only one is named, until the other one has
 /// found a free relay, of which the lab has few.
