@@ -10,8 +10,8 @@ use serde_json::Value;
 
 use crate::introducer::{Introducer, Meeting};
 use crate::nodes::{
-    Keys, NAMES, Node, aggregated, agreed, cluster, cluster_of, cluster_with, fetch, named, publisher_of,
-    right, taken,
+    Keys, NAMES, Node, aggregated, agreed, cluster, cluster_of, cluster_with, fetch, named,
+    publisher_of, right, taken,
 };
 use crate::recovery::served_again;
 use crate::service::{Service, Spec, state_dir};

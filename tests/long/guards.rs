@@ -183,8 +183,9 @@ fn an_upgrade_under_load_is_refused_no_circuit() {
     let by_client = failed.iter().filter(|error| error.ends_with("SOCKS error 1")).count();
     assert!(
         count == 180 && failed.len() == by_client && by_client <= given_up,
-        "{} of {count}: {failed:?}\n{status:#}",
-        failed.len()
+        "{} of {count}: {failed:?}\n{status}\n{}",
+        failed.len(),
+        service.log()
     );
     let log = service.log();
     assert!(!log.contains("a guard refuses circuits"), "{log}");

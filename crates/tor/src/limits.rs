@@ -78,7 +78,7 @@ pub const GUARD_CREATES_RESERVE: u64 = 10;
 /// Between two circuits of the old process while clients come to it.
 pub const SHARE_PAUSE_MS_OLD: u64 = 850;
 
-/// The same for the new process, which asks only for its points and uploads.
+/// The same for the new process, which asks for its points, its uploads and its first clients.
 pub const SHARE_PAUSE_MS_NEW: u64 = 1_400;
 
 /// The same for the process to which all clients come while the other drains.

@@ -10,6 +10,8 @@
 //!
 //! The first rendezvous is that of the newest client, and a full row of them drops the oldest: a
 //! client waits for some seconds only, so in the order of arrival each turn would come too late.
+//! During an upgrade uploads and rendezvous alternate: an HSDir sends clients to the new process as
+//! soon as it has taken an upload, and they cannot wait for all the others.
 //!
 //! [`crate::load`] uses it, and does the waiting. Nothing here waits or reads a clock.
 
@@ -105,6 +107,8 @@ pub(crate) struct Turns {
     waiting: [VecDeque<TurnRequest>; 4],
     /// Turns of other purposes since the last poll.
     since_poll: u32,
+    /// Whether the last request that had to wait was an upload.
+    is_after_upload: bool,
 }
 
 impl Turns {
@@ -157,7 +161,14 @@ impl Turns {
             self.since_poll = 0;
             return Some(poll);
         }
-        let first = self.waiting.iter_mut().find_map(VecDeque::pop_front)?;
+        use Purpose::{Look, Point, Rendezvous, Upload};
+        let order = match self.pace.is_some() && self.is_after_upload {
+            true => [Point, Rendezvous, Upload, Look],
+            false => [Point, Upload, Rendezvous, Look],
+        };
+        let first_of = |purpose| Some((purpose, self.waiting[purpose as usize].pop_front()?));
+        let (purpose, first) = order.into_iter().find_map(first_of)?;
+        self.is_after_upload = purpose == Upload;
         self.since_poll = self.since_poll.saturating_add(1);
         Some(first)
     }
@@ -167,7 +178,7 @@ impl Turns {
         self.pace.is_some() || self.back_off.is_on(now)
     }
 
-    /// Whether a request waits that comes before those of clients.
+    /// Whether a point or an upload waits.
     pub(crate) fn is_behind(&self) -> bool {
         let [points, uploads, ..] = &self.waiting;
         points.iter().chain(uploads).any(|waiting| !waiting.grant.is_closed())

@@ -133,14 +133,16 @@ impl AdminHandler {
     }
 
     /// Wait, within a bound, until every instance that fits into one descriptor has an introduction
-    /// point. Then have the old process release the state directory, and take it.
+    /// point, and no further point waits ahead of the uploads: each would ask for another round.
+    /// Then have the old process release the state directory, and take it.
     ///
     /// # Errors
     /// When the old process still holds the directory.
     pub(crate) async fn take_over(&self, predecessor: Predecessor) -> Result<Successor, String> {
-        let Components { registry, .. } = &self.components;
+        let Components { registry, stacks, .. } = &self.components;
+        let has_points = || registry.all().iter().all(|one| one.service.has_essential_points());
         let enough = async {
-            while !registry.all().iter().all(|one| one.service.has_essential_points()) {
+            while !has_points() || is_behind(stacks) {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
@@ -173,7 +175,7 @@ impl AdminHandler {
             let seconds = longest.as_secs();
             return format!("nothing was published within {seconds} s: the old process goes on");
         }
-        // Waiting uploads get circuits before clients do; the old process serves clients meanwhile.
+        // While uploads take circuits, the old process serves the clients that hold its descriptor.
         let behind = async {
             while is_behind(stacks) {
                 tokio::time::sleep(Duration::from_millis(100)).await;
@@ -263,7 +265,9 @@ async fn share_no_more(stacks: &Stacks, changing: &Changing) {
 fn slowly(registry: &ServiceRegistry, seconds: u64) -> Duration {
     let asks = |one: &Arc<ServiceShared>| {
         let points = one.service.settings.intro_points_per_instance;
-        one.service.local_instances().len() as u64 * u64::from(points) + limits::HSDIRS_OF_A_SERVICE
+        // A client may have a turn after each upload.
+        let uploads = 2 * limits::HSDIRS_OF_A_SERVICE;
+        one.service.local_instances().len() as u64 * u64::from(points) + uploads
     };
     let asks: u64 = registry.all().iter().map(asks).sum();
     let seconds = seconds + asks * limits::SHARE_PAUSE_MS_NEW / 1_000;

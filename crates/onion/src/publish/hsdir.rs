@@ -44,7 +44,15 @@ impl From<RequestError> for UploadError {
     }
 }
 
-/// Upload `descriptor` to `hsdir`, once, if it is still `wanted` when its turn has come.
+/// Wait until an [`upload`] may build its circuit.
+///
+/// # Errors
+/// [`UploadError::NotSent`], where too many wait.
+pub(crate) async fn upload_turn(pool: &CircuitPool) -> Result<(), UploadError> {
+    Ok(pool.turn(Purpose::Upload).await.map_err(RequestError::from)?)
+}
+
+/// Upload `descriptor` to `hsdir`, once, after [`upload_turn`].
 ///
 /// # Errors
 /// [`UploadError`].
@@ -52,12 +60,7 @@ pub(crate) async fn upload(
     pool: &CircuitPool,
     hsdir: OwnedCircTarget,
     descriptor: Arc<str>,
-    wanted: impl FnOnce() -> bool,
 ) -> Result<(), UploadError> {
-    pool.turn(Purpose::Upload).await.map_err(RequestError::from)?;
-    if !wanted() {
-        return Err(UploadError::NotWanted);
-    }
     let request = HsDescUploadRequest::new(descriptor);
     let response = pool.ask_hsdir(hsdir, DirCircuit::Service, &request).await?;
     response.into_output_string().map_err(|error| UploadError::Refused(error.to_string()))?;

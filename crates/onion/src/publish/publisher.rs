@@ -37,6 +37,7 @@ mod outside;
 pub mod pacing;
 mod partition_probe;
 mod puzzles;
+mod queued;
 mod round;
 mod timetable;
 mod uploading;
@@ -54,6 +55,7 @@ use self::announcing::AnnouncementDone;
 use self::live::Periods;
 use self::outside::{NetworkView, Now, PublisherAction, in_words};
 use self::partition_probe::{PartitionProbe, ProbeResult};
+use self::queued::QueuedUploads;
 use self::round::{Round, UploadDone};
 use self::timetable::Urgency;
 use self::verification::{HsdirAnswer, Verifier};
@@ -91,6 +93,7 @@ pub struct Publisher {
     warned_of_clock: bool,
     /// Bounds uploads that run at the same time.
     slots: Arc<Semaphore>,
+    queued: QueuedUploads,
     published: Published,
     verifier: Verifier,
     /// Asks HSDirs while the cluster does not answer.
@@ -140,6 +143,7 @@ impl Publisher {
             unwritten_at: None,
             warned_of_clock: false,
             slots: Arc::new(Semaphore::new(limits::UPLOADS_AT_ONCE_MAX)),
+            queued: QueuedUploads::default(),
             verifier,
             partition_probe: PartitionProbe::default(),
             questions: Arc::new(Semaphore::new(limits::QUESTIONS_AT_ONCE_MAX)),

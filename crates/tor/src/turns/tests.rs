@@ -119,6 +119,23 @@ fn no_turn_goes_to_a_client_that_has_left() {
 }
 
 #[test]
+fn a_client_every_three_seconds_is_served_between_the_uploads_of_an_upgrade() {
+    let (start, mut turns) = (Instant::now(), Turns::default());
+    turns.share(Some(GuardShare::New(0)), start);
+    let mut uploads: Vec<_> = (0..32).map(|_| wait(&mut turns, Purpose::Upload, start)).collect();
+    let mut clients = Vec::new();
+    for ms in (0..=2 * 32 * limits::SHARE_PAUSE_MS_NEW).step_by(100) {
+        let now = start + Duration::from_millis(ms);
+        turns.advance(now);
+        if ms % 3_000 == 100 && turns.is_behind() {
+            clients.push(wait(&mut turns, Purpose::Rendezvous, now));
+        }
+    }
+    assert!(clients.len() > 20, "{}", clients.len());
+    assert!(clients.iter_mut().chain(&mut uploads).all(|told| told.try_recv().is_ok()));
+}
+
+#[test]
 fn several_refusals_in_a_short_time_slow_down_and_it_passes() {
     let start = Instant::now();
     let at = |ms: u64| start + Duration::from_millis(ms);

@@ -22,6 +22,7 @@ use tor_netdir::{NetDir, Timeliness};
 
 use super::announcing::{Announcement, AnnouncementDone};
 use super::partition_probe::{ProbeRequest, ProbeResult};
+use super::queued::QueuedUpload;
 use super::round::{DueUpload, UploadDone, UploadEnd};
 use super::verification::{HsdirAnswer, Question};
 use super::{Event, Publisher};
@@ -101,7 +102,7 @@ pub(super) enum PublisherAction {
     /// Ask an HSDir what clients get from it.
     Probe(ProbeRequest),
     /// Upload a descriptor to an HSDir. The permit is given back when the upload has ended.
-    Upload(Box<DueUpload>, OwnedSemaphorePermit),
+    Upload(QueuedUpload, OwnedSemaphorePermit),
     /// Ask an HSDir what it holds. The permit is given back when it has answered.
     Ask(Box<Question>, ToAnswer, OwnedSemaphorePermit),
 }
@@ -201,8 +202,8 @@ impl Network {
                     let probe_result = network.probe(probe_request).await;
                     let _ = network.probe_results.push(probe_result);
                 }
-                PublisherAction::Upload(attempt, slot) => {
-                    let done = network.upload(*attempt, slot).await;
+                PublisherAction::Upload(queued, slot) => {
+                    let done = network.upload(queued, slot).await;
                     let _ = network.done.push(done);
                 }
                 PublisherAction::Ask(question, to_answer, slot) => {
@@ -243,18 +244,31 @@ impl Network {
         }
     }
 
-    /// Upload once; after a refusal or a lost receipt, ask the HSDir what it holds.
-    async fn upload(&self, attempt: DueUpload, slot: OwnedSemaphorePermit) -> UploadDone {
-        let DueUpload { name, hsdir, text, keys } = attempt;
-        let wanted = || !self.service.publish_right.is_elsewhere();
-        // Checked each time that the upload goes a step further: a process that was stopped, and
-        // has lost its permit meanwhile, sends nothing.
+    /// Do a step of an upload. The fence is checked each time that the step goes further: a process
+    /// that was stopped, and has lost its permit meanwhile, sends nothing.
+    async fn while_fence_is_open(
+        &self,
+        step: impl Future<Output = Result<(), UploadError>>,
+    ) -> Result<(), UploadError> {
         let is_closed = || self.fence.as_ref().is_some_and(|fence| !fence.is_open());
         let closed = poll_fn(|_| if is_closed() { Poll::Ready(()) } else { Poll::Pending });
-        let result = tokio::select! {
+        tokio::select! {
             biased;
             () = closed => Err(UploadError::NotWanted),
-            result = hsdir::upload(&self.pool, hsdir.clone(), text, wanted) => result,
+            result = step => result,
+        }
+    }
+
+    /// Upload once; after a refusal or a lost receipt, ask the HSDir what it holds.
+    async fn upload(&self, queued: QueuedUpload, slot: OwnedSemaphorePermit) -> UploadDone {
+        let turn = self.while_fence_is_open(hsdir::upload_turn(&self.pool)).await;
+        let DueUpload { name, hsdir, text, keys } = queued.begin();
+        let result = match turn {
+            Ok(()) if self.service.publish_right.is_elsewhere() => Err(UploadError::NotWanted),
+            Ok(()) => {
+                self.while_fence_is_open(hsdir::upload(&self.pool, hsdir.clone(), text)).await
+            }
+            Err(error) => Err(error),
         };
         // Other uploads can begin while this HSDir is asked.
         drop(slot);

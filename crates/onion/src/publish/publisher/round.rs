@@ -52,6 +52,7 @@ pub(super) struct UploadName {
     hsdir: usize,
 }
 
+#[derive(Clone)]
 pub(super) struct DueUpload {
     pub(super) name: UploadName,
     pub(super) hsdir: OwnedCircTarget,
@@ -403,13 +404,29 @@ impl Round {
 
     /// The next upload that is due; it counts as under way from now on.
     pub(super) fn take_due(&mut self, now: Instant) -> Option<DueUpload> {
+        self.take_due_of(now, |_| true)
+    }
+
+    /// The same for the HSDir of an upload, if the upload is of an older round of this period.
+    pub(super) fn take_successor(&mut self, older: &DueUpload, now: Instant) -> Option<DueUpload> {
+        if self.has_upload(older.name) || older.keys.blinded != self.keys.blinded {
+            return None;
+        }
+        self.take_due_of(now, |target| older.hsdir.same_relay_ids(&target.ids))
+    }
+
+    fn take_due_of(
+        &mut self,
+        now: Instant,
+        is_meant: impl Fn(&UploadTarget) -> bool,
+    ) -> Option<DueUpload> {
         if self.announcing != Announcing::Done {
             return None;
         }
         let is_due =
             |one: &UploadTarget| matches!(one.progress, UploadProgress::Waiting(at) if at <= now);
-        let (hsdir, target) =
-            self.targets.iter_mut().enumerate().find(|(_, target)| is_due(target))?;
+        let mut targets = self.targets.iter_mut().enumerate();
+        let (hsdir, target) = targets.find(|(_, target)| is_due(target) && is_meant(target))?;
         target.progress = UploadProgress::Running;
         target.attempts = target.attempts.saturating_add(1);
         Some(DueUpload {

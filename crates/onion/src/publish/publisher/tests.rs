@@ -78,6 +78,24 @@ fn while_nothing_changes_each_period_is_published_at_times_of_its_own() {
     world.check_pacing(1);
 }
 
+#[test]
+fn an_upload_that_waits_for_a_circuit_sends_the_newest_descriptor() {
+    let mut world = World::new(QUIET, seed());
+    world.turn_wait = Some(SECOND * 30);
+    for instance in 0..3 {
+        world.pass(SECOND * 5);
+        world.set_points(0, instance, 3);
+    }
+    // The turns of the first round, and the longest upload.
+    world.pass(SECOND * 40);
+    assert_eq!(world.begun.len(), 8, "four rounds of two periods");
+    assert_eq!(world.uploaded.len(), 2, "one of each period is sent");
+    let status = world.processes[&0].publisher.status.borrow().clone();
+    assert!(status.descriptors.iter().all(|one| one.hsdirs_ok == one.hsdirs_total), "{status:?}");
+    let hsdirs: usize = status.descriptors.iter().map(|one| one.hsdirs_total).sum();
+    assert_eq!(world.counts["uploads"], hsdirs);
+}
+
 /// Proves that a machine which has slept for hours publishes as soon as it has a directory again:
 /// HSDirs have forgotten its descriptors.
 #[test]

@@ -140,9 +140,12 @@ impl Publisher {
         if self.is_elsewhere() {
             return actions;
         }
+        let periods = &mut self.periods;
+        self.queued
+            .renew(|older| periods.rounds_mut().find_map(|round| round.take_successor(older, now)));
         while let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned() {
             let Some(attempt) = self.periods.take_upload(now) else { break };
-            actions.push(PublisherAction::Upload(Box::new(attempt), slot));
+            actions.push(PublisherAction::Upload(self.queued.push(attempt), slot));
         }
         actions
     }

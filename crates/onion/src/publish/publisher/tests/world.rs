@@ -31,6 +31,7 @@ use crate::publish::published::Digest;
 use crate::publish::publisher::announcing::Announcement;
 use crate::publish::publisher::outside::{NetworkView, Now, PublisherAction, ToAnswer};
 use crate::publish::publisher::partition_probe::ProbeRequest;
+use crate::publish::publisher::queued::QueuedUpload;
 use crate::publish::publisher::round::{DueUpload, UploadDone, UploadEnd};
 use crate::publish::publisher::verification::Question;
 use crate::publish::publisher::{Event, Publisher};
@@ -58,6 +59,8 @@ pub(super) struct Process {
 
 /// What happens at a time.
 enum Happening {
+    /// An upload of a process may build its circuit, and then takes so long.
+    UploadTurn(usize, QueuedUpload, Duration, OwnedSemaphorePermit),
     /// An upload of a process ends.
     Uploaded(usize, Box<DueUpload>, OwnedSemaphorePermit),
     /// An HSDir answers a process.
@@ -107,6 +110,8 @@ struct Kept {
 pub(super) struct World {
     /// What happens.
     pub(super) weather: Weather,
+    /// How long an upload waits for its circuit, where circuits are rationed.
+    pub(super) turn_wait: Option<Duration>,
     /// Decides what happens, and is the publisher's rng as well.
     rng: StdRng,
     /// The time at the start.
@@ -193,6 +198,7 @@ impl World {
         let keys = watch::channel(Arc::new(ServiceKeys::from(master(&mut rng)))).0;
         let mut world = World {
             weather,
+            turn_wait: None,
             rng,
             start,
             at: Duration::ZERO,
@@ -360,18 +366,29 @@ impl World {
             PublisherAction::Ask(question, to_answer, slot) => {
                 self.plan(takes, Happening::Asked(number, question, to_answer, slot));
             }
-            PublisherAction::Upload(attempt, slot) => {
-                let known = service.subcredentials.get();
-                let is_known = known.iter().any(|one| is_same(one, &attempt.keys.subcredential));
-                assert!(is_known, "the cores know it before its descriptor goes out");
-                let (key, revision) = (name(attempt.keys.blinded), counter(&attempt.text));
-                let digest = Digest::of(&attempt.text);
-                let (first, _) = self.uploaded.entry((key, revision)).or_insert((digest, self.at));
-                let is_its = *first == digest || self.apart.is_some();
-                assert!(is_its, "the counter {revision} is used twice");
-                self.plan(takes, Happening::Uploaded(number, attempt, slot));
-            }
+            PublisherAction::Upload(queued, slot) => match self.turn_wait {
+                Some(wait) => self.plan(wait, Happening::UploadTurn(number, queued, takes, slot)),
+                None => self.begin_upload(number, queued.begin(), takes, slot),
+            },
         }
+    }
+
+    fn begin_upload(
+        &mut self,
+        number: usize,
+        attempt: DueUpload,
+        takes: Duration,
+        slot: OwnedSemaphorePermit,
+    ) {
+        let known = self.processes[&number].service.subcredentials.get();
+        let is_known = known.iter().any(|one| is_same(one, &attempt.keys.subcredential));
+        assert!(is_known, "the cores know it before its descriptor goes out");
+        let (key, revision) = (name(attempt.keys.blinded), counter(&attempt.text));
+        let digest = Digest::of(&attempt.text);
+        let (first, _) = self.uploaded.entry((key, revision)).or_insert((digest, self.at));
+        let is_its = *first == digest || self.apart.is_some();
+        assert!(is_its, "the counter {revision} is used twice");
+        self.plan(takes, Happening::Uploaded(number, Box::new(attempt), slot));
     }
 
     /// An upload reaches its HSDir, or does not. As in C tor, an HSDir refuses a counter that is
@@ -406,6 +423,9 @@ impl World {
             Happening::Probed(process, probe_request) => self.answer_probe(process, &probe_request),
             Happening::Announced(process, announcement) => self.announce(process, announcement),
             Happening::Turn => self.take_turns(),
+            Happening::UploadTurn(process, queued, takes, slot) => {
+                self.begin_upload(process, queued.begin(), takes, slot);
+            }
             Happening::Uploaded(process, attempt, slot) => {
                 let end = self.upload(&attempt);
                 drop(slot);
