@@ -28,8 +28,8 @@ pub const HANDOVER_POINTS_SECONDS_MAX: u64 = 60;
 pub const HANDOVER_PUBLISH_SECONDS_MAX: u64 = 120;
 
 /// Upper bound of the waits for points and for publication, which grow when the guard's rate limit
-/// slows a new process with many circuits to build.
-pub const HANDOVER_SLOW_SECONDS_MAX: u64 = 600;
+/// slows a new process with many circuits to build. Clients' turns take up to 90 s of it.
+pub const HANDOVER_SLOW_SECONDS_MAX: u64 = 690;
 
 /// Longest wait of a new process that has published for its remaining uploads, before the old one
 /// drains.

@@ -61,6 +61,10 @@ pub const DESCRIPTOR_TURNS_APART_MS: u64 = 2;
 /// Polls of HSDirs and points wait behind all other requests, but one goes after this many turns.
 pub const TURNS_PER_POLL: u32 = 8;
 
+/// While more uploads than these wait in an upgrade, they all come before clients: so clients delay
+/// the upgrade by at most so many turns.
+pub(crate) const UPLOADS_BESIDE_CLIENTS_MAX: usize = 64;
+
 /// Rendezvous that wait for their turn; one more drops the oldest.
 pub const RENDEZVOUS_TURNS_MAX: usize = 40;
 

@@ -10,8 +10,8 @@
 //!
 //! The first rendezvous is that of the newest client, and a full row of them drops the oldest: a
 //! client waits for some seconds only, so in the order of arrival each turn would come too late.
-//! During an upgrade uploads and rendezvous alternate: an HSDir sends clients to the new process as
-//! soon as it has taken an upload, and they cannot wait for all the others.
+//! During an upgrade every second turn may be a client's: an HSDir sends clients to the new process
+//! as soon as it has taken an upload, and they cannot wait for all other uploads.
 //!
 //! [`crate::load`] uses it, and does the waiting. Nothing here waits or reads a clock.
 
@@ -107,8 +107,8 @@ pub(crate) struct Turns {
     waiting: [VecDeque<TurnRequest>; 4],
     /// Turns of other purposes since the last poll.
     since_poll: u32,
-    /// Whether the last request that had to wait was an upload.
-    is_after_upload: bool,
+    /// Whether the last request that had to wait was a client's.
+    is_after_client: bool,
 }
 
 impl Turns {
@@ -155,21 +155,19 @@ impl Turns {
     /// The request with the next turn. Polls come last, but one goes after
     /// [`limits::TURNS_PER_POLL`] others.
     fn first(&mut self) -> Option<TurnRequest> {
-        let polls = &mut self.waiting[Purpose::Look as usize];
-        let due = self.since_poll >= limits::TURNS_PER_POLL;
-        if let Some(poll) = if due { polls.pop_front() } else { None } {
-            self.since_poll = 0;
-            return Some(poll);
-        }
         use Purpose::{Look, Point, Rendezvous, Upload};
-        let order = match self.pace.is_some() && self.is_after_upload {
-            true => [Point, Rendezvous, Upload, Look],
-            false => [Point, Upload, Rendezvous, Look],
-        };
-        let first_of = |purpose| Some((purpose, self.waiting[purpose as usize].pop_front()?));
-        let (purpose, first) = order.into_iter().find_map(first_of)?;
-        self.is_after_upload = purpose == Upload;
-        self.since_poll = self.since_poll.saturating_add(1);
+        let is_poll_due = self.since_poll >= limits::TURNS_PER_POLL;
+        let [points, uploads, ..] = &self.waiting;
+        let is_client_due = self.pace.is_some()
+            && !self.is_after_client
+            && points.is_empty()
+            && uploads.len() <= limits::UPLOADS_BESIDE_CLIENTS_MAX;
+        let due = [is_client_due.then_some(Rendezvous), is_poll_due.then_some(Look)];
+        let mut order = due.into_iter().flatten().chain([Point, Upload, Rendezvous, Look]);
+        let (purpose, first) = order
+            .find_map(|purpose| Some((purpose, self.waiting[purpose as usize].pop_front()?)))?;
+        self.is_after_client = purpose == Rendezvous;
+        self.since_poll = if purpose == Look { 0 } else { self.since_poll.saturating_add(1) };
         Some(first)
     }
 

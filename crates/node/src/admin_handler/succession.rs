@@ -148,7 +148,7 @@ impl AdminHandler {
         };
         let longest = slowly(registry, limits::HANDOVER_POINTS_SECONDS_MAX);
         if tokio::time::timeout(longest, enough).await.is_err() {
-            tracing::warn!("not every instance has an introduction point yet; taking over anyway");
+            tracing::warn!("introduction points are still missing; taking over anyway");
         }
         let mut successor =
             predecessor.wake().map_err(|error| format!("cannot take over: {error}"))?;
@@ -265,9 +265,7 @@ async fn share_no_more(stacks: &Stacks, changing: &Changing) {
 fn slowly(registry: &ServiceRegistry, seconds: u64) -> Duration {
     let asks = |one: &Arc<ServiceShared>| {
         let points = one.service.settings.intro_points_per_instance;
-        // A client may have a turn after each upload.
-        let uploads = 2 * limits::HSDIRS_OF_A_SERVICE;
-        one.service.local_instances().len() as u64 * u64::from(points) + uploads
+        one.service.local_instances().len() as u64 * u64::from(points) + limits::HSDIRS_OF_A_SERVICE
     };
     let asks: u64 = registry.all().iter().map(asks).sum();
     let seconds = seconds + asks * limits::SHARE_PAUSE_MS_NEW / 1_000;

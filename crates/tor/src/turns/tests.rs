@@ -123,8 +123,9 @@ fn a_client_every_three_seconds_is_served_between_the_uploads_of_an_upgrade() {
     let (start, mut turns) = (Instant::now(), Turns::default());
     turns.share(Some(GuardShare::New(0)), start);
     let mut uploads: Vec<_> = (0..32).map(|_| wait(&mut turns, Purpose::Upload, start)).collect();
+    let _polls: Vec<_> = (0..32).map(|_| wait(&mut turns, Purpose::Look, start)).collect();
     let mut clients = Vec::new();
-    for ms in (0..=2 * 32 * limits::SHARE_PAUSE_MS_NEW).step_by(100) {
+    for ms in (0..=3 * 32 * limits::SHARE_PAUSE_MS_NEW).step_by(100) {
         let now = start + Duration::from_millis(ms);
         turns.advance(now);
         if ms % 3_000 == 100 && turns.is_behind() {
@@ -133,6 +134,21 @@ fn a_client_every_three_seconds_is_served_between_the_uploads_of_an_upgrade() {
     }
     assert!(clients.len() > 20, "{}", clients.len());
     assert!(clients.iter_mut().chain(&mut uploads).all(|told| told.try_recv().is_ok()));
+}
+
+#[test]
+fn clients_delay_the_uploads_of_many_services_by_a_bounded_number_of_turns() {
+    let (start, mut turns) = (Instant::now(), Turns::default());
+    turns.share(Some(GuardShare::New(0)), start);
+    let _uploads: Vec<_> = (0..400).map(|_| wait(&mut turns, Purpose::Upload, start)).collect();
+    let mut clients = Vec::new();
+    for turn in 1..=400 + limits::UPLOADS_BESIDE_CLIENTS_MAX as u64 {
+        assert!(turns.is_behind());
+        let now = start + Duration::from_millis(turn * limits::SHARE_PAUSE_MS_NEW);
+        clients.push(wait(&mut turns, Purpose::Rendezvous, now - Duration::from_millis(1)));
+        turns.advance(now);
+    }
+    assert!(!turns.is_behind());
 }
 
 #[test]

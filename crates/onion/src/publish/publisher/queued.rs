@@ -1,8 +1,8 @@
 //! An upload that waits for its turn to build a circuit.
 //!
 //! Where circuits are rationed, the wait can outlast the upload's round. The next round then puts
-//! its descriptor for the same HSDir in the upload's place: no circuit is spent on an outdated
-//! descriptor, and no HSDir goes to the end of the queue.
+//! its descriptor for the same HSDir in the upload's place, so that one circuit does for both, and
+//! no HSDir goes to the end of the queue.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
