@@ -5,6 +5,7 @@ use nix::sys::signal::Signal;
 use rustbalance_lab::client::{random_file, sha256};
 use rustbalance_lab::wait_until;
 use serde_json::Value;
+use support::instances::aggregates;
 
 use crate::drop_in::{DropIn, told};
 use crate::named::named;
@@ -16,11 +17,10 @@ const PUBLISHED_SECONDS_MAX: u64 = 180;
 /// The service's status, once every HSDir has descriptors with the points of `instances`, of so
 /// many that are configured.
 fn published(drop_in: &DropIn, instances: usize) -> Value {
-    let summary = format!("Aggregating {instances}/{instances} Instances.");
     wait_until("descriptors with every instance's points", PUBLISHED_SECONDS_MAX, || {
         let service = drop_in.status()?["services"][0].clone();
-        let all = service["summary"].as_str()?.starts_with(&summary)
-            && named(&drop_in.admin_socket()) == Some(instances);
+        let all =
+            aggregates(&service, instances) && named(&drop_in.admin_socket()) == Some(instances);
         all.then_some(service)
     })
     .unwrap_or_else(|error| panic!("{error}: {:#?}\n{}", drop_in.status(), drop_in.log()))

@@ -7,6 +7,7 @@ use std::time::Instant;
 
 use rustbalance_lab::{Client, Lab, Size, wait_until};
 use serde_json::Value;
+use support::instances::aggregates;
 use support::service::{Service, Spec, state_dir};
 
 /// Instances.
@@ -24,10 +25,9 @@ fn verified(service: &Service) -> Value {
     let socket = state_dir(service).join("admin.sock");
     wait_until("every HSDir holds the newest, with points of every instance", 300, || {
         let status = service.service_status();
-        let summary = format!("Aggregating {INSTANCES}/{INSTANCES} ");
         let has_points = |one: &Value| one["intro_points"] == 3;
         let complete = status["instances"].as_array()?.iter().all(has_points)
-            && status["summary"].as_str()?.starts_with(&summary);
+            && aggregates(&status, INSTANCES as usize);
         if !complete {
             return None;
         }

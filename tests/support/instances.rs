@@ -20,13 +20,16 @@ pub fn order(service: &Service, arguments: &[&str]) {
     assert!(output.status.success(), "turbo {arguments:?}: {output:?}\n{}", service.log());
 }
 
+/// Whether the status of a service counts so many instances, all of them published.
+pub fn aggregates(status: &serde_json::Value, instances: usize) -> bool {
+    let all = format!("Aggregating {instances}/{instances} Instances.");
+    status["summary"].as_str().is_some_and(|summary| summary.starts_with(&all))
+}
+
 /// Wait until so many instances are in the summary, and no other is left.
 pub fn serves_with(service: &Service, instances: usize) {
-    let summary = format!("Aggregating {instances}/{instances} Instances.");
-    wait_until(&summary, 60, || {
-        let main = service.service_status();
-        let text = main["summary"].as_str()?.to_owned();
-        text.starts_with(&summary).then_some(())
+    wait_until(&format!("{instances} instances are published"), 60, || {
+        aggregates(&service.service_status(), instances).then_some(())
     })
     .unwrap_or_else(|error| panic!("{error}: {:#}\n{}", service.status(), service.log()));
 }

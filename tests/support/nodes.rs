@@ -6,6 +6,7 @@ use std::process::Command;
 use rustbalance_lab::{Client, Lab, wait_until};
 use serde_json::Value;
 
+use crate::instances::aggregates;
 use crate::service::{Service, Spec, state_dir};
 
 /// Longest until all nodes agree on something, on a machine that carries the network as well. More
@@ -112,9 +113,10 @@ pub fn agreed<T>(nodes: &[Node], what: &str, is_so: impl FnMut() -> Option<T>) -
 
 /// Wait until every node counts so many instances in the cluster, all of them published.
 pub fn aggregated(nodes: &[Node], instances: usize) {
-    let all = format!("Aggregating {instances}/{instances} Instances");
-    let knows = |node: &Node| node.service.service_status()["summary"].to_string().contains(&all);
-    agreed(nodes, &all, || nodes.iter().all(knows).then_some(()));
+    let knows = |node: &Node| aggregates(&node.service.service_status(), instances);
+    agreed(nodes, &format!("all count {instances} instances"), || {
+        nodes.iter().all(knows).then_some(())
+    });
 }
 
 /// Wait until the descriptors of the node that publishes name so many points; its index. Up to two
