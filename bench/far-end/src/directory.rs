@@ -1,7 +1,4 @@
 //! The generated directory (dir-spec) and the services' descriptors. Every relay serves all of it.
-//!
-//! The relays have `Relay=2-4`, so a circuit's layers are tor1's: the circuit engine has only the
-//! client's side of CGO.
 
 use std::collections::HashMap;
 use std::fmt::Write as _;
@@ -21,6 +18,7 @@ use tor_netdoc::doc::hsdesc::HsDesc;
 use tor_proto::client::circuit::handshake::hs_ntor::HsNtorServiceInfo;
 
 use crate::certificates::Identity;
+use crate::handshake::ONION_KEY;
 
 const HOUR: Duration = Duration::from_secs(3600);
 /// Where the blinded key is in the certificate of a descriptor's signing key.
@@ -52,8 +50,8 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// A consensus that is fresh for two hours at least. All relays have this `ntor_key`.
-    pub fn new(relays: Vec<Relay>, ntor_key: &[u8; 32], parameters: &str) -> Result<Directory> {
+    /// A consensus that is fresh for two hours at least. Either all relays offer CGO, or none.
+    pub fn new(relays: Vec<Relay>, has_cgo: bool, parameters: &str) -> Result<Directory> {
         let mut rng = rand::rng();
         let (identity, signing) = (KeyPair::generate(&mut rng)?, KeyPair::generate(&mut rng)?);
         let (authority, signer) = (fingerprint(&identity), fingerprint(&signing));
@@ -69,7 +67,7 @@ impl Directory {
              dir-source far {authority} 127.0.0.1 127.0.0.1 1 1\ncontact none\n\
              vote-digest {authority}\n"
         );
-        let add = |relay| add_relay(relay, ntor_key, &mut consensus);
+        let add = |relay| add_relay(relay, has_cgo, &mut consensus);
         let microdescriptors = relays.iter().map(add).collect();
         consensus.push_str("directory-footer\ndirectory-signature ");
         let signature = pem("SIGNATURE", &signing.sign(&Sha256::digest(&consensus))?);
@@ -158,9 +156,9 @@ impl Directory {
 }
 
 /// Add a relay to a consensus; returns its microdescriptor, after its digest.
-fn add_relay(relay: &Relay, ntor_key: &[u8; 32], consensus: &mut String) -> (String, String) {
+fn add_relay(relay: &Relay, has_cgo: bool, consensus: &mut String) -> (String, String) {
     let Relay { identity, address } = relay;
-    let [ntor, ed25519] = [ntor_key, &identity.ed25519_id].map(|key| STANDARD_NO_PAD.encode(key));
+    let [ntor, ed25519] = [&ONION_KEY, &identity.ed25519_id].map(|key| STANDARD_NO_PAD.encode(key));
     let text = format!("onion-key\nntor-onion-key {ntor}\np accept 80,443\nid ed25519 {ed25519}\n");
     let digest = STANDARD_NO_PAD.encode(Sha256::digest(&text));
     let _ = write!(
@@ -168,10 +166,11 @@ fn add_relay(relay: &Relay, ntor_key: &[u8; 32], consensus: &mut String) -> (Str
         "r relay {} 2038-01-01 00:00:00 {} {} 0\nm {digest}\n\
          s Exit Fast Guard HSDir Running Stable V2Dir Valid\n\
          pr Cons=1-2 Desc=1-4 DirCache=2 FlowCtrl=1-2 HSDir=2 HSIntro=4-5 HSRend=1-2 Link=4-5 \
-         Microdesc=1-3 Relay=2-4\nw Bandwidth=10000\n",
+         Microdesc=1-3 Relay=2-{}\nw Bandwidth=10000\n",
         STANDARD_NO_PAD.encode(identity.rsa_id),
         address.ip(),
         address.port(),
+        if has_cgo { 6 } else { 4 },
     );
     (digest, text)
 }

@@ -1,15 +1,17 @@
 //! The relay's side of CREATE_FAST and ntor-v3 (tor-spec, "CREATE and CREATED cells").
 //!
-//! All relays share one onion key, which is the key of every reply as well. The request's MAC is
-//! not checked.
+//! The onion key of all relays, and the key of every reply, is the curve's base point. The shared
+//! secret is then the service's own public key: a relay computes no key agreement, and the service
+//! as many as ever. The request's MAC is not checked.
 
 use anyhow::{Context as _, Result, ensure};
 use cipher::{KeyIvInit as _, StreamCipher as _};
 use digest::{ExtendableOutput as _, FixedOutput as _, Update};
-use rustbalance_circuit::crypto::{Backend, RelayLayer};
 use tor_llcrypto::cipher::aes::Aes256Ctr;
 use tor_llcrypto::d::{Sha1, Sha3_256, Shake256};
-use tor_llcrypto::pk::curve25519::{PublicKey, StaticSecret};
+
+use crate::cgo::SEED_BYTES;
+use crate::layer::Layer;
 
 /// DATA cells for each SENDME: the default of `cc_sendme_inc`.
 pub const SENDME_CELLS: u8 = 31;
@@ -20,52 +22,51 @@ const VERIFICATION: &[u8] = b"\0\0\0\0\0\0\0\x0ecircuit extend";
 const TYPE_NTOR_V3: [u8; 2] = [0, 3];
 const CC_REQUEST: u8 = 1;
 const CC_RESPONSE: u8 = 2;
+/// The extension that asks for the subprotocol `Relay=6`.
+const CGO_REQUEST: [u8; 4] = [3, 2, 2, 6];
 
-/// The relays' onion key.
-pub struct OnionKey {
-    secret: StaticSecret,
-    pub public: [u8; 32],
-}
+/// The relays' onion key: u = 9 (RFC 7748, section 4.1).
+pub const ONION_KEY: [u8; 32] = {
+    let mut key = [0; 32];
+    key[0] = 9;
+    key
+};
 
-impl OnionKey {
-    pub fn random() -> OnionKey {
-        let secret = StaticSecret::from(rand::random::<[u8; 32]>());
-        OnionKey { public: PublicKey::from(&secret).to_bytes(), secret }
-    }
+/// Answer `htype | hlen | hdata` with `hlen | hdata`.
+pub fn answer(request: &[u8]) -> Result<(Vec<u8>, Layer)> {
+    let request = request.strip_prefix(&TYPE_NTOR_V3).context("a handshake is not ntor-v3")?;
+    let (length, data) = request.split_first_chunk().context("a handshake has no length")?;
+    let data = data.get(..u16::from_be_bytes(*length).into()).unwrap_or_default();
+    ensure!(data.len() >= 128, "a handshake is too short");
+    let (keys, rest) = data.split_at(96);
+    let (message, mac) = rest.split_at(rest.len() - 32);
+    let id = &keys[..32];
+    let b = &ONION_KEY[..];
+    let x = &keys[64..];
+    let xb = x;
 
-    /// Answer `htype | hlen | hdata` with `hlen | hdata`.
-    pub fn answer(&self, request: &[u8]) -> Result<(Vec<u8>, RelayLayer)> {
-        let request = request.strip_prefix(&TYPE_NTOR_V3).context("a handshake is not ntor-v3")?;
-        let (length, data) = request.split_first_chunk().context("a handshake has no length")?;
-        let data = data.get(..u16::from_be_bytes(*length).into()).unwrap_or_default();
-        ensure!(data.len() >= 128, "a handshake is too short");
-        let (keys, rest) = data.split_at(96);
-        let (message, mac) = rest.split_at(rest.len() - 32);
-        let (id, b, x) = (&keys[..32], &self.public[..], &keys[64..]);
-        let shared = self.secret.diffie_hellman(&<[u8; 32]>::try_from(x)?.into());
-        let xb = &shared.as_bytes()[..];
-
-        let key: [u8; 32] = expand("kdf_phase1", &[xb, id, x, b, PROTOID, VERIFICATION]);
-        let extensions: &[u8] = match crypt(&key, message)[..] {
-            [_, CC_REQUEST, ..] => &[1, CC_RESPONSE, 1, SENDME_CELLS],
-            _ => &[0],
-        };
-        let secret_input = [xb, xb, id, b, x, b, PROTOID, VERIFICATION];
-        let keys: [u8; 32 + 72] = expand("kdf_final", &[&hash("key_seed", &secret_input)]);
-        let reply = crypt(keys.first_chunk().expect("it is longer"), extensions);
-        let (verify, length) = (hash("verify", &secret_input), (reply.len() as u64).to_be_bytes());
-        let auth_input = [&verify[..], id, b, b, x, mac, &length, &reply, PROTOID, b"Server"];
-        let (length, auth) = (64 + reply.len() as u16, hash("auth_final", &auth_input));
-        Ok(([&length.to_be_bytes(), b, &auth, &reply].concat(), layer(&keys[32..])))
-    }
+    let key: [u8; 32] = expand("kdf_phase1", &[xb, id, x, b, PROTOID, VERIFICATION]);
+    let requested = crypt(&key, message);
+    let layer = if requested.ends_with(&CGO_REQUEST) { Layer::cgo } else { Layer::tor1 };
+    let extensions: &[u8] = match requested[..] {
+        [_, CC_REQUEST, ..] => &[1, CC_RESPONSE, 1, SENDME_CELLS],
+        _ => &[0],
+    };
+    let secret_input = [xb, xb, id, b, x, b, PROTOID, VERIFICATION];
+    let keys: [u8; 32 + 2 * SEED_BYTES] = expand("kdf_final", &[&hash("key_seed", &secret_input)]);
+    let reply = crypt(keys.first_chunk().expect("it is longer"), extensions);
+    let (verify, length) = (hash("verify", &secret_input), (reply.len() as u64).to_be_bytes());
+    let auth_input = [&verify[..], id, b, b, x, mac, &length, &reply, PROTOID, b"Server"];
+    let (length, auth) = (64 + reply.len() as u16, hash("auth_final", &auth_input));
+    Ok(([&length.to_be_bytes(), b, &auth, &reply].concat(), layer(&keys[32..])))
 }
 
 /// Answer the 20 bytes of a CREATE_FAST.
-pub fn answer_fast(x: &[u8]) -> (Vec<u8>, RelayLayer) {
+pub fn answer_fast(x: &[u8]) -> (Vec<u8>, Layer) {
     let y: [u8; 20] = rand::random();
     let block = |index: u8| Sha1::default().chain(x).chain(y).chain([index]).finalize_fixed();
     let keys: Vec<u8> = (0..5).flat_map(block).collect();
-    ([&y, &keys[..20]].concat(), layer(&keys[20..]))
+    ([&y, &keys[..20]].concat(), Layer::tor1(&keys[20..]))
 }
 
 /// `Db | Df | Kb | Kf` from `Df | Db | Kf | Kb`: with these the engine's layers are the other side.
@@ -75,10 +76,6 @@ pub fn mirrored<const BYTES: usize>(keys: &[u8], digest_bytes: usize) -> [u8; BY
     digests.rotate_left(digest_bytes);
     ciphers.rotate_left(BYTES / 2 - digest_bytes);
     keys
-}
-
-fn layer(keys: &[u8]) -> RelayLayer {
-    RelayLayer::tor1(Backend::detect(), &mirrored(keys, 20))
 }
 
 fn crypt(key: &[u8; 32], message: &[u8]) -> Vec<u8> {

@@ -2,7 +2,7 @@
 //! initializing channels"). After VERSIONS a client sends only cells of fixed length.
 
 use std::collections::HashMap;
-use std::io::{self, ErrorKind, Read as _, Write as _};
+use std::io::{self, BufRead as _, ErrorKind, Read as _, Write as _};
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -66,10 +66,13 @@ impl Link {
             if self.tls.read_tls(&mut records)? == 0 {
                 return Err(ErrorKind::UnexpectedEof.into());
             }
-            let state = self.tls.process_new_packets().map_err(io::Error::other)?;
-            let at = cells.len();
-            cells.resize(at + state.plaintext_bytes_to_read(), 0);
-            self.tls.reader().read_exact(&mut cells[at..])?;
+            self.tls.process_new_packets().map_err(io::Error::other)?;
+            let mut reader = self.tls.reader();
+            while let Ok(plaintext @ [_, ..]) = reader.fill_buf() {
+                cells.extend_from_slice(plaintext);
+                let length = plaintext.len();
+                reader.consume(length);
+            }
             if records.is_empty() {
                 break;
             }
@@ -84,6 +87,11 @@ impl Link {
         let whole = cells.len() - (cells.len() - start) % CELL_BYTES;
         self.partial.extend(cells.drain(whole..));
         Ok(true)
+    }
+
+    /// Whether the socket has taken all cells of the last [`Link::flush`].
+    pub fn is_flushed(&self) -> bool {
+        !self.tls.wants_write()
     }
 
     /// Send as much as the socket takes.

@@ -6,17 +6,20 @@
 
 mod backend;
 mod certificates;
+mod cgo;
 mod directory;
 mod floor;
 mod handshake;
+mod layer;
 mod link;
 mod network;
 mod relay;
 mod user;
 
+use std::num::NonZeroU32;
 use std::process::ExitCode;
 use std::sync::mpsc::{Receiver, TryRecvError, sync_channel};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -25,6 +28,7 @@ use serde_json::{Value, json};
 
 use self::backend::Content;
 use self::network::Network;
+use self::user::{Request, SlowPath};
 
 /// With more relays a service's requests for microdescriptors would need SENDMEs.
 const RELAYS_MAX: usize = 8000;
@@ -35,8 +39,14 @@ const RELAYS_MAX: usize = 8000;
 enum Command {
     /// New users meet the service at the first `relays` relays in turn, fetch a page, and stay.
     Join { onion: String, users: usize, relays: usize },
+    /// The same at a set rate, whether or not the service keeps up.
+    Offer { onion: String, users: usize, relays: usize, per_second: NonZeroU32 },
     /// Each of `users` users from `first` on fetches `bytes`.
     Fetch { first: usize, users: usize, bytes: u64 },
+    /// The same over slow paths; `per_second` users begin in a second.
+    FetchSlowly { first: usize, users: usize, bytes: u64, per_second: NonZeroU32, path: SlowPath },
+    /// Each of `users` users from `first` on sends `bytes` to the backend.
+    Upload { first: usize, users: usize, bytes: u64 },
     /// All but the first `keep` users close their circuits.
     Leave { keep: usize },
     /// Measure the floor of a byte's cost.
@@ -51,10 +61,11 @@ fn main() -> ExitCode {
 
 /// Serve until standard input ends.
 fn serve() -> Result<()> {
-    let mut arguments = std::env::args().skip(1);
+    let mut arguments = std::env::args().skip(1).peekable();
+    let has_cgo = arguments.next_if_eq("--cgo").is_some();
     let relays = arguments.next().and_then(|relays| relays.parse().ok());
     let relays = relays.filter(|relays| (1..=RELAYS_MAX).contains(relays)).with_context(|| {
-        format!("usage: far-end RELAYS [PARAMETERS], with 1 to {RELAYS_MAX} relays")
+        format!("usage: far-end [--cgo] RELAYS [PARAMETERS], with 1 to {RELAYS_MAX} relays")
     })?;
     let parameters = arguments.next().unwrap_or_else(|| "cc_alg=2".to_owned());
     let (_, files_max) = getrlimit(Resource::RLIMIT_NOFILE)?;
@@ -62,13 +73,13 @@ fn serve() -> Result<()> {
 
     let content = Content::random();
     let backend = backend::start(content.clone())?;
-    let mut network = Network::new(relays, &parameters, content)?;
+    let mut network = Network::new(relays, has_cgo, &parameters, content)?;
     let lines = read_lines(network.waker()?);
     println!("{}", json!({ "arti": network.arti_tables(), "backend": backend }));
     loop {
         match lines.try_recv() {
             Ok(line) => println!("{}", run(&mut network, &line)?),
-            Err(TryRecvError::Empty) => network.turn()?,
+            Err(TryRecvError::Empty) => network.turn(None)?,
             Err(TryRecvError::Disconnected) => return Ok(()),
         }
     }
@@ -89,20 +100,43 @@ fn read_lines(waker: mio::Waker) -> Receiver<String> {
 
 /// Carry out a command.
 fn run(network: &mut Network, line: &str) -> Result<Value> {
-    let (started, before) = (Instant::now(), network.users.checked_bytes);
+    let mut started = Instant::now();
+    let range = |first: usize, users: usize| first..first.saturating_add(users);
+    let mut answer = json!({});
     match serde_json::from_str(line).context("this is no command")? {
-        Command::Join { onion, users, relays } => network.join(&onion, users, relays)?,
+        Command::Join { onion, users, relays } => {
+            network.join(&onion, users, relays)?;
+            answer["clients_per_second"] = json!(users as f64 / started.elapsed().as_secs_f64());
+        }
+        Command::Offer { onion, users, relays, per_second } => {
+            answer = network.offer(&onion, users, relays, per_second)?;
+        }
         Command::Fetch { first, users, bytes } => {
-            network.fetch(first..first.saturating_add(users), bytes)?;
+            network.transfer(range(first, users), Request::Download(bytes))?;
+        }
+        Command::FetchSlowly { first, users, bytes, per_second, path } => {
+            let request = Request::SlowDownload(bytes, path);
+            network.transfer_at_rate(range(first, users), request, per_second)?;
+        }
+        Command::Upload { first, users, bytes } => {
+            started = network.upload(range(first, users), bytes)?;
         }
         Command::Leave { keep } => network.leave(keep),
-        Command::Floor { ms } => return Ok(json!({ "ns_per_byte": floor::ns_per_byte(ms) })),
+        Command::Floor { ms } => return floor::measure(Duration::from_millis(ms)),
     }
-    Ok(json!({
-        "seconds": started.elapsed().as_secs_f64(),
-        "bytes": network.users.checked_bytes - before,
-        "users": network.users.count(),
-        "users_of_one_hop": network.users.count_of_one_hop(),
-        "links": network.link_count(),
-    }))
+    answer["seconds"] = json!(started.elapsed().as_secs_f64());
+    answer["links"] = json!(network.link_count());
+    let users = &mut network.users;
+    answer["bytes"] = json!(std::mem::take(&mut users.checked_bytes));
+    answer["users"] = json!(users.count());
+    answer["users_of_one_hop"] = json!(users.paths().filter(|path| path.len() == 1).count());
+    answer["hops"] = json!(users.paths().flatten().count());
+    answer["cgo_hops"] = json!(users.paths().flatten().filter(|layer| layer.is_cgo()).count());
+    let mut durations = std::mem::take(&mut users.durations);
+    durations.sort_unstable();
+    for (name, percent) in [("served_ms_p50", 50), ("served_ms_p99", 99)] {
+        let duration = durations.get(durations.len() * percent / 100);
+        answer[name] = json!(duration.map(|duration| duration.as_secs_f64() * 1e3));
+    }
+    Ok(answer)
 }

@@ -3,33 +3,31 @@
 //! A turn reads several links. Cells for relays are handled one by one, and those for users in one
 //! batch, so that the digests of several circuits share the vector registers.
 
+mod load;
+
 use std::collections::{BTreeSet, HashMap, VecDeque};
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddrV4};
-use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use mio::net::TcpListener;
 use mio::{Events, Interest, Poll, Token, Waker};
-use rand::seq::IteratorRandom as _;
 use rustbalance_circuit::cell::{self, BODY_AT, CELL_BYTES, COMMAND_AT, Cell, command};
 use slab::Slab;
 
 use crate::backend::Content;
 use crate::certificates::{Identity, Tls};
-use crate::directory::{Directory, Point, Relay};
-use crate::handshake::{self, OnionKey};
+use crate::directory::{Directory, Relay};
+use crate::handshake;
 use crate::link::{Link, fixed};
-use crate::relay::{Circuit, INTRODUCE2, Relays, Role};
+use crate::relay::{Circuit, Relays, Role};
 use crate::user::Users;
 
 const CREATED_FAST: u8 = 6;
 
-/// Users that wait for the service at one time; the next begins when one has ended.
-const WAITING_MAX: usize = 64;
-/// A command fails when no byte has arrived for so long.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// The longest wait of a turn.
+const WAIT_MAX: Duration = Duration::from_secs(1);
 /// Bytes of one read.
 const READ_BYTES: usize = 64 * 1024;
 /// With so many bytes a turn reads no further link: a batch stays in the processor's cache.
@@ -45,7 +43,6 @@ pub struct Network {
     /// One for each relay of the directory.
     listeners: Vec<TcpListener>,
     tls: Tls,
-    onion_key: OnionKey,
     directory: Directory,
     links: Slab<Link>,
     /// Links that may have bytes to read.
@@ -62,8 +59,8 @@ pub struct Network {
 
 impl Network {
     /// Relays on addresses of loopback, in 250 subnets, with these consensus `parameters`.
-    pub fn new(count: usize, parameters: &str, content: Content) -> Result<Network> {
-        let (poll, onion_key) = (Poll::new()?, OnionKey::random());
+    pub fn new(count: usize, has_cgo: bool, parameters: &str, content: Content) -> Result<Network> {
+        let poll = Poll::new()?;
         let (mut listeners, mut relays) = (Vec::new(), Vec::new());
         for (index, identity) in Identity::generate(count)?.into_iter().enumerate() {
             let ip = Ipv4Addr::new(127, (1 + index % 250) as u8, (index / 250) as u8, 1);
@@ -79,8 +76,7 @@ impl Network {
             events: Events::with_capacity(256),
             listeners,
             tls: Tls::new()?,
-            directory: Directory::new(relays, &onion_key.public, parameters)?,
-            onion_key,
+            directory: Directory::new(relays, has_cgo, parameters)?,
             links: Slab::new(),
             ready: VecDeque::new(),
             unsent: BTreeSet::new(),
@@ -104,18 +100,6 @@ impl Network {
         self.links.len()
     }
 
-    /// So many new users meet the service at the first `relays` relays in turn.
-    pub fn join(&mut self, onion: &str, users: usize, relays: usize) -> Result<()> {
-        ensure!((1..=self.listeners.len()).contains(&relays), "there are no {relays} relays");
-        let points = self.directory.points(onion)?;
-        self.each(0..users, |network, number| network.introduce(&points, number % relays))
-    }
-
-    /// Each of these users fetches so many bytes.
-    pub fn fetch(&mut self, users: Range<usize>, bytes: u64) -> Result<()> {
-        self.each(users, |network, number| network.users.fetch(number, bytes))
-    }
-
     /// All but the first `keep` users close their circuits, in the next turn.
     pub fn leave(&mut self, keep: usize) {
         for (link, circuit) in self.users.leave(keep) {
@@ -123,10 +107,11 @@ impl Network {
         }
     }
 
-    /// Write, wait for at most a second, and handle what has come.
-    pub fn turn(&mut self) -> Result<()> {
+    /// Write, wait no longer than `until`, and handle what has come.
+    pub fn turn(&mut self, until: Option<Instant>) -> Result<()> {
+        let due = self.users.send_delayed();
         self.flush()?;
-        self.wait()?;
+        self.wait(due.into_iter().chain(until).min())?;
         let (mut arrived, mut order) = (std::mem::take(&mut self.arrived), Vec::new());
         arrived.clear();
         for _ in 0..self.ready.len() {
@@ -153,53 +138,14 @@ impl Network {
         Ok(())
     }
 
-    /// Begin something for each number, and turn until no user waits.
-    fn each(
-        &mut self,
-        mut numbers: Range<usize>,
-        begin: impl Fn(&mut Network, usize) -> Result<()>,
-    ) -> Result<()> {
-        let (mut bytes, mut since) = (self.users.checked_bytes, Instant::now());
-        loop {
-            let (introduced, downloads) = self.users.waiting();
-            if introduced + downloads == 0 && numbers.is_empty() {
-                return Ok(());
-            }
-            for number in numbers.by_ref().take(WAITING_MAX - introduced - downloads) {
-                begin(self, number)?;
-            }
-            self.turn()?;
-            if self.users.checked_bytes != bytes {
-                (bytes, since) = (self.users.checked_bytes, Instant::now());
-            }
-            ensure!(
-                since.elapsed() < SILENCE_MAX,
-                "{introduced} users wait for RENDEZVOUS1 and {downloads} for bytes, for \
-                 {SILENCE_MAX:?}; {} have joined",
-                self.users.count()
-            );
-        }
-    }
-
-    /// Send an INTRODUCE2 that names this relay, from one of the points that are established.
-    fn introduce(&mut self, points: &[Point], relay: usize) -> Result<()> {
-        let open = points.iter().filter_map(|one| Some((one, *self.points.get(&one.auth_key)?)));
-        let (point, (key, id)) = open.choose(&mut rand::rng()).context("no point is open")?;
-        let relay = &self.directory.relays[relay];
-        let body = self.users.introduce(point, relay, &self.onion_key.public)?;
-        let link = &mut self.links[key];
-        if let Some(Circuit::Relays(relays)) = link.circuits.get_mut(&id) {
-            relays.send(INTRODUCE2, 0, &body, &mut link.outgoing);
-        }
-        self.unsent.insert(key);
-        Ok(())
-    }
-
     fn flush(&mut self) -> Result<()> {
-        for (key, cell) in self.users.outgoing.drain(..) {
-            self.links[key].outgoing.extend_from_slice(&cell);
+        for cells in self.users.outgoing.chunk_by(|cell, next| cell.0 == next.0) {
+            let key = cells[0].0;
+            let outgoing = &mut self.links[key].outgoing;
+            cells.iter().for_each(|(_, cell)| outgoing.extend_from_slice(cell));
             self.unsent.insert(key);
         }
+        self.users.outgoing.clear();
         while let Some(key) = self.unsent.pop_first() {
             if let Some(Err(error)) = self.links.get_mut(key).map(Link::flush) {
                 self.close(key).context(error)?;
@@ -209,8 +155,12 @@ impl Network {
     }
 
     /// Accept new links, and note those that are ready.
-    fn wait(&mut self) -> Result<()> {
-        let timeout = Duration::from_secs(self.ready.is_empty().into());
+    fn wait(&mut self, until: Option<Instant>) -> Result<()> {
+        let timeout = match until {
+            _ if !self.ready.is_empty() => Duration::ZERO,
+            Some(until) => until.saturating_duration_since(Instant::now()).min(WAIT_MAX),
+            None => WAIT_MAX,
+        };
         match self.poll.poll(&mut self.events, Some(timeout)) {
             Err(error) if error.kind() == ErrorKind::Interrupted => return Ok(()),
             polled => polled?,
@@ -246,10 +196,15 @@ impl Network {
                 anyhow::bail!("user {user}: the service ends the circuit, with the command {other}")
             }
             (command::RELAY | command::RELAY_EARLY, Some(Circuit::Relays(relays))) => {
-                let shared = (&self.onion_key, &mut self.directory);
-                match relays.receive(*cell, shared, &mut link.outgoing)? {
+                match relays.receive(*cell, &mut self.directory, &mut link.outgoing)? {
                     Some(Role::IntroductionPoint { auth_key }) => {
                         self.points.insert(auth_key, (key, id));
+                    }
+                    Some(Role::RendezvousPoint { cookie, .. })
+                        if self.users.has_given_up(&cookie) =>
+                    {
+                        link.circuits.remove(&id);
+                        link.outgoing.extend_from_slice(&cell::empty(id, command::DESTROY));
                     }
                     Some(Role::RendezvousPoint { cookie, handshake }) => {
                         let layers = std::mem::take(&mut relays.layers);
@@ -261,7 +216,7 @@ impl Network {
             }
             (create @ (command::CREATE_FAST | command::CREATE2), _) => {
                 let (created, (reply, layer)) = match create {
-                    command::CREATE2 => (command::CREATED2, self.onion_key.answer(body)?),
+                    command::CREATE2 => (command::CREATED2, handshake::answer(body)?),
                     _ => (CREATED_FAST, handshake::answer_fast(&body[..20])),
                 };
                 link.outgoing.extend_from_slice(&fixed(id, created, &reply));

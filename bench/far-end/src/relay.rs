@@ -6,14 +6,14 @@ use std::slice;
 
 use anyhow::{Context as _, Result, bail};
 use rustbalance_circuit::cell::Cell;
-use rustbalance_circuit::crypto::RelayLayer;
-use rustbalance_circuit::message::{DATA_BYTES_MAX, Message, command, reason};
+use rustbalance_circuit::message::{Message, command, reason};
 
 use crate::directory::Directory;
-use crate::handshake::OnionKey;
+use crate::handshake;
+use crate::layer::{self, Layer, STREAM_DATA_BYTES_MAX};
 
 const DROP: u8 = 10;
-const BEGIN_DIR: u8 = 13;
+pub const BEGIN_DIR: u8 = 13;
 const ESTABLISH_INTRO: u8 = 32;
 const INTRO_ESTABLISHED: u8 = 38;
 pub const INTRODUCE2: u8 = 35;
@@ -33,7 +33,7 @@ pub enum Circuit {
 /// The hops of a circuit. They send no SENDME: no request is as long as a window.
 pub struct Relays {
     id: u32,
-    pub layers: Vec<RelayLayer>,
+    pub layers: Vec<Layer>,
     streams: HashMap<u16, DirectoryStream>,
 }
 
@@ -52,7 +52,7 @@ struct DirectoryStream {
 }
 
 impl Relays {
-    pub fn new(id: u32, first: RelayLayer) -> Relays {
+    pub fn new(id: u32, first: Layer) -> Relays {
         Relays { id, layers: vec![first], streams: HashMap::new() }
     }
 
@@ -60,16 +60,16 @@ impl Relays {
     pub fn receive(
         &mut self,
         mut cell: Cell,
-        (key, directory): (&OnionKey, &mut Directory),
+        directory: &mut Directory,
         out: &mut Vec<u8>,
     ) -> Result<Option<Role>> {
-        let is_for = |layer: &mut RelayLayer| layer.decrypt(slice::from_mut(&mut cell)).is_some();
-        self.layers.iter_mut().position(is_for).context("no relay recognizes a cell")?;
+        let is_for = |layer: &mut Layer| layer.remove(slice::from_mut(&mut cell));
+        let hop = self.layers.iter_mut().position(is_for).context("no relay recognizes a cell")?;
         let Message { command, stream, data } =
-            Message::of_tor1(&cell).context("a message is longer than its cell")?;
+            self.layers[hop].message(&cell).context("a message is longer than its cell")?;
         match command {
             command::EXTEND2 => {
-                let (reply, layer) = key.answer(after_specifiers(data).unwrap_or_default())?;
+                let (reply, layer) = handshake::answer(after_specifiers(data).unwrap_or_default())?;
                 self.send(command::EXTENDED2, 0, &reply, out);
                 self.layers.push(layer);
             }
@@ -105,16 +105,15 @@ impl Relays {
 
     /// Append a message of the last hop to `out`.
     pub fn send(&mut self, command: u8, stream: u16, data: &[u8], out: &mut Vec<u8>) {
-        let mut cell = Message { command, stream, data }.cell(self.id, false, &mut rand::rng());
         let (last, others) = self.layers.split_last_mut().expect("a circuit has a hop");
-        last.originate(&mut cell);
-        others.iter_mut().for_each(|layer| layer.encrypt(slice::from_mut(&mut cell)));
+        let mut cell = last.originate(self.id, Message { command, stream, data });
+        layer::add_all(others, slice::from_mut(&mut cell));
         out.extend_from_slice(&cell);
     }
 
     /// Send what the stream's window allows, and keep the stream unless that was all.
     fn send_answer(&mut self, stream: u16, mut state: DirectoryStream, out: &mut Vec<u8>) {
-        let cells = state.answer.chunks(DATA_BYTES_MAX);
+        let cells = state.answer.chunks(STREAM_DATA_BYTES_MAX);
         let (count, allowed) = (cells.len(), state.acknowledged_cells + STREAM_WINDOW_CELLS);
         for data in cells.take(allowed).skip(state.sent_cells) {
             self.send(command::DATA, stream, data, out);

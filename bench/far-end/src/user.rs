@@ -1,33 +1,53 @@
-//! The clients: the handshake with the service (rend-spec, "Introduction protocol"), and downloads
+//! The clients: the handshake with the service (rend-spec, "Introduction protocol"), and transfers
 //! with congestion control. Each cell's digest and each byte is checked.
 
-use std::collections::HashMap;
+mod upload;
+
+use std::collections::{BTreeSet, HashMap, HashSet, VecDeque};
+use std::num::NonZeroU32;
+use std::ops::Range;
 use std::slice;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use rustbalance_circuit::cell::{self, Cell};
-use rustbalance_circuit::crypto::{Backend, RelayLayer, Run, Tag, VirtualHop, open, seal};
-use rustbalance_circuit::message::{Message, command};
+use rustbalance_circuit::crypto::{Backend, Run, Tag, VirtualHop, open, seal};
+use rustbalance_circuit::message::{DATA_BYTES_MAX, Message, command};
+use serde::Deserialize;
 use tor_proto::client::circuit::handshake::KeyGenerator as _;
 use tor_proto::client::circuit::handshake::hs_ntor::HsNtorClientState;
 
+use self::upload::{Burst, Window};
 use crate::backend::Content;
 use crate::directory::{Point, Relay};
-use crate::handshake::{SENDME_CELLS, mirrored};
+use crate::handshake::{ONION_KEY, SENDME_CELLS, mirrored};
+use crate::layer::{self, Layer};
 
 /// What a new user fetches.
 const PAGE_BYTES: u64 = 1000;
+/// The backend's answer to a right upload.
+const RECEIPT_BYTES: u64 = 16;
+/// Version 1, and the length of the tag.
+const SENDME_HEADER: [u8; 3] = [1, 0, 20];
 
 /// All clients.
 pub struct Users {
     content: Content,
-    /// Those that wait for RENDEZVOUS1, by their cookies.
-    introduced: HashMap<[u8; 20], HsNtorClientState>,
+    /// The users that wait for RENDEZVOUS1 and the instants when they began, by their cookies.
+    introduced: HashMap<[u8; 20], (HsNtorClientState, Instant)>,
+    /// The cookies of the users that no longer wait.
+    given_up: HashSet<[u8; 20]>,
     joined: Vec<User>,
-    /// Downloads that have not ended.
-    downloads: usize,
-    /// Payload that has arrived and is right.
+    /// Transfers that have not ended.
+    transfers: usize,
+    /// SENDMEs on slow paths: the time of arrival, the user and the tag.
+    delayed: BTreeSet<(Instant, usize, Tag)>,
+    /// Payload of this command that has arrived and is right.
     pub checked_bytes: u64,
+    /// The duration of each transfer of this command; a new user's includes its rendezvous.
+    pub durations: Vec<Duration>,
+    /// The last time that a user got a cell, or that a slow path delivered one.
+    pub active_at: Instant,
     /// Cells for the service, each with its link.
     pub outgoing: Vec<(usize, Cell)>,
     /// Room for a batch.
@@ -35,52 +55,126 @@ pub struct Users {
     tags: Vec<Tag>,
 }
 
+/// A new user's INTRODUCE2, which asks for congestion control.
+pub struct Introduction {
+    /// The key of its introduction point.
+    pub auth_key: [u8; 32],
+    pub body: Vec<u8>,
+    cookie: [u8; 20],
+    state: HsNtorClientState,
+}
+
+/// The use of one stream, with its bytes.
+#[derive(Clone, Copy)]
+pub enum Request {
+    Download(u64),
+    SlowDownload(u64, SlowPath),
+    Upload(u64),
+}
+
+/// A path with a bottleneck and a delay. The service sees both in the times of the SENDMEs.
+#[derive(Clone, Copy, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct SlowPath {
+    round_trip_ms: u16,
+    bytes_per_second: NonZeroU32,
+}
+
 struct User {
     link: usize,
     circuit: u32,
-    layers: Vec<RelayLayer>,
+    layers: Vec<Layer>,
     /// `None` while a batch has it.
     hop: Option<Box<VirtualHop>>,
-    /// DATA cells since the last SENDME.
+    /// The service's DATA cells since the last SENDME.
     unacknowledged_cells: u8,
+    window: Window,
     /// The last stream.
     stream: u16,
-    /// The part of the content that has not come yet.
-    download: Option<std::ops::Range<u64>>,
+    transfer: Option<Transfer>,
 }
 
-impl Users {
-    pub fn new(content: Content) -> Users {
-        let (introduced, joined, outgoing, cells, tags) = Default::default();
-        Users { content, introduced, joined, downloads: 0, checked_bytes: 0, outgoing, cells, tags }
-    }
+/// An open stream.
+struct Transfer {
+    request: Request,
+    began: Instant,
+    /// The part of the content that is to be uploaded, until it is sealed.
+    unsealed: Range<u64>,
+    sealed: VecDeque<Burst>,
+    /// The part of the content that has not come yet.
+    missing: Range<u64>,
+    /// Before CONNECTED, and from XOFF to XON.
+    is_stopped: bool,
+    /// When a slow path's bottleneck has passed all cells so far.
+    drained_at: Instant,
+}
 
-    pub fn count(&self) -> usize {
-        self.joined.len()
-    }
-
-    pub fn count_of_one_hop(&self) -> usize {
-        self.joined.iter().filter(|user| user.layers.len() == 1).count()
-    }
-
-    /// How many wait for the service: for RENDEZVOUS1, and for bytes.
-    pub fn waiting(&self) -> (usize, usize) {
-        (self.introduced.len(), self.downloads)
-    }
-
-    /// The body of a new user's INTRODUCE2, which asks for congestion control.
-    pub fn introduce(&mut self, point: &Point, relay: &Relay, key: &[u8; 32]) -> Result<Vec<u8>> {
+impl Introduction {
+    /// Names `relay` as the rendezvous point.
+    pub fn new(point: &Point, relay: &Relay) -> Result<Introduction> {
         let header = [&[0; 20][..], &[2, 0, 32], &point.auth_key, &[0]].concat();
         let cookie: [u8; 20] = rand::random();
         let (ip, port) = (relay.address.ip().octets(), relay.address.port().to_be_bytes());
         let (rsa, ed25519) = (&relay.identity.rsa_id, &relay.identity.ed25519_id);
         let specifiers = [&[3, 0, 6][..], &ip, &port, &[2, 20], rsa, &[3, 32], ed25519].concat();
         let (extensions, key_header) = ([1, 1, 0], [1, 0, 32]);
-        let plaintext = [&cookie[..], &extensions, &key_header, key, &specifiers].concat();
+        let plaintext = [&cookie[..], &extensions, &key_header, &ONION_KEY, &specifiers].concat();
         let state = HsNtorClientState::new(&mut rand::rng(), point.service.clone());
         let encrypted = state.client_send_intro(&header, &plaintext)?;
-        self.introduced.insert(cookie, state);
-        Ok([header, encrypted].concat())
+        let body = [header, encrypted].concat();
+        Ok(Introduction { auth_key: point.auth_key, body, cookie, state })
+    }
+}
+
+impl Users {
+    pub fn new(content: Content) -> Users {
+        Users {
+            content,
+            introduced: HashMap::new(),
+            given_up: HashSet::new(),
+            joined: Vec::new(),
+            transfers: 0,
+            delayed: BTreeSet::new(),
+            checked_bytes: 0,
+            durations: Vec::new(),
+            active_at: Instant::now(),
+            outgoing: Vec::new(),
+            cells: Vec::new(),
+            tags: Vec::new(),
+        }
+    }
+
+    pub fn count(&self) -> usize {
+        self.joined.len()
+    }
+
+    /// Returns the relay hops of each user's circuit.
+    pub fn paths(&self) -> impl Iterator<Item = &[Layer]> {
+        self.joined.iter().map(|user| &user.layers[..])
+    }
+
+    /// How many wait for the service: for RENDEZVOUS1, and for bytes.
+    pub fn waiting(&self) -> (usize, usize) {
+        (self.introduced.len(), self.transfers)
+    }
+
+    pub fn is_idle(&self) -> bool {
+        self.waiting() == (0, 0) && self.delayed.is_empty()
+    }
+
+    pub fn await_rendezvous(&mut self, introduction: Introduction, began: Instant) {
+        self.introduced.insert(introduction.cookie, (introduction.state, began));
+    }
+
+    /// Ends every wait for RENDEZVOUS1, and returns their number.
+    pub fn give_up(&mut self) -> usize {
+        let count = self.introduced.len();
+        self.given_up.extend(self.introduced.drain().map(|(cookie, _)| cookie));
+        count
+    }
+
+    pub fn has_given_up(&self, cookie: &[u8; 20]) -> bool {
+        self.given_up.contains(cookie)
     }
 
     /// RENDEZVOUS1 has come: the user takes the circuit and fetches a page. Returns its number.
@@ -88,37 +182,65 @@ impl Users {
         &mut self,
         (cookie, handshake): ([u8; 20], &[u8]),
         (link, circuit): (usize, u32),
-        layers: Vec<RelayLayer>,
+        layers: Vec<Layer>,
     ) -> Result<usize> {
-        let state = self.introduced.remove(&cookie).context("no user has this cookie")?;
+        let (state, began) = self.introduced.remove(&cookie).context("no user has this cookie")?;
         let keys = state.client_receive_rend(handshake)?.expand(128)?;
         let hop = Some(Box::new(VirtualHop::new(Backend::detect(), &mirrored(&keys, 32))));
-        let (unacknowledged_cells, stream, download) = (0, 0, None);
         let number = self.joined.len();
         self.joined.push(User {
             link,
             circuit,
             layers,
             hop,
-            unacknowledged_cells,
-            stream,
-            download,
+            unacknowledged_cells: 0,
+            window: Window::default(),
+            stream: 0,
+            transfer: None,
         });
-        self.fetch(number, PAGE_BYTES)?;
+        self.begin(number, Request::Download(PAGE_BYTES), began)?;
         Ok(number)
     }
 
-    /// Begin a download, at a random place of the content.
-    pub fn fetch(&mut self, number: usize, bytes: u64) -> Result<()> {
+    /// Begins a transfer, at a random place of the content.
+    pub fn begin(&mut self, number: usize, request: Request, began: Instant) -> Result<()> {
         let user = self.joined.get_mut(number).with_context(|| format!("no user {number}"))?;
+        let (up, down) = match request {
+            Request::Download(bytes) | Request::SlowDownload(bytes, _) => (0, bytes),
+            Request::Upload(bytes) => (bytes, RECEIPT_BYTES),
+        };
         let offset = u64::from(rand::random::<u32>());
-        user.download = Some(offset..offset.checked_add(bytes).context("too many bytes")?);
+        let end = offset.checked_add(up).and_then(|middle| middle.checked_add(down));
+        let end = end.context("too many bytes")?;
+        user.transfer = Some(Transfer {
+            request,
+            began,
+            unsealed: offset..offset + up,
+            sealed: VecDeque::new(),
+            missing: offset + up..end,
+            is_stopped: true,
+            drained_at: began,
+        });
         user.stream = user.stream % u16::MAX + 1;
-        let request = [offset.to_be_bytes(), bytes.to_be_bytes()].concat();
+        let header = [offset, up, down].map(u64::to_be_bytes);
         self.outgoing.push(user.seal(command::BEGIN, user.stream, b":80\0"));
-        self.outgoing.push(user.seal(command::DATA, user.stream, &request));
-        self.downloads += 1;
+        self.outgoing.push(user.seal(command::DATA, user.stream, header.as_flattened()));
+        self.transfers += 1;
         Ok(())
+    }
+
+    /// Seals the delayed SENDMEs that are due. Returns when to call again.
+    pub fn send_delayed(&mut self) -> Option<Instant> {
+        let now = Instant::now();
+        let again = self.delayed.first().map(|(due, ..)| *due);
+        while let Some(&(due, number, tag)) = self.delayed.first()
+            && due <= now
+        {
+            self.delayed.pop_first();
+            self.outgoing.push(self.joined[number].sendme(&tag));
+            self.active_at = now;
+        }
+        again
     }
 
     /// Close the circuits of all but the first `keep`; returns their links and IDs.
@@ -132,6 +254,10 @@ impl Users {
 
     /// Handle cells of many users in one batch. `order` has a user and an index into `arrived`.
     pub fn receive(&mut self, arrived: &[Cell], order: &mut [(usize, usize)]) -> Result<()> {
+        if order.is_empty() {
+            return Ok(());
+        }
+        self.active_at = Instant::now();
         order.sort_unstable();
         self.cells.clear();
         self.cells.extend(order.iter().map(|(_, at)| arrived[*at]));
@@ -140,11 +266,11 @@ impl Users {
         for same in order.chunk_by(|one, next| one.0 == next.0) {
             let (user, cells) = (&mut self.joined[same[0].0], start..start + same.len());
             for layer in &mut user.layers {
-                let is_own = layer.decrypt(&mut self.cells[cells.clone()]).is_some();
+                let is_own = layer.remove(&mut self.cells[cells.clone()]);
                 ensure!(!is_own, "a relay has got a message after RENDEZVOUS1");
             }
             start = cells.end;
-            runs.push(Run { hop: user.hop.take().expect("it is back"), cells, recognized: 0 });
+            runs.push(user.lend_hop(cells));
         }
         open(&mut runs, &mut self.cells, &mut self.tags);
         for Run { hop, cells, recognized } in runs {
@@ -154,6 +280,7 @@ impl Users {
             for at in cells {
                 self.handle(number, at).with_context(|| format!("user {number}"))?;
             }
+            self.send_bursts(number);
         }
         Ok(())
     }
@@ -163,28 +290,41 @@ impl Users {
         let user = &mut self.joined[number];
         let message = Message::of_tor1(&self.cells[at]).context("a message is too long")?;
         if (message.command, message.stream) == (command::SENDME, 0) {
-            return Ok(());
+            return user.window.acknowledge(message.data);
         }
-        let download = user.download.as_mut().filter(|_| message.stream == user.stream);
-        let left = download.context("a message is for no stream")?;
+        let transfer = user.transfer.as_mut().filter(|_| message.stream == user.stream);
+        let transfer = transfer.context("a message is for no stream")?;
+        let missing = transfer.missing.end - transfer.missing.start;
         match message.command {
-            command::CONNECTED => {}
+            command::CONNECTED | command::XON => transfer.is_stopped = false,
+            command::XOFF => transfer.is_stopped = true,
             command::DATA => {
-                let length = (message.data.len() as u64).min(left.end - left.start);
-                ensure!(message.data == self.content.at(left.start, length), "a byte is wrong");
-                left.start += length;
-                self.checked_bytes += length;
+                let length = (message.data.len() as u64).min(missing);
+                let expected = self.content.at(transfer.missing.start, length);
+                ensure!(message.data == expected, "a byte is wrong");
+                transfer.missing.start += length;
+                let due = transfer.delay_cell(self.active_at);
                 user.unacknowledged_cells = (user.unacknowledged_cells + 1) % SENDME_CELLS;
-                if user.unacknowledged_cells == 0 {
-                    let data = [&[1, 0, 20][..], &self.tags[at]].concat();
-                    self.outgoing.push(user.seal(command::SENDME, 0, &data));
+                match (user.unacknowledged_cells, due) {
+                    (0, Some(due)) => drop(self.delayed.insert((due, number, self.tags[at]))),
+                    (0, None) => self.outgoing.push(user.sendme(&self.tags[at])),
+                    _ => {}
                 }
             }
             command::END => {
-                let (missing, reason) = (left.end - left.start, message.data);
-                ensure!(missing == 0, "END {reason:?} comes {missing} bytes early");
-                user.download = None;
-                self.downloads -= 1;
+                self.checked_bytes += match transfer.request {
+                    Request::Download(bytes) | Request::SlowDownload(bytes, _) => {
+                        ensure!(missing == 0, "END {:?} comes {missing} bytes early", message.data);
+                        bytes
+                    }
+                    Request::Upload(bytes) => {
+                        ensure!(missing == 0, "an uploaded byte is wrong or missing");
+                        bytes
+                    }
+                };
+                self.durations.push(self.active_at.saturating_duration_since(transfer.began));
+                user.transfer = None;
+                self.transfers -= 1;
             }
             other => bail!("a message has the command {other}"),
         }
@@ -192,17 +332,39 @@ impl Users {
     }
 }
 
+impl Transfer {
+    /// Queues a cell at a slow path's bottleneck, and returns when its SENDME would be back.
+    fn delay_cell(&mut self, now: Instant) -> Option<Instant> {
+        let Request::SlowDownload(_, path) = self.request else { return None };
+        let passage = Duration::from_secs(DATA_BYTES_MAX as u64) / path.bytes_per_second.get();
+        self.drained_at = self.drained_at.max(now) + passage;
+        Some(self.drained_at + Duration::from_millis(path.round_trip_ms.into()))
+    }
+}
+
 impl User {
+    fn sendme(&mut self, tag: &Tag) -> (usize, Cell) {
+        self.seal(command::SENDME, 0, &[&SENDME_HEADER[..], tag].concat())
+    }
+
     /// A message as it reaches the service, with its link.
     fn seal(&mut self, command: u8, stream: u16, data: &[u8]) -> (usize, Cell) {
         let mut cell =
             Message { command, stream, data }.cell(self.circuit, false, &mut rand::rng());
         let cells = slice::from_mut(&mut cell);
-        let hop = self.hop.take().expect("no batch has it");
-        let mut run = Run { hop, cells: 0..1, recognized: 0 };
-        seal(slice::from_mut(&mut run), cells, &mut [Tag::default()]);
+        let mut run = self.lend_hop(0..1);
+        let mut tag = Tag::default();
+        seal(slice::from_mut(&mut run), cells, slice::from_mut(&mut tag));
         self.hop = Some(run.hop);
-        self.layers.iter_mut().for_each(|layer| layer.encrypt(cells));
+        if command == command::DATA {
+            self.window.note_sent(1, tag);
+        }
+        layer::add_all(&mut self.layers, cells);
         (self.link, cell)
+    }
+
+    /// Lends the virtual hop to a batch, for these cells of it.
+    fn lend_hop(&mut self, cells: Range<usize>) -> Run {
+        Run { hop: self.hop.take().expect("a user has one run in a batch"), cells, recognized: 0 }
     }
 }

@@ -1,10 +1,12 @@
 //! The far end and the real binary exchange bytes, and the far end notices a wrong one.
 
 use std::io::{BufRead as _, BufReader, Lines, Read as _, Write as _};
-use std::net::TcpListener;
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::{Value, json};
 
 /// A program that ends with this.
@@ -38,17 +40,22 @@ impl Drop for Program {
     }
 }
 
-/// The far end, a ready service with these `tables` and this `backend` or the far end's, and its
-/// address.
-fn start(dir: &Path, tables: &str, backend: Option<Value>) -> (Program, Program, String) {
+/// Starts the far end with these `arguments`, and a service with these `tables`. `backend` maps the
+/// far end's backend to the service's. Returns both programs and the ready service's address.
+fn start(
+    dir: &Path,
+    arguments: &[&str],
+    tables: &str,
+    backend: impl FnOnce(&Value) -> Value,
+) -> (Program, Program, String) {
     let program = Path::new(env!("CARGO_BIN_EXE_far-end"));
-    let mut far = Program::start(Command::new(program).arg("40"));
+    let mut far = Program::start(Command::new(program).args(arguments));
     let network: Value = far.line().parse().expect("it prints JSON");
     let config = format!(
         "state_dir = {:?}\n[[service]]\nname = \"main\"\n[[service.port]]\nvirtual = 80\n\
          backends = [{}]\n[turbo]\ninstances = 2\n{tables}{}",
         dir.join("state"),
-        backend.as_ref().unwrap_or(&network["backend"]),
+        backend(&network["backend"]),
         network["arti"].as_str().expect("it is text"),
     );
     let file = dir.join("rustbalance.toml");
@@ -64,13 +71,15 @@ fn start(dir: &Path, tables: &str, backend: Option<Value>) -> (Program, Program,
 fn users_of_a_single_onion_service_fetch_checked_bytes_over_one_hop() {
     let dir = tempfile::tempdir().expect("a directory");
     let tables = "[single_onion]\nenabled = true\nlocation_is_public = true\n";
-    let (mut far, _service, onion) = start(dir.path(), tables, None);
+    let (mut far, _service, onion) = start(dir.path(), &["40"], tables, Value::clone);
     let joined = far.ask(&json!({ "join": { "onion": onion, "users": 80, "relays": 20 } }));
     assert_eq!([&joined["users_of_one_hop"], &joined["bytes"]], [80, 80_000], "{joined}");
     assert_eq!(far.ask(&json!({ "leave": { "keep": 8 } }))["users"], 8);
     // Many windows of each circuit.
     let fetched = far.ask(&json!({ "fetch": { "first": 0, "users": 8, "bytes": 2_000_000 } }));
     assert_eq!(fetched["bytes"], 16_000_000, "{fetched}");
+    let sent = far.ask(&json!({ "upload": { "first": 0, "users": 8, "bytes": 500_000 } }));
+    assert_eq!([&sent["bytes"], &sent["cgo_hops"]], [4_000_000, 0], "{sent}");
 }
 
 #[test]
@@ -79,11 +88,102 @@ fn a_wrong_byte_behind_guards_and_vanguards_is_reported() {
     let address = json!(backend.local_addr().expect("it is bound"));
     std::thread::spawn(move || {
         for mut stream in backend.incoming().flatten() {
-            let _ = stream.read_exact(&mut [0; 16]).and_then(|()| stream.write_all(&[0; 1000]));
+            let _ = stream.read_exact(&mut [0; 24]).and_then(|()| stream.write_all(&[0; 1000]));
         }
     });
     let dir = tempfile::tempdir().expect("a directory");
-    let (mut far, _service, onion) = start(dir.path(), "", Some(address));
+    let (mut far, _service, onion) = start(dir.path(), &["40"], "", |_| address);
     let joined = far.ask(&json!({ "join": { "onion": onion, "users": 1, "relays": 1 } }));
     assert_eq!(joined["error"], "user 0: a byte is wrong", "{joined}");
+}
+
+#[test]
+fn bytes_go_both_ways_over_cgo_hops_in_each_mode_of_vanguards() {
+    for (tables, hops) in [("", 5), ("[arti.vanguards]\nmode = \"lite\"\n", 4)] {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (mut far, _service, onion) = start(dir.path(), &["--cgo", "40"], tables, Value::clone);
+        let joined = far.ask(&json!({ "join": { "onion": onion, "users": 3, "relays": 3 } }));
+        assert_eq!([&joined["hops"], &joined["cgo_hops"]], [3 * hops; 2], "{joined}");
+        for command in ["upload", "fetch"] {
+            let moved = far.ask(&json!({ command: { "first": 0, "users": 3, "bytes": 200_000 } }));
+            assert_eq!(moved["bytes"], 600_000, "{moved}");
+        }
+    }
+}
+
+#[test]
+fn a_wrong_byte_of_an_upload_is_reported() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (mut far, _service, onion) =
+        start(dir.path(), &["40"], "", |backend| damaging_proxy(backend, 100_000));
+    far.ask(&json!({ "join": { "onion": onion, "users": 1, "relays": 1 } }));
+    let upload = |bytes: u64| json!({ "upload": { "first": 0, "users": 1, "bytes": bytes } });
+    assert_eq!(far.ask(&upload(99_000))["bytes"], 99_000);
+    assert_eq!(far.ask(&upload(101_000))["error"], "user 0: an uploaded byte is wrong or missing");
+}
+
+#[test]
+fn a_slow_path_holds_the_service_back_by_its_delay_and_by_its_rate() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (mut far, _service, onion) = start(dir.path(), &["40"], "", Value::clone);
+    far.ask(&json!({ "join": { "onion": onion, "users": 2, "relays": 2 } }));
+    for (first, round_trip_ms, rate) in [(0, 400, 100_000_000), (1, 0, 30_000)] {
+        let path = json!({ "round_trip_ms": round_trip_ms, "bytes_per_second": rate });
+        // More than the first window, so the last byte waits for a SENDME.
+        let fetched = far.ask(&json!({ "fetch_slowly": {
+            "first": first, "users": 1, "bytes": 65_000, "per_second": 1000, "path": path,
+        } }));
+        assert!(fetched["served_ms_p50"].as_f64() >= Some(400.0), "{fetched}");
+    }
+}
+
+#[test]
+fn introductions_keep_their_rate_whether_or_not_the_service_answers() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let (mut far, service, onion) = start(dir.path(), &["40"], "", Value::clone);
+    let offer = |users: u32| {
+        let load = json!({ "onion": onion, "users": users, "relays": 10, "per_second": 100 });
+        json!({ "offer": load })
+    };
+    let served = far.ask(&offer(10));
+    assert_eq!([&served["users"], &served["refused"]], [10, 0], "{served}");
+
+    let pid = Pid::from_raw(service.child.id().cast_signed());
+    kill(pid, Signal::SIGSTOP).expect("the service runs");
+    // More than a closed loop would begin.
+    let ignored = far.ask(&offer(70));
+    assert_eq!([&ignored["offered"], &ignored["refused"]], [70, 70], "{ignored}");
+    let rate = ignored["offered_per_second"].as_f64().expect("an offer has a rate");
+    assert!((20.0..100.0).contains(&rate), "{ignored}");
+
+    // Late answers find no user, and disturb no other.
+    kill(pid, Signal::SIGCONT).expect("the service is stopped");
+    let joined = far.ask(&json!({ "join": { "onion": onion, "users": 10, "relays": 10 } }));
+    assert_eq!(joined["users"], 20, "{joined}");
+}
+
+/// Starts a proxy to `backend` that inverts the byte at `offset` of each request; returns its
+/// address.
+fn damaging_proxy(backend: &Value, offset: u64) -> Value {
+    let backend = backend.as_str().expect("an address is text").to_owned();
+    let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
+    let address = json!(listener.local_addr().expect("a listener has an address"));
+    let forward = move |mut from: &TcpStream, mut to: &TcpStream| {
+        std::io::copy(&mut from.take(offset), &mut to)?;
+        let mut byte = [0];
+        from.read_exact(&mut byte)?;
+        to.write_all(&[!byte[0]])?;
+        std::io::copy(&mut from, &mut to)
+    };
+    std::thread::spawn(move || {
+        for service in listener.incoming().flatten() {
+            let backend = TcpStream::connect(&backend).expect("the backend listens");
+            std::thread::scope(|scope| {
+                scope.spawn(|| forward(&service, &backend));
+                let _ = std::io::copy(&mut &backend, &mut &service);
+                let _ = service.shutdown(Shutdown::Both);
+            });
+        }
+    });
+    address
 }

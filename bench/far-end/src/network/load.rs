@@ -1,0 +1,167 @@
+//! The loads that commands put on the service.
+//!
+//! In a closed loop a user begins when another has ended. In an open loop each user begins at its
+//! own instant, however far the service is behind.
+
+use std::num::NonZeroU32;
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, ensure};
+use rand::seq::IteratorRandom as _;
+use serde_json::{Value, json};
+
+use super::Network;
+use crate::directory::Point;
+use crate::relay::{Circuit, INTRODUCE2};
+use crate::user::{Introduction, Request};
+
+/// Users of a closed loop that wait for the service at one time.
+const WAITING_MAX: usize = 64;
+/// A command fails when no user has got a cell for so long.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// After so long without a cell, the introductions of an open loop that are left count as refused.
+const REFUSED_AFTER: Duration = Duration::from_secs(3);
+/// Introductions of one open loop. Each takes 1 kB until it is sent.
+const OFFERED_MAX: usize = 200_000;
+
+impl Network {
+    /// So many new users meet the service at the first `relays` relays in turn, in a closed loop.
+    pub fn join(&mut self, onion: &str, users: usize, relays: usize) -> Result<()> {
+        let points = self.directory.points(onion)?;
+        self.closed_loop(0..users, |network, number| {
+            let introduction = network.prepare(&points, number, relays)?;
+            network.introduce(introduction, Instant::now());
+            Ok(())
+        })
+    }
+
+    /// The same in an open loop. Returns the rate at which the links took the introductions.
+    pub fn offer(
+        &mut self,
+        onion: &str,
+        users: usize,
+        relays: usize,
+        per_second: NonZeroU32,
+    ) -> Result<Value> {
+        ensure!((1..=OFFERED_MAX).contains(&users), "offer 1 to {OFFERED_MAX} users");
+        let points = self.directory.points(onion)?;
+        // Before the clock starts: a client's key agreement costs more than a refusal.
+        let prepared = (0..users).map(|number| self.prepare(&points, number, relays));
+        let prepared = prepared.collect::<Result<Vec<_>>>()?;
+        let started = Instant::now();
+        let mut offered = 0_u32;
+        self.open_loop(prepared, per_second, |network, introduction, due| {
+            offered += u32::from(network.introduce(introduction, due));
+            Ok(())
+        })?;
+        self.flush()?;
+        self.turn_until(|network| network.links.iter().all(|(_, link)| link.is_flushed()))?;
+        let seconds = started.elapsed().as_secs_f64();
+        self.users.active_at = Instant::now();
+        self.turn_until(|Network { users, .. }| {
+            let (introduced, transfers) = users.waiting();
+            transfers == 0 && (introduced == 0 || users.active_at.elapsed() >= REFUSED_AFTER)
+        })?;
+        Ok(json!({
+            "offered": offered,
+            "offered_per_second": f64::from(offered) / seconds,
+            "refused": self.users.give_up(),
+        }))
+    }
+
+    /// Each of these users makes the request, in a closed loop.
+    pub fn transfer(&mut self, users: Range<usize>, request: Request) -> Result<()> {
+        self.closed_loop(users, |network, number| {
+            network.users.begin(number, request, Instant::now())
+        })
+    }
+
+    /// The same in an open loop.
+    pub fn transfer_at_rate(
+        &mut self,
+        users: Range<usize>,
+        request: Request,
+        per_second: NonZeroU32,
+    ) -> Result<()> {
+        self.open_loop(users, per_second, |network, number, due| {
+            network.users.begin(number, request, due)
+        })?;
+        self.turn_until(|network| network.users.is_idle())
+    }
+
+    /// All these users upload at once. Returns the instant when they began, after sealing.
+    pub fn upload(&mut self, users: Range<usize>, bytes: u64) -> Result<Instant> {
+        let started = self.users.begin_uploads(users, bytes)?;
+        self.turn_until(|network| network.users.is_idle())?;
+        Ok(started)
+    }
+
+    /// Begins something for each number, and turns until no user waits.
+    fn closed_loop(
+        &mut self,
+        numbers: Range<usize>,
+        begin: impl Fn(&mut Network, usize) -> Result<()>,
+    ) -> Result<()> {
+        for number in numbers {
+            self.turn_until(|network| {
+                let (introduced, transfers) = network.users.waiting();
+                introduced + transfers < WAITING_MAX
+            })?;
+            begin(self, number)?;
+        }
+        self.turn_until(|network| network.users.is_idle())
+    }
+
+    /// Begins each job at its instant, which `begin` gets, and returns after the last has begun.
+    fn open_loop<T>(
+        &mut self,
+        jobs: impl IntoIterator<Item = T>,
+        per_second: NonZeroU32,
+        mut begin: impl FnMut(&mut Network, T, Instant) -> Result<()>,
+    ) -> Result<()> {
+        let started = Instant::now();
+        for (count, job) in (1..).zip(jobs) {
+            let due = started + Duration::from_secs(count) / per_second.get();
+            while Instant::now() < due {
+                self.turn(Some(due))?;
+            }
+            begin(self, job, due)?;
+        }
+        Ok(())
+    }
+
+    fn turn_until(&mut self, is_done: impl Fn(&Network) -> bool) -> Result<()> {
+        let started = Instant::now();
+        while !is_done(self) {
+            self.turn(None)?;
+            let (introduced, transfers) = self.users.waiting();
+            ensure!(
+                self.users.active_at.max(started).elapsed() < SILENCE_MAX,
+                "{introduced} users wait for RENDEZVOUS1 and {transfers} for bytes, for \
+                 {SILENCE_MAX:?}; {} have joined",
+                self.users.count()
+            );
+        }
+        Ok(())
+    }
+
+    /// Makes the introduction of a command's user, for one of the points that are established.
+    fn prepare(&self, points: &[Point], number: usize, relays: usize) -> Result<Introduction> {
+        ensure!((1..=self.listeners.len()).contains(&relays), "there are no {relays} relays");
+        let open = points.iter().filter(|point| self.points.contains_key(&point.auth_key));
+        let point = open.choose(&mut rand::rng()).context("no point is open")?;
+        Introduction::new(point, &self.directory.relays[number % relays])
+    }
+
+    /// Sends an INTRODUCE2; `false` if the service has closed its point.
+    fn introduce(&mut self, introduction: Introduction, due: Instant) -> bool {
+        let Some(&(key, id)) = self.points.get(&introduction.auth_key) else { return false };
+        let link = &mut self.links[key];
+        let Some(Circuit::Relays(relays)) = link.circuits.get_mut(&id) else { return false };
+        relays.send(INTRODUCE2, 0, &introduction.body, &mut link.outgoing);
+        self.unsent.insert(key);
+        self.users.await_rendezvous(introduction, due);
+        true
+    }
+}
