@@ -4,15 +4,16 @@
 mod file;
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 
 use crate::bench::{AGAIN, C_TOR, C_TORS};
 use crate::sample::{Sample, Summary, summary};
-use crate::subject::Kind;
+use crate::subject::{Kind, OTHER};
 use crate::suites::{
-    bytes, clients, dashboards, far, hydra, memory, moves, nodes, plane, rendezvous, start, wire,
+    builds, bytes, clients, dashboards, far, hydra, memory, moves, nodes, plane, rendezvous, start,
+    users, wire,
 };
 
 /// The file of bounds, from the root of the repository.
@@ -39,6 +40,8 @@ pub struct Verdict {
     pub measured: f64,
     /// By how much that differs between the two equal peers of the run; 0 where it has no peer.
     pub noise: f64,
+    /// Whether it compares with another binary, and the run had none: it neither holds nor fails.
+    pub lacks_other: bool,
 }
 
 impl Verdict {
@@ -124,6 +127,64 @@ fn rules_of_far() -> [Rule; 3] {
             name: "far.download",
             suite,
             measure: |all| ratio(all, far::DOWNLOAD, far::SPEED).map(f64::recip),
+        },
+    ]
+}
+
+/// The bounds beside the binary of `--other`.
+fn rules_of_other() -> [Rule; 9] {
+    fn ratio(samples: &[Sample], suite: &str, case: &str, figure: &str) -> Option<f64> {
+        let median = |subjects| Some(summary(samples, suite, case, subjects, figure)?.median);
+        Some(median(&builds::SUBJECTS[..1])? / median(&builds::SUBJECTS[1..])?)
+    }
+    fn byte(samples: &[Sample], case: &str) -> Option<f64> {
+        ratio(samples, builds::NAME, case, wire::BYTE)
+    }
+    fn memory(samples: &[Sample], case: &str) -> Option<f64> {
+        ratio(samples, users::NAME, case, users::MEMORY)
+    }
+    fn wait(samples: &[Sample], case: &str, figure: &str) -> Option<f64> {
+        let of = |subjects: &[&str]| summary(samples, far::NAME, case, subjects, figure);
+        let other = Kind::OtherBinary(PathBuf::new()).name();
+        let again = format!("{other}{AGAIN}");
+        Some(of(&[&Kind::DEFAULT.name()])?.median / of(&[&other, &again])?.median)
+    }
+    let rule = |name, suite, measure| Rule { name, suite, measure };
+    [
+        rule("builds.down", builds::NAME, |all| byte(all, builds::DOWN)),
+        rule("builds.up", builds::NAME, |all| byte(all, builds::UP)),
+        rule("builds.slow", builds::NAME, |all| byte(all, builds::SLOW)),
+        rule("builds.client", builds::NAME, |all| {
+            ratio(all, builds::NAME, builds::SATURATED, wire::CLIENT)
+        }),
+        rule("users.default", users::NAME, |all| memory(all, users::DEFAULT)),
+        rule("users.single-onion", users::NAME, |all| memory(all, users::SINGLE_ONION)),
+        rule("far.other-alone", far::NAME, |all| wait(all, far::ALONE, far::FIRST_BYTE)),
+        rule("far.other-together", far::NAME, |all| wait(all, far::TOGETHER, far::FIRST_BYTE)),
+        rule("far.other-download", far::NAME, |all| {
+            wait(all, far::DOWNLOAD, far::SPEED).map(f64::recip)
+        }),
+    ]
+}
+
+/// RustBalance's default beside C tor's.
+fn rules_of_default() -> [Rule; 2] {
+    [
+        Rule {
+            name: "bytes.default",
+            suite: bytes::NAME,
+            measure: |samples| {
+                let case = bytes::case_name(true, 4);
+                to_c_tor(samples, bytes::NAME, &case, &Kind::DEFAULT, "cpu_ns_per_byte")
+            },
+        },
+        Rule {
+            name: "rendezvous.default",
+            suite: rendezvous::NAME,
+            measure: |samples| {
+                let case = rendezvous::SATURATED;
+                to_c_tor(samples, rendezvous::NAME, case, &Kind::DEFAULT, "cpu_ms_per_client")
+            },
         },
     ]
 }
@@ -232,7 +293,8 @@ fn rules_beside() -> [Beside; 13] {
 
 /// Each bound's name and suite, and what was measured of it, if something was.
 fn measured(samples: &[Sample]) -> Vec<(&'static str, &'static str, Option<f64>)> {
-    let rules = rules_of_circuits().into_iter().chain(rules_of_tor()).chain(rules_of_far());
+    let rules = rules_of_default().into_iter().chain(rules_of_circuits()).chain(rules_of_tor());
+    let rules = rules.chain(rules_of_far()).chain(rules_of_other());
     let rules = rules.chain(rules_of_plane()).chain(rules_of_moves()).chain(rules_of_wire());
     let rules = rules.map(|rule| (rule.name, rule.suite, (rule.measure)(samples)));
     let beside = rules_beside().into_iter();
@@ -351,6 +413,7 @@ fn rules_of_tor() -> Vec<Rule> {
 /// When the file of bounds cannot be read, or lacks a bound.
 pub fn check(samples: &[Sample], suites: &[&str], path: &Path) -> Result<Vec<Verdict>> {
     let bounds = file::read(path)?;
+    let has_other = samples.iter().any(|sample| sample.subject.contains(OTHER));
     let mut verdicts = Vec::new();
     let all = measured(samples).into_iter().zip(noise(samples));
     for ((name, _, measured), noise) in all.filter(|((_, suite, _), _)| suites.contains(suite)) {
@@ -359,7 +422,8 @@ pub fn check(samples: &[Sample], suites: &[&str], path: &Path) -> Result<Vec<Ver
             .with_context(|| format!("{} has no bound `{name}`", path.display()))?;
         // What could not be measured, since every round was void, does not hold.
         let measured = measured.unwrap_or(f64::NAN);
-        verdicts.push(Verdict { name: name.to_owned(), at_most, measured, noise });
+        let lacks_other = !has_other && rules_of_other().iter().any(|rule| rule.name == name);
+        verdicts.push(Verdict { name: name.to_owned(), at_most, measured, noise, lacks_other });
     }
     Ok(verdicts)
 }
@@ -368,7 +432,7 @@ pub fn check(samples: &[Sample], suites: &[&str], path: &Path) -> Result<Vec<Ver
 mod tests {
     use std::path::Path;
 
-    use super::{C_TORS, FILE, Kind, Sample, Verdict, check, far};
+    use super::{C_TORS, FILE, Kind, Sample, Verdict, builds, check, far, wire};
 
     #[test]
     fn a_bound_is_missed_only_by_more_than_the_difference_of_equal_peers() {
@@ -392,9 +456,35 @@ mod tests {
     }
 
     #[test]
+    fn a_bound_beside_another_binary_is_left_out_only_in_a_run_without_one() {
+        let verdicts = |costs: &[f64]| {
+            let sample = |(subject, ns): (&str, &f64)| Sample {
+                suite: builds::NAME,
+                case: builds::DOWN.to_owned(),
+                subject: subject.to_owned(),
+                round: 0,
+                values: [(wire::BYTE, *ns)].into(),
+                void: None,
+            };
+            let samples: Vec<_> = builds::SUBJECTS.into_iter().zip(costs).map(sample).collect();
+            let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(FILE);
+            check(&samples, &[builds::NAME], &file).expect("the file is right")
+        };
+        assert!(verdicts(&[2.0])[0].lacks_other);
+        let [down, up, ..] = &verdicts(&[2.0, 2.0, 8.0])[..] else { panic!("too few bounds") };
+        assert_eq!((down.measured, down.noise, down.lacks_other), (0.4, 0.75, false));
+        assert!(!up.lacks_other && !up.holds());
+    }
+
+    #[test]
     fn no_number_holds_no_bound() {
-        let verdict =
-            |measured| Verdict { name: String::new(), at_most: 1.0, measured, noise: 0.0 };
+        let verdict = |measured| Verdict {
+            name: String::new(),
+            at_most: 1.0,
+            measured,
+            noise: 0.0,
+            lacks_other: false,
+        };
         assert!(verdict(1.0).holds());
         assert!(!verdict(1.01).holds());
         assert!(!verdict(f64::NAN).holds());

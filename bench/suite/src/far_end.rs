@@ -4,15 +4,18 @@
 
 use std::cell::RefCell;
 use std::io::{BufRead as _, BufReader, Lines, Write as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, ChildStdout, Stdio};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
+use rustbalance_lab::LabOptions;
 use serde_json::{Value, json};
 
+use crate::bench::cost_of;
 use crate::cost::Tree;
+use crate::sample::Values;
 use crate::site::{Site, WEB};
 use crate::subject::{SINGLE_ONION, Subject};
 
@@ -26,8 +29,23 @@ pub struct Setup {
     pub relays: usize,
     /// Instances of the service.
     pub instances: usize,
-    /// Otherwise the service has guards and vanguards lite.
-    pub is_single_onion: bool,
+    /// The service's paths.
+    pub mode: Mode,
+    /// Whether the relays offer CGO.
+    pub has_cgo: bool,
+    /// Parameters of the consensus, besides or in place of the public network's.
+    pub parameters: &'static [(&'static str, i64)],
+}
+
+/// The paths of a service to its rendezvous points.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// Full vanguards, the default.
+    Full,
+    /// Vanguards lite.
+    Lite,
+    /// Single onion mode.
+    SingleOnion,
 }
 
 /// A running far end.
@@ -51,15 +69,48 @@ pub fn program(site: &Site) -> Result<PathBuf> {
     )
 }
 
+impl Setup {
+    /// One instance, and so many relays without CGO.
+    pub const fn new(mode: Mode, relays: usize) -> Setup {
+        Setup { relays, instances: 1, mode, has_cgo: false, parameters: &[] }
+    }
+
+    /// Checks the users' circuits in an answer of the far end.
+    ///
+    /// # Errors
+    /// When they have other hops than this setup calls for.
+    pub fn check_paths(&self, answer: &Value) -> Result<()> {
+        let length = match self.mode {
+            Mode::Full => 5,
+            Mode::Lite => 4,
+            Mode::SingleOnion => 1,
+        };
+        let hops = length * answer["users"].as_u64().context("the far end counts no users")?;
+        let cgo_hops = if self.has_cgo { hops } else { 0 };
+        ensure!(
+            answer["hops"] == hops && answer["cgo_hops"] == cgo_hops,
+            "the circuits do not fit {self:?}: {answer}"
+        );
+        Ok(())
+    }
+}
+
 impl FarEnd {
-    /// Start one, and a service on it that is ready.
+    /// Start one, and a service of this `binary` on it that is ready.
     ///
     /// # Errors
     /// When either does not start.
-    pub fn start(site: &Site, name: &str, setup: Setup) -> Result<(FarEnd, Subject)> {
-        let parameters = rustbalance_lab::consensus_params(&Default::default(), PERIOD_MINUTES);
+    pub fn start(
+        site: &Site,
+        name: &str,
+        binary: &Path,
+        setup: Setup,
+    ) -> Result<(FarEnd, Subject)> {
+        let extra = setup.parameters.iter().map(|&(name, value)| (name.to_owned(), value));
+        let options = LabOptions { extra_params: extra.collect(), ..LabOptions::default() };
+        let parameters = rustbalance_lab::consensus_params(&options, PERIOD_MINUTES);
         let mut command = site.lab.command(program(site)?.to_str().context("it is not UTF-8")?);
-        command.args([setup.relays.to_string(), parameters]);
+        command.args(setup.has_cgo.then_some("--cgo")).args([setup.relays.to_string(), parameters]);
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let answers = BufReader::new(child.stdout.take().context("it is piped")?).lines().into();
         let far = FarEnd { tree: Tree { roots: vec![child.id()] }, child, answers };
@@ -78,14 +129,14 @@ impl FarEnd {
              [turbo]\ninstances = {}\ncores = [{first}]\n{}{}",
             network["backend"],
             setup.instances,
-            if setup.is_single_onion {
-                SINGLE_ONION
-            } else {
-                "[arti.vanguards]\nmode = \"lite\"\n"
+            match setup.mode {
+                Mode::Full => "",
+                Mode::Lite => "[arti.vanguards]\nmode = \"lite\"\n",
+                Mode::SingleOnion => SINGLE_ONION,
             },
             network["arti"].as_str().context("the far end names no network")?,
         );
-        Ok((far, Subject::with_tables(name, site, &tables)?))
+        Ok((far, Subject::with_tables(name, site, binary, &tables)?))
     }
 
     /// New users meet the subject at the first `relays` relays in turn, fetch a page, and stay.
@@ -94,6 +145,46 @@ impl FarEnd {
     /// When one of them fails. The far end has ended then, as after each error here.
     pub fn join(&self, subject: &Subject, users: usize, relays: usize) -> Result<Value> {
         self.ask(&json!({ "join": { "onion": subject.onion, "users": users, "relays": relays } }))
+    }
+
+    /// The same in an open loop, at a set rate.
+    ///
+    /// # Errors
+    /// When a user that has met the subject fails.
+    pub fn offer(
+        &self,
+        subject: &Subject,
+        users: usize,
+        relays: usize,
+        per_second: u32,
+    ) -> Result<Value> {
+        self.ask(&json!({ "offer": {
+            "onion": subject.onion, "users": users, "relays": relays, "per_second": per_second,
+        } }))
+    }
+
+    /// Returns the figures of a `command` that moves so many bytes in all.
+    ///
+    /// # Errors
+    /// When a user fails.
+    pub fn cost_of_bytes(
+        &self,
+        subject: &Subject,
+        command: &Value,
+        bytes: usize,
+    ) -> Result<Values> {
+        let ((answer, cost), own) =
+            cost_of(&self.tree, || cost_of(&subject.tree, || self.ask(command)))?;
+        ensure!(answer["bytes"] == bytes, "the far end has checked too little: {answer}");
+        // Without the time in which the far end seals an upload.
+        let seconds = answer["seconds"].as_f64().context("the far end names no time")?;
+        let bytes = bytes as f64;
+        Ok(Values::from([
+            ("cpu_ns_per_byte", cost.cpu_seconds * 1e9 / bytes),
+            ("far_end_ns_per_byte", own.cpu_seconds * 1e9 / bytes),
+            ("gbps", bytes * 8.0 / seconds / 1e9),
+            ("cores", cost.cpu_seconds / seconds),
+        ]))
     }
 
     /// Each of `users` users from `first` on fetches `bytes`.
@@ -121,12 +212,19 @@ impl FarEnd {
         })
     }
 
-    /// The floor of a byte's cost in single onion mode, in ns, measured now.
+    /// The floor of a byte's cost in single onion mode and its parts, in ns, measured now.
     ///
     /// # Errors
     /// When the far end has ended.
-    pub fn floor(&self) -> Result<f64> {
-        self.ask(&json!({ "floor": { "ms": 50 } }))?["ns_per_byte"].as_f64().context("no floor")
+    pub fn floor(&self) -> Result<Values> {
+        let answer = self.ask(&json!({ "floor": { "ms": 50 } }))?;
+        let part = |name: &str| answer[name].as_f64().context("the far end is of an older commit");
+        Ok(Values::from([
+            ("floor_ns_per_byte", part("ns_per_byte")?),
+            ("floor_cells_ns_per_byte", part("cells")?),
+            ("floor_tls_ns_per_byte", part("tls")?),
+            ("floor_sockets_ns_per_byte", part("sockets")?),
+        ]))
     }
 
     /// Give a command, and wait for its answer.

@@ -5,6 +5,7 @@
 //! void for all, and reported as void.
 
 mod bench;
+mod binaries;
 mod bounds;
 mod cost;
 mod far_end;
@@ -26,18 +27,19 @@ use clap::{Parser, ValueEnum};
 use rustbalance_lab::Size;
 
 use self::bench::{Bench, C_TORS, Level};
+use self::binaries::Binary;
 use self::site::Site;
-use self::subject::{Kind, Subject};
+use self::subject::{Kind, OTHER, Subject};
 use self::suites::{
-    self as suite, bytes, clients, dashboards, far, flood, hydra, memory, moves, nodes, rendezvous,
-    scale, start, tuning, wire,
+    self as suite, builds, bytes, clients, dashboards, far, flood, hydra, memory, moves, nodes,
+    rendezvous, scale, start, tuning, users, wire,
 };
 
 /// Compare RustBalance with C tor, and with C tor, OnionBalance and HAProxy together.
 ///
 /// Brings a private Tor network up on this machine, lets the subjects take turns, and writes raw
 /// data (JSON lines), a report and pictures to a new directory. Nothing touches the public Tor
-/// network. Without SUITE all suites run; with --quick all but the last eight.
+/// network. Without SUITE all suites run; with --quick all but the last ten.
 #[derive(Parser)]
 #[command(
     name = "bench/run",
@@ -59,9 +61,15 @@ struct Arguments {
     /// The rustbalance binary, built with `cargo build --release`
     #[arg(long, default_value = "target/release/rustbalance")]
     rustbalance: PathBuf,
-    /// Another rustbalance binary, as a further subject of `bytes`, `rendezvous` and `far`
+    /// The commit of that binary, for the report; bench/run names that of a binary that it builds
+    #[arg(long)]
+    commit: Option<String>,
+    /// Another rustbalance binary, for `builds`, `users`, `far`, `bytes` and `rendezvous`
     #[arg(long, value_name = "FILE")]
     other: Option<PathBuf>,
+    /// The commit of the other binary, for the report
+    #[arg(long, value_name = "COMMIT", requires = "other")]
+    other_commit: Option<String>,
     /// Compare the epoll driver as well
     #[arg(long)]
     epoll: bool,
@@ -112,6 +120,10 @@ enum Suite {
     Tuning,
     /// Single onion mode: CPU for a byte, and many users
     Wire,
+    /// CPU for bytes and clients with full vanguards at the far end, beside --other
+    Builds,
+    /// Memory for 32,000 users at the far end, beside --other
+    Users,
 }
 
 impl Suite {
@@ -133,6 +145,8 @@ impl Suite {
             Suite::Moves => moves::NAME,
             Suite::Tuning => tuning::NAME,
             Suite::Wire => wire::NAME,
+            Suite::Builds => builds::NAME,
+            Suite::Users => users::NAME,
         }
     }
 
@@ -153,6 +167,8 @@ impl Suite {
             Suite::Moves => moves::steps(level, rounds),
             Suite::Tuning => tuning::steps(level),
             Suite::Wire => wire::steps(rounds),
+            Suite::Builds => builds::steps(level, rounds),
+            Suite::Users => users::steps(level),
         }
     }
 }
@@ -174,6 +190,7 @@ fn kinds(level: Level, epoll: bool) -> Vec<Kind> {
         return vec![Kind::rustbalance(1)];
     }
     let mut kinds = vec![
+        Kind::DEFAULT,
         Kind::CTor,
         Kind::CTor,
         Kind::rustbalance(2),
@@ -181,9 +198,6 @@ fn kinds(level: Level, epoll: bool) -> Vec<Kind> {
         Kind::rustbalance(1),
         Kind::Classic { daemons: 2 },
     ];
-    if level == Level::Full {
-        kinds.push(Kind::RustBalance { instances: 2, stacks: 1, vanguards: "full", io: "auto" });
-    }
     if epoll {
         kinds.push(Kind::RustBalance { instances: 2, stacks: 1, vanguards: "lite", io: "epoll" });
     }
@@ -215,6 +229,8 @@ fn run(arguments: &Arguments) -> Result<bool> {
                 Suite::Moves,
                 Suite::Tuning,
                 Suite::Wire,
+                Suite::Builds,
+                Suite::Users,
             ];
             all.iter().copied().filter(|suite| !left_out.contains(suite)).collect()
         }
@@ -224,16 +240,22 @@ fn run(arguments: &Arguments) -> Result<bool> {
     let absolute = |file: &PathBuf| {
         std::fs::canonicalize(file).with_context(|| format!("there is no {}", file.display()))
     };
-    let other = arguments.other.as_ref().map(absolute).transpose()?.map(Kind::OtherBinary);
+    let other = arguments.other.as_ref().map(absolute).transpose()?;
     std::fs::create_dir(out).with_context(|| format!("cannot make {}", out.display()))?;
-    // Vanguards full need more relays than the small lab has.
-    let size = level.pick(Size::Small, Size::Full, Size::Full);
+    let commit = arguments.commit.as_deref();
+    let own = Binary { name: "RustBalance", path: &arguments.rustbalance, commit };
+    let commit = arguments.other_commit.as_deref();
+    let second = other.as_deref().map(|path| Binary { name: OTHER, path, commit });
+    binaries::write(out, [own].into_iter().chain(second))?;
+    // Vanguards full need more relays than the small lab has; the far end brings its own.
+    let has_own_relays = suites.iter().all(|suite| matches!(suite, Suite::Builds | Suite::Users));
+    let size = if level == Level::Smoke || has_own_relays { Size::Small } else { Size::Full };
     let site = Site::start(size, &arguments.rustbalance)?;
     let rounds = arguments.rounds.unwrap_or(level.pick(1, 5, 5));
     let steps = suites.iter().map(|suite| suite.steps(level, rounds)).sum();
     let mut bench = Bench::new(site, level, &out.join("raw.jsonl"), steps)?;
     bench.measure_idle()?;
-    run_suites(&mut bench, &suites, rounds, arguments.epoll, other)?;
+    run_suites(&mut bench, &suites, rounds, arguments.epoll, other.as_deref())?;
     // A smoke run shows that everything works: there a void round is a failure.
     let failed = level == Level::Smoke && bench.samples.iter().any(|one| one.void.is_some());
     let holds = report(out, report::Run { samples: &bench.samples, level })?;
@@ -255,7 +277,7 @@ fn report(dir: &Path, run: report::Run<'_>) -> Result<bool> {
     let text = report::write(dir, run, &verdicts, command.trim())?;
     let page = text.split("\n## Every figure").next().unwrap_or_default();
     println!("{page}\nreport: {}", dir.join("README.md").display());
-    Ok(verdicts.iter().all(bounds::Verdict::holds))
+    Ok(verdicts.iter().all(|verdict| verdict.lacks_other || verdict.holds()))
 }
 
 /// Run the suites: first those that start their own subjects, which then run alone.
@@ -264,8 +286,11 @@ fn run_suites(
     suites: &[Suite],
     rounds: usize,
     epoll: bool,
-    other: Option<Kind>,
+    other_binary: Option<&Path>,
 ) -> Result<()> {
+    // The small lab of a smoke run has too few relays for its full vanguards.
+    let other = other_binary.filter(|_| bench.level != Level::Smoke);
+    let other = other.map(|binary| Kind::OtherBinary(binary.to_owned()));
     for suite in suites {
         match suite {
             Suite::Start => start::run(bench)?,
@@ -279,6 +304,8 @@ fn run_suites(
             Suite::Moves => moves::run(bench, rounds)?,
             Suite::Tuning => tuning::run(bench)?,
             Suite::Wire => wire::run(bench, rounds)?,
+            Suite::Builds => builds::run(bench, rounds, other_binary)?,
+            Suite::Users => users::run(bench, other_binary)?,
             Suite::Bytes | Suite::Rendezvous | Suite::Flood | Suite::Scale => {}
         }
     }
@@ -291,10 +318,9 @@ fn run_suites(
     bench.measure_idle()?;
     for suite in shared.into_iter().filter(|suite| suites.contains(suite)) {
         if matches!(suite, Suite::Scale | Suite::Flood) {
-            // One of a kind: the model is of these, and what a flood does depends little on stacks
-            // and vanguards.
+            // One of a kind: the model is of these, and what a flood does depends little on stacks.
             let (ours, all) = (Kind::rustbalance(2).name(), Kind::Classic { daemons: 2 }.name());
-            let few = [C_TORS[0], C_TORS[1], &ours, &all];
+            let few = [&Kind::DEFAULT.name(), C_TORS[0], C_TORS[1], &ours, &all];
             subjects.retain(|one| bench.level == Level::Smoke || few.contains(&&*one.name));
         }
         match suite {
@@ -312,7 +338,9 @@ fn run_suites(
             | Suite::Plane
             | Suite::Dashboards
             | Suite::Tuning
-            | Suite::Wire => {}
+            | Suite::Wire
+            | Suite::Builds
+            | Suite::Users => {}
         }
     }
     Ok(())

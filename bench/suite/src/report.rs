@@ -8,11 +8,12 @@ use std::process::Command;
 use anyhow::Result;
 
 use crate::bench::{C_TOR, C_TORS, Level};
+use crate::binaries;
 use crate::bounds::Verdict;
 use crate::plot::{self, Bar};
 use crate::sample::{Sample, Summary, summary};
 use crate::subject::Kind;
-use crate::suites::{bytes, clients, memory, rendezvous, scale, wire};
+use crate::suites::{builds, bytes, clients, memory, rendezvous, scale, wire};
 
 /// What a report is made of.
 #[derive(Clone, Copy, Debug)]
@@ -31,16 +32,24 @@ pub fn write(dir: &Path, run: Run<'_>, verdicts: &[Verdict], command: &str) -> R
     let samples = run.samples;
     let mut text = format!("# {}\n\n`{command}`\n\n", title(dir));
     text.push_str(&machine());
+    text.push_str(&binaries::report(dir));
     if run.level == Level::Smoke {
         text.push_str("\n**A smoke run: it shows that the suites work and measures nothing.**\n");
     }
     text.push_str("\n## In one page\n\n");
-    text.push_str(&answers(run));
+    text.push_str(&answers(run, &Kind::DEFAULT));
+    text.push_str(
+        "\nFull vanguards are RustBalance's default, and vanguards lite are C tor's. A subject has \
+         lite unless its name or its case says otherwise.\n\n",
+    );
+    text.push_str(&answers(run, &Kind::rustbalance(2)));
+    text.push_str(&memory_answer(run));
     text.push_str(&better_and_worse(samples));
     if !verdicts.is_empty() {
         text.push_str("\n## Bounds\n\n");
         text.push_str(&bounds(verdicts));
     }
+    text.push_str(&builds::report(samples));
     text.push_str(&wire::report(samples));
     text.push_str("\n## What larger machines would carry\n\n");
     let scale = scale::report(samples, run.level);
@@ -86,9 +95,9 @@ fn machine() -> String {
 }
 
 /// Is it cheaper, and by what ratio?
-fn answers(run: Run<'_>) -> String {
+fn answers(run: Run<'_>, kind: &Kind) -> String {
     let samples = run.samples;
-    let ours = Kind::rustbalance(2).name();
+    let ours = kind.name();
     let classic = Kind::Classic { daemons: 2 }.name();
     let streams = run.level.pick(2, 4, 4);
     let down = bytes::case_name(true, streams);
@@ -119,7 +128,6 @@ fn answers(run: Run<'_>) -> String {
             cheaper(own, all)
         );
     }
-    text.push_str(&memory_answer(run));
     text
 }
 
@@ -169,15 +177,20 @@ const SAME: f64 = 0.05;
 
 /// What is better and what is worse than C tor, each case by itself.
 fn better_and_worse(samples: &[Sample]) -> String {
-    let ours = [Kind::rustbalance(2).name(), "RustBalance".to_owned(), Kind::rustbalance(1).name()];
+    let ours = [
+        Kind::DEFAULT.name(),
+        Kind::rustbalance(2).name(),
+        "RustBalance".to_owned(),
+        Kind::rustbalance(1).name(),
+    ];
     let (mut better, mut worse, mut same) = (String::new(), String::new(), String::new());
     let mut seen = BTreeSet::new();
     for sample in samples {
         for (figure, less, name) in COMPARED {
             let (suite, case) = (sample.suite, &sample.case);
             let of = |subjects: &[&str]| summary(samples, suite, case, subjects, figure);
-            let own = ours.iter().find_map(|subject| of(&[subject]));
-            let (Some(own), Some(tor)) = (own, of(&C_TORS)) else { continue };
+            let own = ours.iter().find_map(|subject| Some((subject, of(&[subject])?)));
+            let (Some((subject, own)), Some(tor)) = (own, of(&C_TORS)) else { continue };
             if !seen.insert((suite, case.clone(), figure)) {
                 continue;
             }
@@ -190,7 +203,7 @@ fn better_and_worse(samples: &[Sample]) -> String {
             };
             let _ = writeln!(
                 place,
-                "* {suite}, {case}: {name} {:.2} against {:.2}, {ratio:.2} x",
+                "* {suite}, {case} ({subject}): {name} {:.2} against {:.2}, {ratio:.2} x",
                 own.median, tor.median
             );
         }
@@ -229,7 +242,12 @@ fn bounds(verdicts: &[Verdict]) -> String {
     let mut text =
         "| bound | measured | at most | holds | A/A |\n|---|---|---|---|---|\n".to_owned();
     for verdict in verdicts {
-        let Verdict { name, measured, at_most, noise } = verdict;
+        let Verdict { name, measured, at_most, noise, lacks_other } = verdict;
+        if *lacks_other {
+            let _ =
+                writeln!(text, "| `{name}` | not measured | {at_most:.2} | needs `--other` | - |");
+            continue;
+        }
         let holds = match verdict.holds() {
             true if measured <= at_most => "yes",
             true => "within the noise",

@@ -16,6 +16,9 @@ use crate::site::Site;
 /// The table that switches single onion mode on.
 pub const SINGLE_ONION: &str = "[single_onion]\nenabled = true\nlocation_is_public = true\n";
 
+/// A part of the name of each subject that runs the binary of `--other`.
+pub const OTHER: &str = "other binary";
+
 /// What can be compared. All with vanguards lite unless said otherwise.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -30,7 +33,7 @@ pub enum Kind {
         /// What drives the sockets: `auto`, which is io_uring where it is to be had, or `epoll`.
         io: &'static str,
     },
-    /// Another build of RustBalance, with two instances.
+    /// Another build of RustBalance, configured as [`Kind::DEFAULT`].
     OtherBinary(PathBuf),
     /// RustBalance with one instance and a dashboard.
     Dashboard,
@@ -58,7 +61,11 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// RustBalance as it is compared by default.
+    /// RustBalance with two instances and its default, full vanguards: the first subject.
+    pub const DEFAULT: Kind =
+        Kind::RustBalance { instances: 2, stacks: 1, vanguards: "full", io: "auto" };
+
+    /// RustBalance with vanguards lite, which is C tor's default.
     pub fn rustbalance(instances: usize) -> Kind {
         Kind::RustBalance { instances, stacks: 1, vanguards: "lite", io: "auto" }
     }
@@ -85,7 +92,7 @@ impl Kind {
                 };
                 format!("RustBalance, {instances}{stacks}{vanguards}{io}")
             }
-            Kind::OtherBinary(_) => "RustBalance, 2 instances, other binary".to_owned(),
+            Kind::OtherBinary(_) => format!("{}, {OTHER}", Kind::DEFAULT.name()),
             Kind::Dashboard => "RustBalance with a dashboard".to_owned(),
             Kind::Hydra { mode } => format!("RustBalance, Hydra {mode}"),
             Kind::Standby => "RustBalance with a standby".to_owned(),
@@ -106,7 +113,7 @@ impl Kind {
                 start_rustbalance(self.name(), site, (*instances, *stacks), vanguards, (io, ""))
             }
             Kind::OtherBinary(program) => {
-                let config = configure(site, (2, 1), "lite", "")?;
+                let config = configure(site, (2, 1), "full", "")?;
                 run_rustbalance(self.name(), site, program, &config, "auto")
             }
             Kind::Dashboard => {
@@ -167,11 +174,11 @@ impl Subject {
     ///
     /// # Errors
     /// When it ends before it is ready; with its log.
-    pub fn with_tables(name: &str, site: &Site, tables: &str) -> Result<Subject> {
+    pub fn with_tables(name: &str, site: &Site, binary: &Path, tables: &str) -> Result<Subject> {
         let dir = new_directory(site, "rustbalance")?;
         let config = dir.join("rustbalance.toml");
         std::fs::write(&config, format!("state_dir = {:?}\n{tables}", dir.join("state")))?;
-        run_rustbalance(name.to_owned(), site, &site.rustbalance, &config, "auto")
+        run_rustbalance(name.to_owned(), site, binary, &config, "auto")
     }
 
     /// End it at once, as a crash would, and start it again.

@@ -1,5 +1,6 @@
 //! The suites: what is measured.
 
+pub mod builds;
 pub mod bytes;
 pub mod clients;
 pub mod dashboards;
@@ -14,4 +15,5 @@ pub mod rendezvous;
 pub mod scale;
 pub mod start;
 pub mod tuning;
+pub mod users;
 pub mod wire;

@@ -20,7 +20,7 @@ fn every_suite_runs_and_its_rounds_count() {
     // happens once. What has rotted fails again.
     let mut runs = ["run", "again"].map(|name| out.path().join(name)).into_iter();
     let run = runs.find(is_good).expect("one of two runs has no void round");
-    for file in ["README.md", "raw.jsonl"] {
+    for file in ["README.md", "raw.jsonl", "binaries.txt"] {
         assert!(run.join(file).exists(), "no {file} in the run's directory");
     }
 }

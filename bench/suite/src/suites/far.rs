@@ -57,9 +57,11 @@ pub fn run(bench: &mut Bench, rounds: usize, other: Option<&Kind>) -> Result<()>
 /// Start the subjects, and measure them in turns.
 fn measure(bench: &mut Bench, rounds: usize, other: Option<&Kind>) -> Result<()> {
     let mut kinds = vec![Kind::rustbalance(2)];
-    kinds.extend(other.cloned());
+    // The small lab of a smoke run has too few relays for full vanguards.
     if bench.level != Level::Smoke {
+        kinds.insert(0, Kind::DEFAULT);
         kinds.extend([Kind::CTor, Kind::CTor]);
+        kinds.extend([other, other].into_iter().flatten().cloned());
     }
     let subjects = bench.start(&kinds)?;
     let (alone, together) = bench.level.pick((1, 2), (5, 24), (10, 24));

@@ -15,7 +15,7 @@ use crate::subject::Subject;
 /// The suite's name.
 pub const NAME: &str = "flood";
 
-/// Introductions a second that are offered.
+/// Introductions a second that are intended. The lab's clients may offer far fewer.
 pub fn rates(level: Level) -> &'static [u32] {
     level.pick(&[5], &[50, 200], &[50, 500, 2000])
 }
@@ -27,7 +27,7 @@ fn span(level: Level) -> Duration {
 
 /// What a case is called.
 pub fn case_name(rate: u32) -> String {
-    format!("{rate} introductions a second offered")
+    format!("{rate} introductions a second intended")
 }
 
 /// Steps that it takes.
@@ -98,8 +98,8 @@ fn flooded(site: &Site, subject: &Subject, rate: u32, span: Duration) -> Result<
     let begun = begun.load(Ordering::Relaxed) as f64;
     let through = came_through.load(Ordering::Relaxed) as f64;
     Ok(Values::from([
-        ("offered_per_second", f64::from(rate)),
-        ("begun_per_second", begun / cost.seconds),
+        ("intended_per_second", f64::from(rate)),
+        ("offered_per_second", begun / cost.seconds),
         ("rendezvous_per_second", through / cost.seconds),
         ("cpu_ms_per_rendezvous", cost.cpu_seconds * 1e3 / through.max(1.0)),
         ("cores", cost.cpu_seconds / cost.seconds),

@@ -2,6 +2,7 @@
 //! its first byte.
 
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
@@ -54,7 +55,10 @@ pub fn run(bench: &mut Bench, subjects: &[Subject], rounds: usize) -> Result<()>
     let (rate, clients) = bench.level.pick((2.0, 4), (4.0, 10), (8.0, 64));
     bench.interleave(NAME, OPEN_LOOP, rounds, subjects, |site, subject| {
         site.warm_up(&subject.onion, site.clients.len())?;
+        let started = Instant::now();
+        let last_start_us = AtomicU64::new(0);
         let waits = open_loop(rate, clients, |at| {
+            last_start_us.fetch_max(started.elapsed().as_micros() as u64, Ordering::Relaxed);
             site.fetch_page(at, &subject.onion, &fresh_user()).map(|_| ())
         })?;
         let ms = |quantile: f64| waits.value_at_quantile(quantile) as f64 / 1e3;
@@ -64,7 +68,8 @@ pub fn run(bench: &mut Bench, subjects: &[Subject], rounds: usize) -> Result<()>
             ("served_ms_p99", ms(0.99)),
             ("served_ms_p999", ms(0.999)),
             ("served_ms_most", waits.max() as f64 / 1e3),
-            ("offered_per_second", rate),
+            ("intended_per_second", rate),
+            ("offered_per_second", (clients - 1) as f64 * 1e6 / last_start_us.into_inner() as f64),
         ]))
     })
 }

@@ -6,10 +6,11 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use serde_json::json;
 
 use super::bytes;
 use crate::bench::{Bench, Level, cost_of};
-use crate::far_end::{self, FarEnd, Setup};
+use crate::far_end::{self, FarEnd, Mode, Setup};
 use crate::sample::{Sample, Values, summary};
 use crate::site::{PAGE_BYTES, Site};
 use crate::subject::{Kind, Subject};
@@ -34,8 +35,10 @@ pub const OPEN_BYTES: &str = "far end, 64 downloads beside open circuits";
 /// The subjects of [`RATE`]: 16 instances, and one twice.
 pub const INSTANCES: [&str; 3] =
     ["single onion, 16 instances", "single onion, 1 instance", "single onion, 1 instance (A/A)"];
-/// Its subject with guards.
-const ANONYMOUS: &str = "vanguards lite, 1 instance";
+/// Its subject with the default configuration.
+const FULL: &str = "vanguards full, 1 instance";
+/// Its subject with vanguards lite.
+const LITE: &str = "vanguards lite, 1 instance";
 /// The subjects of [`OPEN_CLIENTS`] and [`OPEN_BYTES`].
 pub const OPEN: [&str; 3] = ["32,000 circuits", "3,200 circuits", "3,200 circuits (A/A)"];
 
@@ -64,7 +67,11 @@ pub fn run(bench: &mut Bench, rounds: usize) -> Result<()> {
 /// What the cost of a byte means for a core and for 10 Gbit/s; empty without a run.
 pub fn report(samples: &[Sample]) -> String {
     let mut rows = String::new();
-    let modes = [("single onion", &INSTANCES[1..]), ("vanguards lite", &[ANONYMOUS])];
+    let modes = [
+        ("vanguards full", &[FULL][..]),
+        ("vanguards lite", &[LITE]),
+        ("single onion", &INSTANCES[1..]),
+    ];
     for (case, (mode, subjects)) in modes.iter().flat_map(|mode| [(RATE, mode), (SPREAD, mode)]) {
         let median = |figure| Some(summary(samples, NAME, case, subjects, figure)?.median);
         let (Some(ns), Some(reached)) = (median(BYTE), median("gbps")) else { continue };
@@ -104,16 +111,19 @@ fn downloads(level: Level) -> (usize, usize) {
 /// Bytes as fast as the far end takes them.
 fn rate(bench: &mut Bench, rounds: usize) -> Result<()> {
     let (users, bytes) = downloads(bench.level);
-    let names = [INSTANCES[1], ANONYMOUS, INSTANCES[2], INSTANCES[0]];
+    let names = [FULL, INSTANCES[1], LITE, INSTANCES[2], INSTANCES[0]];
     let (mut fars, mut subjects) = (BTreeMap::new(), Vec::new());
-    for name in names.into_iter().take(bench.level.pick(2, 4, 4)) {
+    for name in names.into_iter().take(bench.level.pick(2, 5, 5)) {
         let instances = if name == INSTANCES[0] { 16 } else { 1 };
-        let setup = Setup { relays: 100, instances, is_single_onion: name != ANONYMOUS };
-        let (far, subject) = FarEnd::start(&bench.site, name, setup)?;
+        let mode = match name {
+            FULL => Mode::Full,
+            LITE => Mode::Lite,
+            _ => Mode::SingleOnion,
+        };
+        let setup = Setup { instances, ..Setup::new(mode, 100) };
+        let (far, subject) = FarEnd::start(&bench.site, name, &bench.site.rustbalance, setup)?;
         far.join(&subject, users, users / 4)?;
-        let joined = far.join(&subject, users, users)?;
-        let direct = if setup.is_single_onion { 2 * users } else { 0 };
-        ensure!(joined["users_of_one_hop"] == direct, "{name} has other circuits: {joined}");
+        setup.check_paths(&far.join(&subject, users, users)?)?;
         fars.insert(name, far);
         subjects.push(subject);
     }
@@ -121,10 +131,9 @@ fn rate(bench: &mut Bench, rounds: usize) -> Result<()> {
         bench.interleave(NAME, case, rounds, &subjects, |_, subject| {
             let far = &fars[&*subject.name];
             let mut values = transfer(far, subject, first, (users, bytes))?;
-            if subject.name != ANONYMOUS {
-                let floor = far.floor()?;
-                values
-                    .extend([("floor_ns_per_byte", floor), ("times_floor", values[BYTE] / floor)]);
+            if INSTANCES.contains(&&*subject.name) {
+                values.extend(far.floor()?);
+                values.insert("times_floor", values[BYTE] / values["floor_ns_per_byte"]);
             }
             Ok(values)
         })?;
@@ -139,21 +148,15 @@ fn transfer(
     first: usize,
     (users, bytes): (usize, usize),
 ) -> Result<Values> {
-    let (before, total) = (far.tree.cpu(), (users * bytes) as f64);
-    let (_, cost) = cost_of(&subject.tree, || far.fetch(first, users, bytes))?;
-    Ok(Values::from([
-        (BYTE, cost.cpu_seconds * 1e9 / total),
-        ("far_end_ns_per_byte", far.tree.cpu().saturating_sub(before).as_nanos() as f64 / total),
-        ("gbps", total * 8.0 / cost.seconds / 1e9),
-        ("cores", cost.cpu_seconds / cost.seconds),
-    ]))
+    let command = json!({ "fetch": { "first": first, "users": users, "bytes": bytes } });
+    far.cost_of_bytes(subject, &command, users * bytes)
 }
 
 /// Memory of one process: with an idle link to each relay, then with users on these links.
 fn links_and_users(bench: &mut Bench) -> Result<()> {
     let (relays, users) = bench.level.pick((50, 100), (5000, 32_000), (5000, 32_000));
-    let setup = Setup { relays, instances: 1, is_single_onion: true };
-    let (far, subject) = FarEnd::start(&bench.site, INSTANCES[1], setup)?;
+    let setup = Setup::new(Mode::SingleOnion, relays);
+    let (far, subject) = FarEnd::start(&bench.site, INSTANCES[1], &bench.site.rustbalance, setup)?;
     let rest = Duration::from_secs(bench.level.pick(0, 12, 20));
     let links = idle_links(&bench.site, &far, &subject, relays, rest);
     bench.record_result(NAME, LINKS, &subject.name, 0, links)?;
@@ -187,8 +190,11 @@ fn idle_links(
     Ok(Values::from([("memory_kb_per_link", kb), ("links", links), ("memory_mb", bytes / 1e6)]))
 }
 
-/// Users join and stay, and then each fetches one more page. Any failure is an error.
-fn many_users(far: &FarEnd, subject: &Subject, users: usize, relays: usize) -> Result<Values> {
+/// Users join and stay, and then each fetches one more page.
+///
+/// # Errors
+/// When any user fails.
+pub fn many_users(far: &FarEnd, subject: &Subject, users: usize, relays: usize) -> Result<Values> {
     let (_, joining) = cost_of(&subject.tree, || far.join(subject, users, relays))?;
     let joined_bytes = subject.tree.memory_bytes();
     let (answer, pages) = cost_of(&subject.tree, || far.fetch(0, users, PAGE_BYTES))?;
@@ -210,8 +216,8 @@ fn beside_open_circuits(bench: &mut Bench, rounds: usize) -> Result<()> {
     let open = |name: &str| if name == OPEN[0] { 10 * few } else { few };
     let (mut fars, mut subjects) = (BTreeMap::new(), Vec::new());
     for name in [OPEN[1], OPEN[2], OPEN[0]].into_iter().take(bench.level.pick(1, 3, 3)) {
-        let setup = Setup { relays, instances: 1, is_single_onion: true };
-        let (far, subject) = FarEnd::start(&bench.site, name, setup)?;
+        let setup = Setup::new(Mode::SingleOnion, relays);
+        let (far, subject) = FarEnd::start(&bench.site, name, &bench.site.rustbalance, setup)?;
         far.join(&subject, open(name), relays).context(name)?;
         fars.insert(name, far);
         subjects.push(subject);
