@@ -100,8 +100,8 @@ impl Visit {
         let circuit = engine.create(link, &hop).expect("an open link");
         engine.transmit(link, &mut cells, 1, now);
         // The engine's seed is constant, and so is its CREATE2.
-        let (reply, relay_keys) = ANSWER.get_or_init(|| ntor(&cells[0][BODY_AT + 56..][..32]));
-        let id = cell::circuit_id(&cells[0]);
+        let (reply, relay_keys) = ANSWER.get_or_init(|| ntor(&cells[BODY_AT + 56..][..32]));
+        let id = cell::circuit_id(&cells);
         let mut created = cell::empty(id, cell::command::CREATED2);
         created[BODY_AT..][..reply.len()].copy_from_slice(reply);
         engine.receive(link, &[created], now);
@@ -180,7 +180,11 @@ impl Visit {
             11 | 12 => {
                 stream.reader_waits = engine.read(stream.key, &mut bytes, self.now) == blocked
             }
-            13 | 14 => stream.writer_waits = engine.write(stream.key, &bytes, self.now) == blocked,
+            13 => {
+                stream.writer_waits =
+                    engine.write_shared(stream.key, &bytes.into(), self.now) == blocked
+            }
+            14 => stream.writer_waits = engine.write(stream.key, &bytes, self.now) == blocked,
             _ => engine.end(self.streams.remove(number).key, 1, self.now),
         }
     }
@@ -215,6 +219,7 @@ impl Visit {
     fn transmit(&mut self, cells_max: usize) {
         let mut cells = Vec::new();
         self.engine.transmit(self.link, &mut cells, cells_max, self.now);
+        let cells: &mut [Cell] = cells.as_chunks_mut().0;
         assert!(cells.len() <= cells_max);
         self.cells += cells.len();
         for cell in cells.iter_mut().filter(|cell| cell[COMMAND_AT] == cell::command::RELAY) {

@@ -1,9 +1,10 @@
 //! The released names below `rustbalance::runtime`.
 
+pub use rustbalance_link::CoreRuntime;
 pub use rustbalance_runtime::{
-    Attempts, CoreGroup, CoreHandle, CoreId, CoreRuntime, Driver, Failures, Full, Io, IoChoice,
-    LookUpCounts, Mailbox, Sleep, circuits_started, connect_attempts, current_core, open_links,
-    sleep, sleep_until, spawn, timeout,
+    Attempts, CoreGroup, CoreHandle, CoreId, Driver, Failures, Full, Io, IoChoice, LookUpCounts,
+    Mailbox, Sleep, circuits_started, connect_attempts, current_core, open_links, sleep,
+    sleep_until, spawn, timeout,
 };
 
 pub mod core {
@@ -62,7 +63,7 @@ pub mod ring {
 }
 
 pub mod rtcompat {
-    pub use rustbalance_runtime::rtcompat::{
+    pub use rustbalance_link::rtcompat::{
         CoreRuntime, NoListener, NoStreams, NoUdpSocket, ThreadHandle,
     };
 }

@@ -8,6 +8,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rustbalance_lab::client::{Client, fresh_user};
 use rustbalance_lab::{measure, wait_until};
+use support::spread::{counts, user_of_each_instance};
 
 use crate::service::{Service, Spec, echo};
 
@@ -153,11 +154,30 @@ fn a_core_that_dies_is_started_again_with_new_points() {
         (one["state"] == "serving" && one["intro_points"] == 3).then_some(())
     })
     .unwrap_or_else(|error| panic!("{error}: {:#}\n{}", instance(), service.log()));
-    let before = instance()["rendezvous_total"].as_u64();
-    wait_until("the core serves again", 60, || {
-        client.fetch_fresh(&service.onion, 80, "/").expect("the service is reached");
-        (instance()["rendezvous_total"].as_u64() > before).then_some(())
-    })
-    .unwrap_or_else(|error| panic!("{error}: {:#}\n{}", instance(), service.log()));
     assert_eq!(service.service_status()["state"], "ready");
+    user_of_each_instance(lab, client, &service);
+}
+
+/// A core of a busy test machine may lack time for a moment, and then passes a client on.
+#[test]
+fn clients_stay_on_the_cores_of_the_guards_links_and_under_a_flood_all_cores_serve() {
+    let (lab, client) = crate::lab();
+    let turbo_lines = "circuits = \"native\"".to_owned();
+    let spec = Spec { instances: 4, vanguards: None, turbo_lines, ..Spec::default() };
+    let service = Service::start(lab, &spec);
+    for _ in 0..30 {
+        client.fetch_fresh(&service.onion, 80, "/").expect("the built-in page comes");
+    }
+    let status = service.status();
+    let served = counts(&service, "streams_total");
+    let links = status["links"].as_array().expect("links are a list");
+    let owns_link = |core: &usize| {
+        links.iter().any(|link| link["core"] == *core && link["circuits"].as_u64() > Some(0))
+    };
+    let at_links: Vec<u64> = (0..4).filter(owns_link).map(|core| served[core]).collect();
+    assert!(
+        matches!(at_links[..], [a @ (1..), b @ (1..)] if a + b >= 24),
+        "{served:?}: {status:#}"
+    );
+    user_of_each_instance(lab, client, &service);
 }

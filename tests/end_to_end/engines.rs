@@ -43,10 +43,10 @@ fn violations(service: &Service) -> BTreeMap<String, u64> {
 }
 
 /// The cells of one visit as the guard sees them: `>` and `<`, each with a command. All have the
-/// same size.
+/// same size. Another circuit has to have the cells of the introduction point.
 fn cells_of_a_visit(engine: &str, vanguards: &'static str) -> String {
     let log = "[log]\nformat = \"json\"\n\
-        level = \"warn,rustbalance_runtime::rtcompat::creates=trace\"";
+        level = \"warn,rustbalance_link::creates=trace\"";
     let service = echoing(engine, vanguards, log);
     let stream = crate::lab().1.stream(&service.onion, 80, &fresh_user());
     let mut stream = stream.expect("the service can be reached");
@@ -67,6 +67,8 @@ fn cells_of_a_visit(engine: &str, vanguards: &'static str) -> String {
                 circuits.entry(id).or_default().push_str(&format!("{way}{command} "));
             }
         }
+        // ESTABLISH_INTRO, INTRO_ESTABLISHED and INTRODUCE2, at the fourth relay in every mode.
+        circuits.values().find(|cells| *cells == ">10 <11 >9 <3 >9 <3 >9 <3 >3 <3 <3 ")?;
         circuits.into_values().find(|cells| cells.ends_with(&"<3 >3 ".repeat(ROUNDS + 1)))
     })
     .unwrap_or_else(|error| panic!("{error}\n{}", service.log()))

@@ -100,8 +100,7 @@ fn tells_who_knows_what_was_not_published(
 fn swap_at_an_order(service: &Service) {
     let (named, standby) = (with_role(service, "named"), with_role(service, "standby"));
     assert_eq!((held(service), standby.len()), (named.clone(), 1));
-    let gone = *named.first().expect("two are named");
-    let open = stream_at(service, gone);
+    let (gone, open) = stream_at_one_of(service, &named);
     let begun = Instant::now();
     let output = swap(service, &gone.to_string());
     assert!(output.status.success(), "{output:?}\n{}", service.log());
@@ -122,20 +121,21 @@ fn swap_at_an_order(service: &Service) {
     }
 }
 
-/// Streams with half a request, of which this instance has one at least.
-fn stream_at(service: &Service, instance: u64) -> Vec<Stream> {
+/// Streams with half a request, and one of these instances that has one of them.
+fn stream_at_one_of(service: &Service, wanted: &BTreeSet<u64>) -> (u64, Vec<Stream>) {
     let (_, client) = crate::lab();
     let mut open = Vec::new();
-    wait_until("the instance has a stream", 30, || {
+    let instance = wait_until("an instance has a stream", 30, || {
         let mut stream = client.stream(&service.onion, 80, &fresh_user()).expect("it opens");
         stream.write_all(b"GET / HTTP/1.0\r\n").expect("it is open");
         open.push(stream);
         let status = service.service_status();
-        let mut instances = status["instances"].as_array()?.iter();
-        instances.any(|one| one["id"] == instance && one["streams_open"] != 0).then_some(())
+        let used =
+            status["instances"].as_array()?.iter().filter(|instance| instance["streams_open"] != 0);
+        used.filter_map(|instance| instance["id"].as_u64()).find(|id| wanted.contains(id))
     })
     .unwrap_or_else(|error| panic!("{error}: {:#}", service.status()));
-    open
+    (instance, open)
 }
 
 /// One of its introduction points is flooded, and its instance is replaced.

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
-use rustbalance_lab::client::{fresh_user, random_file, sha256};
+use rustbalance_lab::client::{random_file, sha256};
 use rustbalance_lab::{Client, Lab, Size, measure, wait_until};
 use support::instances::{data_threads, order, serves_with, turbo};
 use support::recovery::Fetched;
@@ -113,12 +113,13 @@ fn downloads_on_every_instance_go_on_while_all_but_one_leave() {
     let nginx = lab.nginx(root.path()).expect("nginx starts");
     let backends = vec![nginx.address.to_string()];
     let service = Service::start(&lab, &Spec { instances: 4, backends, ..Spec::default() });
+    let users = support::spread::user_of_each_instance(&lab, &client, &service);
     std::thread::scope(|scope| {
-        let fetch = || {
+        let fetch = |user| {
             let patient = client.clone().with_timeout(Duration::from_secs(900));
-            patient.fetch(&service.onion, 80, "/body", &fresh_user())
+            patient.fetch(&service.onion, 80, "/body", user)
         };
-        let downloads: Vec<_> = (0..4).map(|_| scope.spawn(fetch)).collect();
+        let downloads: Vec<_> = users.iter().map(|user| scope.spawn(move || fetch(user))).collect();
         wait_until("every instance has a stream", 120, || {
             let main = service.service_status();
             let instances = main["instances"].as_array()?.clone();

@@ -15,7 +15,7 @@ use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use digest::Digest as _;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
-use rustbalance_runtime::CoreRuntime;
+use rustbalance_link::CoreRuntime;
 use rustbalance_tor::ArtiSettings;
 use tor_checkable::{ExternallySigned as _, SelfSigned as _, Timebound as _};
 use tor_dirmgr::DirMgrStore;

@@ -22,6 +22,7 @@ pub mod recovery;
 pub mod running;
 pub mod service;
 pub mod spellings;
+pub mod spread;
 pub mod upgrading;
 
 use std::path::{Path, PathBuf};

@@ -93,7 +93,7 @@ fn main() {
         .configure_from_args();
     let directions: [(_, Direction); 2] = [("out", Circuits::send), ("in", Circuits::receive)];
     for backend in Backend::available() {
-        for (protocol, count) in [("tor1", 1), ("tor1", 4), ("cgo", 1), ("cgo", 4)] {
+        for (protocol, count) in [("tor1", 1), ("tor1", 8), ("cgo", 1), ("cgo", 4), ("cgo", 8)] {
             for (name, direction) in directions {
                 let mut circuits = Circuits::new(backend, protocol, count);
                 let name = format!("{}/{protocol}/{count}/{name}", backend.name());

@@ -1,4 +1,5 @@
-//! Queues of plaintext. A queue has memory only while it has bytes, and wipes bytes as they leave.
+//! Queues of plaintext. A queue has memory only while it has bytes, and wipes bytes that it has
+//! copied out.
 
 use crate::{copy, limits};
 
@@ -58,6 +59,13 @@ impl Buffer {
             self.start = 0;
             memory.give_back(std::mem::take(&mut self.bytes));
         }
+    }
+
+    /// Give up the vector with all bytes, unless some of them were read.
+    pub(crate) fn take_whole(&mut self, memory: &mut Memory) -> Option<Vec<u8>> {
+        let bytes = (self.start == 0).then(|| std::mem::take(&mut self.bytes))?;
+        memory.used_bytes -= bytes.capacity();
+        Some(bytes)
     }
 
     /// Remove all bytes.

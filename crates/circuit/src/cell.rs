@@ -26,6 +26,8 @@ pub mod command {
     pub const DESTROY: u8 = 4;
     /// Makes a circuit of one hop.
     pub const CREATE_FAST: u8 = 5;
+    /// The answer to it.
+    pub const CREATED_FAST: u8 = 6;
     /// The first cell in each direction; the one below 128 that has a length.
     pub const VERSIONS: u8 = 7;
     /// Ends a link's handshake.
@@ -38,6 +40,8 @@ pub mod command {
     pub const CREATED2: u8 = 11;
     /// From this command on, cells have a length.
     pub const VARIABLE: u8 = 128;
+    /// Has the certificates of a link's relay.
+    pub const CERTS: u8 = 129;
 }
 
 /// The circuit ID of a cell, or of its start.

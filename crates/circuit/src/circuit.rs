@@ -1,18 +1,20 @@
-//! The state of one circuit: its relays' layers, and from RENDEZVOUS1 on its client.
+//! The state of one circuit: its relays' layers, and its client or its introduction point.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
+use bytes::Bytes;
 use rand::{Rng, RngExt as _};
 
-use crate::buffer::{Buffer, Memory};
-use crate::cell::{self, CELL_BYTES, COMMAND_AT, Cell};
+use crate::buffer::Memory;
+use crate::cell::{self, COMMAND_AT, Cell};
 use crate::congestion::Window;
 use crate::crypto::{RelayLayer, VirtualHop};
 use crate::event::{LinkKey, StreamKey};
-use crate::handshake::Handshake;
+use crate::handshake::{Binding, Handshake};
 use crate::limits;
 use crate::message::{self, DATA_AT, DATA_BYTES_MAX, Message, command};
+use crate::queue::CellQueue;
 use crate::stream::{EndedFlow, Stream};
 
 /// Memory of an entry in a circuit's table of streams, with the tree's share.
@@ -33,8 +35,19 @@ pub(crate) struct Circuit {
     pub(crate) layers: Vec<RelayLayer>,
     /// The handshake with the next relay, and the consensus's `cc_sendme_inc`.
     pub(crate) extending: Option<(Box<Handshake>, u8)>,
+    /// KH of the last relay.
+    pub(crate) binding: Binding,
+    /// Set once the last relay was asked to be an introduction point.
+    pub(crate) point: Option<PointState>,
     /// Its client.
     pub(crate) client: Option<Box<Client>>,
+}
+
+/// Whether a relay has answered ESTABLISH_INTRO.
+#[derive(Clone, Copy)]
+pub(crate) enum PointState {
+    Requested,
+    Established,
 }
 
 /// What a stream ID stands for.
@@ -55,14 +68,12 @@ const _: () = assert!(2 * size_of::<(u16, Slot)>() <= SLOT_BYTES);
 
 /// The virtual hop of a circuit.
 pub(crate) struct Client {
-    /// The circuit's ID on its link.
-    circuit_id: u32,
     /// The hop's keys; `None` while a batch has them.
     pub(crate) hop: Option<Box<VirtualHop>>,
     /// Its window.
     pub(crate) window: Window,
-    /// Whole cells that wait for the link, not yet padded or encrypted.
-    queue: Buffer,
+    /// Cells that wait for the link.
+    queue: CellQueue,
     /// When the link last took cells of the queue, or the queue got its first.
     pub(crate) served_at: Instant,
     /// Whether the circuit is in its link's list of those with cells.
@@ -115,10 +126,9 @@ impl Client {
         now: Instant,
     ) -> Client {
         Client {
-            circuit_id,
             hop: Some(Box::new(hop)),
             window,
-            queue: Buffer::default(),
+            queue: CellQueue::new(circuit_id),
             served_at: now,
             is_listed: false,
             tail: (0, 0),
@@ -135,7 +145,7 @@ impl Client {
 
     /// Cells that wait for the link.
     pub(crate) fn queued_cells(&self) -> usize {
-        self.queue.waiting().len() / CELL_BYTES
+        self.queue.cells()
     }
 
     /// DATA cells that window, pacing and queue have room for.
@@ -146,12 +156,12 @@ impl Client {
 
     /// The memory of its queue and its table of streams.
     pub(crate) fn memory_bytes(&self) -> usize {
-        self.queue.capacity() + self.slots.len() * SLOT_BYTES
+        self.queue.memory_bytes() + self.slots.len() * SLOT_BYTES
     }
 
     /// Queue a message that is no DATA.
     pub(crate) fn queue_message(&mut self, message: &Message<'_>, memory: &mut Memory) {
-        append(self.queue.room(CELL_BYTES, memory), self.circuit_id, message);
+        self.queue.push(message, memory);
         self.tail = (0, 0);
     }
 
@@ -185,33 +195,47 @@ impl Client {
     }
 
     /// Queue bytes of a stream: in its last cell, and in at most `cells_max` new ones. Returns the
-    /// number of new cells and of bytes.
+    /// number of new cells and of bytes. If `bytes` lie in an `owner`, many are not copied.
     pub(crate) fn queue_data(
         &mut self,
         stream: u16,
         bytes: &[u8],
+        owner: Option<&Bytes>,
         cells_max: usize,
         memory: &mut Memory,
         rng: &mut impl Rng,
     ) -> (usize, usize) {
         let mut rest = &bytes[self.fill_tail(stream, bytes)..];
         let cells_max = cells_max.min(rest.len().div_ceil(RANDOM_CELL_DATA_BYTES));
-        let queue = self.queue.room(cells_max * CELL_BYTES, memory);
+        let may_keep = self.queue.memory_bytes() < limits::SHARED_BYTES_MAX;
+        let owner = owner.filter(|_| may_keep && cells_max >= limits::SHARED_CELLS_MIN);
+        if owner.is_none() {
+            self.queue.reserve(cells_max, memory);
+        }
         let mut cells = 0;
         while cells < cells_max && !rest.is_empty() {
             let mut room = DATA_BYTES_MAX;
+            let full = (rest.len() / room).min(cells_max - cells).min(self.until_random.into());
             if self.until_random == 0 {
-                (room, self.until_random) =
-                    (RANDOM_CELL_DATA_BYTES, rng.random_range(RANDOM_AFTER_CELLS));
+                room = RANDOM_CELL_DATA_BYTES;
+                self.until_random = rng.random_range(RANDOM_AFTER_CELLS);
             }
-            self.until_random -= 1;
+            let owner = owner.filter(|_| full > 0);
+            let count = owner.map_or(1, |_| full);
             let data;
-            (data, rest) = rest.split_at(room.min(rest.len()));
-            append(queue, self.circuit_id, &Message { command: command::DATA, stream, data });
-            self.tail = (stream, room - data.len());
-            self.window.note_queued();
-            cells += 1;
+            (data, rest) = rest.split_at((count * room).min(rest.len()));
+            match owner {
+                Some(owner) => self.queue.push_shared(stream, owner.slice_ref(data)),
+                None => self.queue.push(&Message { command: command::DATA, stream, data }, memory),
+            }
+            self.tail = (stream, count * room - data.len());
+            self.until_random -= count as u16;
+            cells += count;
         }
+        if owner.is_some() {
+            self.queue.charge_shared(limits::SHARED_BUFFER_BYTES_MAX, memory);
+        }
+        self.window.note_queued(cells);
         (cells, bytes.len() - rest.len())
     }
 
@@ -219,20 +243,14 @@ impl Client {
     pub(crate) fn dequeue(
         &mut self,
         cells_max: usize,
-        batch: &mut Vec<Cell>,
+        batch: &mut Vec<u8>,
         memory: &mut Memory,
         rng: &mut impl Rng,
     ) {
-        let (queued, _) = self.queue.waiting_mut().as_chunks_mut::<CELL_BYTES>();
-        let count = cells_max.min(queued.len());
-        if count == queued.len() {
+        self.queue.take(cells_max, batch, memory, rng);
+        if self.queue.cells() == 0 {
             self.tail = (0, 0);
         }
-        for cell in &mut queued[..count] {
-            message::pad(DATA_AT, cell, rng);
-            batch.extend_from_slice(std::slice::from_ref(cell));
-        }
-        self.queue.consume(count * CELL_BYTES, memory);
     }
 
     /// Give a stream ID a meaning.
@@ -253,11 +271,12 @@ impl Client {
         self.sweep(memory, now);
         self.writers.shrink_to_fit();
         self.window.trim();
+        self.queue.trim();
     }
 
     /// Give back its memory; returns the streams that were open.
-    pub(crate) fn close(mut self, memory: &mut Memory) -> impl Iterator<Item = StreamKey> + use<> {
-        self.queue.clear(memory);
+    pub(crate) fn close(self, memory: &mut Memory) -> impl Iterator<Item = StreamKey> + use<> {
+        self.queue.close(memory);
         memory.used_bytes -= self.slots.len() * SLOT_BYTES;
         self.slots.into_values().filter_map(|slot| match slot {
             Slot::Open(stream) => Some(stream),
@@ -276,7 +295,7 @@ impl Client {
     /// Put bytes into the last cell of the queue, if that is the stream's; returns how many.
     fn fill_tail(&mut self, stream: u16, bytes: &[u8]) -> usize {
         let more = if self.tail.0 == stream { self.tail.1.min(bytes.len()) } else { 0 };
-        if let (1.., Some(cell)) = (more, self.queue.waiting_mut().last_chunk_mut::<CELL_BYTES>()) {
+        if let (1.., Some(cell)) = (more, self.queue.last_copied()) {
             let length = message::length_before(DATA_AT, cell);
             cell[DATA_AT + length..][..more].copy_from_slice(&bytes[..more]);
             message::set_length_before(DATA_AT, cell, length + more);
@@ -284,12 +303,4 @@ impl Client {
         }
         more
     }
-}
-
-/// Append a cell with a message, and zeros after its data.
-fn append(queue: &mut Vec<u8>, circuit_id: u32, message: &Message<'_>) {
-    let end = queue.len() + CELL_BYTES;
-    queue.extend_from_slice(&message.header(circuit_id));
-    queue.extend_from_slice(message.data);
-    queue.resize(end, 0);
 }

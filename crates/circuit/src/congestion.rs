@@ -68,6 +68,12 @@ impl Window {
         self.vegas.as_ref().map(Vegas::parameters)
     }
 
+    /// Whether its round trip is known, and so long that a wait for other circuits costs little.
+    pub(crate) fn is_slow(&self) -> bool {
+        let round_trip_us = self.vegas.as_ref().map_or(0, Vegas::least_round_trip_us);
+        round_trip_us >= 1000 * limits::SLOW_ROUND_TRIP_MS
+    }
+
     /// Cells that may be queued now.
     pub(crate) fn room(&self) -> usize {
         let window = self.vegas.as_ref().map_or(self.fixed, Vegas::window);
@@ -89,9 +95,9 @@ impl Window {
         self.pacer.spend(cells as u32, now);
     }
 
-    /// A cell waits for the link.
-    pub(crate) fn note_queued(&mut self) {
-        self.queued += 1;
+    /// So many more cells wait for the link.
+    pub(crate) fn note_queued(&mut self, cells: usize) {
+        self.queued += cells as u32;
     }
 
     /// A cell with this tag has left.

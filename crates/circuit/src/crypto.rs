@@ -20,6 +20,7 @@ mod x86;
 pub use backend::Backend;
 pub use relay_layer::RelayLayer;
 pub use virtual_hop::{Run, VirtualHop, open, seal};
+pub(crate) use virtual_hop::{locate, seal_parts};
 
 /// What a SENDME quotes of the cell that it acknowledges: the start of the running digest.
 pub type Tag = [u8; 20];
@@ -32,6 +33,6 @@ const BLOCK_BYTES: usize = 16;
 
 /// The `N` bytes from `at` on.
 #[inline(always)]
-fn bytes_at<const N: usize>(bytes: &[u8], at: usize) -> &[u8; N] {
+pub(crate) fn bytes_at<const N: usize>(bytes: &[u8], at: usize) -> &[u8; N] {
     bytes[at..].first_chunk().expect("offsets and lengths are constants that fit")
 }

@@ -2,12 +2,14 @@
 //!
 //! ```text
 //!   create --Extended--> extend --Extended--> ... --> meet --Begin--> accept, read, write, end
+//!                                                  '-> establish --Established--> introductions
 //! ```
 //!
 //! After any call the caller takes the events ([`Engine::poll_event`]) and, for each link that
 //! [`Engine::has_cells`], a batch ([`Engine::transmit`]). Cells are encrypted only as they leave,
 //! so a link that takes none stops the streams, and a circuit's cells never change their order.
 
+mod answers;
 mod build;
 mod inbound;
 mod outbound;
@@ -15,12 +17,14 @@ mod streams;
 mod table;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::ops::Range;
 use std::time::Instant;
 
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
 pub use self::build::{BuildError, Hop, Rendezvous};
+pub use self::outbound::Backlog;
 use self::table::Table;
 use crate::buffer::Memory;
 use crate::cell::{self, Cell};
@@ -46,6 +50,8 @@ pub struct Engine {
     streams: Table<Stream>,
     /// What the caller has not been told yet.
     events: VecDeque<Event>,
+    /// The data of each INTRODUCE2 that the caller has not taken.
+    introductions: VecDeque<(CircuitKey, Vec<u8>)>,
     /// Writers that wait for a time.
     timers: BTreeSet<(Instant, Timer)>,
     /// Its buffers.
@@ -67,6 +73,8 @@ struct Link {
     control: VecDeque<Cell>,
     /// Circuits with cells for their clients, in the order of their turns.
     ready: VecDeque<CircuitKey>,
+    /// Circuits that were idle and have few cells. They do not wait for the others' turns.
+    sparse: VecDeque<CircuitKey>,
     /// Whether it is among the engine's `sendable`.
     is_listed: bool,
 }
@@ -92,9 +100,9 @@ enum Timer {
 /// The work on one batch.
 #[derive(Default)]
 struct Batch {
-    /// Inward: the circuit of each cell, and the cell's place as it came.
-    order: Vec<(CircuitKey, usize)>,
-    /// Inward: the cells, circuit after circuit. Outward: those of several links.
+    /// Inward: cells in a row of one circuit, the piece that they came in, and their place there.
+    order: Vec<(CircuitKey, usize, Range<usize>)>,
+    /// Inward: the cells, circuit after circuit.
     cells: Vec<Cell>,
     /// The cells of each circuit for its virtual hop.
     runs: Vec<Run>,
@@ -117,6 +125,7 @@ impl Engine {
             circuits: Table::new(),
             streams: Table::new(),
             events: VecDeque::new(),
+            introductions: VecDeque::new(),
             timers: BTreeSet::new(),
             memory: Memory::default(),
             memory_bytes_max,
@@ -151,6 +160,11 @@ impl Engine {
         self.events.pop_front()
     }
 
+    /// The data of the next INTRODUCE2, with its circuit. These come before the events.
+    pub fn poll_introduction(&mut self) -> Option<(CircuitKey, Vec<u8>)> {
+        self.introductions.pop_front()
+    }
+
     /// When [`Engine::handle_timeout`] has something to do.
     pub fn next_deadline(&self) -> Option<Instant> {
         self.timers.first().map(|(at, _)| *at)
@@ -180,6 +194,11 @@ impl Engine {
         self.memory.used_bytes
     }
 
+    /// Returns the limit of [`Engine::memory_bytes`].
+    pub fn memory_bytes_max(&self) -> usize {
+        self.memory_bytes_max
+    }
+
     /// Change the limit of [`Engine::memory_bytes`].
     pub fn set_memory_bytes_max(&mut self, bytes: usize) {
         self.memory_bytes_max = bytes;
@@ -192,8 +211,13 @@ impl Engine {
                 client.trim(&mut self.memory, now);
             }
         }
+        for link in self.links.values_mut() {
+            link.ready.shrink_to_fit();
+            link.sparse.shrink_to_fit();
+        }
         self.streams.trim();
         self.events.shrink_to_fit();
+        self.introductions.shrink_to_fit();
         if self.timers.is_empty() {
             self.timers = BTreeSet::new();
         }

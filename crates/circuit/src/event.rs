@@ -40,6 +40,8 @@ impl StreamKey {
 pub enum Event {
     /// The circuit has the hop that was asked for.
     Extended(CircuitKey),
+    /// The last relay has become an introduction point.
+    Established(CircuitKey),
     /// The circuit is gone.
     Closed(CircuitKey, CloseCause),
     /// The client has begun a stream, which the caller accepts or ends.

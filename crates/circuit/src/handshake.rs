@@ -18,7 +18,7 @@ use self::ntor_v3::NtorV3;
 use self::x25519::Secret;
 pub(crate) use self::x25519::public_key;
 use crate::cell::BODY_BYTES;
-use crate::crypto::{Backend, RelayLayer};
+use crate::crypto::{Backend, RelayLayer, bytes_at};
 
 /// `htype` of ntor.
 const TYPE_NTOR: u16 = 2;
@@ -38,6 +38,9 @@ const SUBPROTOCOL_REQUEST: u8 = 3;
 const RELAY: u8 = 2;
 /// Its version that stands for CGO.
 const RELAY_CRYPT_CGO: u8 = 6;
+
+/// KH: binds a message to the circuit and the hop that it was made for.
+pub type Binding = Zeroizing<[u8; 20]>;
 
 /// What a handshake must know of a relay.
 #[derive(Clone)]
@@ -133,16 +136,16 @@ impl Handshake {
     /// # Errors
     /// When the reply is not authentic, or grants something other than what was asked for.
     pub fn finish(
-        self,
+        &self,
         backend: Backend,
         reply: &[u8],
         sendme_inc: u8,
-    ) -> Result<RelayLayer, HandshakeError> {
+    ) -> Result<(RelayLayer, Binding), HandshakeError> {
         if reply.len() > BODY_BYTES {
             return Err(HandshakeError::Malformed);
         }
-        let mut keys = Zeroizing::new([0; 160]);
-        let tor1_bytes = 72;
+        let mut keys = Zeroizing::new([0; 160 + size_of::<Binding>()]);
+        let tor1_bytes = 72 + size_of::<Binding>();
         let is_cgo = self.kind == HandshakeKind::NtorV3Cgo;
         let needed = if is_cgo { &mut keys[..] } else { &mut keys[..tor1_bytes] };
         match &self.state {
@@ -152,11 +155,12 @@ impl Handshake {
                 self.kind.check_extensions(&extensions, sendme_inc)?;
             }
         }
-        Ok(if is_cgo {
-            RelayLayer::cgo(backend, &keys)
-        } else {
-            RelayLayer::tor1(backend, keys.first_chunk().expect("tor1 has fewer keys than CGO"))
-        })
+        let binding = Binding::new(*bytes_at(needed, needed.len() - size_of::<Binding>()));
+        let layer = match is_cgo {
+            true => RelayLayer::cgo(backend, bytes_at(needed, 0)),
+            false => RelayLayer::tor1(backend, bytes_at(needed, 0)),
+        };
+        Ok((layer, binding))
     }
 }
 

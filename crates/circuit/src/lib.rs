@@ -1,12 +1,12 @@
-//! Rendezvous circuits of an onion service, without I/O: cells and the time go in; cells, events
-//! and the next deadline come out.
+//! Rendezvous and introduction circuits of an onion service, without I/O: cells and the time go in;
+//! cells, events and the next deadline come out.
 //!
 //! ```text
 //!    arti's circuits          one Engine on each core
 //!          | bytes                | batches of cells
 //!    +-----v----------------------v-----+
-//!    |  link::Multiplexer, by circuit ID |   one for each link, on the core that owns the link
-//!    +---------------- TLS --------------+
+//!    | rustbalance_link, by circuit ID  |   one for each link, on the core that owns the link
+//!    +---------------- TLS -------------+
 //!     guard -- vanguards -- middle -- rendezvous point == client (the virtual hop)
 //! ```
 //!
@@ -24,12 +24,12 @@ mod engine;
 mod event;
 pub mod handshake;
 pub mod limits;
-pub mod link;
 pub mod message;
 mod parameters;
+mod queue;
 pub mod speed;
 mod stream;
 
-pub use self::engine::{BuildError, Engine, Hop, Rendezvous};
+pub use self::engine::{Backlog, BuildError, Engine, Hop, Rendezvous};
 pub use self::event::{CircuitKey, CloseCause, Event, LinkKey, StreamError, StreamKey};
 pub use self::parameters::{Parameters, VegasParameters};

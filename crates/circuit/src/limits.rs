@@ -17,8 +17,34 @@ pub const BURST_CELLS_MAX: u32 = 500;
 /// The writers of a paced circuit are woken when it may send so many.
 pub(crate) const PACED_CELLS_MIN: u32 = 32;
 
-/// Links whose batches are encrypted together: as many as the vector code has slots for circuits.
-pub const LINKS_TOGETHER_MAX: usize = 4;
+/// Circuits that the widest vector code hashes at once, and links that are encrypted together.
+pub const CIRCUITS_TOGETHER_MAX: usize = 8;
+
+/// A write of fewer cells is copied to its circuit's queue, and does not keep the writer's buffer.
+pub(crate) const SHARED_CELLS_MIN: usize = 16;
+
+/// The largest buffer that a writer may share. Each write that keeps one counts as so much memory.
+pub const SHARED_BUFFER_BYTES_MAX: usize = 64 * 1024;
+
+/// A circuit whose queue counts as so much memory copies further writes.
+pub(crate) const SHARED_BYTES_MAX: usize = 2 * SHARED_BUFFER_BYTES_MAX;
+
+/// For so long after a batch, slow downloads wait for others to share the vector code and a write.
+/// C tor's scheduler writes to its links at this interval too (`KISTSchedRunInterval`).
+pub const GATHER_MS: u64 = 2;
+
+/// They wait until so many circuits have cells: the slots of the narrower vector code.
+pub const GATHERED_CIRCUITS: usize = 4;
+
+/// A download is slow if its circuit's shortest round trip is at least so long.
+pub(crate) const SLOW_ROUND_TRIP_MS: u64 = 20 * GATHER_MS;
+
+/// A reader gets a stream's buffer itself if it has so many bytes. Fewer cost less to copy; more
+/// would escape the stream's flow control.
+pub(crate) const TAKEN_BYTES: std::ops::RangeInclusive<usize> = 4 * 1024..=128 * 1024;
+
+/// Cells from links that are decrypted together, so that they stay in the processor's cache.
+pub const RECEIVED_TOGETHER_CELLS: usize = 512;
 
 /// Cells that wait on one circuit, with all answers to its client. A client that asks for more
 /// while the link takes none loses the circuit.
@@ -57,9 +83,6 @@ pub(crate) const SMALL_BUFFER_BYTES: usize = 64 * 1024;
 
 /// An engine above its memory limit closes circuits, the largest first, down to this part of it.
 pub const MEMORY_LOW_PERCENT: usize = 90;
-
-/// A circuit ID is not used again for this long after a DESTROY, and its cells are dropped.
-pub const ID_HELD_SECONDS: u64 = 60;
 
 const _: () = assert!(QUANTUM_CELLS_MIN <= QUEUED_DATA_CELLS_LOW);
 const _: () = assert!(QUEUED_DATA_CELLS_LOW < QUEUED_DATA_CELLS_MAX);

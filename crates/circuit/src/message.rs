@@ -42,8 +42,14 @@ pub mod command {
     pub const EXTEND2: u8 = 14;
     /// The answer to it.
     pub const EXTENDED2: u8 = 15;
+    /// Asks a relay to be an introduction point.
+    pub const ESTABLISH_INTRO: u8 = 32;
+    /// Brings a client's introduction.
+    pub const INTRODUCE2: u8 = 35;
     /// Joins the circuit with the client's.
     pub const RENDEZVOUS1: u8 = 36;
+    /// The answer to ESTABLISH_INTRO.
+    pub const INTRO_ESTABLISHED: u8 = 38;
     /// Stops a stream's DATA.
     pub const XOFF: u8 = 43;
     /// Lets it go on, at a rate.

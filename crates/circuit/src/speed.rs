@@ -12,6 +12,8 @@ mod far_side;
 
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+
 use self::far_side::FarCircuit;
 use crate::cell::{self, COMMAND_AT, Cell};
 pub use crate::crypto::Backend;
@@ -22,7 +24,7 @@ const CIRCUITS: usize = 8;
 /// Bytes of one write, as a stream reads them from its backend.
 const WRITE_BYTES: usize = 32 * 1024;
 /// Cells of one batch, as the driver gives them to a link.
-const BATCH_CELLS: usize = 63;
+const BATCH_CELLS: usize = 252;
 /// A stream's bytes repeat after so many: a prime, so that a cell out of place differs.
 const PERIOD_BYTES: usize = 251;
 
@@ -61,9 +63,9 @@ struct Workload {
     /// The relays and the client of each circuit.
     far: Vec<FarCircuit>,
     /// A stream's bytes from any place of the period on.
-    payload: Vec<u8>,
+    payload: Bytes,
     /// The batch for the link.
-    cells: Vec<Cell>,
+    cells: Vec<u8>,
     /// The SENDMEs from the link.
     answers: Vec<Cell>,
 }
@@ -106,8 +108,7 @@ impl Workload {
             far.push(circuit);
         }
         let payload = (0..PERIOD_BYTES + WRITE_BYTES).map(|at| (at % PERIOD_BYTES) as u8).collect();
-        let (cells, answers) = (Vec::with_capacity(BATCH_CELLS), Vec::new());
-        Ok(Workload { engine, link, streams, far, payload, cells, answers })
+        Ok(Workload { engine, link, streams, far, payload, cells: Vec::new(), answers: Vec::new() })
     }
 
     /// Write to every stream, and deliver all cells.
@@ -127,8 +128,8 @@ impl Workload {
     /// Give each stream what its window takes of one write.
     fn write(&mut self, now: Instant) {
         for (stream, written) in &mut self.streams {
-            let bytes = &self.payload[*written..][..WRITE_BYTES];
-            let taken = self.engine.write(*stream, bytes, now).unwrap_or(0);
+            let bytes = self.payload.slice(*written..*written + WRITE_BYTES);
+            let taken = self.engine.write_shared(*stream, &bytes, now).unwrap_or(0);
             *written = (*written + taken) % PERIOD_BYTES;
         }
     }
@@ -152,7 +153,8 @@ impl Workload {
     /// Take the batch to the clients; returns the bytes that they have found right.
     fn deliver(&mut self) -> Result<u64, SpeedError> {
         let mut bytes = 0;
-        for cells in self.cells.chunk_by_mut(|one, next| one[..COMMAND_AT] == next[..COMMAND_AT]) {
+        let batch: &mut [Cell] = self.cells.as_chunks_mut().0;
+        for cells in batch.chunk_by_mut(|cell, next| cell[..COMMAND_AT] == next[..COMMAND_AT]) {
             let id = cell::circuit_id(&cells[0]);
             let circuit = self.far.iter_mut().find(|circuit| circuit.id == id);
             let right = circuit.and_then(|it| it.receive(cells, &self.payload, &mut self.answers));
@@ -183,8 +185,10 @@ mod tests {
 
     #[test]
     fn a_changed_bit_or_other_bytes_end_the_measurement() {
-        let changes: [fn(&mut Workload); 2] =
-            [|workload| workload.cells[3][100] ^= 1, |workload| workload.payload[100] ^= 1];
+        let changes: [fn(&mut Workload); 2] = [
+            |workload| workload.cells[1642] ^= 1,
+            |workload| workload.payload = workload.payload.slice(1..),
+        ];
         for change in changes {
             let mut workload = Workload::new(Backend::detect(), 5).expect("circuits are built");
             workload.write(Instant::now());

@@ -10,7 +10,7 @@
 //!  intro::accept (verifies the introduction)  <----------------'
 //!     |  RendezvousRequest
 //!     v
-//!  rendezvous::dispatch --> the least loaded core: rendezvous --> session --> streams, to `proxy`
+//!  rendezvous::dispatch --> a link's core: rendezvous --> session --> streams, to `proxy`
 //! ```
 //!
 //! | question | module |

@@ -10,6 +10,7 @@
 //! open as its share of the memory holds. See rend-spec-v3, sections 3.3 and 4.
 
 mod attempts;
+mod core_choice;
 pub(crate) mod dispatch;
 pub mod eviction;
 pub(crate) mod open;

@@ -110,7 +110,9 @@ impl InstanceTable {
     }
 
     pub(crate) fn local_instance(&self, number: usize) -> Option<Arc<LocalInstance>> {
-        self.local_instances().iter().find(|local| local.number() == number).cloned()
+        let locals = self.local_instances();
+        let at = locals.binary_search_by_key(&number, |local| local.number()).ok()?;
+        Some(Arc::clone(&locals[at]))
     }
 
     /// The service's state of this instance, unless the instance is gone.

@@ -12,7 +12,8 @@
 //!
 //! A direction reads only when it holds no buffer, so a slow reader costs one buffer and stops the
 //! other side; an idle stream holds none. arti's writer collects bytes into cells: the relay
-//! flushes it when the backend has no more bytes ready, not after each write.
+//! flushes it when the backend has no more bytes ready, not after each write. Between a ring and
+//! the circuit engine, large amounts pass in the buffer of their source and need none of these.
 //!
 //! **Half-close.** When the client ends the stream, the backend is told (`shutdown(SHUT_WR)`), and
 //! what the backend still sends is delivered for as long as the client takes it. Tor has no
@@ -69,7 +70,7 @@ pub enum StreamOutcome {
 
 /// The reading half of a connection to a backend.
 pub(crate) trait BackendRead: TokioRead + Unpin {
-    /// Its socket, if that is on a ring: what the ring has received goes to the client from there.
+    /// Its socket, if that is on a ring: bytes go between it and the client without a copy.
     fn on_ring(&self) -> Option<&ring::Socket> {
         None
     }
@@ -307,7 +308,23 @@ where
         Poll::Pending
     }
 
+    /// Give the client's own buffer to the backend's socket, if both allow it; whether they did.
+    fn hand_over_unread(&mut self) -> Result<bool, FailedSide> {
+        let socket = self.backend_read.on_ring().filter(|socket| socket.has_room());
+        let Some(socket) = socket.filter(|_| !self.inward.deaf) else { return Ok(false) };
+        let Some(unread) = self.client.take_unread() else { return Ok(false) };
+        let all = 0..unread.len();
+        self.meter.add_in(all.len())?;
+        socket.send_parts(unread, &[all]);
+        self.note_alive();
+        self.linger_on();
+        Ok(true)
+    }
+
     fn poll_read_client(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), FailedSide>> {
+        if self.hand_over_unread()? {
+            return Poll::Ready(Ok(()));
+        }
         let mut buffer = Buffer::take();
         match ready!(Pin::new(&mut self.client).poll_read(cx, buffer.room())) {
             Ok(0) => self.inward.phase = Phase::Closing,
@@ -375,12 +392,13 @@ where
 
     /// Write some of what waits for the client; `None` if nothing does.
     fn write_client(&mut self, cx: &mut Context<'_>) -> Option<Poll<io::Result<usize>>> {
-        let mut write = |bytes: &[u8]| Pin::new(&mut self.client).poll_write(cx, bytes);
-        match &self.outward.held {
-            Some(held) => Some(write(held.waiting())),
-            None if self.outward.deaf => None,
-            None => self.backend_read.on_ring()?.write_received(write),
+        let client = &mut self.client;
+        if let Some(held) = &self.outward.held {
+            return Some(Pin::new(client).poll_write(cx, held.waiting()));
         }
+        let socket = self.backend_read.on_ring().filter(|_| !self.outward.deaf)?;
+        let shared = socket.share_received(|bytes| client.poll_write_shared(cx, bytes));
+        shared.or_else(|| socket.write_received(|bytes| Pin::new(client).poll_write(cx, bytes)))
     }
 
     fn note_written(&mut self, written: io::Result<usize>) -> Result<(), FailedSide> {

@@ -2,29 +2,29 @@
 //! links' reactors.
 //!
 //! `rustbalance_node` makes a [`CoreGroup`], which fills as the threads come up. Each thread enters
-//! the group once ([`CoreGroup::enter`]); from then on [`current_core`] and [`crate::CoreRuntime`]
-//! find the thread's own driver without a lock.
+//! the group once ([`CoreGroup::enter`]); from then on [`current_core`] finds the
+//! thread's own driver without a lock.
 //!
 //! What is below a thread's executor is up to its [`crate::driver`].
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
 use std::future::Future;
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
 use crate::attempts::{Attempts, ConnectOutcome, Record};
 use crate::executor::{self, RunQueue};
-use crate::first_hop::{FirstHop, GuardHistory, LinkEnds, RelayIdentity};
+use crate::first_hop::{GuardHistory, LinkEnds};
 use crate::lag::Lag;
+pub use crate::link_record::LinkRecord;
+use crate::link_record::{LinkBytes, LinkIndex};
 use crate::reachable::ReachableAddrs;
-use crate::shared_link::{SharedLink, take_flushed_owner};
 use crate::{ring, time};
 
 /// Which core of a group: 0 is the control core, data core `n` is `n + 1`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct CoreId(u16);
+pub struct CoreId(pub(crate) u16);
 
 impl CoreId {
     /// The control core.
@@ -85,108 +85,6 @@ impl CoreHandle {
     }
 }
 
-/// One link to a relay, as far as the runtime sees it. The link's stream writes it on the core that
-/// drives the link; status reads it.
-#[derive(Debug)]
-pub struct LinkRecord {
-    /// Stands for the relay's address without revealing it: links are numbered as they open.
-    pub number: u64,
-    /// The relay's address, or that of the `outbound_proxy`. Never shown.
-    pub peer: std::net::SocketAddr,
-    /// Index of the core that polls the link now (as in [`CoreId`]).
-    pub core: AtomicUsize,
-    /// The Tor stack that opened it.
-    pub stack: u16,
-    /// Bytes received from the relay, TLS included.
-    pub bytes_in: AtomicU64,
-    /// Bytes sent to the relay, TLS included.
-    pub bytes_out: AtomicU64,
-    /// Where its bytes are added when it has closed.
-    closed: Arc<LinkBytes>,
-    first_hop: Mutex<FirstHop>,
-    /// Where its relay is noted when it has closed.
-    guards: Arc<GuardHistory>,
-    /// How circuit engines reach it.
-    shared: OnceLock<Arc<SharedLink>>,
-    /// Whether it was opened for circuits of one hop, in single onion mode.
-    is_direct: bool,
-    /// Where it is found by its relay.
-    by_relay: Arc<LinksByRelay>,
-}
-
-/// The open links whose handshake is over, by relay and number.
-type LinksByRelay = RwLock<BTreeMap<(RelayIdentity, u64), Weak<LinkRecord>>>;
-
-impl Drop for LinkRecord {
-    fn drop(&mut self) {
-        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        self.closed.received.fetch_add(read(&self.bytes_in), Ordering::Relaxed);
-        self.closed.sent.fetch_add(read(&self.bytes_out), Ordering::Relaxed);
-        let (first_hop, now) = (self.first_hop(), time::now());
-        if let Some(relay) = first_hop.relay {
-            let mut links = self.by_relay.write().unwrap_or_else(PoisonError::into_inner);
-            links.remove(&(relay, self.number));
-        }
-        if let Some(guard) = first_hop.guard().filter(|_| !self.is_direct) {
-            self.guards.note_closed(guard, now);
-            self.guards.ends(self.stack, |ends| ends.closed_at = Some(now));
-        } else if first_hop.relay.is_none() && !self.is_direct {
-            // Its handshake has failed.
-            self.guards.ends(self.stack, |ends| ends.note_failed(self.peer, now));
-        }
-    }
-}
-
-/// Bytes of several links together, TLS included.
-#[derive(Debug, Default)]
-struct LinkBytes {
-    received: AtomicU64,
-    sent: AtomicU64,
-}
-
-impl LinkRecord {
-    /// The number of the data core that drives the link; `None` for the control core.
-    pub fn data_core(&self) -> Option<u16> {
-        let index = u16::try_from(self.core.load(Ordering::Relaxed)).ok()?;
-        CoreId(index).data_index()
-    }
-
-    /// Whether it was opened for circuits of one hop, in single onion mode.
-    #[doc(hidden)]
-    pub fn is_direct(&self) -> bool {
-        self.is_direct
-    }
-
-    /// Whether the other link leads to the same relay. Behind a proxy that is known only after both
-    /// handshakes.
-    pub fn has_relay_of(&self, other: &LinkRecord) -> bool {
-        match (self.first_hop().relay, other.first_hop().relay) {
-            (Some(one), Some(other)) => one == other,
-            _ => self.peer == other.peer,
-        }
-    }
-
-    /// What its relay has done as a first hop so far.
-    pub fn first_hop(&self) -> FirstHop {
-        *self.first_hop.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn set_shared(&self, link: Arc<SharedLink>) {
-        let _ = self.shared.set(link);
-    }
-
-    /// Called by the link's stream. Lists the link under its relay once the relay is known.
-    pub(crate) fn set_first_hop(self: &Arc<Self>, first_hop: FirstHop) {
-        let mut known = self.first_hop.lock().unwrap_or_else(PoisonError::into_inner);
-        let was_unknown = std::mem::replace(&mut *known, first_hop).relay.is_none();
-        drop(known);
-        if let Some(relay) = first_hop.relay.filter(|_| was_unknown) {
-            let mut links = self.by_relay.write().unwrap_or_else(PoisonError::into_inner);
-            links.insert((relay, self.number), Arc::downgrade(self));
-        }
-    }
-}
-
 /// The cores of one running service, and the links that they carry.
 #[derive(Debug, Default)]
 pub struct CoreGroup {
@@ -196,9 +94,7 @@ pub struct CoreGroup {
     control: RwLock<Option<CoreHandle>>,
     /// Counts links placed so far: the next one goes to the next data core.
     links_placed: AtomicUsize,
-    /// Whether links are shared with circuit engines; set before any link opens.
-    shares_links: AtomicBool,
-    /// The core of each such link whose connection is being made.
+    /// The core of each link whose connection is being made.
     pub(crate) connecting: Mutex<Vec<CoreId>>,
     /// Tor stacks that the cores share: data core `n` belongs to stack `n % stacks`.
     stacks: AtomicUsize,
@@ -207,7 +103,7 @@ pub struct CoreGroup {
     /// The addresses at which relays may be dialled; set before any link opens.
     pub(crate) reachable: OnceLock<ReachableAddrs>,
     links: RwLock<Vec<std::sync::Weak<LinkRecord>>>,
-    by_relay: Arc<LinksByRelay>,
+    pub(crate) link_index: Arc<LinkIndex>,
     links_closed: Arc<LinkBytes>,
     /// What is left of links that have ended.
     guards: Arc<GuardHistory>,
@@ -338,10 +234,6 @@ impl CoreGroup {
         u16::try_from(index % stacks).unwrap_or(0)
     }
 
-    pub(crate) fn shares_links(&self) -> bool {
-        self.shares_links.load(Ordering::Relaxed)
-    }
-
     /// The data cores of the caller's stack that take new links, in turn.
     pub(crate) fn cores_for_links(&self) -> Vec<CoreHandle> {
         let (stack, mut cores) = (self.stack_of(current_core()), self.data_cores());
@@ -356,8 +248,8 @@ impl CoreGroup {
     /// The data core for the next link's reactor: the one that owns the link, or else the data core
     /// that asks; for the control core, the data cores of its stack in turn. `None` without data
     /// cores.
-    pub(crate) fn place_link(&self) -> Option<CoreHandle> {
-        let here = take_flushed_owner().or_else(current_core);
+    fn place_link(&self, owner: Option<CoreId>) -> Option<CoreHandle> {
+        let here = owner.or_else(current_core);
         let data = self.data.read().unwrap_or_else(PoisonError::into_inner);
         let takes = |core: &&CoreHandle| !core.resting.load(Ordering::Relaxed);
         if let Some(core) = data.iter().filter(takes).find(|core| Some(core.id) == here) {
@@ -390,7 +282,7 @@ impl CoreGroup {
             guards: Arc::clone(&self.guards),
             shared: OnceLock::new(),
             is_direct,
-            by_relay: Arc::clone(&self.by_relay),
+            index: Arc::clone(&self.link_index),
         });
         let mut links = self.links.write().unwrap_or_else(PoisonError::into_inner);
         if links.len() == links.capacity() {
@@ -445,7 +337,7 @@ impl CoreGroup {
         )
     }
 
-    pub(crate) fn count_spawn(&self, kind: SpawnKind, core: CoreId) {
+    fn count_spawn(&self, kind: SpawnKind, core: CoreId) {
         let mut spawned = self.spawned.write().unwrap_or_else(PoisonError::into_inner);
         match spawned.iter_mut().find(|count| count.kind == kind && count.core == core) {
             Some(count) => count.total += 1,
@@ -479,36 +371,52 @@ pub fn open_links() -> Vec<Arc<LinkRecord>> {
     current_group().map(|group| group.links()).unwrap_or_default()
 }
 
-/// Share the links that the calling core's process opens from now on with circuit engines.
-pub fn share_links() {
-    current_group().inspect(|group| group.shares_links.store(true, Ordering::Relaxed));
+/// Run a task on a core of the caller's process. `false` if that core has ended.
+pub fn spawn_on(id: CoreId, task: impl Future<Output = ()> + Send + 'static) -> bool {
+    let cores = current_group().map(|group| group.cores()).unwrap_or_default();
+    cores.iter().find(|core| core.id == id).is_some_and(|core| core.spawn(task))
 }
 
-/// The links to this relay whose handshake is over, the newest first.
-fn links_to(relay: &RelayIdentity) -> Vec<Arc<LinkRecord>> {
-    let Some(group) = current_group() else { return Vec::new() };
-    // No record may be dropped under the lock, since its `Drop` takes the lock.
-    let links = group.by_relay.read().unwrap_or_else(PoisonError::into_inner);
-    links
-        .range((*relay, 0)..=(*relay, u64::MAX))
-        .rev()
-        .filter_map(|(_, one)| one.upgrade())
-        .collect()
+/// Run arti's reactor of a link on the link's `owner`, or else on another data core, or else on the
+/// calling one. `false` if that core has ended.
+pub fn spawn_link_reactor(
+    owner: Option<CoreId>,
+    reactor: impl Future<Output = ()> + Send + 'static,
+) -> bool {
+    let Some((here, group)) = CURRENT.with_borrow(Clone::clone) else {
+        return executor::try_spawn(reactor);
+    };
+    let core = group.place_link(owner).unwrap_or(here);
+    group.count_spawn(SpawnKind::Link, core.id);
+    core.spawn(reactor)
 }
 
-/// The newest open link of a stack to this relay, once its handshake is over.
-pub fn shared_link(stack: u16, relay: &RelayIdentity) -> Option<Arc<SharedLink>> {
-    let mut links = links_to(relay).into_iter().filter(|link| link.stack == stack);
-    links.find_map(|link| link.shared.get().filter(|shared| !shared.is_closed()).cloned())
+/// Whether this data core of the caller's process runs an instance.
+pub fn is_serving(number: u16) -> bool {
+    data_core_is(number, |core| !core.resting.load(Ordering::Relaxed))
 }
 
-/// The data core that owns the newest link to the relay with this ed25519 identity.
-#[doc(hidden)]
-pub fn link_core(relay: &[u8; 32]) -> Option<u16> {
-    links_to(relay).first()?.data_core()
+/// Whether this data core has just had little time or memory to spare.
+pub fn is_busy(number: u16) -> bool {
+    data_core_is(number, |core| core.queue.busy.is_set())
 }
 
-/// The calling core's engine has begun a circuit.
+/// Have the calling core count as [busy](is_busy) for a moment.
+pub fn note_busy() {
+    executor::current_queue().inspect(|queue| queue.busy.set());
+}
+
+/// Whether this data core exists and has a property.
+fn data_core_is(number: u16, property: impl FnOnce(&CoreHandle) -> bool) -> bool {
+    CURRENT.with_borrow(|current| {
+        let Some((_, group)) = current else { return false };
+        let data = group.data.read().unwrap_or_else(PoisonError::into_inner);
+        let found = data.binary_search_by_key(&CoreId::data(number), |core| core.id);
+        found.is_ok_and(|at| property(&data[at]))
+    })
+}
+
+/// The calling core has begun a circuit.
 pub fn note_circuit_started() {
     if let (Some(group), Some(core)) = (current_group(), current_core()) {
         group.count_spawn(SpawnKind::Circuit, core);
@@ -539,10 +447,4 @@ pub fn circuits_started(stack: u16) -> u64 {
         count.kind == SpawnKind::Circuit && group.stack_of(Some(count.core)) == stack
     });
     counts.map(|count| count.total).sum()
-}
-
-/// The TLS provider of the process, made at first use.
-pub(crate) fn tls() -> &'static tor_rtcompat::tls::RustlsProvider {
-    static TLS: OnceLock<tor_rtcompat::tls::RustlsProvider> = OnceLock::new();
-    TLS.get_or_init(tor_rtcompat::tls::RustlsProvider::default)
 }

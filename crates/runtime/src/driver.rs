@@ -18,6 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
+use crate::busy::IdleTime;
 use crate::executor::{self, Executor, RunQueue};
 use crate::ring::{self, Ring};
 use crate::timers::{self, Timers};
@@ -196,8 +197,12 @@ pub(crate) fn block_on_ring<F: Future>(ring: Ring, spin: Duration, main: F) -> F
     let mut main = std::pin::pin!(main);
     let mut wake = Vec::new();
     let clock = time::Clock::start();
+    let mut idle_time = IdleTime::new(time::now());
     loop {
         let now = clock.read();
+        if idle_time.end(now) {
+            queue.busy.set();
+        }
         timers::advance(now, &mut wake);
         wake.drain(..).for_each(Waker::wake);
         if woken.woken.swap(false, Ordering::SeqCst)
@@ -210,8 +215,10 @@ pub(crate) fn block_on_ring<F: Future>(ring: Ring, spin: Duration, main: F) -> F
         let mut idle = idle && !busy();
         let mut next = None;
         if idle {
+            let now = Instant::now();
+            idle_time.begin(now);
             // Includes the timers that the batch has set.
-            next = timers::advance(Instant::now(), &mut wake);
+            next = timers::advance(now, &mut wake);
             wake.drain(..).for_each(Waker::wake);
             idle = !busy();
         }

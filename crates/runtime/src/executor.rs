@@ -35,6 +35,7 @@ use pin_project_lite::pin_project;
 use rustbalance_types::repeats::Repeats;
 use slab::Slab;
 
+use crate::busy::BusyFlag;
 use crate::limits;
 use crate::park::Parking;
 
@@ -53,6 +54,8 @@ pub(crate) struct RunQueue {
     /// A waker of every task that lives, to end the tasks by; `None` once the core has ended.
     tasks: Mutex<Option<Slab<Waker>>>,
     panics: AtomicU64,
+    /// Set by the driver of a data core.
+    pub(crate) busy: BusyFlag,
 }
 
 impl std::fmt::Debug for RunQueue {
@@ -377,6 +380,11 @@ impl Drop for Executor {
 /// The run queue of this thread, if it has one.
 pub(crate) fn current_queue() -> Option<Arc<RunQueue>> {
     LOCAL.with_borrow(|local| local.as_ref().map(|local| Arc::clone(&local.queue)))
+}
+
+/// Run `future` on the calling thread's executor. `false` if there is none, or it has ended.
+pub fn try_spawn(future: impl Future<Output = ()> + Send + 'static) -> bool {
+    current_queue().is_some_and(|queue| queue.spawn(future))
 }
 
 /// Run `future` on the calling thread: on its core's executor, or, on a thread that is no core, on

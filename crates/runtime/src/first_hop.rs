@@ -1,6 +1,6 @@
 //! What the relay of a link has done as the first hop of circuits, and which relays were guards.
 //!
-//! The link's stream writes a [`FirstHop`] from the cells that pass (`rtcompat::creates`);
+//! `rustbalance_link` writes a [`FirstHop`] from the cells that pass;
 //! `rustbalance_tor` and status read it.
 
 use std::collections::BTreeMap;
@@ -19,24 +19,24 @@ pub struct FirstHop {
     /// The relay, once arti has accepted its certificates.
     pub relay: Option<RelayIdentity>,
     /// Whether it was asked for a circuit of several hops; a directory request has one hop.
-    pub(crate) is_guard: bool,
+    pub is_guard: bool,
     /// Whether it was asked for a circuit of one hop, which a directory request takes.
-    pub(crate) is_cache: bool,
+    pub is_cache: bool,
     /// When it last made a circuit that leads further.
-    pub(crate) created_at: Option<Instant>,
+    pub created_at: Option<Instant>,
     /// When it last answered a CREATE with DESTROY.
-    pub(crate) refused_at: Option<Instant>,
+    pub refused_at: Option<Instant>,
     /// When the oldest CREATE left that has no answer yet.
-    pub(crate) asked_at: Option<Instant>,
+    pub asked_at: Option<Instant>,
     /// When a CREATE that was late was last answered or given up.
-    pub(crate) late_at: Option<Instant>,
+    pub late_at: Option<Instant>,
     /// When the first CREATE left after the last byte from the relay.
-    pub(crate) silent_since: Option<Instant>,
+    pub silent_since: Option<Instant>,
 }
 
 impl FirstHop {
     /// The relay, if it is a guard.
-    pub(crate) fn guard(&self) -> Option<RelayIdentity> {
+    pub fn guard(&self) -> Option<RelayIdentity> {
         self.relay.filter(|_| self.is_guard)
     }
 
@@ -46,7 +46,7 @@ impl FirstHop {
     }
 
     /// Whether a CREATE is late now.
-    pub(crate) fn is_late(&self, now: Instant) -> bool {
+    pub fn is_late(&self, now: Instant) -> bool {
         is_older(self.asked_at, Duration::from_millis(limits::CREATE_LATE_MS), now)
     }
 

@@ -4,19 +4,19 @@
 //! ```text
 //!   control            data-0              data-1
 //!  +--------------+   +--------------+    +--------------+
-//!  | executor     |<->| executor     |<-->| executor     |   ours, thread-local, found by the
-//!  | driver       |   | driver       |    | driver       |   zero-sized `CoreRuntime`; a ring is
-//!  | (tokio)      |   | (ring)       |    | (ring)       |   an io_uring, else runs on epoll
+//!  | executor     |<->| executor     |<-->| executor     |   both are thread-local;
+//!  | driver       |   | driver       |    | driver       |   a ring is an io_uring,
+//!  | (tokio)      |   | (ring)       |    | (ring)       |   else runs on epoll
 //!  +--------------+   +--------------+    +--------------+
 //!         '-------------- mailbox ---------------'
 //! ```
 //!
 //! `rustbalance_node` starts the cores. Other crates spawn, sleep and connect through this one, and
-//! only this one knows which driver a core has. It also implements arti's runtime traits
-//! ([`rtcompat`]), and lets arti and the circuit engines share a link ([`shared_link`]).
+//! only this one knows which driver a core has. It reads no cell: that is `rustbalance_link`.
 
 mod attempts;
-mod blocking;
+pub mod blocking;
+mod busy;
 pub mod cgroup;
 pub mod core;
 pub mod driver;
@@ -26,6 +26,7 @@ pub mod kernel_socket;
 mod lag;
 pub mod limits;
 pub mod link_owner;
+pub mod link_record;
 pub mod link_stream;
 mod look_up;
 pub mod mailbox;
@@ -35,8 +36,6 @@ mod park;
 pub mod pinning;
 pub mod reachable;
 pub mod ring;
-pub mod rtcompat;
-pub mod shared_link;
 pub mod spare;
 #[cfg(any(test, feature = "fault-injection"))]
 pub mod testing;
@@ -51,5 +50,4 @@ pub use self::driver::{Driver, Io, IoChoice};
 pub use self::executor::spawn;
 pub use self::look_up::LookUpCounts;
 pub use self::mailbox::{Full, Mailbox};
-pub use self::rtcompat::CoreRuntime;
 pub use self::time::{Sleep, sleep, sleep_until, timeout};

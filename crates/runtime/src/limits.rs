@@ -2,33 +2,6 @@
 
 pub(crate) use rustbalance_types::limits::*;
 
-/// Cells in a batch from an engine to a link: two TLS records.
-pub const BATCH_CELLS_MAX: usize = 63;
-
-/// Batches of one engine that wait for a link. With more the engine encrypts nothing: a deeper
-/// queue would hide the link's speed from congestion control.
-pub(crate) const BATCHES_OUTWARD_MAX: usize = 2;
-
-/// Batches that wait for one engine. Further cells are collected in one more batch.
-pub(crate) const BATCHES_INWARD_MAX: usize = 8;
-
-/// With this many cells in that extra batch, or as many bytes waiting for arti, the link is not
-/// read.
-pub(crate) const LINK_UNDELIVERED_CELLS_MAX: usize = 1024;
-
-/// Bytes of arti's that wait for a link; with more, arti's write waits.
-pub(crate) const LINK_ARTI_BYTES_MAX: usize = 64 * 1024;
-
-/// Bytes that a link takes from TLS at a time: one record.
-pub(crate) const LINK_READ_BYTES: usize = 16 * 1024;
-
-/// Reads or writes of a link before other tasks of its core have their turn.
-pub(crate) const LINK_TURNS_MAX: usize = 16;
-
-/// Engines on one link: one for each core, and one more that is ending. A further one gets no
-/// circuit there.
-pub(crate) const LINK_ENGINES_MAX: usize = 2 * INSTANCES_MAX as usize;
-
 /// How long arti waits for a circuit, in place of the time that it would learn; C tor waits for a
 /// first hop for 60 s at least. A link that brings nothing for so long after a CREATE is closed.
 pub const GUARD_ANSWER_MS_MAX: u64 = 60_000;
@@ -67,11 +40,30 @@ pub const RING_TRIES_MAX: u32 = 5;
 /// The pause between two such attempts.
 pub const RING_TRY_MS: u64 = 50;
 
-/// Vectors for sending that a core keeps for sockets to come.
+/// Lists of outgoing bytes that a core keeps for sockets to come.
 pub const RING_SPARE_VECTORS_MAX: usize = 32;
 
-/// Pieces of a buffer's size that a core keeps for bytes that sockets will receive.
+/// Vectors of each size that a core keeps for the bytes of its sockets.
 pub const RING_SPARE_PIECES_MAX: usize = 32;
+
+/// The bytes of those of one size; further ones are freed.
+pub(crate) const RING_SPARE_BYTES_MAX: usize = RING_SPARE_PIECES_MAX * RING_BUFFER_BYTES;
+
+/// A reader that uses a piece up within this time gets a larger one. A slow one would only hold it.
+pub(crate) const PIECE_QUICK_MS: u64 = 100;
+
+/// The most that a backlogged link receives at a time: the windows of several uploads, which then
+/// share the vector code. The pool keeps no larger vector.
+pub const LINK_PIECE_BYTES_MAX: usize = 256 * 1024;
+
+/// A smaller vector that a writer hands to a socket is copied.
+pub(crate) const SOCKET_ADOPTED_BYTES_MIN: usize = 4 * 1024;
+
+/// A data core measures over this time whether it is busy.
+pub(crate) const BUSY_WINDOW_MS: u64 = 100;
+
+/// It is busy if it runs tasks for more than this part of that time.
+pub(crate) const BUSY_PERCENT: u32 = 50;
 
 /// When a ring ends, how long sends that are under way may take.
 pub const RING_END_SENDS_MS: u64 = 500;
@@ -83,7 +75,8 @@ pub const RING_END_MS: u64 = 2_000;
 /// this is reached comes on top: at most half as much (`RING_MULTISHOT_RETRIES`).
 pub const SOCKET_RECEIVED_BYTES_MAX: usize = 128 * 1024;
 
-/// Bytes that wait to be sent on a socket of a ring, beside those that are being sent.
+/// Bytes that wait to be sent on a socket of a ring, beside those that are being sent. A vector
+/// that is handed over below this bound may end above it.
 pub const SOCKET_OUTGOING_BYTES_MAX: usize = 64 * 1024;
 
 /// How long a socket of a ring whose handle is gone may take to send what was written.
@@ -136,7 +129,7 @@ pub const BLOCKING_THREADS_MAX: usize = 4;
 /// value costs system calls, a larger one lets a busy reactor starve sockets.
 pub const RUNNER_BATCH_TASKS: u32 = 61;
 
-/// Read-ahead of a link's socket. rustls asks for 4 KiB at a time; 32 KiB are two full TLS records.
+/// Bytes that a link without a ring receives at a time: two full TLS records.
 pub const LINK_READ_AHEAD_BYTES: usize = 32 * 1024;
 
 /// Bytes in a link's socket that the kernel has not sent yet (`TCP_NOTSENT_LOWAT`); bytes in flight
@@ -144,7 +137,7 @@ pub const LINK_READ_AHEAD_BYTES: usize = 32 * 1024;
 pub(crate) const LINK_UNSENT_BYTES_MAX: u32 = 128 * 1024;
 
 /// How long a relay's DESTROY is kept from arti, which loses the link when it comes together with
-/// our own end of the circuit (`rtcompat::late_destroy`): far longer than a core takes to handle
+/// our own end of the circuit (ADR 0018): far longer than a core takes to handle
 /// such an end, and too short for a client to notice.
 pub const DESTROY_HELD_MS: u64 = 50;
 

@@ -1,5 +1,5 @@
-//! Chooses the core that owns a link which is shared with circuit engines. A link costs its core a
-//! part of every byte, so the links to guards lie on different cores.
+//! Chooses the core that owns a link. A link costs its core a part of every byte, so the links
+//! to guards lie on different cores.
 
 use std::cell::Cell;
 use std::sync::{Arc, PoisonError};
@@ -37,9 +37,9 @@ pub(crate) struct LinkOwner {
 
 impl LinkOwner {
     /// The data core of the caller's stack with the fewest links that lead to guards or may do so,
-    /// and then with the fewest links. `None` where links are not shared.
+    /// and then with the fewest links. `None` for a direct link, and without data cores.
     pub(crate) fn choose() -> Option<LinkOwner> {
-        let group = current_group().filter(|group| group.shares_links() && !opens_direct())?;
+        let group = current_group().filter(|_| !opens_direct())?;
         let mut connecting = group.connecting.lock().unwrap_or_else(PoisonError::into_inner);
         let links = group.links();
         let core = group.cores_for_links().into_iter().min_by_key(|core| {

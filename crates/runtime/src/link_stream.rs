@@ -1,20 +1,13 @@
 //! The socket of a link to a relay.
 //!
-//! Four things make it more than a TCP stream:
-//! * **It moves.** A link is opened and its TLS handshake polled on the core that asked; its
-//!   reactor then runs on a data core. At the first poll from another core a tokio socket is taken
-//!   off the old core's driver and given to the new one's, so that no third core is woken by its
-//!   readiness. One task owns the stream at any time, so a move cannot race with a poll. A ring's
-//!   socket stays with its ring, which serves it wherever it is polled.
-//! * **It reads ahead.** rustls asks for 4 KiB at a time; one `recv` here brings up to
-//!   [`limits::LINK_READ_AHEAD_BYTES`], and a ring receives without being asked.
-//! * **It counts** bytes for status.
-//! * **It leads only to allowed addresses** ([`crate::reachable`]).
-//!
-//! [`crate::CoreRuntime`]'s `connect` makes it; the TLS stream above owns it.
+//! It counts its bytes for status, and leads only to allowed addresses ([`crate::reachable`]). It
+//! lies on the ring of the data core that owns the link, or on tokio where there is no such core.
+//! `rustbalance_link` reads and writes it as a stream for the handshakes, and then exchanges whole
+//! vectors with it.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -30,26 +23,21 @@ use tokio::net::{TcpSocket, TcpStream};
 use tor_rtcompat::StreamOps;
 
 use crate::attempts::Attempt;
-use crate::core::{CoreHandle, CoreId, LinkRecord, current_core, current_group};
+use crate::core::{CoreHandle, LinkRecord, current_group};
 use crate::link_owner::{LinkOwner, opens_direct};
 use crate::reachable::requested_address;
 use crate::{limits, ring};
 
 /// The socket, on the driver of a data core or of the control core.
 enum LinkSocket {
-    /// On tokio, registered with the driver of this core.
-    Tokio(TcpStream, Option<CoreId>),
+    /// On tokio, with the bytes of [`LinkStream::send_parts`] that the kernel has not taken.
+    Tokio(TcpStream, Vec<u8>),
     Ring(ring::Socket),
 }
 
 /// A TCP connection to a relay, polled on one core at a time.
 pub struct LinkStream {
-    /// The socket; `None` only while it moves, or after a move failed.
-    socket: Option<LinkSocket>,
-    /// Bytes that tokio has received and that are not read yet: `ahead[start..end]`.
-    ahead: Box<[u8]>,
-    start: usize,
-    end: usize,
+    socket: LinkSocket,
     /// What status shows of this link. `None` on a thread that is no core (tests).
     record: Option<Arc<LinkRecord>>,
     /// Whether the peer is a proxy that has not been asked for a relay yet.
@@ -85,7 +73,8 @@ impl LinkStream {
     /// # Errors
     /// What `bind(2)` and `connect(2)` say; `EADDRNOTAVAIL` for a relay's IPv6 address where links
     /// go out from IPv4 addresses; `PermissionDenied` for one that `reachable_addrs` excludes.
-    pub(crate) async fn connect(peer: SocketAddr) -> io::Result<LinkStream> {
+    #[doc(hidden)]
+    pub async fn connect(peer: SocketAddr) -> io::Result<LinkStream> {
         let group = current_group();
         let reachable = group.as_ref().and_then(|group| group.reachable.get());
         let is_proxy = reachable.is_some_and(|reachable| reachable.is_proxy(peer));
@@ -122,7 +111,7 @@ impl LinkStream {
             None => {
                 socket.set_nonblocking(true)?;
                 let socket = TcpSocket::from_std_stream(socket.into());
-                LinkSocket::Tokio(socket.connect(peer).await?, current_core())
+                LinkSocket::Tokio(socket.connect(peer).await?, Vec::new())
             }
         };
         let options = match &socket {
@@ -136,17 +125,67 @@ impl LinkStream {
         // kernel would keep it for a quarter of an hour, and arti would try it again and again.
         options.set_tcp_user_timeout(Some(Duration::from_millis(limits::GUARD_ANSWER_MS_MAX)))?;
         Ok(LinkStream {
-            socket: Some(socket),
-            ahead: Box::default(),
-            start: 0,
-            end: 0,
+            socket,
             record: group.map(|group| group.record_link(peer, opens_direct())),
             awaits_proxy_request: false,
         })
     }
 
-    pub(crate) fn record(&self) -> Option<Arc<LinkRecord>> {
+    /// Returns what status shows of the link.
+    #[doc(hidden)]
+    pub fn record(&self) -> Option<Arc<LinkRecord>> {
         self.record.clone()
+    }
+
+    /// Take the next bytes that have come; none when the relay is done.
+    #[doc(hidden)]
+    pub fn poll_take(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Vec<u8>>> {
+        if let LinkSocket::Ring(socket) = &self.socket {
+            return socket
+                .poll_take(cx)
+                .map(|piece| piece.inspect(|piece| self.received(piece.len())));
+        }
+        let mut piece = vec![0; limits::LINK_READ_AHEAD_BYTES];
+        let length = ready!(Pin::new(self).poll_read(cx, &mut piece))?;
+        piece.truncate(length);
+        Poll::Ready(Ok(piece))
+    }
+
+    /// Send these parts of a vector. Unless the link [has room](Self::has_room) afterwards, the
+    /// caller [waits for it](Self::poll_room).
+    #[doc(hidden)]
+    pub fn send_parts(&mut self, vector: Vec<u8>, parts: &[Range<usize>]) {
+        self.sent(parts.iter().map(Range::len).sum());
+        match &mut self.socket {
+            LinkSocket::Ring(socket) => socket.send_parts(vector, parts),
+            LinkSocket::Tokio(_, unsent) => {
+                parts.iter().for_each(|part| unsent.extend_from_slice(&vector[part.clone()]));
+            }
+        }
+    }
+
+    /// Whether more may be sent now.
+    #[doc(hidden)]
+    pub fn has_room(&self) -> bool {
+        match &self.socket {
+            LinkSocket::Ring(socket) => socket.has_room(),
+            LinkSocket::Tokio(_, unsent) => unsent.is_empty(),
+        }
+    }
+
+    /// Wait until more may be sent.
+    #[doc(hidden)]
+    pub fn poll_room(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match &mut self.socket {
+            LinkSocket::Ring(socket) => socket.poll_room(cx),
+            LinkSocket::Tokio(socket, unsent) => {
+                while !unsent.is_empty() {
+                    let sent = tokio::io::AsyncWrite::poll_write(Pin::new(socket), cx, unsent);
+                    unsent.drain(..ready!(sent)?);
+                }
+                Poll::Ready(Ok(()))
+            }
+        }
     }
 
     /// Refuse a message that asks the proxy for an address which is not allowed.
@@ -159,50 +198,16 @@ impl LinkStream {
         Ok(())
     }
 
-    /// The socket, on the calling core's driver.
-    fn socket(&mut self) -> io::Result<&mut LinkSocket> {
-        let here = current_core();
-        if let Some(LinkSocket::Tokio(_, registered)) = &self.socket
-            && here.is_some()
-            && *registered != here
-        {
-            self.move_here(here)?;
-        }
-        self.socket.as_mut().ok_or_else(|| io::ErrorKind::NotConnected.into())
-    }
-
-    /// Take a tokio socket from the core that it is registered with.
-    fn move_here(&mut self, here: Option<CoreId>) -> io::Result<()> {
-        let Some(LinkSocket::Tokio(socket, _)) = self.socket.take() else { return Ok(()) };
-        let socket = socket.into_std()?;
-        self.socket = Some(match ring::current_remote_queue() {
-            Some(_) => LinkSocket::Ring(ring::Socket::adopt(socket.into())?),
-            None => LinkSocket::Tokio(TcpStream::from_std(socket)?, here),
-        });
-        if let (Some(record), Some(core)) = (&self.record, here) {
-            record.core.store(core.index(), Ordering::Relaxed);
-        }
-        Ok(())
-    }
-
-    fn read_ahead(&mut self, wanted: &mut [u8]) -> usize {
-        let given = wanted.len().min(self.end - self.start);
-        wanted[..given].copy_from_slice(&self.ahead[self.start..self.start + given]);
-        self.start += given;
-        given
-    }
-
     fn received(&self, length: usize) {
         if let Some(record) = &self.record {
             record.bytes_in.fetch_add(length as u64, Ordering::Relaxed);
         }
     }
 
-    fn sent(&self, polled: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
-        if let (Poll::Ready(Ok(sent)), Some(record)) = (&polled, &self.record) {
-            record.bytes_out.fetch_add(*sent as u64, Ordering::Relaxed);
+    fn sent(&self, length: usize) {
+        if let Some(record) = &self.record {
+            record.bytes_out.fetch_add(length as u64, Ordering::Relaxed);
         }
-        polled
     }
 }
 
@@ -213,34 +218,16 @@ impl AsyncRead for LinkStream {
         wanted: &mut [u8],
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        if this.start < this.end {
-            return Poll::Ready(Ok(this.read_ahead(wanted)));
-        }
-        let mut ahead = std::mem::take(&mut this.ahead);
-        let polled = match this.socket() {
-            Ok(LinkSocket::Ring(socket)) => {
-                // What was read ahead before a move is used up; from now on there is none.
-                let polled = socket.poll_receive(cx, wanted);
-                if let Poll::Ready(Ok(length)) = &polled {
-                    this.received(*length);
-                }
-                return polled;
+        let length = match &mut this.socket {
+            LinkSocket::Ring(socket) => ready!(socket.poll_receive(cx, wanted))?,
+            LinkSocket::Tokio(socket, _) => {
+                let mut buffer = ReadBuf::new(wanted);
+                ready!(tokio::io::AsyncRead::poll_read(Pin::new(socket), cx, &mut buffer))?;
+                buffer.filled().len()
             }
-            Ok(LinkSocket::Tokio(socket, _)) => {
-                if ahead.is_empty() {
-                    ahead = vec![0; limits::LINK_READ_AHEAD_BYTES].into_boxed_slice();
-                }
-                let mut buffer = ReadBuf::new(&mut ahead);
-                let polled = tokio::io::AsyncRead::poll_read(Pin::new(socket), cx, &mut buffer);
-                polled.map_ok(|()| buffer.filled().len())
-            }
-            Err(error) => Poll::Ready(Err(error)),
         };
-        this.ahead = ahead;
-        let length = ready!(polled)?;
-        (this.start, this.end) = (0, length);
         this.received(length);
-        Poll::Ready(Ok(this.read_ahead(wanted)))
+        Poll::Ready(Ok(length))
     }
 }
 
@@ -262,17 +249,17 @@ impl AsyncWrite for LinkStream {
         if this.awaits_proxy_request {
             slices.iter().try_for_each(|message| this.check_proxy_request(message))?;
         }
-        let polled = match this.socket()? {
+        let polled = match &mut this.socket {
             LinkSocket::Ring(socket) => socket.poll_send(cx, slices),
             LinkSocket::Tokio(socket, _) => {
                 tokio::io::AsyncWrite::poll_write_vectored(Pin::new(socket), cx, slices)
             }
         };
-        this.sent(polled)
+        polled.map(|sent| sent.inspect(|length| this.sent(*length)))
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut().socket()? {
+        match &mut self.get_mut().socket {
             // Written bytes are sent at the end of the batch: there is nothing to wait for.
             LinkSocket::Ring(_) => Poll::Ready(Ok(())),
             LinkSocket::Tokio(socket, _) => tokio::io::AsyncWrite::poll_flush(Pin::new(socket), cx),
@@ -280,7 +267,7 @@ impl AsyncWrite for LinkStream {
     }
 
     fn poll_close(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut().socket()? {
+        match &mut self.get_mut().socket {
             LinkSocket::Ring(socket) => socket.poll_shutdown(cx),
             LinkSocket::Tokio(socket, _) => {
                 tokio::io::AsyncWrite::poll_shutdown(Pin::new(socket), cx)

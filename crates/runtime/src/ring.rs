@@ -33,6 +33,8 @@ mod current;
 #[cfg(test)]
 mod faults;
 mod op;
+mod outgoing;
+pub mod pool;
 pub mod probe;
 mod readiness;
 mod receive;

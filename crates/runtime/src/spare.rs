@@ -36,10 +36,4 @@ impl<T> Spare<T> {
     pub fn drop_all(here: &'static LocalKey<Spare<T>>) {
         drop(here.try_with(|spare| spare.kept.take()));
     }
-
-    /// How many there are.
-    #[cfg(test)]
-    pub fn len(here: &'static LocalKey<Spare<T>>) -> usize {
-        here.with(|spare| spare.kept.borrow().len())
-    }
 }

@@ -12,8 +12,9 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use nix::sys::resource::{Resource, getrlimit};
+use rustbalance_link::CoreRuntime;
+use rustbalance_runtime as runtime;
 use rustbalance_runtime::link_owner::as_direct;
-use rustbalance_runtime::{self as runtime, CoreRuntime};
 use tor_chanmgr::{ChanMgr, ChanProvenance, ChannelUsage};
 use tor_circmgr::build::exit_circparams_from_netparams;
 use tor_linkspec::OwnedChanTarget;
@@ -102,15 +103,27 @@ impl DirectLinks {
         true
     }
 
+    /// Have the relay of a link keep a circuit of one hop open until it has `closed`.
+    pub(crate) fn keep_alive(
+        &self,
+        netdir: &NetDir,
+        channel: &Arc<Channel>,
+        closed: impl Future<Output = ()> + Send + 'static,
+    ) -> Option<()> {
+        let params = exit_circparams_from_netparams(netdir.params()).ok()?;
+        runtime::spawn(self.keepalives.until(closed, Arc::clone(channel), params));
+        Some(())
+    }
+
     /// A circuit of arti's with this relay as its only hop, on the calling core. The relay keeps it
     /// open however long it is idle ([`keepalive`]).
     pub(crate) async fn tunnel(&self, netdir: &NetDir, relay: &Relay<'_>) -> Option<ClientTunnel> {
         let params = exit_circparams_from_netparams(netdir.params()).ok()?;
         let channel = self.channel(relay).await?;
         let pending = pending_tunnel(&channel).await?;
-        let tunnel = pending.create_firsthop(relay, params.clone()).await.ok()?;
+        let tunnel = pending.create_firsthop(relay, params).await.ok()?;
         let closed = tunnel.as_single_circ().ok()?.wait_for_close();
-        runtime::spawn(self.keepalives.until(closed, channel, params));
+        self.keep_alive(netdir, &channel, closed)?;
         Some(tunnel)
     }
 }

@@ -1,5 +1,5 @@
-//! The driver of the circuit engine (`rustbalance_circuit`): rendezvous circuits on the links and
-//! guards of a stack, without tor-proto's reactors.
+//! The driver of the circuit engine (`rustbalance_circuit`): rendezvous and introduction circuits
+//! on the links and guards of a stack, without tor-proto's reactors.
 //!
 //! ```text
 //!   stack:  StackPaths (guards, vanguards, middle relays)      SharedLink, one for each relay
@@ -7,12 +7,13 @@
 //!   core:   CoreEngine: stems --> NativeCircuit, NativeStream --> EngineDriver: Engine, its task
 //! ```
 //!
-//! A stem is a circuit up to the hop before the rendezvous point. Only `rustbalance_onion` builds
-//! circuits with this module, which is not part of the library's interface.
+//! A stem is a circuit up to the hop before its point. This module is not part of the library's
+//! interface.
 
 mod build;
 mod circuit;
 mod driver;
+mod guard_choice;
 mod path_bias;
 mod paths;
 mod relays;
@@ -28,12 +29,13 @@ pub use rustbalance_circuit::CloseCause;
 pub use rustbalance_circuit::handshake::{Introduced, IntroductionKeys};
 
 pub use self::circuit::{NativeCircuit, NativeStream};
+pub(crate) use self::guard_choice::NO_GUARD;
 use self::path_bias::PathBias;
 pub(crate) use self::paths::StackPaths;
 pub use self::stems::CoreEngine;
 use crate::stack::{CircuitPool, TorStack};
 
-/// Why there is no circuit to a rendezvous point.
+/// Why there is no circuit to a rendezvous or introduction point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NativeError {
     /// The core already builds its maximum of stems.

@@ -29,9 +29,10 @@ use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
 use std::time::{Duration, Instant};
 
 use futures::task::FutureObj;
+use rustbalance_link::CoreRuntime;
 use rustbalance_runtime::core::link_ends;
 use rustbalance_runtime::first_hop::{FirstHop, RelayIdentity};
-use rustbalance_runtime::{self as runtime, CoreRuntime, open_links};
+use rustbalance_runtime::{self as runtime, open_links};
 use tokio::sync::{Mutex, watch};
 use tor_chanmgr::{ChanMgr, ChannelUsage};
 use tor_guardmgr::GuardMgr;

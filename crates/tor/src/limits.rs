@@ -25,11 +25,18 @@ const _: () = assert!(2 * DIRECT_KEEPALIVE_SECONDS < RELAY_IDLE_ONE_HOP_SECONDS)
 /// Bytes in the buffers of all engines together, where no memory limit says otherwise.
 pub(crate) const ENGINE_MEMORY_BYTES_DEFAULT: u64 = 1 << 30;
 
+/// A core whose engine holds this fraction of its memory counts as busy, and shares new clients.
+pub(crate) const BUSY_MEMORY_DIVISOR: usize = 4;
+
 /// Stems that a core has ready without any client.
 pub(crate) const STEMS_MIN: usize = 2;
 
 /// Stems that a core builds ahead at most; further clients wait for a whole build.
 pub(crate) const STEMS_MAX: usize = 128;
+
+/// A core replaces a quarter of its stems at a time, and at most so many: their cells share writes
+/// and wake-ups.
+pub(crate) const STEMS_TOGETHER_MAX: usize = 16;
 
 /// Stems that a core builds at a time; with more, no rendezvous asks for one.
 pub(crate) const STEMS_BUILDING_MAX: usize = 2048;

@@ -220,7 +220,7 @@ impl Load {
 
     /// Wait for the turn of a client whose introduction has `arrived`.
     pub(crate) async fn client_turn(&self, arrived: Instant) -> Result<(), CircuitLaunchError> {
-        if runtime::rtcompat::circuit_builds() >= limits::CIRCUIT_BUILDS_MAX {
+        if rustbalance_link::rtcompat::circuit_builds() >= limits::CIRCUIT_BUILDS_MAX {
             return Err(CircuitLaunchError::Braked);
         }
         self.queue(Purpose::Rendezvous, arrived).await

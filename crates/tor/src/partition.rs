@@ -23,8 +23,8 @@ use std::time::SystemTime;
 
 use digest::Digest as _;
 use futures::stream::BoxStream;
-use rustbalance_runtime::CoreRuntime;
-use rustbalance_runtime::rtcompat::is_guard_manager_task;
+use rustbalance_link::CoreRuntime;
+use rustbalance_link::rtcompat::is_guard_manager_task;
 use tor_guardmgr::{GuardFilter, GuardMgr};
 use tor_linkspec::HasAddrs as _;
 use tor_llcrypto::d::Sha3_256;

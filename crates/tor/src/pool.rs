@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Instant;
 
-use rustbalance_runtime::CoreRuntime;
+use rustbalance_link::CoreRuntime;
 use tor_circmgr::hspool::HsCircPool;
 use tor_netdir::NetDirProvider;
 use tor_proto::circuit::UniqId;
@@ -13,7 +13,7 @@ use tor_rtcompat::scheduler::TaskHandle;
 
 use crate::direct::DirectLinks;
 use crate::engine::CoreEngine;
-use crate::guards::GuardKeeper;
+use crate::guards::{GuardKeeper, PoolTaskDirectory};
 use crate::load::{CircuitLaunchError, CountedCircuit, Load};
 use crate::turns::Purpose;
 
@@ -33,7 +33,7 @@ pub struct CircuitPool {
     /// Schedules of the pool's tasks.
     pub(crate) _tasks: Arc<Vec<TaskHandle>>,
     /// The directory of the pool's tasks, which end when it is dropped.
-    pub(crate) _task_directory: Arc<dyn NetDirProvider>,
+    pub(crate) task_directory: Arc<PoolTaskDirectory>,
 }
 
 impl CircuitPool {

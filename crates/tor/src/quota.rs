@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use rustbalance_runtime::CoreRuntime;
+use rustbalance_link::CoreRuntime;
 use tor_config::Reconfigure;
 use tor_memquota::{Config, ConfigBuilder, MemoryQuotaTracker, StartupError};
 
@@ -61,7 +61,7 @@ pub(crate) fn quota(data_bytes_max: u64, advances: u64) -> Option<Config> {
 mod tests {
     use futures::executor::LocalPool;
     use futures::{FutureExt as _, SinkExt as _};
-    use rustbalance_runtime::CoreRuntime;
+    use rustbalance_link::CoreRuntime;
     use tor_memquota::mq_queue::{ChannelSpec as _, MpscSpec, Receiver, Sender};
     use tor_memquota::{Account, EnabledToken, HasMemoryCost, MemoryQuotaTracker};
     use tor_rtcompat::DynTimeProvider;

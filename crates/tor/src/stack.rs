@@ -20,8 +20,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use futures::StreamExt;
-use rustbalance_runtime::rtcompat::without_spawning;
-use rustbalance_runtime::{self as runtime, CoreRuntime, circuits_started, open_links};
+use rustbalance_link::CoreRuntime;
+use rustbalance_link::rtcompat::without_spawning;
+use rustbalance_runtime::{self as runtime, circuits_started, open_links};
 use tor_chanmgr::ChannelUsage;
 use tor_circmgr::hspool::HsCircPool;
 use tor_dirmgr::DirProvider;
@@ -366,12 +367,15 @@ impl TorStack {
     pub fn circuit_pool(&self) -> Result<CircuitPool, StackError> {
         let pool = Arc::new(HsCircPool::new(&self.managers.circmgr));
         let guards = Arc::clone(&self.managers.guards);
-        let task_directory: Arc<dyn NetDirProvider> = Arc::new(PoolTaskDirectory {
+        let is_data_core = runtime::current_core().is_some_and(|core| core.data_index().is_some());
+        let paths = self.paths.as_ref().filter(|_| is_data_core);
+        let task_directory = Arc::new(PoolTaskDirectory {
             directory: self.directory(),
             guards: Arc::clone(&guards),
+            is_used: paths.is_none().into(),
         });
         let (tasks, futures) = without_spawning(|| {
-            pool.launch_background_tasks(&CoreRuntime, &task_directory)
+            pool.launch_background_tasks(&CoreRuntime, &(task_directory.clone() as _))
                 .map_err(manager("start a circuit pool's tasks"))
         });
         let tasks = tasks?;
@@ -382,17 +386,16 @@ impl TorStack {
         let (load, tasks) = (Arc::clone(&self.load), Arc::new(tasks));
         self.advance_builds.add(&tasks);
         let allows_local_addrs = self.allows_local_addrs;
-        let is_data_core = runtime::current_core().is_some_and(|core| core.data_index().is_some());
         Ok(CircuitPool {
             direct: self.paths.as_ref().and_then(|paths| paths.direct.clone()),
-            engine: self.paths.as_ref().filter(|_| is_data_core).map(CoreEngine::start),
+            engine: paths.map(CoreEngine::start),
             pool,
             directory: self.directory(),
             guards,
             load,
             allows_local_addrs,
             _tasks: tasks,
-            _task_directory: task_directory,
+            task_directory,
         })
     }
 

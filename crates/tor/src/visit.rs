@@ -11,26 +11,28 @@
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 
 use futures::StreamExt as _;
-use rustbalance_runtime::CoreRuntime;
+use rustbalance_link::CoreRuntime;
 use rustbalance_types::stream::{Apart, OnionStream};
 use tokio::io::AsyncWrite;
 use tor_circmgr::CircuitTiming;
 use tor_circmgr::isolation::{IsolationHelper, StreamIsolation};
 use tor_hsclient::{HsClientConnector, HsClientConnectorConfig, HsClientSecretKeys};
 use tor_hscrypto::pk::HsId;
-use tor_netdir::{DirEvent, NetDirProvider, Timeliness};
+use tor_netdir::{DirEvent, Timeliness};
 use tor_proto::client::stream::{DataWriter, StreamParameters};
 
 use crate::config::{ArtiSettings, report};
+use crate::guards::PoolTaskDirectory;
 use crate::stack::{CircuitPool, StackError};
 
 /// Opens streams to other onion services. Used on the core of its pool.
 pub struct OnionClient {
     connector: HsClientConnector<CoreRuntime>,
-    directory: Arc<dyn NetDirProvider>,
+    pool: Arc<PoolTaskDirectory>,
 }
 
 impl std::fmt::Debug for OnionClient {
@@ -70,7 +72,7 @@ impl OnionClient {
     /// # Errors
     /// When the core is shutting down.
     pub fn new(pool: &CircuitPool, settings: &ArtiSettings) -> Result<OnionClient, StackError> {
-        let directory = Arc::clone(pool.directory());
+        let directory = pool.directory();
         // At each new consensus the connector drops what is out of date.
         let events = directory
             .events()
@@ -86,7 +88,7 @@ impl OnionClient {
             action: "start a client of onion services",
             problem: report(&error),
         })?;
-        Ok(OnionClient { connector, directory })
+        Ok(OnionClient { connector, pool: Arc::clone(&pool.task_directory) })
     }
 
     /// Open a stream to this port of `<56 characters>.onion`, however long it takes.
@@ -95,7 +97,8 @@ impl OnionClient {
     /// When the service cannot be reached, or refuses.
     pub async fn open(&self, host: &str, port: u16, apart: Apart) -> io::Result<OnionStream> {
         let service: HsId = host.parse().map_err(io::Error::other)?;
-        let netdir = self.directory.netdir(Timeliness::Timely).map_err(io::Error::other)?;
+        self.pool.is_used.store(true, Ordering::Relaxed);
+        let netdir = self.pool.directory.netdir(Timeliness::Timely).map_err(io::Error::other)?;
         let isolation = StreamIsolation::builder()
             .stream_isolation(Box::new(Isolation(apart)))
             .build()

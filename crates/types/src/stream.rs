@@ -5,9 +5,12 @@
 
 use std::io;
 use std::net::Ipv6Addr;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll};
 
 use async_trait::async_trait;
+use bytes::Bytes;
 use futures::io::{AsyncRead, AsyncWrite};
 
 /// Why a stream ends, in the words of tor-spec ("Closing streams", RELAY_END reasons).
@@ -123,6 +126,22 @@ pub trait ClientStream: AsyncRead + AsyncWrite + Send + Unpin + 'static {
         Self: Sized,
     {
         self.abort(EndReason::ResourceLimit);
+    }
+
+    /// A write of bytes that the stream may keep until they are sent, in place of a copy.
+    #[doc(hidden)]
+    fn poll_write_shared(
+        &mut self,
+        cx: &mut Context<'_>,
+        bytes: &Bytes,
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(self).poll_write(cx, bytes)
+    }
+
+    /// Take the stream's own buffer with all unread bytes; `None` where they have to be read.
+    #[doc(hidden)]
+    fn take_unread(&mut self) -> Option<Vec<u8>> {
+        None
     }
 }
 

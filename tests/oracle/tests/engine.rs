@@ -22,5 +22,7 @@ mod closing;
 mod flow;
 #[path = "engine/hostile.rs"]
 mod hostile;
+#[path = "engine/points.rs"]
+mod points;
 #[path = "engine/simulation.rs"]
 mod simulation;

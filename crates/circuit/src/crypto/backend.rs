@@ -1,9 +1,9 @@
 //! The choice of instructions, made once at run time.
 
 use super::cgo::UivKeys;
-use super::keccak::{self, States, Step};
+use super::keccak::{Absorb, States, Step};
 #[cfg(target_arch = "x86_64")]
-use super::x86::Extensions;
+use super::x86::{Avx512F, Extensions};
 use super::{Block, portable};
 use crate::cell::Cell;
 
@@ -59,23 +59,12 @@ impl Backend {
         }
     }
 
-    /// Absorbs a block into each state that is in use. The other states become garbage.
-    #[inline(always)]
-    pub(super) fn absorb(self, states: &mut States, step: &Step<'_>) {
+    /// The instructions for eight states of Keccak at a time, if this back end has them.
+    #[cfg(target_arch = "x86_64")]
+    pub(super) fn eight_slots(self) -> Option<Avx512F> {
         match self.0 {
-            Kind::Portable => portable::absorb(states, step),
-            #[cfg(target_arch = "x86_64")]
-            Kind::X86(extensions) => extensions.absorb(states, step),
-        }
-    }
-
-    /// From this number of states on, [`Self::absorb`] takes no longer for more, and a slot may
-    /// start from the state of another.
-    pub(super) fn parallel_states_min(self) -> usize {
-        match self.0 {
-            Kind::Portable => keccak::SLOTS,
-            #[cfg(target_arch = "x86_64")]
-            Kind::X86(extensions) => extensions.parallel_states_min(),
+            Kind::Portable => None,
+            Kind::X86(extensions) => extensions.eight_slots(),
         }
     }
 
@@ -84,5 +73,24 @@ impl Backend {
         #[cfg(target_arch = "x86_64")]
         let kinds = kinds.chain(Extensions::available().map(Kind::X86));
         kinds.map(Self)
+    }
+}
+
+impl Absorb<4> for Backend {
+    #[inline(always)]
+    fn absorb(self, states: &mut States<4>, step: &Step<'_, 4>) {
+        match self.0 {
+            Kind::Portable => portable::absorb(states, step),
+            #[cfg(target_arch = "x86_64")]
+            Kind::X86(extensions) => extensions.absorb(states, step),
+        }
+    }
+
+    fn parallel_states_min(self) -> usize {
+        match self.0 {
+            Kind::Portable => 4,
+            #[cfg(target_arch = "x86_64")]
+            Kind::X86(extensions) => extensions.parallel_states_min(),
+        }
     }
 }

@@ -1,13 +1,11 @@
-//! Keccak-f\[1600\] (FIPS 202, section 3, with its names), on one state or on four side by side.
+//! Keccak-f\[1600\] (FIPS 202, section 3, with its names), on one state or several side by side.
 //!
-//! A *lane* is one of a state's 25 words; a *slot* is the place of one state among the four.
+//! A *lane* is one of a state's 25 words; a *slot* is the place of one state among several.
 
 use zeroize::Zeroize;
 
 /// Lanes of a state: lane (x, y) is at `x + 5 * y`.
 pub(super) const LANES: usize = 25;
-/// States that are permuted side by side.
-pub(super) const SLOTS: usize = 4;
 /// Bytes that SHA3-256 absorbs for one permutation.
 pub(super) const RATE_BYTES: usize = 136;
 
@@ -35,19 +33,28 @@ const ROTATIONS: [u32; LANES] = {
     rotations
 };
 
-/// Four states, by lane and then by slot, so that a lane of all four is one vector.
-#[derive(Default)]
-#[repr(align(32))]
-pub(super) struct States(pub [[u64; SLOTS]; LANES]);
+/// States by lane and then by slot, so that a lane of all of them is one vector.
+#[repr(align(64))]
+pub(super) struct States<const SLOTS: usize>(pub [[u64; SLOTS]; LANES]);
 
 /// The input of one permutation of [`States`].
-pub(super) struct Step<'a> {
+pub(super) struct Step<'a, const SLOTS: usize> {
     /// For each slot, the slot whose state it starts from. A source is its own source.
     pub sources: [u8; SLOTS],
     /// One bit for each slot that is in use.
     pub used: u8,
     /// What each of those absorbs.
     pub blocks: [&'a [u8; RATE_BYTES]; SLOTS],
+}
+
+/// Instructions that permute so many states.
+pub(super) trait Absorb<const SLOTS: usize>: Copy {
+    /// Absorbs a block into each state that is in use. The other states become garbage.
+    fn absorb(self, states: &mut States<SLOTS>, step: &Step<'_, SLOTS>);
+
+    /// From this number of states on, [`Self::absorb`] takes no longer for more, and a slot may
+    /// start from the state of another.
+    fn parallel_states_min(self) -> usize;
 }
 
 /// Operations on a lane of one state or of several.
@@ -66,12 +73,19 @@ pub(super) trait Lanes: Copy {
 #[derive(Clone, Copy)]
 struct Scalar;
 
-impl Step<'_> {
+impl<const SLOTS: usize> Step<'_, SLOTS> {
     /// Every slot starts from its own state.
-    pub(super) const OWN_SOURCES: [u8; SLOTS] = [0, 1, 2, 3];
+    pub(super) const OWN_SOURCES: [u8; SLOTS] =
+        *[0, 1, 2, 3, 4, 5, 6, 7].first_chunk().expect("a byte has a bit for each slot");
 }
 
-impl Drop for States {
+impl<const SLOTS: usize> Default for States<SLOTS> {
+    fn default() -> Self {
+        Self([[0; SLOTS]; LANES])
+    }
+}
+
+impl<const SLOTS: usize> Drop for States<SLOTS> {
     fn drop(&mut self) {
         self.0.zeroize();
     }
@@ -108,8 +122,8 @@ impl Lanes for Scalar {
 
 /// Does a step for one slot after the other. No slot may start from the state of another.
 #[inline(always)]
-pub(super) fn absorb_each(states: &mut States, step: &Step<'_>) {
-    debug_assert_eq!(step.sources, Step::OWN_SOURCES);
+pub(super) fn absorb_each(states: &mut States<4>, step: &Step<'_, 4>) {
+    debug_assert_eq!(step.sources, Step::<4>::OWN_SOURCES);
     for (slot, block) in step.blocks.iter().enumerate() {
         if step.used & 1 << slot == 0 {
             continue;

@@ -63,7 +63,7 @@ pub(super) fn add_prf(keys: &UivKeys, input: &Block, skip: u128, bytes: &mut [u8
 
 /// A step of Keccak in general registers.
 #[inline(never)]
-pub(super) fn absorb(states: &mut States, step: &Step<'_>) {
+pub(super) fn absorb(states: &mut States<4>, step: &Step<'_, 4>) {
     absorb_each(states, step);
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A circuit's bodies are one message, so their permutations, 3.74 for a cell, form a *chain* in
 //! which each waits for the last. The digest after each cell takes one more, on a copy of the
-//! state, and no other permutation waits for that one. Up to four chains have a slot each. A copy
+//! state, and no other permutation waits for that one. Up to eight chains have a slot each. A copy
 //! takes a free slot beside them, or waits in a second set of states until that set is full.
 //!
 //! ```text
@@ -11,13 +11,11 @@
 //! ```
 
 use std::array;
-use std::ops::Range;
 
 use zeroize::ZeroizeOnDrop;
 
-use super::keccak::{LANES, RATE_BYTES, SLOTS, States, Step, add_block};
-use super::tor1::DIGEST;
-use super::{Backend, Tag, bytes_at};
+use super::keccak::{Absorb, LANES, RATE_BYTES, States, Step, add_block};
+use super::{Tag, bytes_at};
 use crate::cell::{BODY_AT, CELL_BYTES, Cell};
 
 /// SHA3-256 in the middle of a message.
@@ -29,11 +27,13 @@ pub(super) struct Sponge {
     pending_bytes: usize,
 }
 
-/// A sponge while it has a slot.
-struct Chain<'a> {
+/// A sponge, and the cells whose bodies it has to absorb.
+pub(super) struct Chain<'a> {
     sponge: &'a mut Sponge,
     /// The cell that it is absorbing, and those after it.
-    cells: Range<usize>,
+    cells: &'a [Cell],
+    /// The caller's number of that cell.
+    index: usize,
     /// The first byte of that cell that is not absorbed.
     at: usize,
 }
@@ -42,42 +42,34 @@ struct Chain<'a> {
 /// a window over the middle.
 type Joint = [[u8; RATE_BYTES]; 2];
 
-/// Four states with the chains and the copies that go with them, and their next step.
-struct Slots {
-    states: States,
+/// States with the chains and the copies that go with them, and their next step.
+struct Slots<'a, const SLOTS: usize> {
+    states: States<SLOTS>,
     /// As in [`Step`].
     sources: [u8; SLOTS],
     /// As in [`Step`].
     used: u8,
-    /// The slots whose block is in `joints`; that of the others is in the cells.
-    joined: u8,
-    /// Where each slot's block begins there.
+    /// Each slot's block, if that lies within one cell.
+    blocks: [Option<&'a [u8; RATE_BYTES]>; SLOTS],
+    /// Where the block of each other slot begins in `joints`.
     offsets: [usize; SLOTS],
     /// For the chain in each slot, its cell's end with the next body, and with SHA3's padding.
     /// Both are written a step early: a load that spans recent stores would wait for them.
     joints: [[Joint; 2]; SLOTS],
-    digests: Digests,
+    digests: Digests<SLOTS>,
 }
 
 /// Copies that found no free slot, from slot 0 on, with their last blocks added.
 #[derive(Default)]
-struct Waiting {
-    states: States,
-    digests: Digests,
+struct Waiting<const SLOTS: usize> {
+    states: States<SLOTS>,
+    digests: Digests<SLOTS>,
 }
 
 /// The slots that have a digest after their next step, and the cell of each.
-#[derive(Default)]
-struct Digests {
+struct Digests<const SLOTS: usize> {
     slots: u8,
     cells: [usize; SLOTS],
-}
-
-/// What the steps read and write.
-struct Batch<'a> {
-    backend: Backend,
-    cells: &'a mut [Cell],
-    tags: &'a mut [Tag],
 }
 
 /// The joint of a chain that leads to the next body.
@@ -95,30 +87,28 @@ impl Sponge {
     }
 }
 
-/// Adds the bodies of each range to its sponge, with the field `digest` taken as zero. `tags[i]`
-/// becomes the start of the digest after `cells[i]`. The cells are unchanged afterwards.
-pub(super) fn digest<'a>(
-    backend: Backend,
-    runs: impl Iterator<Item = (&'a mut Sponge, Range<usize>)>,
-    cells: &mut [Cell],
-    tags: &mut [Tag],
+/// Adds the bodies of each chain to its sponge. `found` gets each cell's number with the start of
+/// the digest after that cell, in any order.
+pub(super) fn digest<'a, const SLOTS: usize>(
+    backend: impl Absorb<SLOTS>,
+    unbegun: impl Iterator<Item = Chain<'a>>,
+    mut found: impl FnMut(usize, Tag),
 ) {
-    let mut runs = runs.filter(|(_, cells)| !cells.is_empty()).peekable();
-    let mut batch = Batch { backend, cells, tags };
+    let mut unbegun = unbegun.filter(|chain| !chain.cells.is_empty()).peekable();
     let mut chains = [const { None::<Chain<'a>> }; SLOTS];
-    let (mut slots, mut waiting) = (Slots::new(), None::<Waiting>);
+    let mut slots = Slots::new();
+    let mut waiting = None::<Waiting<SLOTS>>;
+    let mut to_copy = Digests::default();
     let parallel_min = backend.parallel_states_min();
     loop {
-        let (mut chain_count, mut to_copy) = (0, Digests::default());
+        let mut chain_count = 0;
         for (slot, place) in chains.iter_mut().enumerate() {
             if let Some(chain) = place {
-                if chain.advance(&mut slots, slot, &mut to_copy, &batch) {
+                if chain.advance(&mut slots, slot, &mut to_copy) {
                     *place = None;
                 }
-            } else if runs.peek().is_some() {
-                *place = runs.next().map(|(sponge, cells)| {
-                    Chain::begin(sponge, cells, &mut slots, slot, &mut batch)
-                });
+            } else if unbegun.peek().is_some() {
+                *place = unbegun.next().inspect(|chain| chain.begin(&mut slots, slot));
             } else {
                 continue;
             }
@@ -136,79 +126,75 @@ pub(super) fn digest<'a>(
                 slots.choose_joint(free, offset);
                 slots.digests.push(free, index);
             } else {
-                waiting.get_or_insert_default().push(&slots, source, offset, index, &mut batch);
+                let waiting = waiting.get_or_insert_default();
+                if waiting.digests.slots.trailing_ones() as usize == SLOTS {
+                    waiting.step(backend, &mut found);
+                }
+                waiting.push(&slots, source, offset, index);
             }
         }
-        slots.step(&mut batch);
+        slots.step(backend, &mut found);
     }
     if let Some(waiting) = &mut waiting {
-        waiting.step(&mut batch);
+        waiting.step(backend, &mut found);
     }
 }
 
 impl<'a> Chain<'a> {
-    /// Takes a slot, and chooses the first block. Each field `digest` waits in its cell's tag.
-    fn begin(
-        sponge: &'a mut Sponge,
-        cells: Range<usize>,
-        slots: &mut Slots,
-        slot: usize,
-        batch: &mut Batch<'_>,
-    ) -> Self {
-        let tags = &mut batch.tags[cells.clone()];
-        for (cell, tag) in batch.cells[cells.clone()].iter_mut().zip(tags) {
-            tag[..DIGEST.len()].copy_from_slice(&cell[DIGEST]);
-            cell[DIGEST].fill(0);
-        }
-        for (lanes, lane) in slots.states.0.iter_mut().zip(&sponge.state) {
+    /// The cells have the numbers from `index` on.
+    pub(super) fn new(sponge: &'a mut Sponge, cells: &'a [Cell], index: usize) -> Self {
+        Self { at: BODY_AT + RATE_BYTES - sponge.pending_bytes, sponge, cells, index }
+    }
+
+    /// Takes a slot, and chooses the first block.
+    fn begin<const SLOTS: usize>(&self, slots: &mut Slots<'a, SLOTS>, slot: usize) {
+        for (lanes, lane) in slots.states.0.iter_mut().zip(&self.sponge.state) {
             lanes[slot] = *lane;
         }
-        let pending = sponge.pending_bytes;
-        let joint = &mut slots.joints[slot][CONTINUED];
-        (joint[0], joint[1]) = ([0; RATE_BYTES], *bytes_at(&batch.cells[cells.start], BODY_AT));
-        slots.choose_joint(slot, joint_offset(slot, CONTINUED, pending));
-        Self { sponge, cells, at: BODY_AT + RATE_BYTES - pending }
+        slots.joints[slot][CONTINUED] = [[0; RATE_BYTES], *bytes_at(&self.cells[0], BODY_AT)];
+        slots.choose_joint(slot, joint_offset(slot, CONTINUED, self.sponge.pending_bytes));
     }
 
     /// Chooses the next block, and returns whether that is the last. If a cell ends within the
     /// block and the chain goes on, the slot is added to `to_copy`.
     #[inline(always)]
-    fn advance(
+    fn advance<const SLOTS: usize>(
         &mut self,
-        slots: &mut Slots,
+        slots: &mut Slots<'a, SLOTS>,
         slot: usize,
-        to_copy: &mut Digests,
-        batch: &Batch<'_>,
+        to_copy: &mut Digests<SLOTS>,
     ) -> bool {
-        let (index, rest) = (self.cells.start, CELL_BYTES - self.at);
+        let cell = &self.cells[0];
+        let rest = CELL_BYTES - self.at;
         if rest >= RATE_BYTES {
-            slots.choose(slot, index * CELL_BYTES + self.at);
+            slots.choose(slot, bytes_at(cell, self.at));
             self.at += RATE_BYTES;
             if rest < 2 * RATE_BYTES {
-                self.write_joints(&mut slots.joints[slot], batch.cells);
+                self.write_joints(&mut slots.joints[slot]);
             }
             return false;
         }
-        self.cells.start += 1;
+        self.cells = &self.cells[1..];
         if self.cells.is_empty() {
-            self.save(&slots.states, slot, &batch.cells[index][self.at..]);
+            self.save(&slots.states, slot, &cell[self.at..]);
             slots.choose_joint(slot, joint_offset(slot, PADDED, rest));
-            slots.digests.push(slot, index);
+            slots.digests.push(slot, self.index);
             return true;
         }
         slots.choose_joint(slot, joint_offset(slot, CONTINUED, rest));
-        to_copy.push(slot, index);
+        to_copy.push(slot, self.index);
+        self.index += 1;
         self.at = BODY_AT + RATE_BYTES - rest;
         false
     }
 
     #[inline(always)]
-    fn write_joints(&self, joints: &mut [Joint; 2], cells: &[Cell]) {
-        let end = bytes_at(&cells[self.cells.start], CELL_BYTES - RATE_BYTES);
+    fn write_joints(&self, joints: &mut [Joint; 2]) {
+        let end = bytes_at(&self.cells[0], CELL_BYTES - RATE_BYTES);
         copy(&mut joints[CONTINUED][0], end);
         copy(&mut joints[PADDED][0], end);
-        if self.cells.len() > 1 {
-            copy(&mut joints[CONTINUED][1], bytes_at(&cells[self.cells.start + 1], BODY_AT));
+        if let Some(next) = self.cells.get(1) {
+            copy(&mut joints[CONTINUED][1], bytes_at(next, BODY_AT));
         }
         let padding = &mut joints[PADDED][1];
         let last = RATE_BYTES - 1 - (CELL_BYTES - self.at);
@@ -217,7 +203,7 @@ impl<'a> Chain<'a> {
         padding[last] = if last == 0 { 0x86 } else { 0x80 };
     }
 
-    fn save(&mut self, states: &States, slot: usize, pending: &[u8]) {
+    fn save<const SLOTS: usize>(&mut self, states: &States<SLOTS>, slot: usize, pending: &[u8]) {
         let mut block = [0; RATE_BYTES];
         block[..pending.len()].copy_from_slice(pending);
         for (lane, lanes) in self.sponge.state.iter_mut().zip(&states.0) {
@@ -228,13 +214,13 @@ impl<'a> Chain<'a> {
     }
 }
 
-impl Slots {
+impl<'a, const SLOTS: usize> Slots<'a, SLOTS> {
     fn new() -> Self {
         Self {
             states: States::default(),
             sources: Step::OWN_SOURCES,
             used: 0,
-            joined: 0,
+            blocks: [None; SLOTS],
             offsets: [0; SLOTS],
             joints: [[[[0; RATE_BYTES]; 2]; 2]; SLOTS],
             digests: Digests::default(),
@@ -242,15 +228,16 @@ impl Slots {
     }
 
     #[inline(always)]
-    fn choose(&mut self, slot: usize, offset: usize) {
-        self.offsets[slot] = offset;
+    fn choose(&mut self, slot: usize, block: &'a [u8; RATE_BYTES]) {
+        self.blocks[slot] = Some(block);
         self.used |= 1 << slot;
     }
 
     #[inline(always)]
     fn choose_joint(&mut self, slot: usize, offset: usize) {
-        self.choose(slot, offset);
-        self.joined |= 1 << slot;
+        self.blocks[slot] = None;
+        self.offsets[slot] = offset;
+        self.used |= 1 << slot;
     }
 
     #[inline(always)]
@@ -260,35 +247,23 @@ impl Slots {
 
     /// Absorbs the blocks that were chosen, and hands out the digests. All slots are free then.
     #[inline(always)]
-    fn step(&mut self, batch: &mut Batch<'_>) {
+    fn step(&mut self, backend: impl Absorb<SLOTS>, found: &mut impl FnMut(usize, Tag)) {
         let joints = self.joints.as_flattened().as_flattened().as_flattened();
-        let cells = batch.cells.as_flattened();
         let blocks = array::from_fn(|slot| {
-            let bytes = if self.joined & 1 << slot == 0 { cells } else { joints };
-            bytes_at(bytes, self.offsets[slot])
+            self.blocks[slot].unwrap_or_else(|| bytes_at(joints, self.offsets[slot]))
         });
         let step = Step { sources: self.sources, used: self.used, blocks };
-        batch.backend.absorb(&mut self.states, &step);
-        (self.sources, self.used, self.joined) = (Step::OWN_SOURCES, 0, 0);
-        self.offsets = [0; SLOTS];
-        self.digests.hand_out(&self.states, batch);
+        backend.absorb(&mut self.states, &step);
+        self.sources = Step::OWN_SOURCES;
+        self.used = 0;
+        self.digests.hand_out(&self.states, found);
     }
 }
 
-impl Waiting {
-    /// Copies a state of `slots`, and adds the block at `offset` of the joints.
+impl<const SLOTS: usize> Waiting<SLOTS> {
+    /// Copies a state of `slots` to a free slot, and adds the block at `offset` of the joints.
     #[inline(always)]
-    fn push(
-        &mut self,
-        slots: &Slots,
-        source: usize,
-        offset: usize,
-        index: usize,
-        batch: &mut Batch<'_>,
-    ) {
-        if self.digests.slots.trailing_ones() as usize == SLOTS {
-            self.step(batch);
-        }
+    fn push(&mut self, slots: &Slots<'_, SLOTS>, source: usize, offset: usize, index: usize) {
         let slot = self.digests.slots.trailing_ones() as usize % SLOTS;
         let words = bytes_at::<RATE_BYTES>(slots.joint_bytes(), offset).as_chunks().0;
         for lane in 0..LANES {
@@ -298,15 +273,21 @@ impl Waiting {
         self.digests.push(slot, index);
     }
 
-    fn step(&mut self, batch: &mut Batch<'_>) {
+    fn step(&mut self, backend: impl Absorb<SLOTS>, found: &mut impl FnMut(usize, Tag)) {
         let blocks = [&[0; RATE_BYTES]; SLOTS];
         let step = Step { sources: Step::OWN_SOURCES, used: self.digests.slots, blocks };
-        batch.backend.absorb(&mut self.states, &step);
-        self.digests.hand_out(&self.states, batch);
+        backend.absorb(&mut self.states, &step);
+        self.digests.hand_out(&self.states, found);
     }
 }
 
-impl Digests {
+impl<const SLOTS: usize> Default for Digests<SLOTS> {
+    fn default() -> Self {
+        Self { slots: 0, cells: [0; SLOTS] }
+    }
+}
+
+impl<const SLOTS: usize> Digests<SLOTS> {
     #[inline(always)]
     fn push(&mut self, slot: usize, index: usize) {
         self.slots |= 1 << slot;
@@ -320,16 +301,15 @@ impl Digests {
         Some((slot, *self.cells.get(slot)?))
     }
 
-    /// Writes the tags, and gives each cell its field `digest` back.
     #[inline(always)]
-    fn hand_out(&mut self, states: &States, batch: &mut Batch<'_>) {
+    fn hand_out(&mut self, states: &States<SLOTS>, found: &mut impl FnMut(usize, Tag)) {
         while let Some((slot, index)) = self.pop() {
-            let tag = &mut batch.tags[index];
-            batch.cells[index][DIGEST].copy_from_slice(&tag[..DIGEST.len()]);
+            let mut tag = Tag::default();
             let word = |lane: usize| states.0[lane][slot].to_le_bytes();
             tag[..8].copy_from_slice(&word(0));
             tag[8..16].copy_from_slice(&word(1));
             tag[16..].copy_from_slice(&word(2)[..4]);
+            found(index, tag);
         }
     }
 }

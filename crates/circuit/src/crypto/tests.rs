@@ -90,7 +90,7 @@ fn counters_carry_beyond_32_bits() {
 fn runs_of_any_number_and_length_are_sealed_and_opened() {
     let mut rng = seeded();
     for (backend, circuits) in
-        Backend::available().into_iter().flat_map(|b| (0..10).map(move |n| (b, n)))
+        Backend::available().into_iter().flat_map(|b| (0..20).map(move |n| (b, n)))
     {
         let keys: Vec<[u8; 128]> = (0..circuits).map(|_| rng.random()).collect();
         let mut services: Vec<_> = keys.iter().map(|k| run(VirtualHop::new(backend, k))).collect();

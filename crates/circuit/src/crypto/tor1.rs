@@ -97,7 +97,7 @@ pub(super) fn is_marked_recognized(cell: &Cell) -> bool {
 }
 
 /// Whether the field `digest` is the start of `digest`, in constant time.
-pub(super) fn has_digest(cell: &Cell, digest: &[u8]) -> bool {
+fn has_digest(cell: &Cell, digest: &[u8]) -> bool {
     let field = u32::from_ne_bytes(*bytes_at(cell, DIGEST.start));
     field.ct_eq(&u32::from_ne_bytes(*bytes_at(digest, 0))).into()
 }

@@ -3,10 +3,15 @@
 
 use std::ops::Range;
 
-use super::sponge::{self, Sponge};
-use super::tor1::{DIGEST, KeyStream, has_digest, is_marked_recognized};
+use subtle::ConstantTimeEq as _;
+
+use super::sponge::{self, Chain, Sponge};
+use super::tor1::{DIGEST, KeyStream, is_marked_recognized};
 use super::{Backend, Tag, bytes_at};
 use crate::cell::Cell;
+
+/// Stands for the tag of a cell whose field `digest` is wrong.
+const NO_TAG: Tag = [0; 20];
 
 /// The service's side of the hop to the client. Its keys are wiped when it is dropped.
 pub struct VirtualHop {
@@ -43,11 +48,19 @@ impl VirtualHop {
 
 /// Fills in the field `digest` and encrypts. `tags[i]` becomes the tag of `cells[i]`.
 pub fn seal(runs: &mut [Run], cells: &mut [Cell], tags: &mut [Tag]) {
-    let Some(backend) = runs.first().map(|run| run.hop.backend) else { return };
-    let chains = runs.iter_mut().map(|run| (&mut run.hop.backward.digest, run.cells.clone()));
-    sponge::digest(backend, chains, cells, tags);
+    seal_parts(runs, &mut [cells], tags);
+}
+
+/// [`seal`] for a batch that lies in several parts. Each run lies within one part.
+pub(crate) fn seal_parts(runs: &mut [Run], parts: &mut [&mut [Cell]], tags: &mut [Tag]) {
+    for run in &*runs {
+        let (part, cells) = locate(parts, &run.cells);
+        parts[part][cells].iter_mut().for_each(|cell| cell[DIGEST].fill(0));
+    }
+    digest(runs, |hop| &mut hop.backward, parts, |index, tag| tags[index] = tag);
     for Run { hop, cells: range, .. } in runs {
-        let cells = &mut cells[range.clone()];
+        let (part, cells) = locate(parts, range);
+        let cells = &mut parts[part][cells];
         for (cell, tag) in cells.iter_mut().zip(&tags[range.clone()]) {
             cell[DIGEST].copy_from_slice(&tag[..DIGEST.len()]);
         }
@@ -58,15 +71,65 @@ pub fn seal(runs: &mut [Run], cells: &mut [Cell], tags: &mut [Tag]) {
 /// Decrypts, and sets [`Run::recognized`]. `tags[i]` becomes the tag of `cells[i]`. After a cell
 /// that is not authentic the hop can open no more: the caller must end the circuit.
 pub fn open(runs: &mut [Run], cells: &mut [Cell], tags: &mut [Tag]) {
-    let Some(backend) = runs.first().map(|run| run.hop.backend) else { return };
     for Run { hop, cells: range, .. } in &mut *runs {
-        hop.forward.stream.apply(hop.backend, &mut cells[range.clone()]);
+        let cells = &mut cells[range.clone()];
+        hop.forward.stream.apply(hop.backend, cells);
+        // Each field `digest` waits in its cell's tag.
+        for (cell, tag) in cells.iter_mut().zip(&mut tags[range.clone()]) {
+            tag[..DIGEST.len()].copy_from_slice(&cell[DIGEST]);
+            cell[DIGEST].fill(0);
+        }
     }
-    let chains = runs.iter_mut().map(|run| (&mut run.hop.forward.digest, run.cells.clone()));
-    sponge::digest(backend, chains, cells, tags);
+    let start = |tag: &Tag| u32::from_ne_bytes(*bytes_at(tag, 0));
+    let check = |index: usize, tag: Tag| {
+        let is_right = start(&tags[index]).ct_eq(&start(&tag));
+        tags[index] = if is_right.into() { tag } else { NO_TAG };
+    };
+    digest(runs, |hop| &mut hop.forward, &[cells], check);
     for Run { cells: range, recognized, .. } in runs {
-        *recognized = (cells[range.clone()].iter().zip(&tags[range.clone()]))
-            .take_while(|(cell, tag)| is_marked_recognized(cell) & has_digest(cell, *tag))
-            .count();
+        *recognized = 0;
+        for (cell, tag) in cells[range.clone()].iter_mut().zip(&tags[range.clone()]) {
+            if !is_marked_recognized(cell) | (*tag == NO_TAG) {
+                break;
+            }
+            cell[DIGEST].copy_from_slice(&tag[..DIGEST.len()]);
+            *recognized += 1;
+        }
     }
+}
+
+/// Returns the part of a batch that has a run's `cells`, and their place in that part.
+pub(crate) fn locate(parts: &[&mut [Cell]], cells: &Range<usize>) -> (usize, Range<usize>) {
+    let mut before = 0;
+    let mut part = 0;
+    while before + parts[part].len() < cells.end {
+        before += parts[part].len();
+        part += 1;
+    }
+    (part, cells.start - before..cells.end - before)
+}
+
+/// Adds each run's cells to the running digest of one direction.
+fn digest(
+    runs: &mut [Run],
+    direction: impl Fn(&mut VirtualHop) -> &mut Direction,
+    parts: &[&mut [Cell]],
+    found: impl FnMut(usize, Tag),
+) {
+    let Some(backend) = runs.first().map(|run| run.hop.backend) else { return };
+    // A step of eight slots takes longer than one of four, and the longest run needs all its steps.
+    #[cfg(target_arch = "x86_64")]
+    let eight_slots = backend.eight_slots().filter(|_| {
+        let lengths = || runs.iter().map(|run| run.cells.len());
+        lengths().sum::<usize>() > 4 * lengths().max().unwrap_or(0)
+    });
+    let chains = runs.iter_mut().map(|run| {
+        let (part, cells) = locate(parts, &run.cells);
+        Chain::new(&mut direction(&mut run.hop).digest, &parts[part][cells], run.cells.start)
+    });
+    #[cfg(target_arch = "x86_64")]
+    if let Some(backend) = eight_slots {
+        return sponge::digest(backend, chains, found);
+    }
+    sponge::digest(backend, chains, found);
 }

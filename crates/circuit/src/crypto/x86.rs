@@ -1,10 +1,10 @@
 //! The back ends for x86-64: one text of each cipher, compiled for three widths of vector.
 //!
-//! [`Avx2`], [`Vaes`] and [`Avx512`] are proofs: a value exists only after the processor was asked
-//! for the instructions that the type names. The methods of these types are therefore safe, and so
-//! is all code that is written with them. That code is `#[inline(always)]` and has no closure
-//! around a vector operation, so that the compiler emits it within the functions of this file, for
-//! which the instructions are enabled.
+//! [`Avx2`], [`Vaes`], [`Avx512F`] and [`Avx512`] are proofs: a value exists only after the
+//! processor was asked for the instructions that the type names. The methods of these types are
+//! therefore safe, and so is all code that is written with them. That code is `#[inline(always)]`
+//! and has no closure around a vector operation, so that the compiler emits it within the functions
+//! of this file, for which the instructions are enabled.
 
 #![expect(unsafe_code, reason = "vector instructions that are chosen at run time")]
 
@@ -21,7 +21,7 @@ use self::polyval::MESSAGE_BLOCKS;
 use self::vectors::Vectors;
 use super::Block;
 use super::cgo::UivKeys;
-use super::keccak::{States, Step, absorb_each};
+use super::keccak::{Absorb, States, Step, absorb_each};
 use crate::cell::Cell;
 
 /// The vector extensions that a back end uses.
@@ -29,8 +29,15 @@ use crate::cell::Cell;
 pub(super) enum Extensions {
     Avx2(Avx2),
     Vaes(Vaes),
+    /// For the Xeons of Skylake's family. A vector of 512 bits would lower their clock by a quarter
+    /// for all code, so only Keccak uses AVX-512, on 256 bits.
+    Avx512Vl(Avx2, Avx512F),
     Avx512(Avx512),
 }
+
+/// Rotations and ternary logic on 256 and 512 bits: AVX-512F and AVX-512VL, which imply AVX2.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Avx512F(());
 
 /// Defines the proof of some instructions, and the functions that are compiled with them.
 macro_rules! proof {
@@ -83,7 +90,9 @@ impl Extensions {
     /// Those that this processor has, the fastest last.
     pub(super) fn available() -> impl Iterator<Item = Self> {
         let avx2 = Avx2::detect().map(Self::Avx2);
-        [avx2, Vaes::detect().map(Self::Vaes), Avx512::detect().map(Self::Avx512)]
+        let narrow =
+            Avx2::detect().zip(Avx512F::detect()).map(|(avx2, vl)| Self::Avx512Vl(avx2, vl));
+        [avx2, narrow, Vaes::detect().map(Self::Vaes), Avx512::detect().map(Self::Avx512)]
             .into_iter()
             .flatten()
     }
@@ -92,13 +101,14 @@ impl Extensions {
         match self {
             Self::Avx2(_) => "avx2",
             Self::Vaes(_) => "avx2-vaes",
+            Self::Avx512Vl(..) => "avx512vl",
             Self::Avx512(_) => "avx512",
         }
     }
 
     pub(super) fn aes_ctr<const KEY: usize>(self, key: &[u8; KEY], at: u64, cells: &mut [Cell]) {
         match self {
-            Self::Avx2(proof) => proof.aes_ctr(key, at, cells),
+            Self::Avx2(proof) | Self::Avx512Vl(proof, _) => proof.aes_ctr(key, at, cells),
             Self::Vaes(proof) => proof.aes_ctr(key, at, cells),
             Self::Avx512(proof) => proof.aes_ctr(key, at, cells),
         }
@@ -106,16 +116,16 @@ impl Extensions {
 
     pub(super) fn uiv_decrypt(self, keys: &UivKeys, tweak: &mut Block, cells: &mut [Cell]) {
         match self {
-            Self::Avx2(proof) => proof.uiv_decrypt(keys, tweak, cells),
+            Self::Avx2(proof) | Self::Avx512Vl(proof, _) => proof.uiv_decrypt(keys, tweak, cells),
             Self::Vaes(proof) => proof.uiv_decrypt(keys, tweak, cells),
             Self::Avx512(proof) => proof.uiv_decrypt(keys, tweak, cells),
         }
     }
 
     #[inline(always)]
-    pub(super) fn absorb(self, states: &mut States, step: &Step<'_>) {
-        match self {
-            Self::Avx512(proof) => {
+    pub(super) fn absorb(self, states: &mut States<4>, step: &Step<'_, 4>) {
+        match self.rotations() {
+            Some(proof) => {
                 // SAFETY: `proof` stands for AVX-512F and AVX-512VL.
                 unsafe { absorb_avx512(proof, states, step) }
             }
@@ -130,21 +140,59 @@ impl Extensions {
 
     /// Without a rotation of vectors, general registers are faster for one state.
     pub(super) fn parallel_states_min(self) -> usize {
-        if matches!(self, Self::Avx512(_)) { 1 } else { 2 }
+        if self.rotations().is_some() { 1 } else { 2 }
+    }
+
+    /// Returns the proof for eight states at a time where those pay. Unit tests run that code on
+    /// every processor that can.
+    pub(super) fn eight_slots(self) -> Option<Avx512F> {
+        self.rotations().filter(|_| cfg!(test) || matches!(self, Self::Avx512(_)))
+    }
+
+    fn rotations(self) -> Option<Avx512F> {
+        match self {
+            Self::Avx2(_) | Self::Vaes(_) => None,
+            Self::Avx512Vl(_, proof) => Some(proof),
+            // This proof stands for all features of that one.
+            Self::Avx512(_) => Some(Avx512F(())),
+        }
+    }
+}
+
+impl Avx512F {
+    fn detect() -> Option<Self> {
+        (is_x86_feature_detected!("avx512f") && is_x86_feature_detected!("avx512vl"))
+            .then_some(Self(()))
+    }
+}
+
+impl Absorb<8> for Avx512F {
+    #[inline(always)]
+    fn absorb(self, states: &mut States<8>, step: &Step<'_, 8>) {
+        #[target_feature(enable = "avx512f,avx512vl")]
+        fn run(proof: Avx512F, states: &mut States<8>, step: &Step<'_, 8>) {
+            keccak::absorb(keccak::Wide(proof), states, step);
+        }
+        // SAFETY: `self` stands for AVX-512F and AVX-512VL.
+        unsafe { run(self, states, step) }
+    }
+
+    fn parallel_states_min(self) -> usize {
+        1
     }
 }
 
 #[target_feature(enable = "bmi1,bmi2")]
-fn absorb_bmi(states: &mut States, step: &Step<'_>) {
+fn absorb_bmi(states: &mut States<4>, step: &Step<'_, 4>) {
     absorb_each(states, step);
 }
 
 #[target_feature(enable = "avx2")]
-fn absorb_avx2(proof: Avx2, states: &mut States, step: &Step<'_>) {
+fn absorb_avx2(proof: Avx2, states: &mut States<4>, step: &Step<'_, 4>) {
     keccak::absorb(proof, states, step);
 }
 
 #[target_feature(enable = "avx512f,avx512vl")]
-fn absorb_avx512(proof: Avx512, states: &mut States, step: &Step<'_>) {
+fn absorb_avx512(proof: Avx512F, states: &mut States<4>, step: &Step<'_, 4>) {
     keccak::absorb(proof, states, step);
 }

@@ -1,17 +1,19 @@
-//! Building a circuit (tor-spec, "Creating circuits"), and joining it with a client's (rend-spec,
-//! "The rendezvous protocol").
+//! Building a circuit (tor-spec, "Creating circuits"), and joining it with a client's or making its
+//! last relay an introduction point (rend-spec). [`super::answers`] reads what the relays answer.
 
 use std::time::Instant;
 
 use rand::RngExt as _;
 
 use super::Engine;
-use crate::cell::{self, BODY_AT, COMMAND_AT, Cell};
-use crate::circuit::{Circuit, Client};
+use crate::cell::{self, BODY_AT};
+use crate::circuit::{Circuit, Client, PointState};
 use crate::congestion::Window;
 use crate::crypto::VirtualHop;
-use crate::event::{CircuitKey, CloseCause, Event, LinkKey};
-use crate::handshake::{Handshake, HandshakeError, HandshakeKind, RelayKeys, padded_answer};
+use crate::event::{CircuitKey, LinkKey};
+use crate::handshake::{
+    Binding, Handshake, HandshakeError, HandshakeKind, RelayKeys, padded_answer,
+};
 use crate::message::{self, Message, command};
 use crate::parameters::Parameters;
 
@@ -51,8 +53,8 @@ pub enum BuildError {
     /// The link or the circuit has closed.
     #[error("the link or the circuit has closed")]
     Closed,
-    /// The circuit waits for a relay, or has a client.
-    #[error("the circuit waits for a relay, or has a client")]
+    /// The circuit waits for a relay, or is in use.
+    #[error("the circuit waits for a relay, or is in use")]
     Busy,
     /// The link specifiers leave no room for the handshake.
     #[error("the link specifiers do not fit into a cell")]
@@ -63,7 +65,7 @@ pub enum BuildError {
 }
 
 impl Engine {
-    /// Begin a circuit with the relay of a link. [`Event::Extended`] or [`Event::Closed`] follows.
+    /// Begin a circuit with the relay of a link. The event `Extended` or `Closed` follows.
     ///
     /// # Errors
     /// [`BuildError`].
@@ -80,13 +82,21 @@ impl Engine {
         state.control.push_back(cell);
         state.list(link, &mut self.sendable);
         let extending = Some((Box::new(handshake), hop.sendme_inc));
-        let circuit = Circuit { link, id, layers: Vec::new(), extending, client: None };
+        let circuit = Circuit {
+            link,
+            id,
+            layers: Vec::new(),
+            extending,
+            binding: Binding::default(),
+            point: None,
+            client: None,
+        };
         let key = CircuitKey(self.circuits.insert(circuit));
         state.circuits.insert(id, key);
         Ok(key)
     }
 
-    /// Add a relay. [`Event::Extended`] or [`Event::Closed`] follows.
+    /// Add a relay. The event `Extended` or `Closed` follows.
     ///
     /// # Errors
     /// [`BuildError`]; the circuit is as it was.
@@ -117,6 +127,21 @@ impl Engine {
         Ok(())
     }
 
+    /// Returns KH of a circuit's last relay, with which an ESTABLISH_INTRO is authenticated.
+    pub fn binding(&self, key: CircuitKey) -> Option<Binding> {
+        Some(self.circuits.get(key.0)?.binding.clone())
+    }
+
+    /// Send the last relay an ESTABLISH_INTRO. The event `Established` or `Closed` follows.
+    ///
+    /// # Errors
+    /// [`BuildError`]; the circuit is as it was.
+    pub fn establish(&mut self, key: CircuitKey, data: &[u8]) -> Result<(), BuildError> {
+        let circuit = self.tell_last_relay(key, command::ESTABLISH_INTRO, data)?;
+        circuit.point = Some(PointState::Requested);
+        Ok(())
+    }
+
     /// Send a message to the last relay of a circuit that waits for none.
     fn tell_last_relay(
         &mut self,
@@ -126,7 +151,7 @@ impl Engine {
     ) -> Result<&mut Circuit, BuildError> {
         let circuit = self.circuits.get_mut(key.0).ok_or(BuildError::Closed)?;
         let link = self.links.get_mut(circuit.link.0).ok_or(BuildError::Closed)?;
-        if circuit.extending.is_some() || circuit.client.is_some() {
+        if circuit.extending.is_some() || circuit.client.is_some() || circuit.point.is_some() {
             return Err(BuildError::Busy);
         }
         if data.len() > message::RELAY_DATA_BYTES_MAX {
@@ -136,53 +161,5 @@ impl Engine {
         link.control.extend(circuit.cell_for_last_relay(&message, &mut self.rng));
         link.list(circuit.link, &mut self.sendable);
         Ok(circuit)
-    }
-
-    /// A cell has come for a circuit without a client: the answer of the next relay, or its end.
-    pub(super) fn receive_answer(
-        &mut self,
-        key: CircuitKey,
-        cell: &mut Cell,
-    ) -> Result<(), CloseCause> {
-        let Some(circuit) = self.circuits.get_mut(key.0) else { return Ok(()) };
-        let hops = circuit.layers.len();
-        let answer = match (cell[COMMAND_AT], hops) {
-            (cell::command::CREATED2, 0) => &cell[BODY_AT..],
-            (cell::command::DESTROY, 0) => return Err(CloseCause::Refused),
-            (cell::command::DESTROY, _) => return Err(CloseCause::Destroyed),
-            (cell::command::RELAY, 1..) => {
-                let one = std::slice::from_mut(cell);
-                let from = circuit.layers.iter_mut().position(|layer| layer.decrypt(one).is_some());
-                let from = from.ok_or(CloseCause::Digest)?;
-                match relay_message(cell, circuit.layers[from].is_cgo()) {
-                    Some(Message { command: command::EXTENDED2, stream: 0, data })
-                        if from + 1 == hops =>
-                    {
-                        data
-                    }
-                    other => return Err(relay_ends_circuit(other)),
-                }
-            }
-            _ => return Err(CloseCause::Unexpected),
-        };
-        let (handshake, sendme_inc) = circuit.extending.take().ok_or(CloseCause::Unexpected)?;
-        let reply = message::with_length(answer).ok_or(CloseCause::Handshake)?;
-        let layer = handshake.finish(self.backend, reply, sendme_inc);
-        circuit.layers.push(layer.map_err(|_| CloseCause::Handshake)?);
-        self.events.push_back(Event::Extended(key));
-        Ok(())
-    }
-}
-
-/// The message in a cell that a relay's layer has recognized.
-pub(super) fn relay_message(cell: &Cell, is_cgo: bool) -> Option<Message<'_>> {
-    if is_cgo { Message::of_cgo(cell) } else { Message::of_tor1(cell) }
-}
-
-/// Why a circuit ends whose relay has sent a message that nothing waits for.
-pub(super) fn relay_ends_circuit(message: Option<Message<'_>>) -> CloseCause {
-    match message {
-        Some(Message { command: command::TRUNCATED, .. }) => CloseCause::Truncated,
-        _ => CloseCause::Unexpected,
     }
 }

@@ -1,30 +1,36 @@
-//! Cells from a link: sorted by circuit, decrypted layer by layer over the batch, and handled.
+//! Cells from links: sorted by circuit, decrypted layer by layer over the batch, and handled.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use super::build::{relay_ends_circuit, relay_message};
+use super::answers::{relay_ends_circuit, relay_message};
 use super::{Batch, Engine, client, note_end, wake_reader, wake_writer};
 use crate::buffer::wipe;
-use crate::cell::{self, COMMAND_AT, Cell};
+use crate::cell::{self, CELL_BYTES, COMMAND_AT, Cell};
 use crate::circuit::Slot;
 use crate::crypto::{self, Run, Tag};
 use crate::event::{CircuitKey, CloseCause, Event, LinkKey, StreamError, StreamKey};
-use crate::limits;
 use crate::message::{self, Message, command, reason};
 use crate::stream::{Signal, Stream};
+use crate::{copy, limits};
 
 impl Engine {
     /// Cells have come from a link. Those of circuits that have closed are dropped.
     pub fn receive(&mut self, link: LinkKey, cells: &[Cell], now: Instant) {
+        self.receive_together(&[(link, cells.as_flattened())], now);
+    }
+
+    /// [`Engine::receive`] for pieces of whole cells from any links, which share the vector code.
+    pub fn receive_together(&mut self, pieces: &[(LinkKey, impl AsRef<[u8]>)], now: Instant) {
         self.received_at = Some(now);
         let mut batch = std::mem::take(&mut self.batch);
-        self.sort(link, cells, &mut batch);
+        self.sort(pieces, &mut batch);
         let order = std::mem::take(&mut batch.order);
         let mut start = 0;
         for of_circuit in order.chunk_by(|one, next| one.0 == next.0) {
-            self.remove_layers(of_circuit[0].0, start..start + of_circuit.len(), &mut batch);
-            start += of_circuit.len();
+            let count: usize = of_circuit.iter().map(|(_, _, place)| place.len()).sum();
+            self.remove_layers(of_circuit[0].0, start..start + count, &mut batch);
+            start += count;
         }
         batch.order = order;
         batch.tags.resize(batch.cells.len(), Tag::default());
@@ -35,6 +41,7 @@ impl Engine {
                 client.hop = Some(hop);
             }
             let right = cells.start..cells.start + recognized;
+            self.reserve_unread(key, &batch.cells[right.clone()]);
             let mut right = batch.cells[right.clone()].iter().zip(&batch.tags[right]);
             let handled = right.try_for_each(|(cell, tag)| self.handle(key, cell, tag, now));
             let wrong = (recognized < cells.len()).then_some(CloseCause::Digest);
@@ -52,19 +59,40 @@ impl Engine {
     }
 
     /// Copy the cells into the batch, each circuit's together and in their order.
-    fn sort(&self, link: LinkKey, cells: &[Cell], batch: &mut Batch) {
+    fn sort(&self, pieces: &[(LinkKey, impl AsRef<[u8]>)], batch: &mut Batch) {
         batch.order.clear();
         batch.cells.clear();
-        let Some(link) = self.links.get(link.0) else { return };
-        let mut start = 0;
-        for same in cells.chunk_by(|one, next| one[..COMMAND_AT] == next[..COMMAND_AT]) {
-            if let Some(key) = link.circuits.get(&cell::circuit_id(&same[0])) {
-                batch.order.extend((start..start + same.len()).map(|at| (*key, at)));
+        let cells = |piece: usize| pieces[piece].1.as_ref().as_chunks::<CELL_BYTES>().0;
+        for ((link, _), piece) in pieces.iter().zip(0..) {
+            let Some(link) = self.links.get(link.0) else { continue };
+            let mut start = 0;
+            for same in cells(piece).chunk_by(|cell, next| cell[..COMMAND_AT] == next[..COMMAND_AT])
+            {
+                let end = start + same.len();
+                if let Some(key) = link.circuits.get(&cell::circuit_id(&same[0])) {
+                    batch.order.push((*key, piece, start..end));
+                }
+                start = end;
             }
-            start += same.len();
         }
-        batch.order.sort_unstable();
-        batch.cells.extend(batch.order.iter().map(|(_, at)| cells[*at]));
+        batch.order.sort_unstable_by_key(|(key, piece, place)| (key.index(), *piece, place.start));
+        for (_, piece, place) in &batch.order {
+            let parts = cells(*piece)[place.clone()].chunks(copy::PIECE_BYTES / CELL_BYTES);
+            parts.for_each(|part| batch.cells.extend_from_slice(part));
+        }
+    }
+
+    /// Make room for the DATA of one stream with which a client's cells begin. A buffer that grew
+    /// cell by cell would copy its bytes at each step.
+    fn reserve_unread(&mut self, key: CircuitKey, cells: &[Cell]) -> Option<()> {
+        let messages = cells.iter().map_while(Message::of_tor1);
+        let mut data = messages.take_while(|message| message.command == command::DATA).peekable();
+        let id = data.peek()?.stream;
+        let bytes = data.filter(|message| message.stream == id).map(|message| message.data.len());
+        if let Slot::Open(stream) = client(&mut self.circuits, key)?.slots.get(&id)? {
+            self.streams.get_mut(stream.0)?.unread.room(bytes.sum(), &mut self.memory);
+        }
+        Some(())
     }
 
     /// Remove the relays' layers from one circuit's cells, and make a run of those that are the

@@ -6,13 +6,57 @@ use super::{Batch, Engine, Timer, client, wait_for_pacing, wake_writer};
 use crate::cell::{BODY_AT, CELL_BYTES, Cell};
 use crate::crypto::{self, Run, Tag};
 use crate::event::{CircuitKey, LinkKey};
+use crate::limits::{self, CIRCUITS_TOGETHER_MAX};
 use crate::message::command;
-use crate::{copy, limits};
+
+/// The size of a link's next batch.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Backlog {
+    /// Its cells.
+    pub cells: usize,
+    /// Clients' circuits that wait for the link.
+    pub circuits: usize,
+}
 
 impl Engine {
     /// Whether [`Engine::transmit`] may have cells for this link.
     pub fn has_cells(&self, link: LinkKey) -> bool {
-        self.links.get(link.0).is_some_and(|link| link.control.len() + link.ready.len() > 0)
+        let link = self.links.get(link.0);
+        link.is_some_and(|link| link.control.len() + link.sparse.len() + link.ready.len() > 0)
+    }
+
+    /// Returns the size of the batch that [`Engine::transmit`] would make for `cells_max`.
+    pub fn backlog(&self, link: LinkKey, cells_max: usize) -> Backlog {
+        let Some(link) = self.links.get(link.0) else { return Backlog::default() };
+        let listed = link.sparse.iter().chain(&link.ready);
+        let mut clients = listed.filter_map(|key| self.circuits.get(key.0)?.client.as_ref());
+        let mut cells = link.control.len();
+        while cells < cells_max
+            && let Some(client) = clients.next()
+        {
+            cells += client.queued_cells();
+        }
+        Backlog { cells: cells.min(cells_max), circuits: link.sparse.len() + link.ready.len() }
+    }
+
+    /// Whether these links have cells of only a few slow downloads, which may wait for
+    /// [`limits::GATHER_MS`]. A short answer, a handshake and a queue that is half full may not.
+    pub fn may_gather(&self, links: impl Iterator<Item = LinkKey>) -> bool {
+        let may_wait = |key: &CircuitKey| {
+            let client = self.circuits.get(key.0).and_then(|circuit| circuit.client.as_ref());
+            client.is_some_and(|client| {
+                client.window.is_slow()
+                    && client.queued_cells() <= limits::QUEUED_DATA_CELLS_MAX / 2
+            })
+        };
+        let mut circuits = 0;
+        links.filter_map(|link| self.links.get(link.0)).all(|link| {
+            circuits += link.ready.len();
+            circuits < limits::GATHERED_CIRCUITS
+                && link.control.is_empty()
+                && link.sparse.is_empty()
+                && link.ready.iter().all(may_wait)
+        })
     }
 
     /// A link that has got cells since it was last named here: thousands of links cost no search.
@@ -27,126 +71,98 @@ impl Engine {
         !self.sendable.is_empty()
     }
 
-    /// Append encrypted cells until `cells` has `cells_max`. They have to reach the link, in order.
-    pub fn transmit(
-        &mut self,
-        link: LinkKey,
-        cells: &mut Vec<Cell>,
-        cells_max: usize,
-        now: Instant,
-    ) {
-        self.take_control(link, cells, cells_max);
-        let mut batch = std::mem::take(&mut self.batch);
-        while cells.len() < cells_max && self.has_cells(link) {
-            self.take_turns(link, cells, cells_max, &mut batch);
-            self.encrypt(cells, &mut batch, now);
-        }
-        self.batch = batch;
+    /// Append encrypted cells until `wire` has `cells_max`. They have to reach the link, in order.
+    pub fn transmit(&mut self, link: LinkKey, wire: &mut Vec<u8>, cells_max: usize, now: Instant) {
+        let mut batches = [(link, std::mem::take(wire))];
+        self.transmit_together(&mut batches, cells_max, now);
+        [(_, *wire)] = batches;
     }
 
-    /// [`Engine::transmit`] for several links. The vector code takes no longer for four circuits
-    /// than for one, so links with few circuits each are encrypted together.
+    /// [`Engine::transmit`] for several links, whose circuits share the passes of the vector code.
     pub fn transmit_together(
         &mut self,
-        batches: &mut [(LinkKey, Vec<Cell>)],
+        batches: &mut [(LinkKey, Vec<u8>)],
         cells_max: usize,
         now: Instant,
     ) {
-        for batches in batches.chunks_mut(limits::LINKS_TOGETHER_MAX) {
-            let circuits = |link: LinkKey| self.links.get(link.0).map_or(0, |it| it.ready.len());
-            let has_few = |link| (1..limits::LINKS_TOGETHER_MAX).contains(&circuits(link));
-            let joins: [bool; limits::LINKS_TOGETHER_MAX] =
-                std::array::from_fn(|at| batches.get(at).is_some_and(|(link, _)| has_few(*link)));
-            if joins.iter().filter(|joins| **joins).count() > 1 {
-                self.transmit_joined(batches, joins, cells_max, now);
-            }
-            for (link, cells) in batches {
-                self.transmit(*link, cells, cells_max, now);
-            }
-        }
-    }
-
-    /// One turn for each circuit of the links that join, as one batch.
-    fn transmit_joined(
-        &mut self,
-        batches: &mut [(LinkKey, Vec<Cell>)],
-        joins: [bool; limits::LINKS_TOGETHER_MAX],
-        cells_max: usize,
-        now: Instant,
-    ) {
+        let room = |wire: &Vec<u8>| cells_max.saturating_sub(wire.len() / CELL_BYTES);
         let mut batch = std::mem::take(&mut self.batch);
-        let mut joined = std::mem::take(&mut batch.cells);
-        joined.clear();
-        joined.reserve(batches.len() * cells_max);
-        let mut ranges = [const { 0..0 }; limits::LINKS_TOGETHER_MAX];
-        for (at, (link, cells)) in batches.iter_mut().enumerate().filter(|(at, _)| joins[*at]) {
-            self.take_control(*link, cells, cells_max);
-            let (start, room) = (joined.len(), cells_max.saturating_sub(cells.len()));
-            self.take_turns(*link, &mut joined, start + room, &mut batch);
-            ranges[at] = start..joined.len();
+        for batches in batches.chunks_mut(CIRCUITS_TOGETHER_MAX) {
+            for (link, wire) in &mut *batches {
+                // A vector that grew between two turns would leave plaintext behind.
+                wire.reserve(self.backlog(*link, room(wire)).cells * CELL_BYTES);
+                self.take_control(*link, room(wire), wire);
+            }
+            while batches.iter().any(|(link, wire)| room(wire) > 0 && self.has_cells(*link)) {
+                let mut parts: [&mut [Cell]; CIRCUITS_TOGETHER_MAX] = Default::default();
+                batch.is_data.clear();
+                for ((link, wire), part) in batches.iter_mut().zip(&mut parts) {
+                    let start = wire.len();
+                    self.take_turns(*link, room(wire), wire, &mut batch);
+                    *part = wire[start..].as_chunks_mut().0;
+                }
+                self.encrypt(&mut parts, &mut batch, now);
+            }
         }
-        self.encrypt(&mut joined, &mut batch, now);
-        for ((_, cells), range) in batches.iter_mut().zip(ranges) {
-            let pieces = joined[range].chunks(copy::PIECE_BYTES / CELL_BYTES);
-            pieces.for_each(|piece| cells.extend_from_slice(piece));
-        }
-        batch.cells = joined;
         self.batch = batch;
     }
 
-    /// Append the cells that build or end a link's circuits.
-    fn take_control(&mut self, link: LinkKey, cells: &mut Vec<Cell>, cells_max: usize) {
+    /// Append the cells that build or end a link's circuits, at most `room`.
+    fn take_control(&mut self, link: LinkKey, room: usize, wire: &mut Vec<u8>) {
         let Some(link) = self.links.get_mut(link.0) else { return };
-        let count = link.control.len().min(cells_max.saturating_sub(cells.len()));
-        cells.extend(link.control.drain(..count));
+        let count = link.control.len().min(room);
+        link.control.drain(..count).for_each(|cell| wire.extend_from_slice(&cell));
     }
 
     /// Add all layers to the batch's runs, and give their circuits the hops back.
-    fn encrypt(&mut self, cells: &mut [Cell], batch: &mut Batch, now: Instant) {
-        batch.tags.resize(cells.len(), Tag::default());
-        crypto::seal(&mut batch.runs, cells, &mut batch.tags);
+    fn encrypt(&mut self, parts: &mut [&mut [Cell]], batch: &mut Batch, now: Instant) {
+        batch.tags.resize(batch.is_data.len(), Tag::default());
+        crypto::seal_parts(&mut batch.runs, parts, &mut batch.tags);
         for (run, (key, _)) in batch.runs.drain(..).zip(batch.circuits.drain(..)) {
             let Some(circuit) = self.circuits.get_mut(key.0) else { continue };
             let Some(client) = &mut circuit.client else { continue };
             for at in run.cells.clone().filter(|at| batch.is_data[*at]) {
                 client.window.note_sent(&batch.tags[at], now);
             }
-            let sealed = &mut cells[run.cells];
+            let (part, cells) = crypto::locate(parts, &run.cells);
+            let sealed = &mut parts[part][cells];
             circuit.layers.iter_mut().rev().for_each(|layer| layer.encrypt(sealed));
-            (client.hop, client.is_listed, client.served_at) = (Some(run.hop), false, now);
+            client.hop = Some(run.hop);
+            client.served_at = now;
+            client.is_listed = client.queued_cells() > 0;
+            if let (true, Some(link)) = (client.is_listed, self.links.get_mut(circuit.link.0)) {
+                link.ready.push_back(key);
+                link.list(circuit.link, &mut self.sendable);
+            }
             self.wake_writers(key, now);
-            self.list_for_link(key, now);
         }
     }
 
-    /// Give the circuits with cells one turn each, of an equal share of the batch.
+    /// Give the circuits with cells one turn each, for at most `room` cells. Sparse circuits go
+    /// first, in half of the room; the others have equal shares.
     fn take_turns(
         &mut self,
         link: LinkKey,
-        cells: &mut Vec<Cell>,
-        cells_max: usize,
+        mut room: usize,
+        wire: &mut Vec<u8>,
         batch: &mut Batch,
     ) {
         let Some(link) = self.links.get_mut(link.0) else { return };
-        if cells.capacity() < cells_max {
-            // A vector that grew between two turns would leave plaintext behind.
-            let ready = link.ready.iter().filter_map(|key| self.circuits.get(key.0));
-            let clients = ready.filter_map(|circuit| circuit.client.as_ref()).take(cells_max);
-            let queued: usize = clients.map(|client| client.queued_cells()).sum();
-            cells.reserve(queued.min(cells_max - cells.len()));
-        }
-        let share = (cells_max - cells.len()).div_ceil(link.ready.len().max(1));
-        let quantum = share.max(limits::QUANTUM_CELLS_MIN);
-        while cells.len() < cells_max
-            && let Some(key) = link.ready.pop_front()
-        {
+        let sharing = (link.sparse.len() + link.ready.len()).clamp(1, CIRCUITS_TOGETHER_MAX);
+        let quantum = room.div_ceil(sharing).max(limits::QUANTUM_CELLS_MIN);
+        let half = room / 2;
+        while room > 0 {
+            let sparse = (room > half || link.ready.is_empty()).then(|| link.sparse.pop_front());
+            let Some(key) = sparse.flatten().or_else(|| link.ready.pop_front()) else { return };
             let Some(client) = client(&mut self.circuits, key) else { continue };
             let Some(hop) = client.hop.take() else { continue };
-            let start = cells.len();
-            client.dequeue(quantum.min(cells_max - start), cells, &mut self.memory, &mut self.rng);
-            batch.is_data.resize(start, false);
-            batch.is_data.extend(cells[start..].iter().map(|cell| cell[BODY_AT] == command::DATA));
-            batch.runs.push(Run { hop, cells: start..cells.len(), recognized: 0 });
+            let start = wire.len();
+            client.dequeue(quantum.min(room), wire, &mut self.memory, &mut self.rng);
+            let (cells, _) = wire[start..].as_chunks::<CELL_BYTES>();
+            room -= cells.len();
+            let first = batch.is_data.len();
+            batch.is_data.extend(cells.iter().map(|cell| cell[BODY_AT] == command::DATA));
+            batch.runs.push(Run { hop, cells: first..batch.is_data.len(), recognized: 0 });
             batch.circuits.push((key, None));
         }
     }
@@ -160,7 +176,10 @@ impl Engine {
             && let Some(link) = self.links.get_mut(circuit.link.0)
         {
             (client.is_listed, client.served_at) = (true, now);
-            link.ready.push_back(key);
+            match client.queued_cells() <= limits::QUANTUM_CELLS_MIN {
+                true => link.sparse.push_back(key),
+                false => link.ready.push_back(key),
+            }
             link.list(circuit.link, &mut self.sendable);
         }
     }

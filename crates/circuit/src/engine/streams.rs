@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+
 use super::{Engine, Timer, client, wait_for_pacing};
 use crate::circuit::Slot;
 use crate::event::{CloseCause, StreamError, StreamKey};
@@ -56,12 +58,30 @@ impl Engine {
         }
         let length = copy::fill(room, unread);
         stream.unread.consume(length, &mut self.memory);
+        self.note_read(key, now);
+        Ok(length)
+    }
+
+    /// Take all that the client has sent, without a copy. `None` where [`Engine::read`] has to be
+    /// called: if there are few bytes, or very many.
+    pub fn take_unread(&mut self, key: StreamKey, now: Instant) -> Option<Vec<u8>> {
+        let unread = &mut self.streams.get_mut(key.0)?.unread;
+        if !limits::TAKEN_BYTES.contains(&unread.waiting().len()) {
+            return None;
+        }
+        let bytes = unread.take_whole(&mut self.memory)?;
+        self.note_read(key, now);
+        Some(bytes)
+    }
+
+    /// Let the client go on, if a read has made room.
+    fn note_read(&mut self, key: StreamKey, now: Instant) {
+        let Some(stream) = self.streams.get_mut(key.0) else { return };
         let circuit = stream.circuit;
         if let Some(client) = client(&mut self.circuits, circuit) {
             client.queue_signals(stream, &mut self.memory);
         }
         self.list_for_link(circuit, now);
-        Ok(length)
     }
 
     /// Put bytes into cells, as many as the windows allow, and return how many. The last cell takes
@@ -73,6 +93,30 @@ impl Engine {
         &mut self,
         key: StreamKey,
         bytes: &[u8],
+        now: Instant,
+    ) -> Result<usize, StreamError> {
+        self.queue(key, bytes, None, now)
+    }
+
+    /// [`Engine::write`] that keeps a reference to the bytes until they leave, in place of a copy.
+    /// Their buffer is no larger than [`limits::SHARED_BUFFER_BYTES_MAX`].
+    ///
+    /// # Errors
+    /// [`StreamError`].
+    pub fn write_shared(
+        &mut self,
+        key: StreamKey,
+        bytes: &Bytes,
+        now: Instant,
+    ) -> Result<usize, StreamError> {
+        self.queue(key, bytes, Some(bytes), now)
+    }
+
+    fn queue(
+        &mut self,
+        key: StreamKey,
+        bytes: &[u8],
+        owner: Option<&Bytes>,
         now: Instant,
     ) -> Result<usize, StreamError> {
         let stream = self.streams.get_mut(key.0).ok_or(ENDED_HERE)?;
@@ -99,7 +143,7 @@ impl Engine {
         client.window.is_limiting = client.window.room() * DATA_BYTES_MAX < length;
         let (memory, rng) = (&mut self.memory, &mut self.rng);
         let (cells, length) =
-            client.queue_data(stream.id, &bytes[..length], cells_max, memory, rng);
+            client.queue_data(stream.id, &bytes[..length], owner, cells_max, memory, rng);
         client.window.note_paced(cells, now);
         stream.flow.note_sent(cells, length);
         stream.turn = turn.map(|turn| turn - cells);

@@ -49,7 +49,7 @@ impl FarCircuit {
         let next_cell = |engine: &mut Engine| {
             let mut cells = Vec::new();
             engine.transmit(link, &mut cells, 1, now);
-            cells.pop()
+            Cell::try_from(cells).ok()
         };
         let onion_secret = [1; 32];
         let ntor_key = handshake::public_key(&onion_secret);

@@ -137,7 +137,7 @@ table! {
         };
 
         /// What carries clients' circuits: `"native"`, RustBalance's own engine, or `"arti"`, which
-        /// takes more CPU for a byte. Circuits to introduction points and HSDirs are
+        /// takes more CPU for a byte. Introduction points go with them. Circuits to HSDirs are
         /// arti's with both.
         circuits: Text = text("native"), Restart, |config| config.turbo.circuits.to_string();
 

@@ -72,6 +72,10 @@ pub const RENDEZVOUS_WAITING_MAX: usize = 512;
 /// to `RENDEZVOUS_BUILD_MS_MAX`, or for `RENDEZVOUS_SLOT_MS` while newer ones wait.
 pub const RENDEZVOUS_BUILDING_MAX: usize = 512;
 
+/// The core of a client's link is preferred until it has this fraction of the circuits that it may
+/// build, or keep open.
+pub(crate) const HOME_SHARE_DIVISOR: usize = 8;
+
 /// Rendezvous circuits open on one core with arti's engine: 42 kB each, so about 340 MB. The native
 /// engine may have as many more as the core's share of the memory holds.
 pub const RENDEZVOUS_OPEN_MAX: u64 = 8192;

@@ -1,4 +1,4 @@
-//! Decides who serves an accepted client: the least loaded core, or another node of the cluster.
+//! Decides who serves an accepted client: a core ([`core_choice`]), or another node.
 //!
 //! Every core calls [`Dispatcher::place`]; the control core moves clients between nodes
 //! ([`super::referral`]).
@@ -8,8 +8,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use rustbalance_runtime::Full;
+use rustbalance_runtime::core::is_busy;
+use rustbalance_runtime::link_record::random_guard_core;
 use rustbalance_types::overload::Overload;
 
+use super::core_choice;
 use super::referral::{Referrals, Taken, read, write};
 use super::request::RendezvousRequest;
 use crate::config::ServiceSettings;
@@ -27,6 +30,8 @@ pub(crate) struct Dispatcher {
     /// Whether memory is short, for every service of the process.
     pub(crate) overload: Arc<Overload>,
     is_single_onion: bool,
+    /// Circuits that an instance builds at a time.
+    building_max: usize,
     /// Whether the address has client authorization. Written when its clients change.
     is_private: AtomicBool,
     /// Clients that have arrived before this time were disconnected. Written by the control core.
@@ -52,6 +57,7 @@ impl Dispatcher {
             referrals: Referrals::new(),
             overload,
             is_single_onion: settings.single_onion.is_some(),
+            building_max: settings.rendezvous_building_max,
             is_private: AtomicBool::new(settings.clients_directory.is_some()),
             disconnected_until: Mutex::default(),
         }
@@ -109,35 +115,38 @@ impl Dispatcher {
         }
     }
 
-    /// Hand a rendezvous to the core with the least work; the instance `from`, through whose point
-    /// it came, wins a tie. In single onion mode the core with the link to the rendezvous point
-    /// goes first. A draining instance gets it only if no other can take it. Returns the instance.
+    /// Hand a rendezvous to a core; it came through a point of the instance `from`. Its link leads
+    /// to a random guard, or in single onion mode to its rendezvous point. A draining instance gets
+    /// it only if no other can take it. Returns the instance.
     ///
     /// # Errors
     /// [`NoInstance`], when no core can take it, and the request.
     pub(crate) fn dispatch(
         &self,
         from: usize,
-        request: RendezvousRequest,
+        mut request: RendezvousRequest,
     ) -> Result<usize, (NoInstance, RendezvousRequest)> {
         let locals = self.table.local_instances();
-        let mut order: Vec<(bool, u64, bool, &Arc<LocalInstance>)> = locals
-            .iter()
-            .filter(|local| local.has_room())
-            .map(|local| (local.is_draining(), local.load(), local.number() != from, local))
-            .collect();
-        if order.is_empty() {
-            return Err((NoInstance::CoresFull, request));
-        }
-        let owner = self.is_single_onion.then(|| request.point.link_core()).flatten();
-        order.sort_by_key(|(drains, load, elsewhere, local)| {
-            (*drains, owner != Some(local.entry.core), *load, *elsewhere)
+        let link_core =
+            if self.is_single_onion { request.point.link_core() } else { random_guard_core() };
+        let home = link_core.and_then(|core| core_choice::on_core(&locals, core));
+        // arti draws the guard of its circuits itself.
+        let home = home.filter(|home| self.is_single_onion || home.circuits.are_native());
+        let chosen = core_choice::choose(&locals, home, self.building_max, is_busy);
+        // All instances are searched only if the chosen one takes nothing.
+        let all = std::iter::once_with(|| {
+            let mut all: Vec<_> = locals.iter().filter(|local| local.has_room()).collect();
+            all.sort_by_cached_key(|local| (local.is_draining(), local.load()));
+            all
         });
-        let mut request = request;
-        for (_, _, elsewhere, local) in order {
+        let mut refusal = NoInstance::CoresFull;
+        for local in chosen.into_iter().chain(all.flatten()) {
+            refusal = NoInstance::QueuesFull;
             match local.rendezvous.push(request) {
                 Ok(()) => {
-                    if elsewhere && let Some(from) = self.table.local_instance(from) {
+                    if local.number() != from
+                        && let Some(from) = self.table.local_instance(from)
+                    {
                         from.counters.note_handed_off();
                     }
                     return Ok(local.number());
@@ -145,7 +154,7 @@ impl Dispatcher {
                 Err(Full(back)) => request = back,
             }
         }
-        Err((NoInstance::QueuesFull, request))
+        Err((refusal, request))
     }
 
     /// Wait for the next clients for other nodes, at most `count`. Those that have waited for too
@@ -183,7 +192,7 @@ impl Dispatcher {
     fn serve_here(&self, request: RendezvousRequest) {
         let cookie = request.cookie.into();
         let is_refused = self.overload.refuses();
-        // `usize::MAX`: no instance wins a tie.
+        // `usize::MAX`: it came through no instance here.
         if is_refused || self.dispatch(usize::MAX, request).is_err() {
             self.cookies.forget(&cookie);
             if let Some(local) = self.table.local_instances().first().filter(|_| !is_refused) {

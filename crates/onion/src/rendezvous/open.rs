@@ -291,13 +291,18 @@ impl OpenCircuits {
     /// [`limits::RENDEZVOUS_OPEN_MAX`].
     pub(crate) fn most(&self) -> u64 {
         let fitting = self.memory_share.load(Ordering::Relaxed) / limits::USED_CIRCUIT_BYTES;
-        let fitting = if self.are_native.load(Ordering::Relaxed) { fitting } else { 0 };
+        let fitting = if self.are_native() { fitting } else { 0 };
         fitting.clamp(limits::RENDEZVOUS_OPEN_MAX, limits::NATIVE_CIRCUITS_MAX)
+    }
+
+    /// Whether they run on the circuit engine.
+    pub(crate) fn are_native(&self) -> bool {
+        self.are_native.load(Ordering::Relaxed)
     }
 
     /// What one of them costs without a stream.
     pub(crate) fn circuit_bytes(&self) -> u64 {
-        match self.are_native.load(Ordering::Relaxed) {
+        match self.are_native() {
             true => limits::NATIVE_CIRCUIT_BYTES,
             false => limits::CIRCUIT_BYTES,
         }

@@ -25,7 +25,9 @@ impl RendezvousPoint {
     /// The data core that owns a link to the point.
     pub(crate) fn link_core(&self) -> Option<u16> {
         self.specifiers.iter().find_map(|specifier| match specifier.parse() {
-            Ok(LinkSpec::Ed25519Id(relay)) => rustbalance_runtime::core::link_core(&relay.into()),
+            Ok(LinkSpec::Ed25519Id(relay)) => {
+                rustbalance_runtime::link_record::link_core(&relay.into())
+            }
             _ => None,
         })
     }

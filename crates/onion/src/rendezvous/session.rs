@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use futures::io::{AsyncRead, AsyncWrite};
 use rustbalance_runtime as runtime;
 use rustbalance_types::counters::OpenGuard;
@@ -235,6 +236,16 @@ pub struct OpenStream {
 }
 
 impl OpenStream {
+    fn note_read(&self, bytes: Option<usize>) {
+        self.flow.note_inward(bytes);
+        self.spend(bytes);
+    }
+
+    fn note_written(&self, bytes: Option<usize>) {
+        self.flow.note_outward(bytes);
+        self.spend(bytes);
+    }
+
     /// Close the circuit if these bytes have used up its budget.
     fn spend(&self, bytes: Option<usize>) {
         if self.budget.as_ref().zip(bytes).is_some_and(|(budget, bytes)| budget.spend(bytes)) {
@@ -261,6 +272,24 @@ impl ClientStream for OpenStream {
     fn close_circuit(self) {
         self.tunnel.close();
     }
+
+    fn poll_write_shared(
+        &mut self,
+        cx: &mut Context<'_>,
+        bytes: &Bytes,
+    ) -> Poll<io::Result<usize>> {
+        let written = match &self.data {
+            AcceptedStream::Native(stream) => stream.poll_write_shared(cx, bytes),
+            AcceptedStream::Arti(_) => self.data.bytes().poll_write(cx, bytes),
+        };
+        self.note_written(moved(&written));
+        written
+    }
+
+    fn take_unread(&mut self) -> Option<Vec<u8>> {
+        let AcceptedStream::Native(stream) = &self.data else { return None };
+        stream.take_unread().inspect(|unread| self.note_read(Some(unread.len())))
+    }
 }
 
 impl AsyncRead for OpenStream {
@@ -271,8 +300,7 @@ impl AsyncRead for OpenStream {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let read = this.data.bytes().poll_read(cx, buffer);
-        this.flow.note_inward(moved(&read));
-        this.spend(moved(&read));
+        this.note_read(moved(&read));
         read
     }
 }
@@ -285,8 +313,7 @@ impl AsyncWrite for OpenStream {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let written = this.data.bytes().poll_write(cx, bytes);
-        this.flow.note_outward(moved(&written));
-        this.spend(moved(&written));
+        this.note_written(moved(&written));
         written
     }
 

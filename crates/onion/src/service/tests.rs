@@ -73,33 +73,27 @@ fn handed_off(service: &Service) -> Vec<u64> {
 }
 
 #[test]
-fn the_core_with_the_least_work_serves_and_the_one_that_decrypted_wins_a_tie() {
-    let (service, mut clients) = (service(3), Clients::new());
+fn without_a_link_the_core_with_less_work_serves() {
+    let (service, mut clients) = (service(2), Clients::new());
+    let second = &service.local_instances()[1].counters;
+    let open = (second.open_rendezvous(), second.open_stream(), second.open_stream());
+    for from in [0, 1, 1] {
+        assert_eq!(dispatch(&service, from, clients.next()), Ok(0));
+    }
+    drop(open);
     assert_eq!(dispatch(&service, 1, clients.next()), Ok(1));
-    assert_eq!(handed_off(&service), [0, 0, 0]);
-    assert_eq!(dispatch(&service, 1, clients.next()), Ok(0));
-    assert_eq!(dispatch(&service, 1, clients.next()), Ok(2));
-    assert_eq!(handed_off(&service), [0, 2, 0]);
-    // Circuits and streams count as work as well.
-    let locals = service.local_instances();
-    let [first, second, third] = [0, 1, 2].map(|number: usize| &locals[number].counters);
-    let _open = (first.open_rendezvous(), second.open_stream(), second.open_stream());
-    assert_eq!(dispatch(&service, 0, clients.next()), Ok(2));
-    assert_eq!(dispatch(&service, 0, clients.next()), Ok(0));
-    let _more = (third.open_stream(), third.open_stream());
-    assert_eq!(dispatch(&service, 0, clients.next()), Ok(0));
-    assert_eq!(dispatch(&service, 0, clients.next()), Ok(1));
-    assert_eq!(waiting(&service), [3, 2, 2]);
+    assert_eq!((waiting(&service), handed_off(&service)), (vec![3, 1], vec![0, 2]));
 }
 
 #[test]
 fn what_comes_through_the_points_of_one_core_is_shared_by_all() {
     let (service, mut clients) = (service(4), Clients::new());
-    for _ in 0..100 {
+    for _ in 0..400 {
         assert!(dispatch(&service, 2, clients.next()).is_ok());
     }
-    assert_eq!(waiting(&service), [25; 4]);
-    assert_eq!(handed_off(&service), [0, 0, 75, 0]);
+    let shares = waiting(&service);
+    assert!(shares.iter().all(|share| (85..=115).contains(share)), "{shares:?}");
+    assert_eq!(handed_off(&service), [0, 0, 400 - shares[2] as u64, 0]);
 }
 
 #[test]

@@ -14,10 +14,11 @@
 
 use std::collections::VecDeque;
 
+use bytes::{Buf as _, Bytes};
 use rustbalance_circuit::copy;
 
+use super::pool;
 use crate::limits;
-use crate::spare::Spare;
 
 const PIECE_BYTES: usize = limits::RING_BUFFER_BYTES;
 
@@ -26,31 +27,12 @@ const SMALLEST_BYTES: usize = 64;
 /// Room for pieces that an idle socket keeps.
 const PIECES_KEPT: usize = 4;
 
-thread_local! {
-    /// Large pieces.
-    static SPARE: Spare<Vec<u8>> = const { Spare::new(limits::RING_SPARE_PIECES_MAX) };
-}
-
-pub(super) fn large_piece() -> Vec<u8> {
-    Spare::take(&SPARE).unwrap_or_else(|| Vec::with_capacity(PIECE_BYTES))
-}
-
-/// Give a piece back, if it is a large one.
-pub(super) fn give_back(mut piece: Vec<u8>) {
-    if piece.capacity() == PIECE_BYTES {
-        piece.clear();
-        Spare::give_back(&SPARE, piece);
-    }
-}
-
-pub(super) fn drop_spare() {
-    Spare::drop_all(&SPARE);
-}
-
 /// Bytes in the order in which they came.
 #[derive(Debug, Default)]
 pub(super) struct ByteQueue {
-    /// All of them. One of them may be empty: a small one that an idle socket keeps.
+    /// The rest of a piece to which the reader may keep references. It comes before `pieces`.
+    shared: Option<Bytes>,
+    /// The other bytes. One piece may be empty: a small one that an idle socket keeps.
     pieces: VecDeque<Vec<u8>>,
     /// How many bytes of the first piece were read.
     start: usize,
@@ -74,7 +56,7 @@ impl ByteQueue {
         }
     }
 
-    /// Take a [`large_piece`] that the kernel has received into. The queue has to be empty.
+    /// Take a piece that the kernel has received into. The queue has to be empty.
     pub(super) fn push(&mut self, piece: Vec<u8>) {
         debug_assert_eq!(self.left, 0);
         self.left = piece.len();
@@ -86,7 +68,7 @@ impl ByteQueue {
     fn add_piece(&mut self, wanted: usize) {
         let piece = match self.left + wanted <= limits::SOCKET_BYTES_KEPT {
             true => Vec::with_capacity(wanted.next_power_of_two().max(SMALLEST_BYTES)),
-            false => large_piece(),
+            false => pool::take(PIECE_BYTES),
         };
         self.pieces.push_back(piece);
     }
@@ -103,13 +85,41 @@ impl ByteQueue {
 
     /// What is left of the first piece: empty only if the queue is.
     pub(super) fn first(&self) -> &[u8] {
-        self.pieces.front().map_or(&[], |first| &first[self.start..])
+        let own = || self.pieces.front().map_or(&[][..], |first| &first[self.start..]);
+        self.shared.as_deref().unwrap_or_else(own)
+    }
+
+    /// [`Self::first`] for a reader that keeps references; `None` if the piece is a small one.
+    pub(super) fn share_first(&mut self) -> Option<&Bytes> {
+        if self.shared.is_none() && self.first().len() > limits::SOCKET_BYTES_KEPT {
+            let mut shared = pool::share(self.pieces.pop_front()?);
+            shared.advance(std::mem::take(&mut self.start));
+            self.shared = Some(shared);
+        }
+        self.shared.as_ref()
+    }
+
+    /// Remove [`Self::first`]: the piece itself, unless it was shared or read in part.
+    pub(super) fn take_first(&mut self) -> Vec<u8> {
+        if self.shared.is_some() || self.start > 0 {
+            let rest = self.first().to_vec();
+            self.consume(rest.len());
+            return rest;
+        }
+        let piece = self.pieces.pop_front().unwrap_or_default();
+        self.left -= piece.len();
+        piece
     }
 
     /// Remove so many bytes of [`Self::first`].
     pub(super) fn consume(&mut self, length: usize) {
-        self.start += length;
         self.left -= length;
+        if let Some(shared) = &mut self.shared {
+            shared.advance(length);
+            self.shared.take_if(|shared| shared.is_empty());
+            return;
+        }
+        self.start += length;
         if length > 0 && self.first().is_empty() {
             self.first_was_read();
         }
@@ -125,7 +135,7 @@ impl ByteQueue {
             }
             _ => {
                 if let Some(piece) = self.pieces.pop_front() {
-                    give_back(piece);
+                    pool::give_back(piece);
                 }
             }
         }
@@ -141,7 +151,7 @@ impl ByteQueue {
 
 #[cfg(test)]
 mod tests {
-    use super::{ByteQueue, PIECE_BYTES, SPARE, Spare};
+    use super::{ByteQueue, PIECE_BYTES};
     use crate::limits;
 
     /// Room that it holds.
@@ -218,19 +228,20 @@ mod tests {
     }
 
     #[test]
-    fn large_pieces_are_used_again_and_only_so_many_are_kept() {
+    fn pieces_are_shared_and_taken_without_a_copy() {
+        let sent = some(3 * PIECE_BYTES);
         let mut bytes = ByteQueue::default();
-        bytes.append(&some(PIECE_BYTES));
-        let address = bytes.pieces[0].as_ptr();
-        assert_eq!(read_all(&mut bytes, PIECE_BYTES).len(), PIECE_BYTES);
-        let mut other = ByteQueue::default();
-        other.append(&some(PIECE_BYTES));
-        assert_eq!(other.pieces[0].as_ptr(), address);
-        let many = 2 * limits::RING_SPARE_PIECES_MAX * PIECE_BYTES;
-        other.append(&some(many));
-        assert_eq!(read_all(&mut other, PIECE_BYTES).len(), PIECE_BYTES + many);
-        assert_eq!(Spare::len(&SPARE), limits::RING_SPARE_PIECES_MAX);
-        super::drop_spare();
-        assert_eq!(Spare::len(&SPARE), 0);
+        bytes.append(&sent);
+        bytes.consume(10);
+        let address = bytes.first().as_ptr();
+        let kept = bytes.share_first().expect("the piece is a large one").clone();
+        bytes.consume(90);
+        assert!(bytes.take_first() == sent[100..PIECE_BYTES]);
+        assert!(kept.as_ptr() == address && kept == sent[10..PIECE_BYTES]);
+        let address = bytes.first().as_ptr();
+        let taken = bytes.take_first();
+        assert_eq!(taken.as_ptr(), address);
+        assert_eq!(bytes.len(), PIECE_BYTES);
+        assert!(read_all(&mut bytes, 1000) == sent[2 * PIECE_BYTES..]);
     }
 }

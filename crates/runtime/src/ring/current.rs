@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use std::task::Waker;
 use std::time::Duration;
 
-use super::{Poller, RemoteQueue, Ring, bytes, send};
+use super::{Poller, RemoteQueue, Ring, outgoing, pool};
 
 thread_local! {
     /// The ring of this thread, if it has one.
@@ -44,8 +44,8 @@ pub(crate) fn turn(wait_max: Option<Duration>, wake: &mut Vec<Waker>) -> io::Res
 
 /// Free the spare buffers of the calling thread's sockets.
 pub(crate) fn drop_spare() {
-    bytes::drop_spare();
-    send::drop_spare();
+    pool::drop_spare();
+    outgoing::drop_spare();
 }
 
 /// The remote queue of the thread's ring, if it has one.

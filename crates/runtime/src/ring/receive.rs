@@ -14,8 +14,9 @@
 //!
 //! **A full long buffer ends the reading ahead.** Bytes that wait here leave the processor's cache,
 //! and are copied once more. So they stay in the kernel until the reader has used up the last
-//! piece, and are then received straight into the next one, until less than a whole piece comes.
-//! Such a receive never waits, so an idle socket holds no piece.
+//! piece, and are then received straight into the next one, until less than a long buffer comes.
+//! Such a receive never waits, so an idle socket holds no piece. A reader that uses its pieces up
+//! quickly gets larger ones.
 //!
 //! When [`limits::SOCKET_RECEIVED_BYTES_MAX`] bytes wait for the reader, receiving stops; it starts
 //! again when the reader reads. While memory is scarce ([`overload::is_scarce`]) the bound is
@@ -23,6 +24,7 @@
 //! turn are provided again, and never for a timer.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use io_uring::{opcode, squeue, types};
 use nix::sys::socket::{self, MsgFlags};
@@ -30,11 +32,11 @@ use rustbalance_types::overload;
 
 use super::RemoteOperation;
 use super::buffers::{self, Buffers};
-use super::bytes;
 use super::op::{Completion, Next, Op, OpAttempt, Tick};
+use super::pool;
 use super::slots::OpKey;
 use super::socket::{ConnectedSocket, ReceiveEnd, SocketState};
-use crate::limits;
+use crate::{limits, time};
 
 #[derive(Debug)]
 pub(super) struct Receive {
@@ -79,6 +81,18 @@ pub(super) fn waiting_max() -> usize {
     }
 }
 
+/// Returns the piece for a reader that has used up its last one.
+fn next_piece(state: &mut SocketState) -> Vec<u8> {
+    let now = time::now();
+    let last = state.piece_at.replace(now);
+    let is_quick = last.is_some_and(|at| now < at + Duration::from_millis(limits::PIECE_QUICK_MS));
+    pool::take(match is_quick && !overload::is_scarce() {
+        true if state.takes_pieces => limits::LINK_PIECE_BYTES_MAX,
+        true => rustbalance_circuit::limits::SHARED_BUFFER_BYTES_MAX,
+        false => limits::RING_BUFFER_BYTES,
+    })
+}
+
 impl Receive {
     /// Receive for a socket under this key, unless it receives already or no more bytes will come.
     pub(super) fn next(
@@ -99,10 +113,11 @@ impl Receive {
             true if state.receives_once == 0 && !overload::is_scarce() => ReceiveMode::GoesOn,
             true => ReceiveMode::Once,
         };
+        let piece =
+            if mode == ReceiveMode::IntoPiece { next_piece(&mut state) } else { Vec::new() };
         drop(state);
         #[cfg(test)]
         COUNTS.with(|counts| counts.update(|one| ReceiveCounts { begun: one.begun + 1, ..one }));
-        let piece = if mode == ReceiveMode::IntoPiece { bytes::large_piece() } else { Vec::new() };
         Some(Receive { socket, mode, piece })
     }
 
@@ -178,7 +193,7 @@ impl Receive {
         Next::Done
     }
 
-    /// Hand the piece to the reader. Unless the piece is full, reading ahead begins again.
+    /// Hand the piece to the reader. If little has come, reading ahead begins again.
     fn complete_piece(self, completion: Completion, tick: &mut Tick<'_>) {
         let Receive { socket, mut piece, .. } = self;
         let mut state = socket.state();
@@ -191,13 +206,13 @@ impl Receive {
                 // SAFETY: the piece was empty, and the kernel has written so many bytes into it.
                 unsafe { piece.set_len(length) };
                 socket.note_received(length);
-                state.is_behind = length == piece.capacity();
+                state.is_behind = length >= limits::RING_BUFFER_BYTES;
                 state.received.push(std::mem::take(&mut piece));
             }
             Err(libc::EAGAIN | libc::ECANCELED | libc::ENOBUFS | libc::EINTR) => {}
             Err(number) => state.end = Some(ReceiveEnd::Failed(number)),
         }
-        bytes::give_back(piece);
+        pool::give_back(piece);
         tick.wake.extend(state.reader.take());
         let wanted = state.end.is_none() && !state.closed && !state.is_behind;
         drop(state);

@@ -4,9 +4,10 @@
 //! sends: `SEND_ZC` waits for the peer's acknowledgement and pays only above tens of kilobytes on
 //! real network cards (ADR 0009).
 //!
-//! Written bytes are collected in a vector of the socket, which goes to the operation and then to
+//! Written bytes are collected in a list of the socket, which goes to the operation and then to
 //! the core's spare ones; a socket with nothing to send has none.
 
+use std::io::IoSlice;
 use std::os::fd::RawFd;
 use std::sync::Arc;
 
@@ -14,39 +15,50 @@ use io_uring::{opcode, squeue, types};
 use nix::sys::socket::{self, MsgFlags};
 
 use super::op::{Completion, Next, Op, OpAttempt, Tick};
+use super::outgoing::OutgoingBytes;
 use super::slots::OpKey;
 use super::socket::ConnectedSocket;
-use crate::limits;
-use crate::spare::Spare;
-
-thread_local! {
-    static SPARE: Spare<Vec<u8>> = const { Spare::new(limits::RING_SPARE_VECTORS_MAX) };
-}
-
-pub(super) fn spare_vector() -> Vec<u8> {
-    Spare::take(&SPARE).unwrap_or_default()
-}
-
-/// Give a vector back, if it has grown.
-fn give_back(mut vector: Vec<u8>) {
-    if vector.capacity() > 0 {
-        vector.clear();
-        Spare::give_back(&SPARE, vector);
-    }
-}
-
-pub(super) fn drop_spare() {
-    Spare::drop_all(&SPARE);
-}
 
 /// The operation.
 #[derive(Debug)]
 pub struct Send {
     socket: Arc<ConnectedSocket>,
     /// The bytes to send. Not touched while the operation is in flight.
-    bytes: Vec<u8>,
-    /// How much of it the kernel has taken.
-    sent: usize,
+    bytes: Box<OutgoingBytes>,
+    /// Where the bytes are, if they have several parts. Not touched meanwhile either.
+    message: Option<Box<MessageHeader>>,
+}
+
+/// The argument of `sendmsg(2)`, with the list that it points to.
+struct MessageHeader {
+    header: libc::msghdr,
+    _slices: Vec<libc::iovec>,
+}
+
+// SAFETY: only the kernel follows the pointers, which lead to memory of the same operation.
+unsafe impl std::marker::Send for MessageHeader {}
+// SAFETY: as above; a shared reference gives only the header's address.
+unsafe impl Sync for MessageHeader {}
+
+impl std::fmt::Debug for MessageHeader {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("MessageHeader")
+    }
+}
+
+impl MessageHeader {
+    fn new(bytes: &OutgoingBytes) -> MessageHeader {
+        let describe = |slice: &[u8]| libc::iovec {
+            iov_base: slice.as_ptr().cast_mut().cast(),
+            iov_len: slice.len(),
+        };
+        let mut slices: Vec<_> = bytes.slices().map(describe).collect();
+        // SAFETY: a `msghdr` of zeros has no address, no slices and no control data.
+        let mut header: libc::msghdr = unsafe { std::mem::zeroed() };
+        header.msg_iov = slices.as_mut_ptr();
+        header.msg_iovlen = slices.len() as _;
+        MessageHeader { header, _slices: slices }
+    }
 }
 
 impl Send {
@@ -54,21 +66,29 @@ impl Send {
     pub(super) fn next(socket: &Arc<ConnectedSocket>, key: OpKey) -> Option<Send> {
         let mut state = socket.state();
         state.dirty = false;
-        if state.sending.is_some() || state.outgoing.is_empty() || state.send_failed.is_some() {
+        if state.sending.is_some() || state.send_failed.is_some() {
             return None;
         }
+        let bytes = state.outgoing.take()?;
         state.sending = Some(key);
-        let bytes = std::mem::take(&mut state.outgoing);
         drop(state);
-        Some(Send { socket: Arc::clone(socket), bytes, sent: 0 })
+        Some(Send::new(Arc::clone(socket), bytes))
+    }
+
+    fn new(socket: Arc<ConnectedSocket>, bytes: Box<OutgoingBytes>) -> Send {
+        let message = (bytes.slices().len() > 1).then(|| Box::new(MessageHeader::new(&bytes)));
+        Send { socket, bytes, message }
     }
 
     pub(super) fn entry(&self) -> squeue::Entry {
-        let rest = &self.bytes[self.sent..];
-        let length = u32::try_from(rest.len()).unwrap_or(u32::MAX);
-        opcode::Send::new(types::Fd(self.socket.fd()), rest.as_ptr(), length)
-            .flags(libc::MSG_NOSIGNAL)
-            .build()
+        let fd = types::Fd(self.socket.fd());
+        if let Some(message) = &self.message {
+            let flags = libc::MSG_NOSIGNAL.cast_unsigned();
+            return opcode::SendMsg::new(fd, &message.header).flags(flags).build();
+        }
+        let only = self.bytes.slices().next().unwrap_or_default();
+        let length = u32::try_from(only.len()).unwrap_or(u32::MAX);
+        opcode::Send::new(fd, only.as_ptr(), length).flags(libc::MSG_NOSIGNAL).build()
     }
 
     pub(super) fn fd(&self) -> RawFd {
@@ -78,7 +98,8 @@ impl Send {
     /// Send as many bytes as the kernel takes.
     pub(super) fn attempt(&self) -> OpAttempt {
         let flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL;
-        match socket::send(self.fd(), &self.bytes[self.sent..], flags) {
+        let slices: Vec<_> = self.bytes.slices().map(IoSlice::new).collect();
+        match socket::sendmsg::<()>(self.fd(), &slices, &[], flags, None) {
             Ok(length) => OpAttempt::Ended(Ok(length as u32)),
             Err(error) => OpAttempt::failed(error),
         }
@@ -87,36 +108,28 @@ impl Send {
     /// The kernel has taken some bytes, or will take no more.
     pub(super) fn complete(mut self, completion: Completion, tick: &mut Tick<'_>) -> Next {
         match completion.result {
-            Ok(length) => self.sent += length as usize,
+            Ok(length) => self.bytes.advance(length as usize),
             Err(libc::EINTR | libc::EAGAIN) => {}
             Err(number) => {
                 let mut state = self.socket.state();
                 (state.sending, state.send_failed) = (None, Some(number));
-                state.outgoing = Vec::new();
+                state.outgoing = None;
                 tick.wake.extend(state.writer.take());
                 return Next::Done;
             }
         }
         let mut state = self.socket.state();
         let given_up = tick.ended || state.send_failed.is_some();
-        if self.sent < self.bytes.len() && !given_up {
-            drop(state);
-            return Next::Again(Op::Send(self));
+        if self.bytes.len() == 0 || given_up {
+            tick.wake.extend(state.writer.take());
+            self.bytes.give_back();
+            let Some(next) = state.outgoing.take().filter(|_| !given_up) else {
+                state.sending = None;
+                return Next::Done;
+            };
+            self.bytes = next;
         }
-        tick.wake.extend(state.writer.take());
-        self.bytes.clear();
-        self.sent = 0;
-        if state.outgoing.is_empty() || given_up {
-            state.sending = None;
-            // The socket keeps neither vector: it may have nothing to send for hours.
-            let other = std::mem::take(&mut state.outgoing);
-            drop(state);
-            give_back(self.bytes);
-            give_back(other);
-            return Next::Done;
-        }
-        std::mem::swap(&mut self.bytes, &mut state.outgoing);
         drop(state);
-        Next::Again(Op::Send(self))
+        Next::Again(Op::Send(Send::new(self.socket, self.bytes)))
     }
 }

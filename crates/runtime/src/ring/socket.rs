@@ -13,18 +13,21 @@
 
 use std::io;
 use std::net::Shutdown;
+use std::ops::Range;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
+use std::time::Instant;
 
+use bytes::Bytes;
 use futures::io::{AsyncRead, AsyncWrite};
-use rustbalance_circuit::copy;
 
 use super::bytes::ByteQueue;
+use super::outgoing::OutgoingBytes;
 use super::slots::OpKey;
-use super::{RemoteOperation, RemoteQueue, receive, send};
+use super::{RemoteOperation, RemoteQueue, receive};
 use crate::limits;
 
 #[derive(Clone, Copy, Debug)]
@@ -51,12 +54,16 @@ pub(super) struct SocketState {
     /// Whether the last receive has filled a long buffer. The next one then waits until the reader
     /// has read all.
     pub(super) is_behind: bool,
+    /// When the last receive into a piece began.
+    pub(super) piece_at: Option<Instant>,
+    /// Whether the reader takes whole pieces, as a link does.
+    pub(super) takes_pieces: bool,
     /// Set when nothing more will be received.
     pub(super) end: Option<ReceiveEnd>,
     /// The task that waits for bytes.
     pub(super) reader: Option<Waker>,
     /// Written and not given to the kernel yet.
-    pub(super) outgoing: Vec<u8>,
+    pub(super) outgoing: Option<Box<OutgoingBytes>>,
     /// The operation that sends, while there is one.
     pub(super) sending: Option<OpKey>,
     /// Whether the ring knows that there is something to send.
@@ -71,7 +78,13 @@ pub(super) struct SocketState {
 
 impl SocketState {
     fn is_sent(&self) -> bool {
-        self.outgoing.is_empty() && self.sending.is_none()
+        self.outgoing.is_none() && self.sending.is_none()
+    }
+
+    /// Returns how many more bytes may be written.
+    fn room(&self) -> usize {
+        let waiting = self.outgoing.as_ref().map_or(0, |outgoing| outgoing.len());
+        limits::SOCKET_OUTGOING_BYTES_MAX.saturating_sub(waiting)
     }
 
     /// Whether the reader has caught up, and no operation receives.
@@ -174,8 +187,25 @@ impl Socket {
         &self,
         write: impl FnOnce(&[u8]) -> Poll<io::Result<usize>>,
     ) -> Option<Poll<io::Result<usize>>> {
+        self.lend(|queue| Some(queue.first()).filter(|bytes| !bytes.is_empty()).map(write))
+    }
+
+    /// [`Socket::write_received`] to a writer that may keep references to the bytes. `None` also if
+    /// there are few.
+    #[doc(hidden)]
+    pub fn share_received(
+        &self,
+        write: impl FnOnce(&Bytes) -> Poll<io::Result<usize>>,
+    ) -> Option<Poll<io::Result<usize>>> {
+        self.lend(|queue| queue.share_first().map(write))
+    }
+
+    fn lend(
+        &self,
+        write: impl FnOnce(&mut ByteQueue) -> Option<Poll<io::Result<usize>>>,
+    ) -> Option<Poll<io::Result<usize>>> {
         let mut state = self.shared.state();
-        let written = write(Some(state.received.first()).filter(|bytes| !bytes.is_empty())?);
+        let written = write(&mut state.received)?;
         if let Poll::Ready(Ok(length)) = written {
             state.received.consume(length);
             self.shared.note_read(length);
@@ -190,11 +220,33 @@ impl Socket {
 
     /// Read what has come. 0 bytes when the peer is done.
     pub fn poll_receive(&self, cx: &mut Context<'_>, wanted: &mut [u8]) -> Poll<io::Result<usize>> {
+        self.poll_read_with(cx, |state| {
+            Some(state.received.read(wanted)).filter(|given| *given > 0 || wanted.is_empty())
+        })
+    }
+
+    /// Take the next piece that has come, without a copy. Empty when the peer is done.
+    pub(crate) fn poll_take(&self, cx: &mut Context<'_>) -> Poll<io::Result<Vec<u8>>> {
+        let mut piece = Vec::new();
+        let taken = self.poll_read_with(cx, |state| {
+            state.takes_pieces = true;
+            piece = state.received.take_first();
+            Some(piece.len()).filter(|given| *given > 0)
+        });
+        taken.map_ok(|_| piece)
+    }
+
+    /// `read` removes received bytes and returns their number, or `None` to wait for some.
+    fn poll_read_with(
+        &self,
+        cx: &mut Context<'_>,
+        read: impl FnOnce(&mut SocketState) -> Option<usize>,
+    ) -> Poll<io::Result<usize>> {
         let mut state = self.shared.state();
-        let given = state.received.read(wanted);
-        self.shared.note_read(given);
+        let given = read(&mut state);
         let (idle, ask) = (state.should_receive(), state.ask_to_receive());
-        if given > 0 || wanted.is_empty() {
+        if let Some(given) = given {
+            self.shared.note_read(given);
             drop(state);
             if ask {
                 self.run(RemoteOperation::Receive);
@@ -226,46 +278,66 @@ impl Socket {
         cx: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let mut state = self.shared.state();
-        if let Some(number) = state.send_failed {
-            return Poll::Ready(Err(error(number)));
-        }
-        if self.shared.remote_queue.has_ended() {
-            return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
-        }
-        let mut room = limits::SOCKET_OUTGOING_BYTES_MAX.saturating_sub(state.outgoing.len());
+        let mut state = self.sender()?;
+        let room = state.room();
         if room == 0 {
             set(&mut state.writer, cx);
             return Poll::Pending;
         }
-        if state.outgoing.capacity() == 0 && slices.iter().any(|slice| !slice.is_empty()) {
-            state.outgoing = send::spare_vector();
-        }
-        let before = state.outgoing.len();
+        let mut written = 0;
         for slice in slices {
-            let taken = slice.len().min(room);
-            copy::append(&mut state.outgoing, &slice[..taken]);
-            room -= taken;
+            if let taken @ 1.. = slice.len().min(room - written) {
+                state.outgoing.get_or_insert_with(OutgoingBytes::spare).copy(&slice[..taken]);
+                written += taken;
+            }
         }
-        let written = state.outgoing.len() - before;
-        let news = !state.dirty && state.sending.is_none() && written > 0;
-        state.dirty |= news;
-        drop(state);
-        if news {
+        self.ask_to_send(state);
+        Poll::Ready(Ok(written))
+    }
+
+    /// Whether a write would take bytes now.
+    #[doc(hidden)]
+    pub fn has_room(&self) -> bool {
+        self.sender().is_ok_and(|state| state.room() > 0)
+    }
+
+    /// Wait until [`Socket::has_room`].
+    pub(crate) fn poll_room(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.poll_send(cx, &[]).map_ok(drop)
+    }
+
+    /// Send these parts of a vector without a copy, whatever the room: the caller has checked it.
+    /// A failure shows at the next write.
+    #[doc(hidden)]
+    pub fn send_parts(&self, vector: Vec<u8>, parts: &[Range<usize>]) {
+        if let Ok(mut state) = self.sender() {
+            state.outgoing.get_or_insert_with(OutgoingBytes::spare).adopt(vector, parts);
+            self.ask_to_send(state);
+        }
+    }
+
+    /// Returns the state, unless nothing more can be sent.
+    fn sender(&self) -> io::Result<MutexGuard<'_, SocketState>> {
+        let state = self.shared.state();
+        match state.send_failed {
+            Some(number) => Err(error(number)),
+            None if self.shared.remote_queue.has_ended() => Err(io::ErrorKind::NotConnected.into()),
+            None => Ok(state),
+        }
+    }
+
+    /// Tell the ring of outgoing bytes, unless it knows.
+    fn ask_to_send(&self, mut state: MutexGuard<'_, SocketState>) {
+        if !state.dirty && state.sending.is_none() && state.outgoing.is_some() {
+            state.dirty = true;
+            drop(state);
             self.run(RemoteOperation::Send);
         }
-        Poll::Ready(Ok(written))
     }
 
     /// Wait until the kernel has taken everything that was written.
     pub fn poll_sent(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut state = self.shared.state();
-        if let Some(number) = state.send_failed {
-            return Poll::Ready(Err(error(number)));
-        }
-        if self.shared.remote_queue.has_ended() {
-            return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
-        }
+        let mut state = self.sender()?;
         if state.is_sent() {
             return Poll::Ready(Ok(()));
         }

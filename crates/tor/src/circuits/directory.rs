@@ -3,7 +3,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use rustbalance_runtime::{self as runtime, CoreRuntime};
+use rustbalance_link::CoreRuntime;
+use rustbalance_runtime as runtime;
 use tor_circmgr::{ClientOnionServiceDirTunnel, ServiceOnionServiceDirTunnel};
 use tor_dirclient::request::Requestable;
 use tor_dirclient::{DirResponse, SourceInfo, send_request};

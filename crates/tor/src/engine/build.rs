@@ -7,28 +7,28 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use rustbalance_circuit::{CloseCause, Hop, LinkKey};
-use rustbalance_runtime::core::{note_circuit_started, shared_link};
+use rustbalance_link::shared::SharedLink;
+use rustbalance_runtime::core::note_circuit_started;
 use rustbalance_runtime::{self as runtime, time};
 use tor_chanmgr::{ChanProvenance, ChannelUsage};
-use tor_guardmgr::{
-    GuardMonitor, GuardRestriction, GuardStatus, GuardUsageBuilder, GuardUsageKind, VanguardMode,
-};
+use tor_guardmgr::{GuardMonitor, GuardStatus, VanguardMode};
 use tor_linkspec::{HasRelayIds as _, OwnedChanTarget, RelayIdSet, RelayIds};
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 use tor_netdir::{NetDir, Relay, Timeliness};
 use tor_proto::channel::Channel;
 
 use super::driver::EngineDriver;
+use super::guard_choice::{GuardChoice, NO_GUARD, primary_guard};
+use super::paths::StemKind;
 use super::{NativeCircuit, NativeError, StackPaths, relays};
 use crate::direct::NoTimeouts;
-use crate::guards::{GuardAccess, is_primary};
+use crate::guards::GuardAccess;
 use crate::limits;
 
 /// How often to poll for a link whose task has not sent arti's NETINFO yet.
 const LINK_POLL: Duration = Duration::from_millis(2);
 /// How long a relay may take to answer.
 const ANSWER_TIME: Duration = Duration::from_millis(limits::GUARD_ANSWER_MS_MAX);
-const NO_GUARD: NativeError = NativeError::NoRelay("guard");
 
 /// A link that arti keeps open while a core has circuits on it.
 pub(super) struct HeldLink {
@@ -47,7 +47,7 @@ impl Drop for HeldLink {
     }
 }
 
-/// A circuit up to the hop before a rendezvous point.
+/// A circuit up to the hop before its point.
 pub(super) struct Stem {
     pub(super) circuit: NativeCircuit,
     pub(super) relays: Vec<Ed25519Identity>,
@@ -60,7 +60,8 @@ struct StemPlan {
     guard: OwnedChanTarget,
     /// Takes the verdict on a primary guard. The probe judges any other.
     monitor: Option<GuardMonitor>,
-    hops: Vec<(Ed25519Identity, Hop)>,
+    relays: Vec<Ed25519Identity>,
+    hops: Vec<Hop>,
     padding: (Duration, Duration),
 }
 
@@ -69,6 +70,7 @@ pub(super) struct StemBuilder {
     /// What the stack's engines share.
     pub(super) paths: Arc<StackPaths>,
     pub(super) driver: Arc<EngineDriver>,
+    guards: Mutex<GuardChoice>,
     /// The links that its circuits hold.
     links: Mutex<BTreeMap<Ed25519Identity, Weak<HeldLink>>>,
     /// Relays to which the last extensions have failed or were late: how many, and when the last.
@@ -82,36 +84,42 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl StemBuilder {
     pub(super) fn new(paths: Arc<StackPaths>, driver: Arc<EngineDriver>) -> StemBuilder {
-        StemBuilder { paths, driver, links: Mutex::default(), failures: Mutex::default() }
+        StemBuilder {
+            paths,
+            driver,
+            guards: Mutex::default(),
+            links: Mutex::default(),
+            failures: Mutex::default(),
+        }
     }
 
-    /// Build a stem; one that may lead to `point`, if a client waits for it. A relay that has not
+    /// Build a stem; one that may lead to `point`, if that is known. A relay that has not
     /// answered `late_after` counts as failing until it does.
     pub(super) async fn build(
         &self,
+        kind: StemKind,
         point: Option<&RelayIds>,
         late_after: Duration,
     ) -> Result<Stem, NativeError> {
         let access = self.paths.guards.access().await.ok_or(NativeError::Guard)?;
-        let plan = self.paths.guards.choosing(async { self.plan(access, point) }).await?;
-        let StemPlan { guard, mut monitor, hops, padding } = plan;
+        let plan = self.paths.guards.choosing(async { self.plan(access, kind, point) }).await?;
+        let StemPlan { guard, mut monitor, relays, hops, padding } = plan;
         let link = Box::pin(self.link(&guard, monitor.as_mut(), padding)).await?;
-        let circuit = NativeCircuit::create(&self.driver, link, &hops[0].1)?;
+        let circuit = NativeCircuit::create(&self.driver, link, &hops[0])?;
         let begun = time::now();
         note_circuit_started();
-        let created = runtime::timeout(ANSWER_TIME, circuit.extended()).await;
-        if created == Ok(Err(CloseCause::Refused)) {
+        let created = answer(&circuit, late_after, || lock(&self.guards).note_failed()).await;
+        if created == Err(NativeError::Stem(CloseCause::Refused)) {
             self.paths.load.note_refused_on(&circuit.link.channel);
         }
-        created.map_err(|_| NativeError::Timeout)?.map_err(NativeError::Stem)?;
-        let extended = self.extend(&circuit, &hops[1..], late_after).await;
+        created?;
+        let extended = self.extend(&circuit, &relays[1..], &hops[1..], late_after).await;
         if extended != Err(NativeError::Stem(CloseCause::LinkLost)) {
-            self.paths.counts.path_bias.note(hops[0].0, extended.is_ok());
+            self.paths.counts.path_bias.note(relays[0], extended.is_ok());
         }
         extended?;
         monitor.into_iter().for_each(GuardMonitor::succeeded);
         self.paths.load.note_built();
-        let relays = hops.iter().map(|(relay, _)| *relay).collect();
         Ok(Stem { circuit, relays, build_time: time::now().saturating_duration_since(begun) })
     }
 
@@ -119,20 +127,13 @@ impl StemBuilder {
     async fn extend(
         &self,
         circuit: &NativeCircuit,
-        hops: &[(Ed25519Identity, Hop)],
+        relays: &[Ed25519Identity],
+        hops: &[Hop],
         late_after: Duration,
     ) -> Result<(), NativeError> {
-        for (relay, hop) in hops {
+        for (relay, hop) in relays.iter().zip(hops) {
             circuit.extend(hop)?;
-            let mut answer = runtime::timeout(late_after, circuit.extended()).await;
-            if !matches!(answer, Ok(Ok(()) | Err(CloseCause::LinkLost))) {
-                self.note_extension(*relay, false);
-            }
-            if answer.is_err() {
-                let rest = ANSWER_TIME.saturating_sub(late_after);
-                answer = runtime::timeout(rest, circuit.extended()).await;
-            }
-            answer.map_err(|_| NativeError::Timeout)?.map_err(NativeError::Stem)?;
+            answer(circuit, late_after, || self.note_extension(*relay, false)).await?;
             self.note_extension(*relay, true);
         }
         Ok(())
@@ -155,55 +156,42 @@ impl StemBuilder {
         };
         let mut circuit = NativeCircuit::create(&self.driver, link, &hop)?;
         circuit.is_direct = true;
-        circuit.extended().await.map_err(NativeError::Closed)?;
+        circuit.answered().await.map_err(NativeError::Closed)?;
         Ok(circuit)
     }
 
     /// Choose the relays of a stem.
-    fn plan(&self, access: GuardAccess, point: Option<&RelayIds>) -> Result<StemPlan, NativeError> {
+    fn plan(
+        &self,
+        access: GuardAccess,
+        kind: StemKind,
+        point: Option<&RelayIds>,
+    ) -> Result<StemPlan, NativeError> {
         let StackPaths { directory, chooser, .. } = &*self.paths;
         let netdir = directory.netdir(Timeliness::Timely).map_err(|_| NO_GUARD)?;
         // With vanguards a client could otherwise find the guard by naming it as its point.
         let avoided = point.filter(|_| chooser.mode == VanguardMode::Disabled);
         let avoided = avoided.map(|point| family(&netdir, point));
-        let (relay, monitor) = match access {
-            GuardAccess::Primary => {
-                let (relay, monitor) = self.primary_guard(&netdir, avoided)?;
-                (relay, Some(monitor))
+        let (guard, monitor) = match (access, avoided) {
+            (GuardAccess::Primary, None) => {
+                lock(&self.guards).choose(&self.paths, &netdir, kind)?
             }
-            GuardAccess::Only(guard) => {
-                let is_avoided = avoided.is_some_and(|avoided| avoided.contains(&guard));
-                (netdir.by_id(&guard).filter(|_| !is_avoided).ok_or(NO_GUARD)?, None)
+            (GuardAccess::Primary, avoided) => primary_guard(&self.paths.guards, avoided)?,
+            (GuardAccess::Only(guard), Some(avoided)) if avoided.contains(&guard) => {
+                return Err(NativeError::NoRelay("point"));
             }
+            (GuardAccess::Only(guard), _) => (guard, None),
+        };
+        let Some(relay) = netdir.by_id(&guard) else {
+            lock(&self.guards).forget();
+            return Err(NO_GUARD);
         };
         let guard = OwnedChanTarget::from_chan_target(&relay);
-        let stem = chooser.stem(&netdir, relay, point, |relay| self.is_failing(relay))?;
-        let hops = stem.iter().map(|one| Some((*one.id(), relays::hop(one, netdir.params())?)));
+        let stem = chooser.stem(&netdir, relay, kind, point, |relay| self.is_failing(relay))?;
+        let relays = stem.iter().map(|relay| *relay.id()).collect();
+        let hops = stem.iter().map(|relay| relays::hop(relay, netdir.params()));
         let hops = hops.collect::<Option<_>>().ok_or(NativeError::NoRelay("next hop"))?;
-        Ok(StemPlan { guard, monitor, hops, padding: self.paths.padding(netdir.params()) })
-    }
-
-    /// Ask arti for a primary guard that is not `avoided`. Only the probe dials any other.
-    fn primary_guard<'a>(
-        &self,
-        netdir: &'a NetDir,
-        avoided: Option<RelayIdSet>,
-    ) -> Result<(Relay<'a>, GuardMonitor), NativeError> {
-        let guards = &self.paths.guards;
-        let is_restricted = avoided.is_some();
-        let mut usage = GuardUsageBuilder::default();
-        usage.kind(GuardUsageKind::Data);
-        usage.restrictions().extend(avoided.map(GuardRestriction::AvoidAllIds));
-        let usage = usage.build().map_err(|_| NO_GUARD)?;
-        let (guard, monitor, mut usable) =
-            guards.manager.select_guard(usage).map_err(|_| NO_GUARD)?;
-        if !is_primary(&mut usable) {
-            if !is_restricted {
-                guards.doubt_primaries();
-            }
-            return Err(NativeError::Guard);
-        }
-        Ok((guard.get_relay(netdir).ok_or(NO_GUARD)?, monitor))
+        Ok(StemPlan { guard, monitor, relays, hops, padding: self.paths.padding(netdir.params()) })
     }
 
     /// The link to a guard, which arti opens and verifies.
@@ -213,6 +201,11 @@ impl StemBuilder {
         monitor: Option<&mut GuardMonitor>,
         padding: (Duration, Duration),
     ) -> Result<Arc<HeldLink>, NativeError> {
+        let identity = *guard.ed_identity().ok_or(NativeError::Guard)?;
+        // A link that was opened as a direct one is padded only once arti has heard of this use.
+        if let (Some(link), None) = (self.held(&identity), &self.paths.direct) {
+            return Ok(link);
+        }
         let open = self.paths.links.get_or_launch(guard, ChannelUsage::UserTraffic);
         let opened = open.await;
         match (&opened, monitor) {
@@ -226,7 +219,6 @@ impl StemBuilder {
             _ => {}
         }
         let (channel, _) = opened.map_err(|_| NativeError::Guard)?;
-        let identity = *guard.ed_identity().ok_or(NativeError::Guard)?;
         self.hold(channel, identity, padding).await.ok_or(NativeError::Guard)
     }
 
@@ -250,7 +242,7 @@ impl StemBuilder {
         let reserved = channel.new_tunnel(Arc::new(NoTimeouts)).await.ok()?;
         let until = time::now() + ANSWER_TIME;
         let shared = loop {
-            match shared_link(self.paths.stack, &relay.into()) {
+            match SharedLink::find(self.paths.stack, &relay.into()) {
                 Some(shared) => break shared,
                 None if channel.is_closing() || time::now() > until => return None,
                 None => runtime::sleep(LINK_POLL).await,
@@ -268,10 +260,11 @@ impl StemBuilder {
 
     /// Forget the links that no circuit holds, and free what the engine keeps for later.
     pub(super) fn trim(&self, memory_bytes_max: usize) {
+        lock(&self.guards).forget();
         lock(&self.links).retain(|_, link| link.strong_count() > 0);
         self.driver.with(|state| {
             state.engine.set_memory_bytes_max(memory_bytes_max);
-            state.trim();
+            state.engine.trim();
         });
     }
 
@@ -282,6 +275,7 @@ impl StemBuilder {
             failures.remove(&relay);
             return;
         }
+        lock(&self.guards).note_failed_behind();
         failures.retain(|_, (_, at)| is_recent(*at));
         let (count, at) = failures.entry(relay).or_insert((0, now));
         (*count, *at) = (*count + 1, now);
@@ -292,6 +286,23 @@ impl StemBuilder {
         let failures = lock(&self.failures).get(relay).copied();
         failures.is_some_and(|(count, at)| count >= limits::VANGUARD_FAILURES_MAX && is_recent(at))
     }
+}
+
+/// Wait for a relay's answer to a CREATE2 or EXTEND2. `note_failed` is called as soon as the answer
+/// is late, or the circuit has closed while its link is open.
+async fn answer(
+    circuit: &NativeCircuit,
+    late_after: Duration,
+    note_failed: impl FnOnce(),
+) -> Result<(), NativeError> {
+    let mut answer = runtime::timeout(late_after, circuit.answered()).await;
+    if !matches!(answer, Ok(Ok(()) | Err(CloseCause::LinkLost))) {
+        note_failed();
+    }
+    if answer.is_err() {
+        answer = runtime::timeout(ANSWER_TIME.saturating_sub(late_after), circuit.answered()).await;
+    }
+    answer.map_err(|_| NativeError::Timeout)?.map_err(NativeError::Stem)
 }
 
 /// Whether a failure still counts.

@@ -6,7 +6,9 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake};
 
+use bytes::Bytes;
 use futures::io::{AsyncRead, AsyncWrite};
+use rustbalance_circuit::handshake::Binding;
 use rustbalance_circuit::message::reason;
 use rustbalance_circuit::{
     BuildError, CircuitKey, CloseCause, Event, Hop, Rendezvous, StreamError, StreamKey,
@@ -14,6 +16,7 @@ use rustbalance_circuit::{
 use rustbalance_runtime::time;
 use tokio::sync::Notify;
 use tor_netdir::params::NetParameters;
+use tor_proto::channel::Channel;
 
 use super::build::HeldLink;
 use super::driver::{DrivenEngine, EngineDriver, StreamSide};
@@ -31,8 +34,10 @@ pub(super) struct CircuitNews {
 
 #[derive(Default)]
 struct CircuitEvents {
-    /// Whether the last hop that was asked for has answered.
-    is_extended: bool,
+    /// Whether the last CREATE2, EXTEND2 or ESTABLISH_INTRO has its answer.
+    is_answered: bool,
+    /// The data of each INTRODUCE2 of the engine's last turn. The point's task takes them all.
+    introductions: Vec<Vec<u8>>,
     /// Streams that no task has taken, with their ports.
     begun: VecDeque<(StreamKey, u16)>,
     closed: Option<CloseCause>,
@@ -45,9 +50,9 @@ pub struct NativeCircuit {
     news: Arc<CircuitNews>,
     /// Keeps its link open.
     pub(super) link: Arc<HeldLink>,
-    /// Counts it as in use, once a client has it.
-    pub(super) counted: Option<CountedCircuit>,
-    /// Whether the rendezvous point is its only relay.
+    /// Counts it as in use, once it has its last relay.
+    pub(crate) counted: Option<CountedCircuit>,
+    /// Whether it has only one relay.
     pub(super) is_direct: bool,
 }
 
@@ -69,11 +74,15 @@ impl CircuitNews {
     pub(super) fn note(&self, event: Event) {
         let mut events = self.events();
         match event {
-            Event::Extended(_) => events.is_extended = true,
+            Event::Extended(_) | Event::Established(_) => events.is_answered = true,
             Event::Begin { stream, port, .. } => events.begun.push_back((stream, port)),
             Event::Closed(_, cause) => events.closed = Some(cause),
             Event::Refused(_) | Event::Readable(_) | Event::Writable(_) => {}
         }
+    }
+
+    pub(super) fn note_introduction(&self, data: Vec<u8>) {
+        self.events().introductions.push(data);
     }
 
     /// Wait until `found` finds something in the events.
@@ -120,17 +129,42 @@ impl NativeCircuit {
         self.driver.with(|state| state.engine.extend(self.key, hop))
     }
 
-    /// Wait for the answer to the last CREATE2 or EXTEND2.
-    pub(super) async fn extended(&self) -> Result<(), CloseCause> {
+    /// Wait for the answer to the last CREATE2, EXTEND2 or ESTABLISH_INTRO.
+    pub(super) async fn answered(&self) -> Result<(), CloseCause> {
         let answer = |events: &mut CircuitEvents| match events.closed {
             Some(cause) => Some(Err(cause)),
-            None => std::mem::take(&mut events.is_extended).then_some(Ok(())),
+            None => std::mem::take(&mut events.is_answered).then_some(Ok(())),
         };
         self.news.until(answer).await
     }
 
-    pub(super) fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         self.news.events().closed.is_none()
+    }
+
+    /// Returns arti's end of the circuit's link.
+    pub(crate) fn channel(&self) -> &Arc<Channel> {
+        &self.link.channel
+    }
+
+    /// Returns KH of the last relay, unless the circuit has closed.
+    pub(crate) fn binding(&self) -> Option<Binding> {
+        self.driver.with(|state| state.engine.binding(self.key))
+    }
+
+    /// Send the last relay an ESTABLISH_INTRO with this data, and wait for its consent.
+    pub(crate) async fn establish(&self, data: &[u8]) -> Result<(), NativeError> {
+        self.driver.with(|state| state.engine.establish(self.key, data))?;
+        self.answered().await.map_err(NativeError::Closed)
+    }
+
+    /// The data of the next INTRODUCE2 messages; `None` once the circuit has closed.
+    pub(crate) async fn next_introductions(&self) -> Option<Vec<Vec<u8>>> {
+        let next = |events: &mut CircuitEvents| match events.introductions.is_empty() {
+            true => events.closed.map(|_| None),
+            false => Some(Some(std::mem::take(&mut events.introductions))),
+        };
+        self.news.until(next).await
     }
 
     /// Make a client the last hop, with the keys of its handshake, and send it RENDEZVOUS1 with
@@ -160,9 +194,10 @@ impl NativeCircuit {
         Some(NativeStream { circuit: Arc::clone(self), key, port, is_ended: false })
     }
 
-    /// Wait until the circuit has closed.
-    pub async fn closed(&self) -> CloseCause {
-        self.news.until(|events| events.closed).await
+    /// Wait until the circuit has closed. The future does not keep it open.
+    pub fn closed(&self) -> impl Future<Output = CloseCause> + Send + use<> {
+        let news = Arc::clone(&self.news);
+        async move { news.until(|events| events.closed).await }
     }
 
     /// Close the circuit, with its streams.
@@ -211,6 +246,22 @@ impl NativeStream {
                     .map(|side| state.waiter(self.key, side).take())
             });
         }
+    }
+
+    /// Write bytes that the circuit may keep until they leave, in place of a copy.
+    pub fn poll_write_shared(
+        &self,
+        cx: &mut Context<'_>,
+        bytes: &Bytes,
+    ) -> Poll<io::Result<usize>> {
+        self.poll(StreamSide::Writer, cx, |state| {
+            state.engine.write_shared(self.key, bytes, time::now())
+        })
+    }
+
+    /// Take all unread bytes without a copy; `None` where they have to be read.
+    pub fn take_unread(&self) -> Option<Vec<u8>> {
+        self.circuit.driver.with(|state| state.engine.take_unread(self.key, time::now()))
     }
 
     /// Read or write; if the stream has to wait, the task is woken when it can go on.

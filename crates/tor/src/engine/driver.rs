@@ -13,12 +13,15 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use crossbeam_queue::SegQueue;
 use futures::task::AtomicWaker;
+use rustbalance_circuit::cell::CELL_BYTES;
 use rustbalance_circuit::crypto::Backend;
-use rustbalance_circuit::limits::LINKS_TOGETHER_MAX;
-use rustbalance_circuit::{CircuitKey, Engine, Event, LinkKey, StreamKey, cell};
-use rustbalance_runtime::shared_link::{LinkPort, SharedLink};
+use rustbalance_circuit::limits::{CIRCUITS_TOGETHER_MAX, GATHER_MS, RECEIVED_TOGETHER_CELLS};
+use rustbalance_circuit::{CircuitKey, Engine, Event, LinkKey, StreamKey};
+use rustbalance_link::limits::BATCH_CELLS_MAX;
+use rustbalance_link::shared::{LinkPort, SharedLink};
 use rustbalance_runtime::{self as runtime, Sleep, time};
 
 use super::EngineCounts;
@@ -35,13 +38,17 @@ pub(super) struct EngineDriver(Mutex<DrivenEngine>);
 
 pub(super) struct DrivenEngine {
     pub(super) engine: Engine,
-    /// The port of each link, with the waker that queues it in `ready`.
-    ports: BTreeMap<LinkKey, (LinkPort, Waker)>,
+    /// The port of each link. Its waker queues it in `ready`.
+    ports: BTreeMap<LinkKey, LinkPort>,
     ready: Arc<ReadyPorts>,
-    /// Links that may have cells and room for them.
+    /// Links that may have cells and room for them. Between two turns, those that gather cells.
     sendable: VecDeque<LinkKey>,
+    /// Until when they may gather.
+    gathers_until: Instant,
     /// The batches that are being filled.
-    batches: Vec<(LinkKey, Vec<cell::Cell>)>,
+    batches: Vec<(LinkKey, Vec<u8>)>,
+    /// Runs of cells that links have brought.
+    received: Vec<(LinkKey, Bytes)>,
     /// Where each open circuit's events go, by its index.
     circuits: Vec<Option<Arc<CircuitNews>>>,
     /// The tasks that wait to read and to write each stream, by its index.
@@ -91,7 +98,9 @@ impl EngineDriver {
             ports: BTreeMap::new(),
             ready: Arc::default(),
             sendable: VecDeque::new(),
+            gathers_until: time::now(),
             batches: Vec::new(),
+            received: Vec::new(),
             circuits: Vec::new(),
             streams: Vec::new(),
             task: None,
@@ -108,7 +117,7 @@ impl EngineDriver {
         self.locked(|state, woken| {
             let returned = call(state);
             state.dispatch(woken);
-            if state.engine.has_links_to_poll() || state.engine.next_deadline() != state.deadline {
+            if state.engine.has_links_to_poll() || state.next_deadline() != state.deadline {
                 woken.extend(state.task.take());
             }
             returned
@@ -118,20 +127,23 @@ impl EngineDriver {
     /// Take a link on, until [`Self::detach`]; `None` if the link takes no further engine.
     pub(super) fn attach(
         &self,
-        link: &Arc<SharedLink>,
+        shared: &Arc<SharedLink>,
         padding: (Duration, Duration),
     ) -> Option<LinkKey> {
-        self.locked(|state, woken| {
-            let (port, link) = (LinkPort::attach(link, padding)?, state.engine.add_link());
+        self.locked(|state, _| {
+            let link = state.engine.add_link();
             let (is_queued, ready) = (AtomicBool::new(false), Arc::downgrade(&state.ready));
             let waker = Waker::from(Arc::new(PortWaker { link, is_queued, ready }));
-            woken.push(waker.clone());
-            state.ports.insert(link, (port, waker));
+            let Some(port) = LinkPort::attach(shared, padding, waker) else {
+                state.engine.remove_link(link);
+                return None;
+            };
+            state.ports.insert(link, port);
             Some(link)
         })
     }
 
-    /// Give up a link that has no circuit any more, and the memory of its batches.
+    /// Give up a link that has no circuit any more.
     pub(super) fn detach(&self, link: LinkKey) {
         let port = self.with(|state| {
             state.engine.remove_link(link);
@@ -160,7 +172,7 @@ impl EngineDriver {
         let deadline = driver.locked(|state, woken| {
             state.exchange(cx.waker(), time::now());
             state.dispatch(woken);
-            (state.task, state.deadline) = (Some(cx.waker().clone()), state.engine.next_deadline());
+            (state.task, state.deadline) = (Some(cx.waker().clone()), state.next_deadline());
             state.deadline
         });
         if deadline != timer.as_ref().map(|(at, _)| *at) {
@@ -201,53 +213,101 @@ impl DrivenEngine {
     fn exchange(&mut self, task: &Waker, now: Instant) {
         self.engine.handle_timeout(now);
         self.ready.task.register(task);
+        self.receive(now);
+        if self.engine.memory_bytes() > self.engine.memory_bytes_max() / limits::BUSY_MEMORY_DIVISOR
+        {
+            runtime::core::note_busy();
+        }
+        if now < self.gathers_until && self.may_gather() {
+            return;
+        }
+        while self.take_batches() {
+            self.gathers_until = now + Duration::from_millis(GATHER_MS);
+            self.engine.transmit_together(&mut self.batches, BATCH_CELLS_MAX, now);
+            for (link, batch) in self.batches.drain(..) {
+                self.ports[&link].send(batch);
+                self.sendable.push_back(link);
+            }
+        }
+    }
+
+    /// Give the engine the cells of the ports that were woken, those of several links together.
+    fn receive(&mut self, now: Instant) {
+        let mut closed = Vec::new();
+        let mut cells = 0;
         // A port that is woken again meanwhile wakes the task, and waits for its next turn.
         for _ in 0..self.ready.queue.len() {
             let Some(woken) = self.ready.queue.pop() else { break };
             woken.is_queued.swap(false, Ordering::AcqRel);
             let link = woken.link;
-            let Some((port, waker)) = self.ports.get(&link) else { continue };
-            if port.receive(waker, |cells| self.engine.receive(link, cells, now)) {
-                self.sendable.push_back(link);
-            } else {
-                self.engine.remove_link(link);
-                self.ports.remove(&link);
-            }
+            let Some(port) = self.ports.get(&link) else { continue };
+            let is_open = port.receive(|run| {
+                if cells >= RECEIVED_TOGETHER_CELLS {
+                    self.engine.receive_together(&self.received, now);
+                    self.received.clear();
+                    cells = 0;
+                }
+                cells += run.len() / CELL_BYTES;
+                self.received.push((link, run));
+            });
+            if is_open { self.sendable.push_back(link) } else { closed.push(link) }
         }
-        while self.take_batches() {
-            self.engine.transmit_together(&mut self.batches, limits::BATCH_CELLS_MAX, now);
-            for (link, cells) in self.batches.drain(..) {
-                self.ports[&link].0.send(cells);
-                self.sendable.push_back(link);
-            }
+        if cells > 0 {
+            self.engine.receive_together(&self.received, now);
+            self.received.clear();
+        }
+        for link in closed {
+            self.engine.remove_link(link);
+            self.ports.remove(&link);
         }
     }
 
-    /// Take a batch from each of the next links that have cells and room; whether there is one. The
-    /// port of a link without room is woken when it has some.
+    /// Whether the links' cells may wait for those of further circuits.
+    fn may_gather(&mut self) -> bool {
+        self.sendable.extend(std::iter::from_fn(|| self.engine.poll_link()));
+        self.sendable.make_contiguous().sort_unstable();
+        let mut last = None;
+        self.sendable
+            .retain(|link| last.replace(*link) != Some(*link) && self.engine.has_cells(*link));
+        self.engine.may_gather(self.sendable.iter().copied())
+    }
+
+    /// Returns when the task has something to do without a wake.
+    fn next_deadline(&self) -> Option<Instant> {
+        let gathered = (!self.sendable.is_empty()).then_some(self.gathers_until);
+        gathered.into_iter().chain(self.engine.next_deadline()).min()
+    }
+
+    /// Take a batch from each of the next links that have cells and room, until their circuits fill
+    /// the vector code; whether there is one. The port of a link without room is woken later.
     fn take_batches(&mut self) -> bool {
         self.sendable.extend(std::iter::from_fn(|| self.engine.poll_link()));
-        while self.batches.len() < LINKS_TOGETHER_MAX
+        let mut circuits = 0;
+        while circuits < CIRCUITS_TOGETHER_MAX
             && let Some(link) = self.sendable.pop_front()
         {
             if self.engine.has_cells(link)
                 && self.batches.iter().all(|(taken, _)| *taken != link)
-                && let Some(cells) = self.ports.get(&link).and_then(|(port, _)| port.batch())
+                && self.ports.get(&link).is_some_and(LinkPort::has_room)
             {
-                self.batches.push((link, cells));
+                let backlog = self.engine.backlog(link, BATCH_CELLS_MAX);
+                circuits += backlog.circuits.max(1);
+                self.batches.push((link, LinkPort::batch(backlog.cells)));
             }
         }
         !self.batches.is_empty()
     }
 
-    /// Free the buffers that the engine and its ports keep for later.
-    pub(super) fn trim(&mut self) {
-        self.engine.trim();
-        self.ports.values().for_each(|(port, _)| port.trim());
-    }
-
     /// Pass the engine's events on.
     fn dispatch(&mut self, woken: &mut Vec<Waker>) {
+        let mut last = None;
+        while let Some((circuit, data)) = self.engine.poll_introduction() {
+            let Some(news) = &self.circuits[circuit.index()] else { continue };
+            news.note_introduction(data);
+            if last.replace(circuit) != Some(circuit) {
+                woken.push(Arc::clone(news).into());
+            }
+        }
         while let Some(event) = self.engine.poll_event() {
             let news = match event {
                 Event::Readable(stream) => {
@@ -266,9 +326,9 @@ impl DrivenEngine {
                     self.counts.closed[cause as usize].fetch_add(1, Ordering::Relaxed);
                     self.circuits[circuit.index()].take()
                 }
-                Event::Extended(circuit) | Event::Begin { circuit, .. } => {
-                    self.circuits[circuit.index()].clone()
-                }
+                Event::Extended(circuit)
+                | Event::Established(circuit)
+                | Event::Begin { circuit, .. } => self.circuits[circuit.index()].clone(),
             };
             if let Some(news) = news {
                 news.note(event);

@@ -2,11 +2,11 @@
 //!
 //! | vanguards | stem | a hop differs from |
 //! |---|---|---|
-//! | full | guard, L2, L3, middle | the two hops before it |
+//! | full | guard, L2, L3, and before a rendezvous point a middle | the two hops before it |
 //! | lite | guard, L2, middle | the same |
 //! | disabled | guard, middle, middle | the families and subnets of all other hops |
 //!
-//! The same holds for the rendezvous point. arti goes through all relays for each middle hop; here
+//! The same holds for the last relay. arti goes through all relays for each middle hop; here
 //! that is done once for each directory.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use rand::RngExt as _;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
-use rustbalance_runtime::CoreRuntime;
+use rustbalance_link::CoreRuntime;
 use tor_chanmgr::ChanMgr;
 use tor_circmgr::CircMgrConfig as _;
 use tor_guardmgr::vanguards::VanguardMgr;
@@ -55,6 +55,14 @@ pub(crate) struct StackPaths {
     pub(super) chooser: RelayChooser,
     /// With vanguards lite, the manager of the engine's set.
     _vanguards: Option<Arc<VanguardMgr<CoreRuntime>>>,
+}
+
+/// The relay that a stem leads to.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum StemKind {
+    /// One that a client has chosen, which must not see a vanguard.
+    Rendezvous,
+    Introduction,
 }
 
 /// Chooses the hops after the guard.
@@ -119,12 +127,18 @@ impl RelayChooser {
         RelayChooser { mode, vanguards, substitutes, subnets, middles }
     }
 
-    /// A stem from this guard that [fits](Self::fits) the rendezvous `point`, if that is known. A
+    /// Whether arti has yet to choose the vanguards, as it has just after the start.
+    pub(super) fn lacks_vanguards(&self) -> bool {
+        self.mode != VanguardMode::Disabled && self.vanguards.sets().l2_vanguards.is_empty()
+    }
+
+    /// A stem from this guard that [fits](Self::fits) the `point`, if that is known. A
     /// vanguard that `is_failing` is chosen only where no other can be.
     pub(super) fn stem<'a>(
         &self,
         netdir: &'a Arc<NetDir>,
         guard: Relay<'a>,
+        kind: StemKind,
         point: Option<&RelayIds>,
         is_failing: impl Fn(&Ed25519Identity) -> bool,
     ) -> Result<Vec<Relay<'a>>, NativeError> {
@@ -133,6 +147,7 @@ impl RelayChooser {
         let layers: &[Option<&[StoredVanguard]>] = match self.mode {
             VanguardMode::Disabled => &[None, None],
             VanguardMode::Lite => &[l2, None],
+            _ if kind == StemKind::Introduction => &[l2, l3],
             _ => &[l2, l3, None],
         };
         let mut hops = vec![guard];
@@ -194,7 +209,7 @@ impl RelayChooser {
     /// Whether two relays may not be near each other in a path.
     fn are_close(&self, netdir: &NetDir, one: &Relay<'_>, other: &Relay<'_>) -> bool {
         let details = one.low_level_details();
-        one.id() == other.id()
+        one.id().as_bytes() == other.id().as_bytes()
             || self.mode == VanguardMode::Disabled
                 && (details.in_same_subnet(other, &self.subnets)
                     || details.in_same_family(other, FamilyRules::from(netdir.params())))
@@ -203,7 +218,8 @@ impl RelayChooser {
     /// The same for a rendezvous point, which the directory may not list.
     fn is_close_to_point(&self, netdir: &NetDir, relay: &Relay<'_>, point: &RelayIds) -> bool {
         relay.has_any_relay_id_from(point)
-            || netdir.by_ids(point).is_some_and(|point| self.are_close(netdir, relay, &point))
+            || self.mode == VanguardMode::Disabled
+                && netdir.by_ids(point).is_some_and(|point| self.are_close(netdir, relay, &point))
     }
 
     /// A middle relay, by its weight.
@@ -279,7 +295,9 @@ mod tests {
         // Two guards, since either may be the substitute.
         for guard in [20, 21].repeat(100) {
             let guard = netdir.by_id(&identity(guard)).expect("the guard is listed");
-            let stem = chooser.stem(&netdir, guard, None, |_| false).expect("there are relays");
+            let stem = chooser
+                .stem(&netdir, guard, super::StemKind::Rendezvous, None, |_| false)
+                .expect("there are relays");
             hops.insert(stem[1].id().as_bytes()[0]);
         }
         hops

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 
 use futures::channel::oneshot;
 use rand::RngExt as _;
+use rustbalance_circuit::Hop;
 use rustbalance_runtime::core::data_core_count;
 use rustbalance_runtime::{self as runtime, time};
 use tor_linkspec::{CircTarget, RelayIds};
@@ -22,10 +23,14 @@ use tor_netdir::{NetDir, Timeliness};
 
 use super::build::{Stem, StemBuilder, lock};
 use super::driver::EngineDriver;
+use super::paths::StemKind;
 use super::{NativeCircuit, NativeError, StackPaths, relays};
 use crate::limits;
 
-/// Rendezvous circuits for one core. Clones share the engine and its stems.
+/// How often an introduction point checks whether the vanguards are chosen.
+const VANGUARDS_POLL: Duration = Duration::from_millis(20);
+
+/// Circuits for one core. Clones share the engine and its stems.
 #[derive(Clone)]
 pub struct CoreEngine(Arc<StemPool>);
 
@@ -99,12 +104,15 @@ impl StemBuilds {
         self.is_stalled = !is_built;
     }
 
-    /// How many to begin, where so many stems are `lacking` and so many clients are `waiting`.
-    fn to_begin(&self, lacking: usize, waiting: usize) -> usize {
-        let missing = lacking.saturating_sub(self.in_time.saturating_sub(waiting));
-        missing
-            .min(if self.is_stalled { usize::from(self.in_time == 0) } else { usize::MAX })
-            .min(self.room())
+    /// How many to begin, where so many stems are `wanted` and `ready`, and clients are `waiting`.
+    fn to_begin(&self, wanted: usize, ready: usize, waiting: usize) -> usize {
+        let missing = wanted.saturating_sub(ready + self.in_time.saturating_sub(waiting));
+        let most = match self.is_stalled {
+            true => usize::from(self.in_time == 0),
+            false if missing < (wanted / 4).min(limits::STEMS_TOGETHER_MAX) => 0,
+            false => missing,
+        };
+        missing.min(most).min(self.room())
     }
 }
 
@@ -165,15 +173,38 @@ impl CoreEngine {
         let hop = relays::hop(point, netdir.params()).ok_or(NativeError::NoRelay("point"))?;
         let stem = self.0.request(netdir, RelayIds::from_relay_ids(point));
         self.0.refill();
-        let mut circuit = stem.await.unwrap_or(Err(NativeError::Braked))?.circuit;
-        circuit.extend(&hop)?;
-        circuit.extended().await.map_err(NativeError::Closed)?;
+        self.complete(stem.await.unwrap_or(Err(NativeError::Braked))?, &hop).await
+    }
+
+    /// Build a circuit to the relay of an introduction point, on a stem of its own. The caller has
+    /// waited for its turn, and bounds the time.
+    pub(crate) async fn introduction_circuit_to(
+        &self,
+        netdir: &NetDir,
+        relay: &impl CircTarget,
+    ) -> Result<NativeCircuit, NativeError> {
+        let StemPool { builder, state } = &*self.0;
+        let hop = relays::hop(relay, netdir.params()).ok_or(NativeError::NoRelay("point"))?;
+        while builder.paths.chooser.lacks_vanguards() {
+            runtime::sleep(VANGUARDS_POLL).await;
+        }
+        let late_after = lock(state).demand.late_after();
+        let relay = RelayIds::from_relay_ids(relay);
+        let stem = builder.build(StemKind::Introduction, Some(&relay), late_after).await?;
+        self.complete(stem, &hop).await
+    }
+
+    /// Extend a stem to its last relay.
+    async fn complete(&self, stem: Stem, hop: &Hop) -> Result<NativeCircuit, NativeError> {
+        let mut circuit = stem.circuit;
+        circuit.extend(hop)?;
+        circuit.answered().await.map_err(NativeError::Closed)?;
         circuit.counted = Some(self.0.builder.paths.load.open_on(&circuit.link.channel));
         Ok(circuit)
     }
 
-    /// Build a circuit with a rendezvous point as its only hop; `None` unless the stack is in
-    /// single onion mode and the consensus lists the point. No address of the client's is used.
+    /// Build a circuit with a point as its only hop; `None` unless the stack is in single onion
+    /// mode and the consensus lists the point. No address of the client's is used.
     pub async fn direct_circuit_to(
         &self,
         netdir: &NetDir,
@@ -194,8 +225,13 @@ impl StemPool {
         let (answer, answered) = oneshot::channel();
         let (chooser, mut state) = (&self.builder.paths.chooser, lock(&self.state));
         state.demand.note_client(time::now());
-        state.ready.retain(|ready| ready.stem.circuit.is_open());
-        let fits = |ready: &ReadyStem| chooser.fits(netdir, &ready.stem.relays, &point);
+        // Stems close together with their link, so the first one stands for the others.
+        if state.ready.first().is_some_and(|ready| !ready.stem.circuit.is_open()) {
+            state.ready.retain(|ready| ready.stem.circuit.is_open());
+        }
+        let fits = |ReadyStem { stem, .. }: &ReadyStem| {
+            stem.circuit.is_open() && chooser.fits(netdir, &stem.relays, &point)
+        };
         if let Some(at) = state.ready.iter().position(fits) {
             let _ = answer.send(Ok(state.ready.remove(at).stem));
         } else if state.builds.room() > 0 {
@@ -211,8 +247,8 @@ impl StemPool {
     fn refill(self: &Arc<Self>) {
         let mut state = lock(&self.state);
         state.waiting.retain(|request| !request.answer.is_canceled());
-        let lacking = state.demand.stems(time::now()).saturating_sub(state.ready.len());
-        let missing = state.builds.to_begin(lacking, state.waiting.len());
+        let wanted = state.demand.stems(time::now());
+        let missing = state.builds.to_begin(wanted, state.ready.len(), state.waiting.len());
         let paths = &self.builder.paths;
         if missing > 0 && paths.direct.is_none() && !paths.load.is_rationed() {
             (0..missing).for_each(|_| self.launch(&mut state, None));
@@ -226,7 +262,8 @@ impl StemPool {
         let pool = Arc::clone(self);
         runtime::spawn(async move {
             let (number, point) = request.unzip();
-            let mut build = pin!(pool.builder.build(point.as_ref(), late_after));
+            let mut build =
+                pin!(pool.builder.build(StemKind::Rendezvous, point.as_ref(), late_after));
             let in_time = runtime::timeout(late_after, &mut build).await.ok();
             let was_late = in_time.is_none();
             let built = match in_time {
@@ -321,17 +358,24 @@ mod tests {
     #[test]
     fn late_builds_are_replaced_by_one_and_by_all_once_a_stem_is_built() {
         let mut builds = StemBuilds { in_time: 10, ..StemBuilds::default() };
-        assert_eq!((builds.to_begin(10, 0), builds.to_begin(10, 3)), (0, 3));
+        assert_eq!((builds.to_begin(10, 0, 0), builds.to_begin(10, 0, 3)), (0, 3));
         (0..10).for_each(|_| builds.note_late());
-        assert_eq!(builds.to_begin(10, 0), 1);
+        assert_eq!(builds.to_begin(10, 0, 0), 1);
         builds.in_time += 1;
-        assert_eq!(builds.to_begin(10, 0), 0);
+        assert_eq!(builds.to_begin(10, 0, 0), 0);
         builds.note_ended(false, true);
-        assert_eq!(builds.to_begin(9, 0), 9);
+        assert_eq!(builds.to_begin(9, 0, 0), 9);
         builds.note_ended(true, false);
-        assert_eq!(builds.to_begin(9, 0), 1, "after a failure");
+        assert_eq!(builds.to_begin(9, 0, 0), 1, "after a failure");
         builds.late = STEMS_BUILDING_MAX;
-        assert_eq!(builds.to_begin(9, 0), 0);
+        assert_eq!(builds.to_begin(9, 0, 0), 0);
+    }
+
+    #[test]
+    fn many_stems_are_replaced_in_groups_and_few_at_once() {
+        let to_begin = |(wanted, ready)| StemBuilds::default().to_begin(wanted, ready, 0);
+        let pools = [(2, 1), (20, 16), (20, 15), (128, 113), (128, 112)];
+        assert_eq!(pools.map(to_begin), [1, 0, 5, 0, 16]);
     }
 
     #[test]

@@ -7,7 +7,7 @@
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::SystemTime;
 
-use rustbalance_runtime::CoreRuntime;
+use rustbalance_link::CoreRuntime;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tor_config::ExplicitOrAuto;

@@ -1,9 +1,11 @@
-//! Keeps arti's pools from building circuits ahead while no primary guard has a link.
+//! Keeps arti's pools from building circuits ahead that would do harm or never be used.
 //!
-//! Each pool would dial another guard then. A pool's task asks for the directory before each
+//! While no primary guard has a link, each pool would dial another guard. A core with an engine
+//! needs arti's circuits only for onion backends. A pool's task asks for the directory before each
 //! circuit, and builds none without one.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 
 use futures::stream::BoxStream;
@@ -17,11 +19,13 @@ use super::GuardKeeper;
 pub(crate) struct PoolTaskDirectory {
     pub(crate) directory: Arc<dyn NetDirProvider>,
     pub(crate) guards: Arc<GuardKeeper>,
+    /// Whether the pool's circuits have a use.
+    pub(crate) is_used: AtomicBool,
 }
 
 impl NetDirProvider for PoolTaskDirectory {
     fn netdir(&self, timeliness: Timeliness) -> tor_netdir::Result<Arc<NetDir>> {
-        if !self.guards.has_primary() {
+        if !self.is_used.load(Ordering::Relaxed) || !self.guards.has_primary() {
             return Err(tor_netdir::Error::NoInfo);
         }
         self.directory.netdir(timeliness)

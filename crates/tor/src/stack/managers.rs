@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use rustbalance_runtime::rtcompat::without_spawning;
-use rustbalance_runtime::{self as runtime, CoreRuntime};
+use rustbalance_link::CoreRuntime;
+use rustbalance_link::rtcompat::without_spawning;
+use rustbalance_runtime as runtime;
 use tor_chanmgr::{ChanMgr, ChanMgrConfig, Dormancy, ProxyProtocol};
 use tor_circmgr::CircMgr;
 use tor_guardmgr::GuardMgr;
@@ -42,9 +43,6 @@ impl Managers {
         memory: &QueueQuota,
     ) -> Result<Managers, StackError> {
         let (runtime, config) = (CoreRuntime, settings.config());
-        if settings.has_native_circuits() {
-            runtime::core::share_links();
-        }
         restrict_links(settings);
         let directory = config.dir_mgr_config().map_err(manager("read arti's configuration"))?;
         let state_dir = |stack: u16| match stack {

@@ -50,7 +50,7 @@ fn a_batch_grows_once_and_before_it_has_plaintext() {
         let written = [stream, other].map(|stream| network.fill(stream, &[1; 5000]));
         let (mut cells, link, before) = (Vec::new(), network.links[0].key, count().allocations);
         counted(|| network.engine.transmit(link, &mut cells, 64, network.now));
-        assert_eq!((written, cells.len()), ([5000; 2], 22));
+        assert_eq!((written, cells.len()), ([5000; 2], 22 * 514));
         count().allocations - before
     };
     allocations();

@@ -198,10 +198,45 @@ fn after_a_pause_a_large_window_leaves_over_a_round_trip_and_not_at_once() {
 }
 
 #[test]
+fn a_short_answer_does_not_wait_for_the_turns_of_downloads() {
+    let mut visit = Visit::new(VEGAS);
+    let network = &mut visit.network;
+    let downloads = [(); 30].map(|()| {
+        let path = network.build(0, &HANDSHAKES[..1]);
+        network.meet(path, VEGAS);
+        network.open(path, 1)
+    });
+    downloads.iter().for_each(|stream| _ = network.fill(*stream, &vec![1; 50_000]));
+    network.fill(visit.stream, b"short");
+    // The link takes one batch, in which eight downloads have their turn.
+    network.step();
+    network.links[0].is_blocked = true;
+    network.settle();
+    assert_eq!(visit.client().stream(1).received, b"short");
+}
+
+#[test]
+fn only_a_slow_download_may_wait_for_others() {
+    for (delay_ms, bytes, may_wait) in
+        [(150, 15_000, true), (5, 15_000, false), (150, 1000, false), (150, 50_000, false)]
+    {
+        let mut visit = Visit::new(VEGAS);
+        visit.network.links[0].delay = std::time::Duration::from_millis(delay_ms);
+        visit.download(100_000);
+        let network = &mut visit.network;
+        let link = [network.links[0].key];
+        network.fill(visit.stream, &vec![1; bytes]);
+        assert_eq!(network.engine.may_gather(link.into_iter()), may_wait, "{delay_ms}, {bytes}");
+        network.create(0, HANDSHAKES[0]);
+        assert!(!network.engine.may_gather(link.into_iter()), "a CREATE2 leaves at once");
+    }
+}
+
+#[test]
 fn links_that_are_encrypted_together_each_get_their_own_cells() {
     let mut network = Network::new(1);
     let mut downloads = Vec::new();
-    for (number, circuits) in [1, 2, 5, 1, 3, 1].into_iter().enumerate() {
+    for (number, circuits) in [1, 2, 5, 1, 3, 1, 1, 1, 1, 2].into_iter().enumerate() {
         let link = if number == 0 { 0 } else { network.add_link() };
         for _ in 0..circuits {
             let path = network.build(link, &HANDSHAKES[..2]);

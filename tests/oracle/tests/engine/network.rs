@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
 use rand::{Rng as _, RngExt as _, SeedableRng as _};
-use rustbalance_circuit::cell::{self, BODY_AT, COMMAND_AT, Cell};
+use rustbalance_circuit::cell::{self, BODY_AT, CELL_BYTES, COMMAND_AT, Cell};
 use rustbalance_circuit::crypto::Backend;
 use rustbalance_circuit::handshake::HandshakeKind;
-use rustbalance_circuit::message::command::{EXTEND2, EXTENDED2, RENDEZVOUS1};
+use rustbalance_circuit::message::command::{ESTABLISH_INTRO, EXTEND2, EXTENDED2, RENDEZVOUS1};
 use rustbalance_circuit::{
     CircuitKey, Engine, Event, LinkKey, Parameters, Rendezvous, StreamError, StreamKey,
     VegasParameters,
@@ -80,6 +80,8 @@ pub struct Path {
     pub has_wrong_reply: bool,
     /// The data of the RENDEZVOUS1.
     pub rendezvous: Option<Vec<u8>>,
+    /// Whether the last relay has got an ESTABLISH_INTRO.
+    pub is_point: bool,
     /// Whether the engine has sent DESTROY.
     pub is_destroyed: bool,
 }
@@ -126,6 +128,7 @@ impl Network {
             refuses: false,
             has_wrong_reply: false,
             rendezvous: None,
+            is_point: false,
             is_destroyed: false,
         });
         self.paths.len() - 1
@@ -291,12 +294,14 @@ impl Network {
     fn transmit(&mut self) -> bool {
         let mut links: Vec<&mut Link> = self.links.iter_mut().collect();
         links.retain(|link| !link.is_blocked && self.engine.has_cells(link.key));
-        let batch = |link: &&mut Link| (link.key, Vec::with_capacity(self.batch_cells));
+        let batch =
+            |link: &&mut Link| (link.key, Vec::with_capacity(self.batch_cells * CELL_BYTES));
         let mut batches: Vec<_> = links.iter().map(batch).collect();
         counted(|| self.engine.transmit_together(&mut batches, self.batch_cells, self.now));
         for (link, (_, cells)) in links.iter_mut().zip(batches) {
+            let (cells, _) = cells.as_chunks();
             assert!(cells.len() <= self.batch_cells);
-            link.outward.extend(cells.into_iter().map(|cell| (self.now + link.delay, cell)));
+            link.outward.extend(cells.iter().copied().map(|cell| (self.now + link.delay, cell)));
         }
         !links.is_empty()
     }
@@ -384,6 +389,7 @@ impl Path {
                 self.add_relay(data.strip_prefix(&LINK_SPECIFIERS).expect("link specifiers"));
             }
             (cell::command::RELAY, (RENDEZVOUS1, 0, data)) => self.rendezvous = Some(data.to_vec()),
+            (cell::command::RELAY, (ESTABLISH_INTRO, 0, _)) => self.is_point = true,
             other => panic!("a relay does not expect {other:?}"),
         }
     }

@@ -31,6 +31,8 @@ const NTOR_V3: &[u8] = b"ntor3-curve25519-sha3_256-1";
 /// A relay's state for one circuit.
 pub struct Relay {
     pub is_cgo: bool,
+    /// KH: the end of tor-proto's seed.
+    pub binding: Vec<u8>,
     pub outward: Box<dyn OutboundRelayLayer>,
     pub inward: Box<dyn InboundRelayLayer>,
 }
@@ -108,7 +110,8 @@ impl Relay {
     {
         let pair = P::initialize(&keys[..P::seed_len()]).expect("a seed of the right length");
         let (outward, inward, _) = pair.split_relay_layer();
-        Relay { is_cgo, outward: Box::new(outward), inward: Box::new(inward) }
+        let binding = keys[P::seed_len() - 20..P::seed_len()].to_vec();
+        Relay { is_cgo, binding, outward: Box::new(outward), inward: Box::new(inward) }
     }
 }
 

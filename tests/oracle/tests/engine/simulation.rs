@@ -236,6 +236,10 @@ impl Simulation {
         let (length, now) = (network.rng.random_range(1..=transfer.pace.0), network.now);
         let rest = &transfer.download[transfer.written..];
         let (result, next) = match action {
+            Action::Read(_) if length % 2 == 0 => {
+                transfer.read.extend(network.engine.take_unread(key, now).unwrap_or_default());
+                (Ok(()), vec![action])
+            }
             Action::Read(_) => {
                 let mut room = vec![0; length];
                 let read = network.engine.read(key, &mut room, now);
@@ -243,7 +247,11 @@ impl Simulation {
             }
             Action::Write(_) if rest.is_empty() => (Ok(()), Vec::new()),
             Action::Write(_) => {
-                let written = network.engine.write(key, &rest[..length.min(rest.len())], now);
+                let bytes = &rest[..length.min(rest.len())];
+                let written = match length % 2 {
+                    0 => network.engine.write_shared(key, &bytes.to_vec().into(), now),
+                    _ => network.engine.write(key, bytes, now),
+                };
                 (written.map(|length| transfer.written += length), vec![action])
             }
             _ => {

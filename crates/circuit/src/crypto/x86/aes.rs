@@ -32,6 +32,16 @@ pub(super) struct Encryptor<V: Vectors, const KEY: usize>([V::Vector; ROUND_KEYS
 /// The round keys of AES-128's equivalent inverse cipher.
 pub(super) struct Decryptor<V: Vectors>([V::Vector; 11]);
 
+/// Work for the processor's other units while AES runs, in numbered steps.
+pub(super) trait Steps {
+    fn step(&mut self, number: usize);
+}
+
+impl Steps for () {
+    #[inline(always)]
+    fn step(&mut self, _: usize) {}
+}
+
 impl<V: Vectors, const KEY: usize> Encryptor<V, KEY> {
     const ROUNDS: usize = KEY / 4 + 6;
 
@@ -58,16 +68,40 @@ impl<V: Vectors, const KEY: usize> Encryptor<V, KEY> {
 
     #[inline(always)]
     pub(super) fn encrypt<const N: usize>(&self, v: V, vectors: &mut [V::Vector; N]) {
+        self.encrypt_beside(v, vectors, &mut (), 0);
+    }
+
+    /// [`Self::encrypt`], with [`PARALLEL`] steps of other work from `first` on between its rounds.
+    #[inline(always)]
+    pub(super) fn encrypt_beside<const N: usize>(
+        &self,
+        v: V,
+        vectors: &mut [V::Vector; N],
+        other: &mut impl Steps,
+        first: usize,
+    ) {
         for vector in &mut *vectors {
             *vector = v.xor(*vector, self.0[0]);
         }
-        for key in &self.0[1..Self::ROUNDS] {
-            for vector in &mut *vectors {
-                *vector = v.encrypt_round(*vector, *key);
-            }
+        macro_rules! rounds {
+            ($($round:literal)+) => {$(
+                self.round(v, vectors, $round);
+                other.step(first + $round - 1);
+            )+};
+        }
+        rounds!(1 2 3 4 5 6 7 8);
+        for round in PARALLEL + 1..Self::ROUNDS {
+            self.round(v, vectors, round);
         }
         for vector in vectors {
             *vector = v.encrypt_last(*vector, self.0[Self::ROUNDS]);
+        }
+    }
+
+    #[inline(always)]
+    fn round<const N: usize>(&self, v: V, vectors: &mut [V::Vector; N], round: usize) {
+        for vector in vectors {
+            *vector = v.pin(v.encrypt_round(*vector, self.0[round]));
         }
     }
 }

@@ -1,25 +1,39 @@
-//! Four Keccak states side by side, one lane of all four in a vector of 256 bits.
+//! Four or eight Keccak states side by side, one lane of all of them in a vector.
 
 use std::arch::x86_64::*;
 use std::hint;
 
-use super::{Avx2, Avx512};
+use super::{Avx2, Avx512F};
 use crate::crypto::keccak::{LANES, Lanes, RATE_BYTES, States, Step, permute};
+
+/// The moves between a vector with a lane of `SLOTS` states and memory.
+pub(super) trait SlotVectors<const SLOTS: usize>: Lanes {
+    fn load(self, words: &[u64; SLOTS]) -> Self::Lane;
+    fn store(self, words: &mut [u64; SLOTS], lane: Self::Lane);
+    /// Slot `s` gets the word of slot `sources[s]`.
+    fn select(self, lane: Self::Lane, sources: [u8; SLOTS]) -> Self::Lane;
+    /// The two words from byte `at` on of each block, as two lanes.
+    fn transpose(self, blocks: &[&[u8; RATE_BYTES]; SLOTS], at: usize) -> [Self::Lane; 2];
+}
+
+/// Vectors of 512 bits.
+#[derive(Clone, Copy)]
+pub(super) struct Wide(pub Avx512F);
 
 /// [`Lanes`] by a proof that stands for AVX2.
 pub(super) trait FourLanes: Lanes<Lane = __m256i> {}
 
 impl FourLanes for Avx2 {}
-impl FourLanes for Avx512 {}
+impl FourLanes for Avx512F {}
 
 /// Implements [`Lanes`] for a proof, from expressions that touch no memory.
 macro_rules! lanes {
-    ($proof:ty: $($name:ident($($argument:ident: $type:ty),+) = $body:expr;)+) => {
+    ($proof:ty, $lane:ty: $($name:ident($($argument:ident: $type:ty),+) = $body:expr;)+) => {
         impl Lanes for $proof {
-            type Lane = __m256i;
+            type Lane = $lane;
             $(
                 #[inline(always)]
-                fn $name(self, $($argument: $type),+) -> __m256i {
+                fn $name(self, $($argument: $type),+) -> $lane {
                     // SAFETY: `self` proves the instructions, which touch no memory.
                     unsafe { $body }
                 }
@@ -29,7 +43,7 @@ macro_rules! lanes {
 }
 
 lanes! {
-    Avx2:
+    Avx2, __m256i:
     splat(word: u64) = _mm256_set1_epi64x(word.cast_signed());
     xor(a: __m256i, b: __m256i) = _mm256_xor_si256(a, b);
     xor3(a: __m256i, b: __m256i, c: __m256i) = _mm256_xor_si256(a, _mm256_xor_si256(b, c));
@@ -42,7 +56,7 @@ lanes! {
 
 // The constant of ternary logic is the function's value for a = 0xf0, b = 0xcc and c = 0xaa.
 lanes! {
-    Avx512:
+    Avx512F, __m256i:
     splat(word: u64) = _mm256_set1_epi64x(word.cast_signed());
     xor(a: __m256i, b: __m256i) = _mm256_xor_si256(a, b);
     xor3(a: __m256i, b: __m256i, c: __m256i) = _mm256_ternarylogic_epi64::<0x96>(a, b, c);
@@ -50,48 +64,123 @@ lanes! {
     rotate(a: __m256i, bits: u32) = _mm256_rolv_epi64(a, _mm256_set1_epi64x(bits.into()));
 }
 
+lanes! {
+    Wide, __m512i:
+    splat(word: u64) = _mm512_set1_epi64(word.cast_signed());
+    xor(a: __m512i, b: __m512i) = _mm512_xor_si512(a, b);
+    xor3(a: __m512i, b: __m512i, c: __m512i) = _mm512_ternarylogic_epi64::<0x96>(a, b, c);
+    chi(a: __m512i, b: __m512i, c: __m512i) = _mm512_ternarylogic_epi64::<0xd2>(a, b, c);
+    rotate(a: __m512i, bits: u32) = _mm512_rolv_epi64(a, _mm512_set1_epi64(bits.into()));
+}
+
+impl<L: FourLanes> SlotVectors<4> for L {
+    #[inline(always)]
+    fn load(self, words: &[u64; 4]) -> __m256i {
+        // SAFETY: `self` proves AVX; `words` has the 32 bytes that are read.
+        unsafe { _mm256_loadu_si256(words.as_ptr().cast()) }
+    }
+
+    #[inline(always)]
+    fn store(self, words: &mut [u64; 4], lane: __m256i) {
+        // SAFETY: `self` proves AVX; `words` has the 32 bytes that are written.
+        unsafe { _mm256_storeu_si256(words.as_mut_ptr().cast(), lane) }
+    }
+
+    #[inline(always)]
+    fn select(self, lane: __m256i, sources: [u8; 4]) -> __m256i {
+        // The instruction moves halves of words: slot s has halves 2s and 2s + 1.
+        let [a, b, c, d] = sources.map(|slot| i64::from(slot) * 0x2_0000_0002 + (1 << 32));
+        // SAFETY: `self` proves AVX2; the instructions touch no memory.
+        unsafe { _mm256_permutevar8x32_epi32(lane, _mm256_setr_epi64x(a, b, c, d)) }
+    }
+
+    #[inline(always)]
+    fn transpose(self, [a, b, c, d]: &[&[u8; RATE_BYTES]; 4], at: usize) -> [__m256i; 2] {
+        let even = word_pairs(self, a, c, at);
+        let odd = word_pairs(self, b, d, at);
+        // SAFETY: `self` proves AVX2; the instructions touch no memory.
+        unsafe { [_mm256_unpacklo_epi64(even, odd), _mm256_unpackhi_epi64(even, odd)] }
+    }
+}
+
+impl SlotVectors<8> for Wide {
+    #[inline(always)]
+    fn load(self, words: &[u64; 8]) -> __m512i {
+        // SAFETY: `self` proves AVX-512F; `words` has the 64 bytes that are read.
+        unsafe { _mm512_loadu_si512(words.as_ptr().cast()) }
+    }
+
+    #[inline(always)]
+    fn store(self, words: &mut [u64; 8], lane: __m512i) {
+        // SAFETY: `self` proves AVX-512F; `words` has the 64 bytes that are written.
+        unsafe { _mm512_storeu_si512(words.as_mut_ptr().cast(), lane) }
+    }
+
+    #[inline(always)]
+    fn select(self, lane: __m512i, sources: [u8; 8]) -> __m512i {
+        // SAFETY: `self` proves AVX-512F; the instructions touch no memory.
+        unsafe {
+            let sources = _mm512_cvtepu8_epi64(_mm_cvtsi64_si128(i64::from_le_bytes(sources)));
+            _mm512_permutexvar_epi64(sources, lane)
+        }
+    }
+
+    #[inline(always)]
+    fn transpose(self, blocks: &[&[u8; RATE_BYTES]; 8], at: usize) -> [__m512i; 2] {
+        let [a, b, c, d, e, f, g, h] = blocks;
+        // SAFETY: `self` proves AVX-512F; the instructions touch no memory.
+        unsafe {
+            let even = _mm512_castsi256_si512(word_pairs(self.0, a, c, at));
+            let even = _mm512_inserti64x4::<1>(even, word_pairs(self.0, e, g, at));
+            let odd = _mm512_castsi256_si512(word_pairs(self.0, b, d, at));
+            let odd = _mm512_inserti64x4::<1>(odd, word_pairs(self.0, f, h, at));
+            [_mm512_unpacklo_epi64(even, odd), _mm512_unpackhi_epi64(even, odd)]
+        }
+    }
+}
+
 /// Does a step for all slots at once.
 #[inline(always)]
-pub(super) fn absorb<L: FourLanes>(lanes: L, states: &mut States, step: &Step<'_>) {
+pub(super) fn absorb<const SLOTS: usize>(
+    lanes: impl SlotVectors<SLOTS>,
+    states: &mut States<SLOTS>,
+    step: &Step<'_, SLOTS>,
+) {
     // A vector on the stack aligns the frame. Otherwise spilled lanes can straddle cache lines.
     hint::black_box(&mut lanes.splat(0));
     let mut state = [lanes.splat(0); LANES];
     for (lane, words) in state.iter_mut().zip(&states.0) {
-        // SAFETY: `lanes` proves AVX; `words` has the 32 bytes that are read.
-        *lane = unsafe { _mm256_loadu_si256(words.as_ptr().cast()) };
+        *lane = lanes.load(words);
     }
-    if step.sources != Step::OWN_SOURCES {
-        // The instruction moves halves of words: slot s has halves 2s and 2s + 1.
-        let [a, b, c, d] = step.sources.map(|slot| i64::from(slot) * 0x2_0000_0002 + (1 << 32));
+    if step.sources != Step::<SLOTS>::OWN_SOURCES {
         for lane in &mut state {
-            // SAFETY: `lanes` proves AVX2; the instructions touch no memory.
-            *lane = unsafe { _mm256_permutevar8x32_epi32(*lane, _mm256_setr_epi64x(a, b, c, d)) };
+            *lane = lanes.select(*lane, step.sources);
         }
     }
-    let blocks = step.blocks;
     for lane in (0..RATE_BYTES / 16).map(|pair| 2 * pair) {
-        let [first, second] = transpose(lanes, blocks, 8 * lane);
+        let [first, second] = lanes.transpose(&step.blocks, 8 * lane);
         state[lane] = lanes.xor(state[lane], first);
         state[lane + 1] = lanes.xor(state[lane + 1], second);
     }
     let last = RATE_BYTES / 8 - 1;
-    state[last] = lanes.xor(state[last], transpose(lanes, blocks, RATE_BYTES - 16)[1]);
+    state[last] = lanes.xor(state[last], lanes.transpose(&step.blocks, RATE_BYTES - 16)[1]);
 
     permute(lanes, &mut state);
     for (lane, words) in state.into_iter().zip(&mut states.0) {
-        // SAFETY: `lanes` proves AVX; `words` has the 32 bytes that are written.
-        unsafe { _mm256_storeu_si256(words.as_mut_ptr().cast(), lane) };
+        lanes.store(words, lane);
     }
 }
 
-/// The two words from byte `at` on of each block, as two lanes.
+/// The two words from byte `at` on of one block, and those of another.
 #[inline(always)]
-fn transpose(_: impl FourLanes, blocks: [&[u8; RATE_BYTES]; 4], at: usize) -> [__m256i; 2] {
-    let [a, b, c, d] = blocks.map(|block| block[at..at + 16].as_ptr().cast());
+fn word_pairs(
+    _: impl FourLanes,
+    low: &[u8; RATE_BYTES],
+    high: &[u8; RATE_BYTES],
+    at: usize,
+) -> __m256i {
+    let [low, high] = [low, high].map(|block| block[at..at + 16].as_ptr().cast());
     // SAFETY: the first argument proves AVX2. The loads need no alignment and read 16 bytes at each
     // pointer; the slicing checks that they exist.
-    unsafe {
-        let (even, odd) = (_mm256_loadu2_m128i(c, a), _mm256_loadu2_m128i(d, b));
-        [_mm256_unpacklo_epi64(even, odd), _mm256_unpackhi_epi64(even, odd)]
-    }
+    unsafe { _mm256_loadu2_m128i(high, low) }
 }

@@ -66,6 +66,18 @@ impl<V: Vectors> Products<V> {
         self.high = v.xor(self.high, other.high);
     }
 
+    #[inline(always)]
+    pub(super) fn zero(v: V) -> Self {
+        let zero = v.splat(&[0; BLOCK_BYTES]);
+        Self { low: zero, middle: zero, high: zero }
+    }
+
+    /// Keeps the compiler from moving the additions so far behind later instructions.
+    #[inline(always)]
+    pub(super) fn pin(&mut self, v: V) {
+        *self = Self { low: v.pin(self.low), middle: v.pin(self.middle), high: v.pin(self.high) };
+    }
+
     /// Montgomery's reduction: twice, a multiple of the polynomial clears the lowest 64 bits.
     #[inline(always)]
     pub(super) fn reduce(self, v: V) -> V::Vector {

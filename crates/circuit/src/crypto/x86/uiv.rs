@@ -1,10 +1,10 @@
 //! UIV+ decryption (proposal 359) of a batch of cells.
 //!
 //! What a cell needs one block of, its first counter and its left part, is computed for several
-//! cells in one vector. The hash of a cell runs beside the key stream of a later one: it reads at
+//! cells in one vector. The hash of a cell runs beside the key stream of the next one: it reads at
 //! other offsets than the key stream wrote, and such a load would wait for recent stores.
 
-use super::aes::{Decryptor, Encryptor, PARALLEL};
+use super::aes::{Decryptor, Encryptor, PARALLEL, Steps};
 use super::polyval::{Factor, MESSAGE_BLOCKS, Products, powers};
 use super::vectors::Vectors;
 use crate::cell::{CELL_BYTES, COMMAND_AT, Cell};
@@ -13,8 +13,6 @@ use crate::crypto::{BLOCK_BYTES, Block, bytes_at};
 
 /// Cells whose single blocks are computed together; a multiple of every vector's blocks.
 const GROUP_CELLS: usize = 32;
-/// How many cells the hash is behind the key stream.
-const HASH_LAG: usize = 1;
 
 /// Where the hashed message would begin in a cell: `tweak | command | right part | two zeros`.
 const MESSAGE_AT: usize = RIGHT_AT - 1 - BLOCK_BYTES;
@@ -32,6 +30,15 @@ static COUNTS: [Block; MESSAGE_BLOCKS] = {
     }
     counts
 };
+
+/// POLYVAL of the message of a cell that has its command directly before its right part.
+struct MessageHash<'a, V: Vectors> {
+    v: V,
+    powers: &'a [Factor<V>],
+    tweak: Block,
+    cell: &'a Cell,
+    sum: Products<V>,
+}
 
 /// `VECTORS` is the number of vectors of a message.
 #[inline(always)]
@@ -57,16 +64,22 @@ pub(super) fn decrypt<V: Vectors, const VECTORS: usize>(
             let hashes = counter_key.times(v, v.load(&lefts.as_flattened()[at..]));
             v.store(&mut blocks.as_flattened_mut()[at..], v.and(hashes, v.splat(&FIRST_COUNTER)));
         }
-        for index in 0..cells.len() + HASH_LAG {
-            if let Some(cell) = cells.get_mut(index) {
-                // The left part is saved, so the message can be made in place.
-                cell[RIGHT_AT - 1] = cell[COMMAND_AT];
-                add_key_stream(v, &right_cipher, &blocks[index], cell);
+        add_key_stream(v, &right_cipher, &blocks[0], &mut cells[0], &mut ());
+        for index in 0..cells.len() {
+            let (done, later) = cells.split_at_mut(index + 1);
+            let tweak = std::mem::replace(tweak, lefts[index]);
+            let mut hash = MessageHash {
+                v,
+                powers: &powers,
+                tweak,
+                cell: &done[index],
+                sum: Products::zero(v),
+            };
+            match later.first_mut() {
+                Some(next) => add_key_stream(v, &right_cipher, &blocks[index + 1], next, &mut hash),
+                None => hash.all_steps(),
             }
-            if let Some(index) = index.checked_sub(HASH_LAG) {
-                blocks[index] = hash(v, &powers, tweak, &cells[index]);
-                *tweak = lefts[index];
-            }
+            blocks[index] = v.sum(hash.sum.reduce(v));
         }
         for at in (0..vectors).map(|index| index * V::BYTES) {
             let bytes = &mut blocks.as_flattened_mut()[at..];
@@ -79,14 +92,23 @@ pub(super) fn decrypt<V: Vectors, const VECTORS: usize>(
     }
 }
 
+/// Decrypts the right part, beside one step of `other` for each vector of a message.
 #[inline(always)]
-fn add_key_stream<V: Vectors>(v: V, cipher: &Encryptor<V, 16>, counter: &Block, cell: &mut Cell) {
+fn add_key_stream<V: Vectors>(
+    v: V,
+    cipher: &Encryptor<V, 16>,
+    counter: &Block,
+    cell: &mut Cell,
+    other: &mut impl Steps,
+) {
+    // The left part is saved, so the message can be made in place.
+    cell[RIGHT_AT - 1] = cell[COMMAND_AT];
     let (counter, group_bytes) = (v.splat(counter), PARALLEL * V::BYTES);
     let last_at = MESSAGE_BLOCKS * BLOCK_BYTES - group_bytes;
     for at in (0..last_at / group_bytes).map(|group| group * group_bytes) {
-        add_group(v, cipher, counter, at, &mut cell[RIGHT_AT + at..][..group_bytes]);
+        add_group(v, cipher, counter, at, &mut cell[RIGHT_AT + at..][..group_bytes], other);
     }
-    add_group(v, cipher, counter, last_at, &mut cell[RIGHT_AT + last_at..]);
+    add_group(v, cipher, counter, last_at, &mut cell[RIGHT_AT + last_at..], other);
 }
 
 /// Adds [`PARALLEL`] vectors of the key stream from its byte `at` on, as far as `bytes` reaches.
@@ -97,12 +119,13 @@ fn add_group<V: Vectors>(
     counter: V::Vector,
     at: usize,
     bytes: &mut [u8],
+    other: &mut impl Steps,
 ) {
     let mut stream = [counter; PARALLEL];
     for (index, vector) in stream.iter_mut().enumerate() {
         *vector = v.xor(counter, v.load(&COUNTS.as_flattened()[at + index * V::BYTES..]));
     }
-    cipher.encrypt(v, &mut stream);
+    cipher.encrypt_beside(v, &mut stream, other, at / V::BYTES);
     let whole = bytes.len() / V::BYTES;
     for (index, vector) in stream[..whole].iter().enumerate() {
         let bytes = &mut bytes[index * V::BYTES..];
@@ -113,17 +136,34 @@ fn add_group<V: Vectors>(
     }
 }
 
-/// POLYVAL of the message, for a cell that has its command directly before its right part.
-#[inline(always)]
-fn hash<V: Vectors>(v: V, powers: &[Factor<V>], tweak: &Block, cell: &Cell) -> Block {
-    const FIRST_BLOCK: [Block; 4] = [[0xff; _], [0; _], [0; _], [0; _]];
-    let last = MESSAGE_BLOCKS / V::BLOCKS - 1;
-    let first = v.load(&cell[MESSAGE_AT..]);
-    let change = v.and(v.xor(first, v.splat(tweak)), v.load(FIRST_BLOCK.as_flattened()));
-    let mut sum = Products::of(v, powers[last], v.xor(first, change));
-    for index in 1..last {
-        sum.add(v, powers[last - index], v.load(&cell[MESSAGE_AT + index * V::BYTES..]));
+impl<V: Vectors> MessageHash<'_, V> {
+    const LAST: usize = MESSAGE_BLOCKS / V::BLOCKS - 1;
+
+    #[inline(always)]
+    fn all_steps(&mut self) {
+        self.step(0);
+        for index in 1..Self::LAST {
+            self.step(index);
+        }
+        self.step(Self::LAST);
     }
-    sum.add(v, powers[0], v.load_end(cell));
-    v.sum(sum.reduce(v))
+}
+
+impl<V: Vectors> Steps for MessageHash<'_, V> {
+    /// Adds one vector of the message.
+    #[inline(always)]
+    fn step(&mut self, index: usize) {
+        const FIRST_BLOCK: [Block; 4] = [[0xff; _], [0; _], [0; _], [0; _]];
+        let v = self.v;
+        let mut vector = match index == Self::LAST {
+            true => v.load_end(self.cell),
+            false => v.load(&self.cell[MESSAGE_AT + index * V::BYTES..]),
+        };
+        if index == 0 {
+            let change = v.xor(vector, v.splat(&self.tweak));
+            vector = v.xor(vector, v.and(change, v.load(FIRST_BLOCK.as_flattened())));
+        }
+        self.sum.add(v, self.powers[Self::LAST - index], vector);
+        self.sum.pin(v);
+    }
 }

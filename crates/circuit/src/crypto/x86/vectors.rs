@@ -39,6 +39,13 @@ pub(super) trait Vectors: Copy {
     fn decrypt_round(self, a: Self::Vector, key: Self::Vector) -> Self::Vector;
     fn decrypt_last(self, a: Self::Vector, key: Self::Vector) -> Self::Vector;
 
+    /// Returns the vector. For vectors of one block, the compiler has to have computed it by then:
+    /// it would otherwise separate AES from POLYVAL, which takes 30 % longer on Skylake.
+    #[inline(always)]
+    fn pin(self, a: Self::Vector) -> Self::Vector {
+        a
+    }
+
     /// Adds the start of the vector to a slice that is shorter than it.
     #[inline(always)]
     fn add_to_short(self, bytes: &mut [u8], a: Self::Vector) {
@@ -111,6 +118,15 @@ impl Vectors for Avx2 {
     #[inline(always)]
     fn splat(self, block: &Block) -> __m128i {
         self.load(block)
+    }
+
+    #[inline(always)]
+    fn pin(self, mut a: __m128i) -> __m128i {
+        // SAFETY: there is no instruction.
+        unsafe {
+            std::arch::asm!("/* {} */", inout(xmm_reg) a, options(nomem, nostack, preserves_flags))
+        };
+        a
     }
 
     #[inline(always)]

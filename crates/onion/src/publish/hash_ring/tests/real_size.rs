@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use futures::StreamExt as _;
-use rustbalance_runtime::{self as runtime, CoreRuntime, Driver};
+use rustbalance_link::CoreRuntime;
+use rustbalance_runtime::{self as runtime, Driver};
 use rustbalance_tor::{GuardPlan, TorStack};
 use serde_json::Value;
 use support::directory::{Directory, PROTOCOLS, add_to_cache, folder_of_2019};

@@ -4,17 +4,17 @@ use std::time::{Duration, Instant};
 
 use rand::rngs::StdRng;
 use rand::{Rng as _, RngExt as _, SeedableRng as _};
-
-use super::{Multiplexer, Party};
-use crate::cell::command::{
+use rustbalance_circuit::cell::command::{
     CREATE_FAST, CREATE2, DESTROY, NETINFO, PADDING, RELAY, VARIABLE, VERSIONS,
 };
-use crate::cell::{BODY_AT, CELL_BYTES, Cell, empty};
+use rustbalance_circuit::cell::{BODY_AT, CELL_BYTES, empty};
+
+use super::{CellSink, LinkCell, LinkParty, Multiplexer};
 use crate::limits::ID_HELD_SECONDS;
 
 const VERSIONS_CELL: [u8; 9] = [0, 0, VERSIONS, 0, 4, 0, 4, 0, 5];
-const ONE: Party = Party::Engine(1);
-const TWO: Party = Party::Engine(2);
+const ONE: LinkParty = LinkParty::Engine(1);
+const TWO: LinkParty = LinkParty::Engine(2);
 /// `nf_ito_low` and `nf_ito_high`.
 const RANGE: (Duration, Duration) = (Duration::from_millis(1500), Duration::from_millis(9500));
 
@@ -24,6 +24,28 @@ enum Fate {
     Left,
     Dropped,
     Refused,
+}
+
+/// The cells that the multiplexer has routed.
+#[derive(Default)]
+struct Routed {
+    received: Vec<(LinkParty, Vec<u8>)>,
+    refused: Vec<Vec<u8>>,
+    sent: Vec<u8>,
+}
+
+impl CellSink for Routed {
+    fn received(&mut self, party: LinkParty, cell: LinkCell<'_>) {
+        self.received.push((party, cell.bytes.to_vec()));
+    }
+
+    fn refused(&mut self, _: LinkParty, destroy: LinkCell<'_>) {
+        self.refused.push(destroy.bytes.to_vec());
+    }
+
+    fn sent(&mut self, cell: LinkCell<'_>) {
+        self.sent.extend(cell.bytes);
+    }
 }
 
 /// A link after its handshake, with a clock.
@@ -38,8 +60,8 @@ struct Link {
 impl Link {
     fn new() -> Link {
         let (mut multiplexer, now) = (Multiplexer::default(), Instant::now());
-        multiplexer.send_for_arti(&VERSIONS_CELL, &mut Vec::new(), now, |_| ());
-        multiplexer.receive(&VERSIONS_CELL, now, |_, _| ());
+        multiplexer.send_for_arti(&VERSIONS_CELL, &mut Vec::new(), now, &mut Routed::default());
+        multiplexer.receive(&VERSIONS_CELL, now, &mut Routed::default());
         Link { multiplexer, now, rng: StdRng::seed_from_u64(1), timer: None }
     }
 
@@ -47,22 +69,23 @@ impl Link {
     fn padded() -> Link {
         let mut link = Link::new();
         link.multiplexer.take_over_padding(RANGE);
-        assert_eq!(link.send(Party::Arti, 0, PADDING), Fate::Dropped);
+        assert_eq!(link.send(LinkParty::Arti, 0, PADDING), Fate::Dropped);
         link
     }
 
-    fn send(&mut self, party: Party, id: u32, command: u8) -> Fate {
-        let (cell, mut wire, mut refusals) = (empty(id, command), Vec::new(), Vec::new());
-        let refuse = |cell: &Cell| refusals.push(*cell);
+    fn send(&mut self, party: LinkParty, id: u32, command: u8) -> Fate {
+        let cell = empty(id, command);
+        let mut wire = Vec::new();
+        let routed = &mut Routed::default();
         match party {
-            Party::Arti => self.multiplexer.send_for_arti(&cell, &mut wire, self.now, refuse),
-            Party::Engine(engine) => {
-                let mut cells = vec![cell];
-                self.multiplexer.send_for_engine(engine, &mut cells, self.now, refuse);
-                wire = cells.concat();
+            LinkParty::Arti => self.multiplexer.send_for_arti(&cell, &mut wire, self.now, routed),
+            LinkParty::Engine(engine) => {
+                wire = cell.to_vec();
+                self.multiplexer.send_for_engine(engine, &mut wire, self.now, routed);
             }
         }
-        match (&wire[..], &refusals[..]) {
+        assert_eq!(wire, routed.sent);
+        match (&wire[..], &routed.refused[..]) {
             ([], []) => Fate::Dropped,
             ([], [refusal]) if *refusal == empty(id, DESTROY) => Fate::Refused,
             (wire, []) if wire == cell => Fate::Left,
@@ -71,11 +94,11 @@ impl Link {
     }
 
     /// The parties that get these cells of one ID, which come at once.
-    fn receive(&mut self, id: u32, commands: &[u8]) -> Vec<Party> {
+    fn receive(&mut self, id: u32, commands: &[u8]) -> Vec<LinkParty> {
         let bytes: Vec<u8> = commands.iter().flat_map(|command| empty(id, *command)).collect();
-        let mut parties = Vec::new();
-        self.multiplexer.receive(&bytes, self.now, |party, _| parties.push(party));
-        parties
+        let mut routed = Routed::default();
+        self.multiplexer.receive(&bytes, self.now, &mut routed);
+        routed.received.into_iter().map(|(party, _)| party).collect()
     }
 
     /// Lets time pass, with a timer that is left alone while it runs; returns when PADDING left.
@@ -98,7 +121,7 @@ impl Link {
     /// Whether and when PADDING first left, in each of 2000 silences after an engine's cell.
     fn silences(&mut self, length: Duration) -> Vec<Option<Duration>> {
         let mut silence = || {
-            self.send(Party::Arti, 0, PADDING);
+            self.send(LinkParty::Arti, 0, PADDING);
             self.send(ONE, 1, RELAY);
             self.wait(length).first().copied()
         };
@@ -131,26 +154,24 @@ fn each_party_gets_its_cells_however_the_bytes_are_cut() {
     for piece_bytes in (1..=530).chain([1028, 16_384, 100_000]) {
         let (mut multiplexer, cells) = (Multiplexer::default(), random_cells(&mut rng));
         for id in [1, 2] {
-            multiplexer.send_for_engine(id, &mut vec![empty(id, CREATE2)], now, |_| ());
+            multiplexer.send_for_engine(
+                id,
+                &mut empty(id, CREATE2).to_vec(),
+                now,
+                &mut Routed::default(),
+            );
         }
-        let (mut expected, mut got) = ([const { Vec::new() }; 3], [const { Vec::new() }; 3]);
-        cells.iter().for_each(|(id, cell)| expected[*id as usize % 3].extend_from_slice(cell));
-        let bytes: Vec<u8> = cells.into_iter().flat_map(|(_, cell)| cell).collect();
-        for piece in bytes.chunks(piece_bytes) {
-            multiplexer.receive(piece, now, |party, bytes| match party {
-                Party::Arti => got[0].extend_from_slice(bytes),
-                Party::Engine(engine) => {
-                    assert!(bytes.len().is_multiple_of(CELL_BYTES));
-                    got[engine as usize].extend_from_slice(bytes);
-                }
-            });
-        }
-        assert!(got == expected, "pieces of {piece_bytes} bytes");
+        let bytes: Vec<u8> = cells.iter().flat_map(|(_, cell)| cell).copied().collect();
+        let mut routed = Routed::default();
+        bytes.chunks(piece_bytes).for_each(|piece| multiplexer.receive(piece, now, &mut routed));
+        let party = |id| [LinkParty::Arti, ONE, TWO][id as usize % 3];
+        let expected = cells.into_iter().map(|(id, cell)| (party(id), cell));
+        assert!(expected.eq(routed.received), "pieces of {piece_bytes} bytes");
     }
 }
 
 #[test]
-fn the_bytes_of_arti_leave_unchanged_and_an_engine_is_let_in_only_between_cells() {
+fn the_bytes_of_arti_leave_unchanged_and_as_whole_cells() {
     let (mut rng, now) = (StdRng::seed_from_u64(2), Instant::now());
     for piece_bytes in (1..=530).chain([1028, 16_384, 100_000]) {
         let (mut multiplexer, mut wire) = (Multiplexer::default(), Vec::new());
@@ -160,8 +181,8 @@ fn the_bytes_of_arti_leave_unchanged_and_an_engine_is_let_in_only_between_cells(
             ends.push(bytes.len());
         }
         for piece in bytes.chunks(piece_bytes) {
-            multiplexer.send_for_arti(piece, &mut wire, now, |_| panic!("a refusal"));
-            assert_eq!(multiplexer.is_between_cells(), ends.contains(&wire.len()));
+            multiplexer.send_for_arti(piece, &mut wire, now, &mut Routed::default());
+            assert!(ends.contains(&wire.len()));
         }
         assert!(wire == bytes, "pieces of {piece_bytes} bytes");
     }
@@ -169,7 +190,7 @@ fn the_bytes_of_arti_leave_unchanged_and_an_engine_is_let_in_only_between_cells(
 
 #[test]
 fn a_create_for_an_id_in_use_is_refused_and_the_owner_keeps_the_id() {
-    for (owner, other) in [(Party::Arti, ONE), (ONE, Party::Arti), (ONE, TWO)] {
+    for (owner, other) in [(LinkParty::Arti, ONE), (ONE, LinkParty::Arti), (ONE, TWO)] {
         for create in [CREATE2, CREATE_FAST] {
             let mut link = Link::new();
             assert_eq!(link.send(owner, 7, create), Fate::Left);
@@ -183,7 +204,8 @@ fn a_create_for_an_id_in_use_is_refused_and_the_owner_keeps_the_id() {
 
 #[test]
 fn an_id_is_held_after_a_destroy_either_way_and_its_cells_are_dropped() {
-    for (owner, is_remote) in [(ONE, true), (ONE, false), (Party::Arti, true), (Party::Arti, false)]
+    for (owner, is_remote) in
+        [(ONE, true), (ONE, false), (LinkParty::Arti, true), (LinkParty::Arti, false)]
     {
         let mut link = Link::new();
         link.send(owner, 7, CREATE2);
@@ -205,24 +227,24 @@ fn an_id_is_held_after_a_destroy_either_way_and_its_cells_are_dropped() {
 #[test]
 fn a_destroy_for_an_id_that_was_never_created_does_not_leave_and_holds_nothing() {
     let mut link = Link::new();
-    assert_eq!(link.send(Party::Arti, 7, DESTROY), Fate::Dropped);
-    assert_eq!(link.receive(7, &[DESTROY, RELAY]), [Party::Arti; 2]);
+    assert_eq!(link.send(LinkParty::Arti, 7, DESTROY), Fate::Dropped);
+    assert_eq!(link.receive(7, &[DESTROY, RELAY]), [LinkParty::Arti; 2]);
     assert_eq!(link.send(ONE, 7, CREATE2), Fate::Left);
 }
 
 #[test]
 fn an_engine_that_goes_has_its_open_circuits_destroyed_and_no_others() {
     let (mut link, mut wire) = (Link::new(), Vec::new());
-    for (party, id) in [(ONE, 1), (ONE, 2), (ONE, 3), (TWO, 4), (Party::Arti, 5)] {
+    for (party, id) in [(ONE, 1), (ONE, 2), (ONE, 3), (TWO, 4), (LinkParty::Arti, 5)] {
         link.send(party, id, CREATE2);
     }
     link.receive(2, &[DESTROY]);
-    link.multiplexer.remove_engine(1, &mut wire, link.now);
+    link.multiplexer.remove_engine(1, &mut wire, link.now, &mut Routed::default());
     let (cells, _) = wire.as_chunks_mut::<CELL_BYTES>();
     cells.sort_unstable();
     assert_eq!(cells, [empty(1, DESTROY), empty(3, DESTROY)]);
-    let parties: Vec<Party> = (1..=5).flat_map(|id| link.receive(id, &[RELAY])).collect();
-    assert_eq!(parties, [TWO, Party::Arti]);
+    let parties: Vec<LinkParty> = (1..=5).flat_map(|id| link.receive(id, &[RELAY])).collect();
+    assert_eq!(parties, [TWO, LinkParty::Arti]);
 }
 
 #[test]
@@ -251,21 +273,25 @@ fn each_silence_has_a_timeout_of_its_own() {
 #[test]
 fn a_link_is_padded_only_while_arti_would_pad_it() {
     let (mut link, minute) = (Link::new(), Duration::from_secs(60));
-    assert_eq!(link.send(Party::Arti, 0, PADDING), Fate::Left, "before the timer is taken over");
+    assert_eq!(
+        link.send(LinkParty::Arti, 0, PADDING),
+        Fate::Left,
+        "before the timer is taken over"
+    );
     let mut link = Link::new();
     link.multiplexer.take_over_padding(RANGE);
-    link.send(Party::Arti, 1, CREATE2);
+    link.send(LinkParty::Arti, 1, CREATE2);
     assert_eq!(link.wait(minute), []);
-    link.send(Party::Arti, 0, PADDING);
+    link.send(LinkParty::Arti, 0, PADDING);
     let padded = link.wait(minute);
     assert!(padded.len() >= 2 && padded.iter().all(|at| *at <= 2 * RANGE.1), "{padded:?}");
 }
 
 #[test]
-fn padding_does_not_cut_into_a_variable_cell() {
-    let (mut link, mut wire) = (Link::padded(), Vec::new());
-    link.multiplexer.send_for_arti(&[0, 0, 0, 0, VARIABLE, 0, 2, 1], &mut wire, link.now, |_| ());
-    assert_eq!(link.wait(RANGE.1), []);
-    link.multiplexer.send_for_arti(&[2], &mut wire, link.now, |_| ());
-    assert_ne!(link.wait(RANGE.1), []);
+fn a_cell_that_may_not_leave_is_cut_out_of_its_batch() {
+    let mut link = Link::new();
+    let cells = [empty(1, CREATE2), empty(2, DESTROY), empty(1, RELAY), empty(3, CREATE2)];
+    let mut wire = cells.concat();
+    link.multiplexer.send_for_engine(1, &mut wire, link.now, &mut Routed::default());
+    assert!(wire == [cells[0], cells[2], cells[3]].concat());
 }

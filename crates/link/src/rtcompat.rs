@@ -25,6 +25,10 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use futures::channel::oneshot;
 use futures::task::{FutureObj, Spawn, SpawnError};
+use rustbalance_runtime::core::{SpawnKind, note_circuit_started, spawn_link_reactor};
+use rustbalance_runtime::executor::try_spawn;
+use rustbalance_runtime::link_stream::LinkStream;
+use rustbalance_runtime::{Sleep, blocking, time};
 use tor_rtcompat::tls::{RustlsProvider, TlsConnector};
 use tor_rtcompat::unimpl::{FakeListener, FakeStream};
 use tor_rtcompat::{
@@ -33,15 +37,9 @@ use tor_rtcompat::{
     UnixListenOptions,
 };
 
-use self::link_tls::Connector;
-use crate::core::{SpawnKind, current_core, current_group, tls};
-use crate::link_stream::LinkStream;
-use crate::time::{self, Sleep};
-use crate::{blocking, executor};
-
-mod creates;
-mod late_destroy;
-mod link_tls;
+use crate::connector::Connector;
+use crate::shared::take_flushed_owner;
+use crate::tls;
 
 /// The runtime of the calling core.
 #[derive(Clone, Copy, Debug, Default)]
@@ -164,37 +162,18 @@ impl Spawn for CoreRuntime {
             HELD_BACK.with_borrow_mut(|held| held.get_or_insert_default().push(future));
             return Ok(());
         }
-        let kind = spawn_kind(Location::caller());
-        if kind == Some(SpawnKind::Circuit) && !IN_BUILD.get() {
-            return spawned(Build::new(future));
-        }
-        let group = kind.and_then(|_| current_group());
-        if let (Some(kind), Some(group)) = (kind, group) {
-            let place = match kind {
-                SpawnKind::Link => group.place_link(),
-                SpawnKind::Circuit => None,
-            };
-            if let Some(core) = place {
-                // The caller must get the error: arti would blame the guard for a dead link.
-                if !core.spawn(future) {
-                    return Err(SpawnError::shutdown());
-                }
-                group.count_spawn(kind, core.id());
-                return Ok(());
+        let is_spawned = match spawn_kind(Location::caller()) {
+            Some(SpawnKind::Link) => spawn_link_reactor(take_flushed_owner(), future),
+            Some(SpawnKind::Circuit) if IN_BUILD.get() => {
+                note_circuit_started();
+                try_spawn(future)
             }
-            if let Some(here) = current_core() {
-                group.count_spawn(kind, here);
-            }
-        }
-        spawned(future)
+            Some(SpawnKind::Circuit) => try_spawn(Build::new(future)),
+            None => try_spawn(future),
+        };
+        // The caller must get the error: arti would blame the guard for a dead link.
+        is_spawned.then_some(()).ok_or_else(SpawnError::shutdown)
     }
-}
-
-/// Spawn a task on the calling core. A core that is ending has no queue: nothing is spawned there
-/// any more.
-fn spawned(task: impl Future<Output = ()> + Send + 'static) -> Result<(), SpawnError> {
-    let done = executor::current_queue().is_some_and(|queue| queue.spawn(task));
-    if done { Ok(()) } else { Err(SpawnError::shutdown()) }
 }
 
 impl SleepProvider for CoreRuntime {
@@ -362,17 +341,17 @@ impl TlsProvider<LinkStream> for CoreRuntime {
     type TlsServerStream = <RustlsProvider as TlsProvider<LinkStream>>::TlsServerStream;
 
     fn tls_connector(&self) -> Self::Connector {
-        Connector::new(tls())
+        Connector(tls::client_config())
     }
 
     fn tls_acceptor(
         &self,
         settings: tor_rtcompat::tls::TlsAcceptorSettings,
     ) -> io::Result<Self::Acceptor> {
-        TlsProvider::<LinkStream>::tls_acceptor(tls(), settings)
+        TlsProvider::<LinkStream>::tls_acceptor(&RustlsProvider::default(), settings)
     }
 
     fn supports_keying_material_export(&self) -> bool {
-        TlsProvider::<LinkStream>::supports_keying_material_export(tls())
+        false
     }
 }

@@ -15,19 +15,32 @@ use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use rand::Rng;
+use rustbalance_circuit::cell::{self, CELL_BYTES, command};
 
-use self::framing::{Framer, Piece};
+use self::framing::Framer;
+pub use self::framing::LinkCell;
 use self::padding::Padding;
-use crate::cell::{self, COMMAND_AT, Cell, command};
 use crate::limits;
 
 /// Who has circuits on a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Party {
+pub enum LinkParty {
     /// arti's reactor of the link.
     Arti,
     /// An engine, by the number that the caller has given it.
     Engine(u32),
+}
+
+/// Takes the cells that a [`Multiplexer`] has routed.
+pub trait CellSink {
+    /// A cell has come for a party. An engine gets only cells of fixed length.
+    fn received(&mut self, party: LinkParty, cell: LinkCell<'_>);
+
+    /// A party's CREATE does not leave, and this DESTROY is its answer.
+    fn refused(&mut self, party: LinkParty, destroy: LinkCell<'_>);
+
+    /// A party's cell leaves.
+    fn sent(&mut self, cell: LinkCell<'_>);
 }
 
 /// Routes the cells of one link.
@@ -47,88 +60,86 @@ pub struct Multiplexer {
 #[derive(Default)]
 struct Ids {
     /// The party of each; `None` for one that is held after its DESTROY.
-    owners: HashMap<u32, Option<Party>>,
+    owners: HashMap<u32, Option<LinkParty>>,
     /// Those that are held, each until a time, the earliest first.
     held: VecDeque<(Instant, u32)>,
 }
 
 impl Multiplexer {
-    /// Bytes have come from the relay. `deliver` gets them with their party: an engine whole cells.
-    pub fn receive(&mut self, bytes: &[u8], now: Instant, mut deliver: impl FnMut(Party, &[u8])) {
+    /// Bytes have come from the relay.
+    pub fn receive(&mut self, bytes: &[u8], now: Instant, sink: &mut impl CellSink) {
         let ids = &mut self.ids;
         // The cells of a circuit often follow each other.
         let mut last = None;
-        self.inward.read(bytes, |piece| {
-            let cell = match piece {
-                Piece::Fixed(cell) => cell,
-                Piece::Variable(bytes) => return deliver(Party::Arti, bytes),
-            };
-            let id = cell::circuit_id(cell);
+        self.inward.read(bytes, |cell| {
             let owner = match last {
-                Some((known, owner)) if known == id => owner,
-                _ => ids.owners.get(&id).copied().unwrap_or(Some(Party::Arti)),
+                Some((circuit, owner)) if circuit == cell.circuit => owner,
+                _ => ids.owners.get(&cell.circuit).copied().unwrap_or(Some(LinkParty::Arti)),
             };
-            last = Some((id, owner));
+            last = Some((cell.circuit, owner));
             let Some(owner) = owner else { return };
-            if cell[COMMAND_AT] == command::DESTROY && ids.destroy(id, owner, now) {
+            if cell.command == command::DESTROY && ids.destroy(cell.circuit, owner, now) {
                 last = None;
             }
-            deliver(owner, cell);
+            sink.received(owner, cell);
         });
     }
 
-    /// arti has written bytes. Those for the relay are appended to `wire`; `refuse` gets a DESTROY
-    /// for arti in answer to each CREATE that does not leave.
+    /// arti has written bytes. The whole cells for the relay are appended to `wire`.
     pub fn send_for_arti(
         &mut self,
         bytes: &[u8],
         wire: &mut Vec<u8>,
         now: Instant,
-        mut refuse: impl FnMut(&Cell),
+        sink: &mut impl CellSink,
     ) {
-        let (ids, padding, before) = (&mut self.ids, &mut self.padding, wire.len());
-        self.outward.read(bytes, |piece| match piece {
-            Piece::Variable(bytes) => wire.extend_from_slice(bytes),
-            Piece::Fixed(cell) => {
-                let is_padding = cell[COMMAND_AT] == command::PADDING;
-                let is_replaced = padding.note_arti_cell(is_padding, now);
-                if !is_replaced && ids.admit(Party::Arti, cell, now, &mut refuse) {
-                    wire.extend_from_slice(cell);
-                }
+        self.outward.read(bytes, |cell| {
+            let is_replaced = self.padding.note_arti_cell(cell.command == command::PADDING, now);
+            if !is_replaced && self.ids.admit(LinkParty::Arti, cell, now, sink) {
+                wire.extend_from_slice(cell.bytes);
+                self.padding.note_sent(now);
             }
         });
-        if wire.len() > before {
-            self.padding.note_sent(now);
-        }
     }
 
-    /// Whether arti's bytes so far end with a whole cell, so that an engine's may follow.
-    pub fn is_between_cells(&self) -> bool {
-        !self.outward.is_in_variable_cell()
-    }
-
-    /// An engine has cells for the relay: those that must not leave are removed. `refuse` gets a
-    /// DESTROY for the engine in answer to each such CREATE.
+    /// An engine has whole cells for the relay: those that must not leave are removed.
     pub fn send_for_engine(
         &mut self,
         engine: u32,
-        cells: &mut Vec<Cell>,
+        wire: &mut Vec<u8>,
         now: Instant,
-        mut refuse: impl FnMut(&Cell),
+        sink: &mut impl CellSink,
     ) {
-        cells.retain(|cell| self.ids.admit(Party::Engine(engine), cell, now, &mut refuse));
-        if !cells.is_empty() {
+        let (cells, _) = wire.as_chunks_mut::<CELL_BYTES>();
+        let mut kept = 0;
+        for at in 0..cells.len() {
+            if self.ids.admit(LinkParty::Engine(engine), LinkCell::new(&cells[at]), now, sink) {
+                if kept < at {
+                    cells[kept] = cells[at];
+                }
+                kept += 1;
+            }
+        }
+        wire.truncate(kept * CELL_BYTES);
+        if kept > 0 {
             self.padding.note_sent(now);
         }
     }
 
     /// An engine is gone: a DESTROY for each of its circuits is appended to `wire`.
-    pub fn remove_engine(&mut self, engine: u32, wire: &mut Vec<u8>, now: Instant) {
-        let party = Party::Engine(engine);
+    pub fn remove_engine(
+        &mut self,
+        engine: u32,
+        wire: &mut Vec<u8>,
+        now: Instant,
+        sink: &mut impl CellSink,
+    ) {
+        let party = LinkParty::Engine(engine);
         let owned = self.ids.owners.iter().filter(|(_, owner)| **owner == Some(party));
         for id in owned.map(|(id, _)| *id).collect::<Vec<u32>>() {
-            self.ids.destroy(id, party, now);
-            wire.extend_from_slice(&cell::empty(id, command::DESTROY));
+            let destroy = cell::empty(id, command::DESTROY);
+            self.ids.admit(party, LinkCell::new(&destroy), now, sink);
+            wire.extend_from_slice(&destroy);
             self.padding.note_sent(now);
         }
     }
@@ -141,7 +152,7 @@ impl Multiplexer {
 
     /// Append a PADDING to `wire` if one is due. Returns when to call again, at the latest.
     pub fn pad(&mut self, wire: &mut Vec<u8>, now: Instant, rng: &mut impl Rng) -> Option<Instant> {
-        if self.padding.due(now, rng)? <= now && self.is_between_cells() {
+        if self.padding.due(now, rng)? <= now {
             wire.extend_from_slice(&cell::empty(0, command::PADDING));
             self.padding.note_sent(now);
         }
@@ -153,30 +164,34 @@ impl Ids {
     /// Whether a party's cell may leave.
     fn admit(
         &mut self,
-        party: Party,
-        cell: &Cell,
+        party: LinkParty,
+        cell: LinkCell<'_>,
         now: Instant,
-        refuse: &mut impl FnMut(&Cell),
+        sink: &mut impl CellSink,
     ) -> bool {
-        let id = cell::circuit_id(cell);
-        match cell[COMMAND_AT] {
+        let id = cell.circuit;
+        let leaves = match cell.command {
             command::CREATE2 | command::CREATE_FAST => {
                 self.expire(now);
-                let is_free = !self.owners.contains_key(&id);
+                let is_free = id != 0 && !self.owners.contains_key(&id);
                 match is_free {
                     true => drop(self.owners.insert(id, Some(party))),
-                    false => refuse(&cell::empty(id, command::DESTROY)),
+                    false => sink.refused(party, LinkCell::new(&cell::empty(id, command::DESTROY))),
                 }
                 is_free
             }
             // arti also destroys IDs that it has only reserved.
             command::DESTROY => self.destroy(id, party, now),
             _ => true,
+        };
+        if leaves {
+            sink.sent(cell);
         }
+        leaves
     }
 
     /// Hold an ID, if it is this party's.
-    fn destroy(&mut self, id: u32, party: Party, now: Instant) -> bool {
+    fn destroy(&mut self, id: u32, party: LinkParty, now: Instant) -> bool {
         let Some(owner) = self.owners.get_mut(&id).filter(|owner| **owner == Some(party)) else {
             return false;
         };

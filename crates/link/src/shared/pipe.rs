@@ -9,9 +9,10 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use futures::io::{AsyncRead, AsyncWrite};
+use rustbalance_runtime::CoreId;
 
 use super::SharedLink;
-use crate::{CoreId, limits};
+use crate::limits;
 
 thread_local! {
     /// The core that owns the link which arti has flushed last on this thread.
@@ -45,7 +46,7 @@ pub(super) struct PipeState {
 }
 
 /// The stream. Dropping it closes the link.
-pub struct LinkPipe(Arc<SharedLink>);
+pub(crate) struct LinkPipe(Arc<SharedLink>);
 
 impl SharedLink {
     pub(super) fn pipe(&self) -> MutexGuard<'_, PipeState> {
@@ -54,7 +55,7 @@ impl SharedLink {
 }
 
 impl LinkPipe {
-    pub(super) fn new(link: Arc<SharedLink>) -> LinkPipe {
+    pub(crate) fn new(link: Arc<SharedLink>) -> LinkPipe {
         LinkPipe(link)
     }
 
@@ -108,7 +109,7 @@ impl AsyncWrite for LinkPipe {
         if let Some(end) = state.end {
             return Poll::Ready(Err(end.err().unwrap_or(io::ErrorKind::BrokenPipe).into()));
         }
-        if state.outward.len() >= limits::LINK_ARTI_BYTES_MAX {
+        if state.outward.len() >= limits::ARTI_BYTES_MAX {
             state.writer = Some(cx.waker().clone());
             return Poll::Pending;
         }

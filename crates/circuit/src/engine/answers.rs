@@ -1,0 +1,76 @@
+//! Cells of relays on a circuit without a client: replies to handshakes, and the messages of an
+//! introduction point. Any other cell ends the circuit.
+
+use super::Engine;
+use crate::cell::{self, BODY_AT, COMMAND_AT, Cell};
+use crate::circuit::{Circuit, PointState};
+use crate::event::{CircuitKey, CloseCause, Event};
+use crate::message::{self, Message, command};
+
+impl Engine {
+    /// Handle a cell of such a circuit.
+    pub(super) fn receive_answer(
+        &mut self,
+        key: CircuitKey,
+        cell: &mut Cell,
+    ) -> Result<(), CloseCause> {
+        let Some(circuit) = self.circuits.get_mut(key.0) else { return Ok(()) };
+        let message = match (cell[COMMAND_AT], circuit.layers.len()) {
+            (cell::command::CREATED2, 0) => {
+                Message { command: command::EXTENDED2, stream: 0, data: &cell[BODY_AT..] }
+            }
+            (cell::command::DESTROY, 0) => return Err(CloseCause::Refused),
+            (cell::command::DESTROY, _) => return Err(CloseCause::Destroyed),
+            (cell::command::RELAY, 1..) => message_of_last_relay(circuit, cell)?,
+            _ => return Err(CloseCause::Unexpected),
+        };
+        match (message.command, circuit.extending.take(), circuit.point) {
+            (command::EXTENDED2, Some((handshake, sendme_inc)), _) => {
+                let data = message::with_length(message.data).ok_or(CloseCause::Handshake)?;
+                let finished = handshake.finish(self.backend, data, sendme_inc);
+                let (layer, binding) = finished.map_err(|_| CloseCause::Handshake)?;
+                circuit.layers.push(layer);
+                circuit.binding = binding;
+                self.events.push_back(Event::Extended(key));
+            }
+            (command::INTRO_ESTABLISHED, _, Some(PointState::Requested)) => {
+                circuit.point = Some(PointState::Established);
+                self.events.push_back(Event::Established(key));
+            }
+            (command::INTRODUCE2, _, Some(PointState::Established)) => {
+                self.introductions.push_back((key, message.data.to_vec()));
+            }
+            _ => return Err(relay_ends_circuit(Some(message))),
+        }
+        Ok(())
+    }
+}
+
+/// Decrypt a RELAY cell, which has to come from the last relay and belong to no stream.
+fn message_of_last_relay<'a>(
+    circuit: &mut Circuit,
+    cell: &'a mut Cell,
+) -> Result<Message<'a>, CloseCause> {
+    let cells = std::slice::from_mut(cell);
+    let from = circuit.layers.iter_mut().position(|layer| layer.decrypt(cells).is_some());
+    let from = from.ok_or(CloseCause::Digest)?;
+    match relay_message(cell, circuit.layers[from].is_cgo()) {
+        Some(message @ Message { stream: 0, .. }) if from + 1 == circuit.layers.len() => {
+            Ok(message)
+        }
+        other => Err(relay_ends_circuit(other)),
+    }
+}
+
+/// The message in a cell that a relay's layer has recognized.
+pub(super) fn relay_message(cell: &Cell, is_cgo: bool) -> Option<Message<'_>> {
+    if is_cgo { Message::of_cgo(cell) } else { Message::of_tor1(cell) }
+}
+
+/// Why a circuit ends whose relay has sent a message that nothing waits for.
+pub(super) fn relay_ends_circuit(message: Option<Message<'_>>) -> CloseCause {
+    match message {
+        Some(Message { command: command::TRUNCATED, .. }) => CloseCause::Truncated,
+        _ => CloseCause::Unexpected,
+    }
+}

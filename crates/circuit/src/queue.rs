@@ -1,0 +1,158 @@
+//! The cells of one circuit that wait for the link, not yet padded or encrypted.
+//!
+//! ```text
+//!   copied:  [ CONNECTED ]                  [ DATA, not full ] [ END ]
+//!   shared:                [ DATA DATA ... ]
+//! ```
+//!
+//! Full DATA cells of a large write stay in the writer's buffer. They are cut from there straight
+//! into the link's batch, which is their only copy.
+
+use std::collections::VecDeque;
+
+use bytes::{Buf as _, Bytes};
+use rand::Rng;
+
+use crate::buffer::{Buffer, Memory};
+use crate::cell::{CELL_BYTES, Cell};
+use crate::message::{self, DATA_AT, DATA_BYTES_MAX, Message, command};
+
+/// Cells, first in and first out.
+pub(crate) struct CellQueue {
+    /// The circuit's ID on its link.
+    circuit_id: u32,
+    /// Whole cells.
+    copied: Buffer,
+    shared: VecDeque<SharedCells>,
+    /// The cells of both kinds.
+    cells: usize,
+}
+
+/// Full DATA cells of one stream.
+struct SharedCells {
+    /// Copied cells that leave before these, and after the previous shared ones.
+    copied_before: usize,
+    stream: u16,
+    data: Bytes,
+    /// The memory that counts as used until these cells have left.
+    memory_bytes: usize,
+}
+
+impl CellQueue {
+    pub(crate) fn new(circuit_id: u32) -> CellQueue {
+        CellQueue { circuit_id, copied: Buffer::default(), shared: VecDeque::new(), cells: 0 }
+    }
+
+    pub(crate) fn cells(&self) -> usize {
+        self.cells
+    }
+
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.copied.capacity() + self.shared.iter().map(|cells| cells.memory_bytes).sum::<usize>()
+    }
+
+    /// Make room to copy so many cells.
+    pub(crate) fn reserve(&mut self, cells: usize, memory: &mut Memory) {
+        self.copied.room(cells * CELL_BYTES, memory);
+    }
+
+    /// Append a cell with a message, and zeros after its data.
+    pub(crate) fn push(&mut self, message: &Message<'_>, memory: &mut Memory) {
+        let copied = self.copied.room(CELL_BYTES, memory);
+        let end = copied.len() + CELL_BYTES;
+        copied.extend_from_slice(&message.header(self.circuit_id));
+        copied.extend_from_slice(message.data);
+        copied.resize(end, 0);
+        self.cells += 1;
+    }
+
+    /// Append the DATA cells that `data` fills exactly.
+    pub(crate) fn push_shared(&mut self, stream: u16, data: Bytes) {
+        debug_assert!(!data.is_empty() && data.len().is_multiple_of(DATA_BYTES_MAX));
+        let earlier: usize = self.shared.iter().map(|cells| cells.copied_before).sum();
+        let copied_before = self.copied.waiting().len() / CELL_BYTES - earlier;
+        self.cells += data.len() / DATA_BYTES_MAX;
+        self.shared.push_back(SharedCells { copied_before, stream, data, memory_bytes: 0 });
+    }
+
+    /// Count the writer's buffer as used until the last shared cell has left.
+    pub(crate) fn charge_shared(&mut self, bytes: usize, memory: &mut Memory) {
+        if let Some(last) = self.shared.back_mut() {
+            last.memory_bytes += bytes;
+            memory.used_bytes += bytes;
+        }
+    }
+
+    /// Returns the last copied cell.
+    pub(crate) fn last_copied(&mut self) -> Option<&mut Cell> {
+        self.copied.waiting_mut().last_chunk_mut()
+    }
+
+    /// Move at most `cells_max` cells to a batch, padded.
+    pub(crate) fn take(
+        &mut self,
+        cells_max: usize,
+        batch: &mut Vec<u8>,
+        memory: &mut Memory,
+        rng: &mut impl Rng,
+    ) {
+        let mut left = cells_max.min(self.cells);
+        self.cells -= left;
+        while left > 0 {
+            left -= match self.shared.front() {
+                Some(SharedCells { copied_before: 0, .. }) => self.take_shared(left, batch, memory),
+                _ => self.take_copied(left, batch, memory, rng),
+            };
+        }
+    }
+
+    /// Free the room that a busy time has left behind.
+    pub(crate) fn trim(&mut self) {
+        self.shared.shrink_to_fit();
+    }
+
+    /// Drop all cells.
+    pub(crate) fn close(mut self, memory: &mut Memory) {
+        self.copied.clear(memory);
+        memory.used_bytes -= self.memory_bytes();
+    }
+
+    /// Move copied cells up to the next shared one; returns how many.
+    fn take_copied(
+        &mut self,
+        mut count: usize,
+        batch: &mut Vec<u8>,
+        memory: &mut Memory,
+        rng: &mut impl Rng,
+    ) -> usize {
+        if let Some(next) = self.shared.front_mut() {
+            count = count.min(next.copied_before);
+            next.copied_before -= count;
+        }
+        for cell in &mut self.copied.waiting_mut().as_chunks_mut().0[..count] {
+            message::pad(DATA_AT, cell, rng);
+            batch.extend_from_slice(cell);
+        }
+        self.copied.consume(count * CELL_BYTES, memory);
+        count
+    }
+
+    /// Cut cells from the first shared bytes; returns how many.
+    fn take_shared(&mut self, cells_max: usize, batch: &mut Vec<u8>, memory: &mut Memory) -> usize {
+        let first = &mut self.shared[0];
+        let (cells, _) = first.data.as_chunks::<DATA_BYTES_MAX>();
+        let count = cells.len().min(cells_max);
+        let message = Message { command: command::DATA, stream: first.stream, data: &cells[0] };
+        let header = message.header(self.circuit_id);
+        for data in &cells[..count] {
+            batch.extend_from_slice(&header);
+            batch.extend_from_slice(data);
+        }
+        first.data.advance(count * DATA_BYTES_MAX);
+        if first.data.is_empty() {
+            memory.used_bytes -= first.memory_bytes;
+            self.shared.pop_front();
+        }
+        count
+    }
+}

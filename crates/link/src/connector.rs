@@ -1,0 +1,89 @@
+//! What arti takes for the TLS stream of a link: its end of a [`SharedLink`].
+
+use std::borrow::Cow;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use async_trait::async_trait;
+use futures::io::{AsyncRead, AsyncWrite};
+use rustbalance_runtime::link_stream::LinkStream;
+use tor_rtcompat::tls::TlsConnector;
+use tor_rtcompat::{CertifiedConn, StreamOps};
+
+use crate::shared::{LinkPipe, SharedLink};
+use crate::tls;
+
+/// What arti reads and writes a link's cells on.
+pub struct LinkTls {
+    stream: LinkPipe,
+    /// The relay's TLS certificate, which its CERTS cell has to name.
+    certificate: Option<Vec<u8>>,
+}
+
+impl AsyncRead for LinkTls {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        room: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_read(cx, room)
+    }
+}
+
+impl AsyncWrite for LinkTls {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_close(cx)
+    }
+}
+
+// `LinkStream::open` sets TCP_NOTSENT_LOWAT, whatever the consensus tells arti about KIST.
+impl StreamOps for LinkTls {}
+
+impl CertifiedConn for LinkTls {
+    fn export_keying_material(&self, _: usize, _: &[u8], _: Option<&[u8]>) -> io::Result<Vec<u8>> {
+        Err(io::Error::new(
+            io::ErrorKind::Unsupported,
+            "only a relay authenticates itself on a link",
+        ))
+    }
+
+    fn peer_certificate(&self) -> io::Result<Option<Cow<'_, [u8]>>> {
+        Ok(self.certificate.as_deref().map(Cow::Borrowed))
+    }
+
+    fn own_certificate(&self) -> io::Result<Option<Cow<'_, [u8]>>> {
+        Ok(None)
+    }
+}
+
+/// Opens such streams.
+pub struct Connector(pub(crate) rustls::ClientConfig);
+
+#[async_trait]
+impl TlsConnector<LinkStream> for Connector {
+    type Conn = LinkTls;
+
+    async fn negotiate_unvalidated(
+        &self,
+        mut stream: LinkStream,
+        sni_hostname: &str,
+    ) -> io::Result<LinkTls> {
+        let (session, certificate) =
+            tls::connect(self.0.clone(), &mut stream, sni_hostname).await?;
+        let link = SharedLink::start(stream, session);
+        Ok(LinkTls { stream: LinkPipe::new(link), certificate })
+    }
+}

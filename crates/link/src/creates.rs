@@ -1,0 +1,208 @@
+//! Follows the cells of a link in both directions, and notes in its [`FirstHop`] which relay it
+//! leads to and how that relay answers CREATEs. No cell is changed.
+//!
+//! arti reports neither: the refusals of circuits that it builds on its own stay inside of it, and
+//! behind an `outbound_proxy` every socket has the proxy's address. Cells are as in tor-spec, "Cell
+//! format"; certificates as in cert-spec.
+//!
+//! The identity is that of the first CERTS, which is the one that arti verifies, and it counts only
+//! when arti has accepted the handshake by sending NETINFO.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Instant;
+
+use rustbalance_circuit::cell::BODY_AT;
+use rustbalance_circuit::cell::command::{
+    CERTS, CREATE_FAST, CREATE2, CREATED_FAST, CREATED2, DESTROY, NETINFO,
+};
+use rustbalance_runtime::first_hop::{FirstHop, RelayIdentity};
+use rustbalance_runtime::link_record::{LinkRecord, set_first_hop};
+use rustbalance_runtime::time;
+use tor_bytes::Reader;
+
+use crate::multiplexer::LinkCell;
+
+/// The type of the certificate that a relay's identity key has signed.
+const IDENTITY_V_SIGNING: u8 = 4;
+/// The type of its extension that has this key.
+const SIGNED_WITH_KEY: u8 = 4;
+
+/// The circuits whose CREATE has no answer yet, each with the time at which it left.
+#[derive(Default)]
+struct UnansweredCreates {
+    by_circuit: HashMap<u32, Instant>,
+    by_age: BTreeSet<(Instant, u32)>,
+}
+
+impl UnansweredCreates {
+    fn insert(&mut self, circuit: u32, now: Instant) {
+        self.remove(circuit);
+        self.by_circuit.insert(circuit, now);
+        self.by_age.insert((now, circuit));
+    }
+
+    /// Returns whether the circuit was among them.
+    fn remove(&mut self, circuit: u32) -> bool {
+        self.by_circuit.remove(&circuit).is_some_and(|at| self.by_age.remove(&(at, circuit)))
+    }
+}
+
+/// Reads the cells of one link along, and keeps its [`FirstHop`] up to date.
+#[derive(Default)]
+pub(crate) struct Creates {
+    /// Set at the first CERTS, to the identity that it names.
+    claimed: Option<Option<RelayIdentity>>,
+    unanswered: UnansweredCreates,
+    first_hop: FirstHop,
+    /// Where others read it; `None` on a thread that is no core.
+    record: Option<Arc<LinkRecord>>,
+}
+
+impl Creates {
+    pub(crate) fn new(record: Option<Arc<LinkRecord>>) -> Creates {
+        Creates { record, ..Creates::default() }
+    }
+
+    /// Bytes have come from the relay.
+    pub(crate) fn note_alive(&mut self) {
+        if self.first_hop.silent_since.take().is_some() {
+            self.record();
+        }
+    }
+
+    /// This cell has come from the relay.
+    #[inline]
+    pub(crate) fn received(&mut self, LinkCell { circuit, command, bytes }: LinkCell<'_>) {
+        // Release builds have no trace level.
+        tracing::trace!(circuit, command, "a cell has come");
+        match command {
+            CERTS if self.claimed.is_none() => {
+                self.claimed = Some(identity(&bytes[BODY_AT + 2..]).ok().flatten())
+            }
+            CREATED2 if self.unanswered.remove(circuit) => {
+                self.first_hop.created_at = Some(time::now())
+            }
+            DESTROY if self.unanswered.remove(circuit) => {
+                self.first_hop.refused_at = Some(time::now())
+            }
+            CREATED_FAST if self.unanswered.remove(circuit) => {}
+            _ => return,
+        }
+        self.record();
+    }
+
+    /// This cell goes to the relay.
+    #[inline]
+    pub(crate) fn sent(&mut self, LinkCell { circuit, command, .. }: LinkCell<'_>) {
+        tracing::trace!(circuit, command, "a cell has left");
+        match command {
+            NETINFO => self.first_hop.relay = self.claimed.flatten(),
+            CREATE2 | CREATE_FAST => {
+                self.first_hop.is_guard |= command == CREATE2;
+                self.first_hop.is_cache |= command == CREATE_FAST;
+                self.first_hop.silent_since.get_or_insert_with(time::now);
+                self.unanswered.insert(circuit, time::now());
+            }
+            DESTROY if self.unanswered.remove(circuit) => {}
+            _ => return,
+        }
+        self.record();
+    }
+
+    /// Let others read what is known.
+    fn record(&mut self) {
+        let now = time::now();
+        if self.first_hop.is_late(now) {
+            self.first_hop.late_at = Some(now);
+        }
+        self.first_hop.asked_at = self.unanswered.by_age.first().map(|(at, _)| *at);
+        if let Some(record) = &self.record {
+            set_first_hop(record, self.first_hop);
+        }
+    }
+}
+
+/// The identity that the body of a CERTS names.
+fn identity(certs: &[u8]) -> tor_bytes::Result<Option<RelayIdentity>> {
+    let mut certs = Reader::from_slice(certs);
+    for _ in 0..certs.take_u8()? {
+        let (kind, length) = (certs.take_u8()?, certs.take_u16()?);
+        let mut certificate = Reader::from_slice(certs.take(length.into())?);
+        if kind != IDENTITY_V_SIGNING {
+            continue;
+        }
+        // Version, type, expiry, type of the certified key, and that key.
+        certificate.advance(1 + 1 + 4 + 1 + 32)?;
+        for _ in 0..certificate.take_u8()? {
+            let length = certificate.take_u16()?;
+            let (kind, _flags) = (certificate.take_u8()?, certificate.take_u8()?);
+            let data = certificate.take(length.into())?;
+            if kind == SIGNED_WITH_KEY {
+                return Ok(data.try_into().ok());
+            }
+        }
+    }
+    Ok(None)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        CERTS, CREATE_FAST, CREATE2, CREATED_FAST, CREATED2, Creates, DESTROY, LinkCell, NETINFO,
+    };
+
+    /// The relay's identity.
+    const IDENTITY: [u8; 32] = [9; 32];
+
+    /// A cell of fixed length.
+    fn cell(circuit: u32, command: u8) -> Vec<u8> {
+        [&circuit.to_be_bytes()[..], &[command], &[0; 509]].concat()
+    }
+
+    /// CERTS with a certificate of another type, and the one that names the identity.
+    fn certs(identity: [u8; 32]) -> Vec<u8> {
+        let signing = [&[1, 4][..], &[0; 37], &[1, 0, 32, 4, 0], &identity, &[0; 64]].concat();
+        let body = [&[2, 1, 0, 3, 7, 7, 7, 4, 0, 140][..], &signing].concat();
+        [&[0, 0, 0, 0, CERTS, 0, 150][..], &body].concat()
+    }
+
+    #[test]
+    fn relay_and_answers_are_known() {
+        let mut link = Creates::new(None);
+        let mut exchange = |sent: &[Vec<u8>], received: &[Vec<u8>]| {
+            sent.iter().for_each(|bytes| link.sent(LinkCell::new(bytes)));
+            for bytes in received {
+                link.note_alive();
+                link.received(LinkCell::new(bytes));
+            }
+            link.first_hop
+        };
+        let handshake = [certs(IDENTITY), cell(0, NETINFO)];
+        let opened = exchange(&[], &handshake);
+        assert_eq!(opened.relay, None, "arti has not accepted it yet");
+        let cache = exchange(&[cell(0, NETINFO), cell(1, CREATE_FAST)], &[cell(1, CREATED_FAST)]);
+        assert_eq!((cache.relay, cache.guard()), (Some(IDENTITY), None));
+        let asked = exchange(&[2, 3, 4].map(|id| cell(id, CREATE2)), &[]);
+        assert_eq!(asked.guard(), Some(IDENTITY));
+        assert!(asked.asked_at.is_some() && asked.silent_since.is_some());
+        // The end of a circuit that was made, and of one that we gave up, are no refusals.
+        let ends = [cell(2, CREATED2), cell(2, DESTROY), cell(3, DESTROY)];
+        let ended = exchange(&[cell(3, DESTROY)], &ends);
+        assert!(ended.created_at.is_some() && ended.refused_at.is_none());
+        assert!(ended.asked_at.is_some() && ended.silent_since.is_none());
+        let refused = exchange(&[], &[cell(4, DESTROY)]);
+        assert!(refused.refused_at.is_some() && refused.asked_at.is_none());
+    }
+
+    /// arti reads no cell behind the relay's NETINFO before it sends its own.
+    #[test]
+    fn a_second_certs_does_not_change_the_identity() {
+        let mut link = Creates::new(None);
+        for bytes in [certs(IDENTITY), cell(0, NETINFO), certs([1; 32])] {
+            link.received(LinkCell::new(&bytes));
+        }
+        link.sent(LinkCell::new(&cell(0, NETINFO)));
+        assert_eq!(link.first_hop.relay, Some(IDENTITY));
+    }
+}

@@ -1,0 +1,75 @@
+//! The entry of the fuzz target `tls_record`. Unit tests replay its corpus.
+
+use crate::tls::keys::{TlsSuite, TrafficKeys};
+use crate::tls::{Plaintext, RecordLayer, SealedBytes};
+
+/// Reads `suite | cut | steps`, where each step has the relay seal any content as any type, change
+/// its keys, flip a bit, or send raw bytes. Returns whether every record was accepted.
+///
+/// # Panics
+/// If data comes out that the relay has not sent, or if the cutting of the bytes or a hand-over of
+/// the state changes the outcome.
+pub fn tls_record(input: &[u8]) -> bool {
+    let [suite, cut, steps @ ..] = input else { return false };
+    if let Some(mut imported) = RecordLayer::import(input) {
+        let _ = imported.open(&mut steps.to_vec(), &mut Plaintext::default());
+    }
+    let keys = || {
+        let secret = vec![7; [32, 48, 32][usize::from(suite % 3)]];
+        let suite = TlsSuite::new(0x1301 + u16::from(suite % 3)).expect("there are three suites");
+        TrafficKeys::new(suite, secret.into(), 0)
+    };
+    let (wire, sent) = play_relay(keys(), steps);
+    let [whole, in_pieces] = [usize::MAX, usize::from(*cut) + 1].map(|piece_bytes| {
+        let mut layer = RecordLayer::new(keys(), keys());
+        let mut data = Vec::new();
+        for (number, piece) in wire.clone().chunks_mut(piece_bytes).enumerate() {
+            if number % 16 == 1 {
+                let state = layer.export().expect("no record has failed");
+                layer = RecordLayer::import(&state).expect("an exported state is valid");
+            }
+            let mut plaintext = Plaintext::default();
+            let opened = layer.open(piece, &mut plaintext);
+            plaintext.append_to(&mut data, piece);
+            if let Err(error) = opened {
+                return (data, Err(error));
+            }
+        }
+        (data, Ok(layer.export()))
+    });
+    assert!(whole == in_pieces && sent.starts_with(&whole.0));
+    whole.1.is_ok()
+}
+
+/// Returns the relay's bytes, and the data among them.
+fn play_relay(mut keys: TrafficKeys, mut steps: &[u8]) -> (Vec<u8>, Vec<u8>) {
+    let (mut wire, mut sent): (Vec<u8>, Vec<u8>) = Default::default();
+    while let [operation, kind, length, rest @ ..] = steps {
+        let content;
+        (content, steps) = rest.split_at(rest.len().min((*length).into()));
+        let mut sealed = SealedBytes::default();
+        match operation % 8 {
+            0 => keys.update(),
+            1 => wire.extend(content),
+            2 => wire.iter_mut().nth_back((*kind).into()).into_iter().for_each(|byte| *byte ^= 1),
+            _ => {
+                let mut inner = content.repeat(if *operation == u8::MAX { 128 } else { 1 });
+                keys.seal_message(*kind, &mut sealed, &inner);
+                // A type of zero is padding, and the last other byte is the type.
+                inner.push(*kind);
+                while inner.pop_if(|byte| *byte == 0).is_some() {}
+                sent.extend(inner.strip_suffix(&[23]).unwrap_or_default());
+            }
+        }
+        wire.extend(sealed.to_wire());
+    }
+    (wire, sent)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_corpus_of_records_breaks_no_invariant() {
+        rustbalance_lab::replay_corpus("tls_record", super::tls_record);
+    }
+}

@@ -1,0 +1,69 @@
+//! Holds DESTROY cells, so that they reach arti [`limits::DESTROY_HELD_MS`] late.
+//!
+//! tor-proto 0.47 ends a link, with every circuit in it, when a DESTROY comes for a circuit that
+//! has just ended on our side and whose end the link's reactor has not handled yet (arti's issue
+//! 269; the log says "Programming error"). Both sides often end a circuit for the same reason at
+//! the same time, and a client can cause that on purpose. By the time that a held DESTROY is passed
+//! on, the reactor has long known of such an end.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use rustbalance_circuit::cell::{BODY_AT, CELL_BYTES};
+
+use crate::limits;
+
+/// The DESTROYs that arti does not know of yet, the oldest first: when each is due, and its circuit
+/// ID, command and reason.
+#[derive(Default)]
+pub(crate) struct LateDestroys(VecDeque<(Instant, [u8; BODY_AT + 1])>);
+
+impl LateDestroys {
+    pub(crate) fn hold(&mut self, cell: &[u8], now: Instant) {
+        let due = now + Duration::from_millis(limits::DESTROY_HELD_MS);
+        self.0.extend(cell.first_chunk().map(|start| (due, *start)));
+    }
+
+    /// Returns when the next one is due.
+    pub(crate) fn due(&self) -> Option<Instant> {
+        self.0.front().map(|(due, _)| *due)
+    }
+
+    /// Append those that are due to arti's bytes, and the oldest while too many are held.
+    pub(crate) fn release(&mut self, arti: &mut Vec<u8>, now: Instant) {
+        while let Some((due, start)) = self.0.front()
+            && (*due <= now || self.0.len() > limits::DESTROYS_HELD_MAX)
+        {
+            arti.extend_from_slice(start);
+            arti.resize(arti.len() + CELL_BYTES - start.len(), 0);
+            self.0.pop_front();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use rustbalance_circuit::cell::{self, BODY_AT, command};
+
+    use super::LateDestroys;
+    use crate::limits::{DESTROY_HELD_MS, DESTROYS_HELD_MAX};
+
+    #[test]
+    fn destroys_come_late_in_order_and_with_their_reasons_unless_too_many_are_held() {
+        let start = Instant::now();
+        let mut held = LateDestroys::default();
+        let mut cells = Vec::new();
+        for id in 0..DESTROYS_HELD_MAX + 2 {
+            cells.push(cell::empty(id as u32, command::DESTROY));
+            cells[id][BODY_AT] = id as u8;
+            held.hold(&cells[id], start);
+        }
+        let mut arti = Vec::new();
+        held.release(&mut arti, start + Duration::from_millis(DESTROY_HELD_MS - 1));
+        assert!(arti == cells[..2].concat());
+        held.release(&mut arti, start + Duration::from_millis(DESTROY_HELD_MS));
+        assert!(arti == cells.concat() && held.due().is_none());
+    }
+}

@@ -1,0 +1,123 @@
+//! A link's socket with its TLS and its multiplexer: cells go to the socket, and received bytes to
+//! their parties. Nothing here waits or wakes.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use rustbalance_circuit::cell::CELL_BYTES;
+use rustbalance_runtime::link_stream::LinkStream;
+use rustbalance_runtime::ring::pool;
+use rustbalance_runtime::time;
+
+use super::parties::{LinkParties, PortState};
+use crate::creates::Creates;
+use crate::limits;
+use crate::multiplexer::Multiplexer;
+use crate::tls::{Plaintext, SealedBytes, TlsSession};
+
+/// The state of an open link.
+pub(super) struct LinkConnection {
+    pub(super) stream: LinkStream,
+    session: TlsSession,
+    multiplexer: Multiplexer,
+    pub(super) parties: LinkParties,
+    /// The number of the port that was attached last.
+    last_port: u32,
+    /// Empty between calls, and kept for the memory of their lists.
+    sealed: SealedBytes,
+    plaintext: Plaintext,
+}
+
+impl LinkConnection {
+    pub(super) fn new(stream: LinkStream, session: TlsSession) -> LinkConnection {
+        LinkConnection {
+            parties: LinkParties::new(Creates::new(stream.record())),
+            stream,
+            session,
+            multiplexer: Multiplexer::default(),
+            last_port: 0,
+            sealed: SealedBytes::default(),
+            plaintext: Plaintext::default(),
+        }
+    }
+
+    /// Add a port and return its number, unless the link has its maximum of ports.
+    pub(super) fn attach(
+        &mut self,
+        port: &Arc<PortState>,
+        padding: (Duration, Duration),
+    ) -> Option<u32> {
+        let has_room = self.parties.ports.len() < limits::ENGINES_MAX;
+        self.last_port = self.last_port.checked_add(1).filter(|_| has_room)?;
+        self.parties.ports.insert(self.last_port, Arc::clone(port));
+        self.multiplexer.take_over_padding(padding);
+        Some(self.last_port)
+    }
+
+    /// Remove a port, and destroy its circuits.
+    pub(super) fn detach(&mut self, port: u32) {
+        let mut wire = Vec::new();
+        self.parties.ports.remove(&port);
+        self.multiplexer.remove_engine(port, &mut wire, time::now(), &mut self.parties);
+        self.send(wire, limits::RECORD_DATA_BYTES_MAX);
+    }
+
+    pub(super) fn send_for_engine(&mut self, port: u32, mut batch: Vec<u8>) {
+        self.multiplexer.send_for_engine(port, &mut batch, time::now(), &mut self.parties);
+        self.send(batch, limits::WRITE_CELLS_MAX * CELL_BYTES);
+    }
+
+    pub(super) fn send_for_arti(&mut self, bytes: &[u8]) {
+        let mut wire = pool::take(bytes.len() + limits::BATCH_TLS_BYTES_MAX);
+        self.multiplexer.send_for_arti(bytes, &mut wire, time::now(), &mut self.parties);
+        self.send(wire, limits::RECORD_DATA_BYTES_MAX);
+    }
+
+    /// Send a PADDING if one is due. Returns when to call again, at the latest.
+    pub(super) fn pad(&mut self) -> Option<Instant> {
+        let mut wire = Vec::new();
+        let due = self.multiplexer.pad(&mut wire, time::now(), &mut rand::rng());
+        self.send(wire, limits::RECORD_DATA_BYTES_MAX);
+        due
+    }
+
+    /// Open a piece of received bytes, and route its cells. Returns whether more may come.
+    pub(super) fn receive(&mut self, mut piece: Vec<u8>) -> io::Result<bool> {
+        let opened = self.session.open(&mut piece, &mut self.plaintext, &mut self.sealed);
+        self.send_sealed();
+        let Plaintext { copied, in_place } = &mut self.plaintext;
+        if !copied.is_empty() || in_place.iter().any(|data| !data.is_empty()) {
+            self.parties.creates.note_alive();
+        }
+        let now = time::now();
+        let copied = Bytes::from(std::mem::take(copied));
+        self.parties.lending(&copied, |parties| self.multiplexer.receive(&copied, now, parties));
+        let piece = pool::share(piece);
+        self.parties.lending(&piece, |parties| {
+            in_place
+                .drain(..)
+                .for_each(|data| self.multiplexer.receive(&piece[data], now, parties));
+        });
+        opened
+    }
+
+    /// Seal cells in place and send them. A record ends after each `write_bytes`.
+    fn send(&mut self, cells: Vec<u8>, write_bytes: usize) {
+        let length = cells.len();
+        self.sealed.vector = cells;
+        for start in (0..length).step_by(write_bytes) {
+            self.session.seal(&mut self.sealed, start..length.min(start + write_bytes));
+        }
+        self.send_sealed();
+    }
+
+    fn send_sealed(&mut self) {
+        let vector = std::mem::take(&mut self.sealed.vector);
+        if !vector.is_empty() {
+            self.stream.send_parts(vector, &self.sealed.parts);
+        }
+        self.sealed.parts.clear();
+    }
+}

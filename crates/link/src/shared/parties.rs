@@ -1,0 +1,141 @@
+//! Takes a link's routed cells to arti and to the engines.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Waker;
+
+use bytes::Bytes;
+use crossbeam_queue::SegQueue;
+use rustbalance_circuit::cell::command;
+use rustbalance_runtime::time;
+
+use crate::creates::Creates;
+use crate::late_destroy::LateDestroys;
+use crate::limits;
+use crate::multiplexer::{CellSink, LinkCell, LinkParty};
+
+/// What a link and one engine share.
+pub(super) struct PortState {
+    /// Runs of whole cells from the relay. The link pushes, and the engine pops.
+    pub(super) inward: SegQueue<Bytes>,
+    /// Their bytes, which bound them.
+    pub(super) inward_bytes: AtomicUsize,
+    /// Batches that the engine may send. The engine subtracts, and the link adds.
+    pub(super) credits: AtomicUsize,
+    pub(super) engine: Waker,
+}
+
+/// The parties of a link, and the cells on their way to them.
+#[derive(Default)]
+pub(super) struct LinkParties {
+    pub(super) ports: BTreeMap<u32, Arc<PortState>>,
+    /// The ports that have got cells and were not woken since, or have no room for more.
+    filled: Vec<u32>,
+    /// The received bytes that are being routed.
+    piece: Bytes,
+    /// Cells in a row of `piece` that are for one port, which does not have them yet.
+    run: Option<(u32, Range<usize>)>,
+    /// Cells that are not in arti's pipe yet.
+    pub(super) arti: Vec<u8>,
+    pub(super) destroys: LateDestroys,
+    pub(super) creates: Creates,
+}
+
+impl LinkParties {
+    pub(super) fn new(creates: Creates) -> LinkParties {
+        LinkParties { creates, ..LinkParties::default() }
+    }
+
+    /// While `route` runs, engines get references to the cells that lie in `piece`.
+    pub(super) fn lending(&mut self, piece: &Bytes, route: impl FnOnce(&mut LinkParties)) {
+        self.piece = piece.clone();
+        route(self);
+        self.end_run();
+        self.piece = Bytes::new();
+    }
+
+    /// Whether [`Self::wake_engines`] has something to do.
+    pub(super) fn has_filled_ports(&self) -> bool {
+        !self.filled.is_empty()
+    }
+
+    /// Wake the engines that have cells. Returns whether all have room for more; if not, the engine
+    /// wakes the link's task when it has.
+    pub(super) fn wake_engines(&mut self) -> bool {
+        self.filled.retain(|port| {
+            let Some(port) = self.ports.get(port) else { return false };
+            port.engine.wake_by_ref();
+            port.inward_bytes.load(Ordering::SeqCst) >= limits::UNDELIVERED_BYTES_MAX
+        });
+        self.filled.is_empty()
+    }
+
+    /// Let a port send one more batch.
+    pub(super) fn return_credit(&self, port: u32) {
+        if let Some(port) = self.ports.get(&port)
+            && port.credits.fetch_add(1, Ordering::SeqCst) == 0
+        {
+            port.engine.wake_by_ref();
+        }
+    }
+
+    fn deliver(&mut self, party: LinkParty, cell: LinkCell<'_>) {
+        match party {
+            LinkParty::Engine(port) => self.add_to_run(port, cell.bytes),
+            LinkParty::Arti if cell.command == command::DESTROY => {
+                self.destroys.hold(cell.bytes, time::now())
+            }
+            LinkParty::Arti => self.arti.extend_from_slice(cell.bytes),
+        }
+    }
+
+    fn add_to_run(&mut self, port: u32, cell: &[u8]) {
+        if !self.piece.as_ptr_range().contains(&cell.as_ptr()) {
+            self.end_run();
+            return self.push(port, Bytes::copy_from_slice(cell));
+        }
+        let start = cell.as_ptr().addr() - self.piece.as_ptr().addr();
+        match &mut self.run {
+            Some((owner, run)) if *owner == port && run.end == start => run.end += cell.len(),
+            _ => {
+                self.end_run();
+                self.run = Some((port, start..start + cell.len()));
+            }
+        }
+    }
+
+    fn end_run(&mut self) {
+        if let Some((port, run)) = self.run.take() {
+            self.push(port, self.piece.slice(run));
+        }
+    }
+
+    fn push(&mut self, number: u32, mut cells: Bytes) {
+        let Some(port) = self.ports.get(&number) else { return };
+        if port.inward.len() >= limits::SHARED_RUNS_MAX && !cells.is_unique() {
+            cells = Bytes::copy_from_slice(&cells);
+        }
+        port.inward_bytes.fetch_add(cells.len(), Ordering::SeqCst);
+        port.inward.push(cells);
+        if !self.filled.contains(&number) {
+            self.filled.push(number);
+        }
+    }
+}
+
+impl CellSink for LinkParties {
+    fn received(&mut self, party: LinkParty, cell: LinkCell<'_>) {
+        self.creates.received(cell);
+        self.deliver(party, cell);
+    }
+
+    fn refused(&mut self, party: LinkParty, destroy: LinkCell<'_>) {
+        self.deliver(party, destroy);
+    }
+
+    fn sent(&mut self, cell: LinkCell<'_>) {
+        self.creates.sent(cell);
+    }
+}

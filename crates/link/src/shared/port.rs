@@ -1,0 +1,103 @@
+//! An engine's end of a shared link.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Waker;
+use std::time::Duration;
+
+use bytes::Bytes;
+use crossbeam_queue::SegQueue;
+use rustbalance_circuit::cell::CELL_BYTES;
+use rustbalance_runtime::current_core;
+use rustbalance_runtime::ring::pool;
+
+use super::parties::PortState;
+use super::{PortMessage, SharedLink};
+use crate::limits;
+
+/// The port. Dropping it destroys the engine's circuits on the link.
+pub struct LinkPort {
+    link: Arc<SharedLink>,
+    number: u32,
+    state: Arc<PortState>,
+    /// Whether the engine runs on the link's core.
+    is_local: bool,
+}
+
+impl LinkPort {
+    /// A new port of the calling core, unless the link has closed or has its maximum of ports. The
+    /// `engine` is woken for cells, for room and for the link's end. From now on the link pads
+    /// itself, by a timer of this range.
+    pub fn attach(
+        link: &Arc<SharedLink>,
+        padding: (Duration, Duration),
+        engine: Waker,
+    ) -> Option<LinkPort> {
+        let is_local = current_core() == Some(link.owner);
+        let state = Arc::new(PortState {
+            inward: SegQueue::new(),
+            inward_bytes: AtomicUsize::new(0),
+            credits: AtomicUsize::new(if is_local { 1 } else { limits::BATCHES_OUTWARD_MAX }),
+            engine,
+        });
+        let number = link.connection().as_mut()?.attach(&state, padding)?;
+        link.task.wake();
+        Some(LinkPort { link: Arc::clone(link), number, state, is_local })
+    }
+
+    /// Give the runs of cells that have come to `read`. Returns whether more may come.
+    pub fn receive(&self, mut read: impl FnMut(Bytes)) -> bool {
+        let is_open = !self.link.is_closed();
+        let PortState { inward, inward_bytes, .. } = &*self.state;
+        let mut bytes = 0;
+        for cells in std::iter::from_fn(|| inward.pop()).take(inward.len()) {
+            bytes += cells.len();
+            read(cells);
+        }
+        if inward_bytes.fetch_sub(bytes, Ordering::SeqCst) >= limits::UNDELIVERED_BYTES_MAX {
+            self.link.task.wake();
+        }
+        is_open
+    }
+
+    /// Whether the link takes a batch now.
+    pub fn has_room(&self) -> bool {
+        self.state.credits.load(Ordering::SeqCst) > 0
+    }
+
+    /// Returns an empty batch in which so many cells can be sealed and sent.
+    pub fn batch(cells: usize) -> Vec<u8> {
+        pool::take(cells * CELL_BYTES + limits::BATCH_TLS_BYTES_MAX)
+    }
+
+    /// Send a batch of whole cells, for which the link [has room](Self::has_room).
+    pub fn send(&self, batch: Vec<u8>) {
+        let message = if self.is_local {
+            let mut connection = self.link.connection();
+            let Some(connection) = &mut *connection else { return };
+            connection.send_for_engine(self.number, batch);
+            let task_has_work = !self.link.messages.is_empty()
+                || self.link.pipe_has_news.load(Ordering::SeqCst)
+                || connection.parties.has_filled_ports();
+            if connection.stream.has_room() && !task_has_work {
+                return;
+            }
+            PortMessage::Written
+        } else {
+            PortMessage::Cells(batch)
+        };
+        self.state.credits.fetch_sub(1, Ordering::SeqCst);
+        self.notify(message);
+    }
+
+    fn notify(&self, message: PortMessage) {
+        self.link.messages.push((self.number, message));
+        self.link.task.wake();
+    }
+}
+
+impl Drop for LinkPort {
+    fn drop(&mut self) {
+        self.notify(PortMessage::Detach);
+    }
+}

@@ -1,0 +1,195 @@
+//! The task of a shared link: it waits for the socket, the parties and the timers.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Instant;
+
+use rustbalance_runtime::time::{self, Sleep};
+
+use super::connection::LinkConnection;
+use super::parties::LinkParties;
+use super::{PortMessage, SharedLink};
+use crate::limits;
+
+/// Carries cells between the socket and the parties, until the link closes.
+pub(super) struct LinkTask {
+    link: Arc<SharedLink>,
+    /// Whether arti's pipe was full when it was last seen.
+    is_pipe_full: bool,
+    /// Whether arti has sent last, so that a port is next.
+    was_arti_last: bool,
+    /// Ready when padding may be due.
+    padding: Option<Sleep>,
+    /// Ready when a DESTROY for arti is due.
+    destroys: Option<Sleep>,
+    /// How the link has ended, for arti.
+    end: Result<(), io::ErrorKind>,
+}
+
+impl LinkTask {
+    pub(super) fn new(link: Arc<SharedLink>) -> LinkTask {
+        LinkTask {
+            link,
+            is_pipe_full: false,
+            was_arti_last: false,
+            padding: None,
+            destroys: None,
+            end: Err(io::ErrorKind::ConnectionAborted),
+        }
+    }
+
+    fn poll_link(
+        &mut self,
+        connection: &mut LinkConnection,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        self.link.task.register(cx.waker());
+        if self.poll_send(connection, cx)?.is_ready()
+            || self.poll_receive(connection, cx)?.is_ready()
+        {
+            return Poll::Ready(Ok(()));
+        }
+        poll_timer(&mut self.padding, cx, || connection.pad());
+        let LinkParties { destroys, arti, .. } = &mut connection.parties;
+        poll_timer(&mut self.destroys, cx, || {
+            destroys.release(arti, time::now());
+            destroys.due()
+        });
+        if !arti.is_empty() {
+            cx.waker().wake_by_ref();
+        }
+        // Without a ring, a PADDING leaves only here.
+        ready!(connection.stream.poll_room(cx))?;
+        Poll::Pending
+    }
+
+    /// Send for arti and the ports in turns. Ready when arti has dropped its end.
+    fn poll_send(
+        &mut self,
+        connection: &mut LinkConnection,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        for _ in 0..limits::TURNS_MAX {
+            let has_room = connection.stream.poll_room(cx)?.is_ready();
+            if self.link.pipe_has_news.load(Ordering::SeqCst) {
+                let is_next = !self.was_arti_last || self.link.messages.is_empty();
+                if has_room && is_next && self.send_for_arti(connection) {
+                    continue;
+                }
+                if self.link.pipe().is_dropped {
+                    return Poll::Ready(Ok(()));
+                }
+            }
+            let next = has_room.then(|| self.link.messages.pop());
+            let Some((port, message)) = next.flatten() else { return Poll::Pending };
+            match message {
+                PortMessage::Cells(batch) => connection.send_for_engine(port, batch),
+                PortMessage::Written => {}
+                PortMessage::Detach => connection.detach(port),
+            }
+            connection.parties.return_credit(port);
+            self.was_arti_last = false;
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    /// Send what arti has written; whether there was any.
+    fn send_for_arti(&mut self, connection: &mut LinkConnection) -> bool {
+        let mut pipe = self.link.pipe();
+        self.link.pipe_has_news.store(pipe.is_dropped, Ordering::SeqCst);
+        let bytes = std::mem::take(&mut pipe.outward);
+        let writer = pipe.writer.take();
+        drop(pipe);
+        writer.into_iter().for_each(Waker::wake);
+        connection.send_for_arti(&bytes);
+        self.was_arti_last = true;
+        !bytes.is_empty()
+    }
+
+    /// Read while the parties have room. Ready when the relay has closed the link.
+    fn poll_receive(
+        &mut self,
+        connection: &mut LinkConnection,
+        cx: &mut Context<'_>,
+    ) -> Poll<io::Result<()>> {
+        for _ in 0..limits::TURNS_MAX {
+            if !self.deliver(&mut connection.parties) {
+                return Poll::Pending;
+            }
+            let piece = ready!(connection.stream.poll_take(cx))?;
+            if piece.is_empty() {
+                return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
+            }
+            if !connection.receive(piece)? {
+                return Poll::Ready(Ok(()));
+            }
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    }
+
+    /// Wake the parties that have cells. Returns whether the link may be read; if not, a party
+    /// wakes the task later.
+    fn deliver(&mut self, parties: &mut LinkParties) -> bool {
+        parties.destroys.release(&mut parties.arti, time::now());
+        if !parties.arti.is_empty() || self.is_pipe_full {
+            let mut pipe = self.link.pipe();
+            pipe.inward.extend(std::mem::take(&mut parties.arti));
+            self.is_pipe_full = pipe.inward.len() >= limits::UNDELIVERED_BYTES_MAX;
+            pipe.is_awaited = self.is_pipe_full;
+            let reader = pipe.reader.take();
+            drop(pipe);
+            reader.into_iter().for_each(Waker::wake);
+        }
+        parties.wake_engines() && !self.is_pipe_full
+    }
+}
+
+/// Call `run` unless the timer is pending, and set the timer to the time that it returns. That time
+/// only moves on, so a timer that runs is left alone.
+fn poll_timer(
+    timer: &mut Option<Sleep>,
+    cx: &mut Context<'_>,
+    mut run: impl FnMut() -> Option<Instant>,
+) {
+    while timer.as_mut().is_none_or(|timer| Pin::new(timer).poll(cx).is_ready()) {
+        *timer = run().map(time::sleep_until);
+        if timer.is_none() {
+            return;
+        }
+    }
+}
+
+impl Future for LinkTask {
+    type Output = ();
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
+        let link = Arc::clone(&self.link);
+        if let Some(connection) = &mut *link.connection() {
+            let end = ready!(self.poll_link(connection, cx));
+            self.end = end
+                .inspect_err(|error| tracing::debug!("a link has ended: {error}"))
+                .map_err(|error| error.kind());
+        }
+        Poll::Ready(())
+    }
+}
+
+/// Runs when the task's core dies, too.
+impl Drop for LinkTask {
+    fn drop(&mut self) {
+        let Some(mut connection) = self.link.connection().take() else { return };
+        self.deliver(&mut connection.parties);
+        self.link.is_closed.store(true, Ordering::SeqCst);
+        connection.parties.ports.values().for_each(|port| port.engine.wake_by_ref());
+        let mut pipe = self.link.pipe();
+        pipe.end = Some(self.end);
+        let waiting = [pipe.reader.take(), pipe.writer.take()];
+        drop(pipe);
+        waiting.into_iter().flatten().for_each(Waker::wake);
+    }
+}

@@ -1,0 +1,221 @@
+//! A shared link over a real socket and TLS, whose other end plays the relay.
+
+use std::future::poll_fn;
+use std::io::{Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::sync::Arc;
+use std::task::Poll;
+use std::thread;
+use std::time::Duration;
+
+use futures::channel::oneshot;
+use futures::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use rustbalance_circuit::cell::{self, CELL_BYTES, Cell, command};
+use rustbalance_runtime::link_stream::LinkStream;
+use rustbalance_runtime::testing::on_ring;
+use rustbalance_runtime::{CoreGroup, CoreId, Driver, time, timeout};
+use rustls::{ServerConnection, StreamOwned, SupportedCipherSuite};
+
+use super::{LinkPipe, LinkPort, SharedLink};
+use crate::limits::{BATCH_CELLS_MAX, DESTROY_HELD_MS};
+use crate::tls::tests::{SUITES, records, server};
+use crate::tls::{client_config, connect};
+
+/// VERSIONS with 4 and 5.
+const VERSIONS: [u8; 9] = [0, 0, 7, 0, 4, 0, 4, 0, 5];
+/// The range of the padding timer.
+const PADDING: (Duration, Duration) = (Duration::from_secs(100), Duration::from_secs(200));
+
+type RelayStream = StreamOwned<ServerConnection, TcpStream>;
+
+/// A link of the calling thread after its VERSIONS. `relay` runs on a thread of its own.
+async fn link_to<T: Send + 'static>(
+    suite: SupportedCipherSuite,
+    relay: fn(RelayStream) -> T,
+) -> (Arc<SharedLink>, LinkPipe, oneshot::Receiver<T>) {
+    CoreGroup::new().enter(CoreId::data(0));
+    let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
+    let address = listener.local_addr().expect("the listener is bound");
+    let mut stream = LinkStream::connect(address).await.expect("the listener takes it");
+    let (socket, _) = listener.accept().expect("the link has connected");
+    socket.set_nodelay(true).expect("it is a TCP socket");
+    let mut theirs = StreamOwned::new(server(suite, true), socket);
+    let (done, outcome) = oneshot::channel();
+    thread::spawn(move || {
+        theirs.read_exact(&mut [0; VERSIONS.len()]).expect("VERSIONS comes");
+        theirs.write_all(&VERSIONS).expect("the link is open");
+        done.send(relay(theirs)).is_ok()
+    });
+    let (session, _) = connect(client_config(), &mut stream, "relay").await.expect("TLS agrees");
+    let link = SharedLink::start(stream, session);
+    let mut pipe = LinkPipe::new(Arc::clone(&link));
+    pipe.write_all(&VERSIONS).await.expect("the link is open");
+    pipe.read_exact(&mut [0; VERSIONS.len()]).await.expect("VERSIONS comes");
+    (link, pipe, outcome)
+}
+
+/// Sends every cell back until a NETINFO comes, in records that cut cells. Returns the IDs of the
+/// DESTROYs, which the link drops when they come back.
+fn echo(mut stream: RelayStream) -> Vec<u32> {
+    let (mut unread, mut destroyed): (Vec<u8>, Vec<u32>) = Default::default();
+    let mut room = vec![0; 10_000];
+    while let Ok(length @ 1..) = stream.read(&mut room) {
+        unread.extend(&room[..length]);
+        for cell in unread.as_chunks::<CELL_BYTES>().0 {
+            match cell[cell::COMMAND_AT] {
+                command::DESTROY => destroyed.push(cell::circuit_id(cell)),
+                command::NETINFO => {
+                    stream.conn.send_close_notify();
+                    stream.flush().expect("the link is open");
+                    return destroyed;
+                }
+                _ => {}
+            }
+        }
+        unread.drain(..unread.len() / CELL_BYTES * CELL_BYTES);
+        let _ = stream.write_all(&room[..length]);
+    }
+    destroyed
+}
+
+async fn attach(link: &Arc<SharedLink>) -> LinkPort {
+    let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
+    LinkPort::attach(link, PADDING, waker).expect("the link has room")
+}
+
+/// Wait for a condition of a port that the calling task has attached.
+async fn until(mut holds: impl FnMut() -> bool) {
+    poll_fn(|_| if holds() { Poll::Ready(()) } else { Poll::Pending }).await;
+}
+
+fn numbered(id: u32, number: u32) -> Cell {
+    let mut cell = cell::empty(id, if number == 0 { command::CREATE2 } else { command::RELAY });
+    cell[510..].copy_from_slice(&number.to_be_bytes());
+    cell
+}
+
+/// Make a circuit, send so many numbered cells on it, and check that all come back in order.
+async fn exchange(link: &Arc<SharedLink>, id: u32, count: u32) {
+    let port = attach(link).await;
+    let mut unsent = (0..count).map(|number| numbered(id, number));
+    let mut expected = unsent.clone();
+    until(|| {
+        let mut check = |cell: &Cell| assert_eq!(Some(*cell), expected.next());
+        assert!(port.receive(|run| run.as_chunks().0.iter().for_each(&mut check)));
+        while unsent.len() > 0 && port.has_room() {
+            port.send(unsent.by_ref().take(BATCH_CELLS_MAX).flatten().collect());
+        }
+        expected.len() == 0
+    })
+    .await;
+}
+
+#[test]
+fn engines_here_and_on_other_threads_and_arti_each_get_their_own_cells_in_order() {
+    let run = async |suite| {
+        let (link, mut pipe, relay) = link_to(suite, echo).await;
+        let others = [1, 2].map(|id| {
+            let link = Arc::clone(&link);
+            let (done, is_done) = oneshot::channel();
+            thread::spawn(move || {
+                futures::executor::block_on(exchange(&link, id, 20_000));
+                done.send(())
+            });
+            is_done
+        });
+        let arti = async {
+            for sent in (0..200).map(|number| numbered(9, number)) {
+                let mut back = [0; CELL_BYTES];
+                pipe.write_all(&sent).await.expect("the link is open");
+                pipe.read_exact(&mut back).await.expect("the cell comes back");
+                assert_eq!(back, sent);
+            }
+        };
+        futures::join!(arti, exchange(&link, 3, 20_000));
+        futures::future::try_join_all(others).await.expect("no engine has panicked");
+        // A port's next turn comes after the messages of the ports that are gone.
+        let last = attach(&link).await;
+        last.send(Vec::new());
+        until(|| last.has_room()).await;
+        last.send(cell::empty(0, command::NETINFO).to_vec());
+        assert_eq!(pipe.read(&mut [0]).await.expect("the relay closes in order"), 0);
+        let mut destroyed = relay.await.expect("the relay has not panicked");
+        destroyed.sort_unstable();
+        assert_eq!(destroyed, [1, 2, 3], "an engine that is gone leaves no circuit");
+    };
+    on_ring(|| run(SUITES[0]));
+    on_ring(|| run(SUITES[3]));
+    Driver::new().expect("descriptors are left").block_on(run(SUITES[0]));
+}
+
+#[test]
+fn an_engine_hears_that_arti_has_closed_the_link() {
+    on_ring(|| async {
+        let (link, pipe, _relay) = link_to(SUITES[0], echo).await;
+        let port = attach(&link).await;
+        drop(pipe);
+        until(|| !port.receive(|run| panic!("{} bytes", run.len()))).await;
+    });
+}
+
+#[test]
+fn a_destroy_reaches_arti_late_and_holds_up_no_other_cell() {
+    on_ring(|| async {
+        let (_link, mut pipe, relay) = link_to(SUITES[0], |stream| stream).await;
+        let mut relay = relay.await.expect("the relay has not panicked");
+        let [destroy, other] = [cell::empty(1, command::DESTROY), numbered(2, 1)];
+        let sent_at = time::now();
+        relay.write_all(&[destroy, other].concat()).expect("the link is open");
+        let mut cells = [[0; CELL_BYTES]; 2];
+        pipe.read_exact(cells.as_flattened_mut()).await.expect("both cells come");
+        assert!(cells == [other, destroy]);
+        assert!(sent_at.elapsed() >= Duration::from_millis(DESTROY_HELD_MS));
+    });
+}
+
+#[test]
+fn a_relay_that_reads_nothing_stops_the_engine_and_batches_keep_their_record_lengths() {
+    on_ring(|| async {
+        let (link, _pipe, relay) = link_to(SUITES[0], |stream| stream).await;
+        let mut relay = relay.await.expect("the relay has not panicked");
+        let port = attach(&link).await;
+        let mut batches = 0;
+        while timeout(Duration::from_millis(300), until(|| port.has_room())).await.is_ok() {
+            port.send(numbered(1, 1).repeat(BATCH_CELLS_MAX));
+            batches += 1;
+            // Two in the ring, and up to two in each of the sockets.
+            assert!(batches <= 6);
+        }
+        let mut wire = vec![0; 50_000];
+        relay.sock.read_exact(&mut wire).expect("the link is open");
+        let lengths: Vec<_> = records(&wire).iter().map(|place| place.len() - 22).collect();
+        assert_eq!(lengths, [16_384, 15_998, 16_384, 15_998]);
+    });
+}
+
+#[test]
+fn an_engine_that_takes_nothing_stops_the_reading_and_loses_no_cell() {
+    const CELLS: u32 = 10_000;
+    on_ring(|| async {
+        let flood = |mut stream: RelayStream| {
+            stream.read_exact(&mut [0; CELL_BYTES]).expect("the CREATE2 comes");
+            let cells: Vec<Cell> = (1..=CELLS).map(|number| numbered(1, number)).collect();
+            stream.write_all(cells.as_flattened()).and_then(|()| stream.flush())
+        };
+        let (link, _pipe, _relay) = link_to(SUITES[0], flood).await;
+        let port = attach(&link).await;
+        port.send(numbered(1, 0).to_vec());
+        let is_stopped =
+            || link.connection().as_ref().is_some_and(|open| open.parties.has_filled_ports());
+        until(is_stopped).await;
+        let mut got = Vec::new();
+        until(|| {
+            let before = got.len();
+            let is_open = port.receive(|run| got.extend_from_slice(run.as_chunks().0));
+            assert!(got.len() - before < 1600, "the bound, one piece and one record");
+            !is_open
+        })
+        .await;
+        assert!(got.into_iter().eq((1..=CELLS).map(|number| numbered(1, number))));
+    });
+}

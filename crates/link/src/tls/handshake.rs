@@ -1,0 +1,161 @@
+//! The TLS handshake with a relay: rustls's, with the choices of arti, so that the ClientHello is
+//! arti's too.
+//!
+//! rustls's interface for kernel TLS gives the sequence numbers. It keeps the traffic secrets to
+//! itself, and without them no other process could follow a KeyUpdate. They come from its key log.
+
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use futures::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use rustls::client::Resumption;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{self, WebPkiSupportedAlgorithms};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{ClientConfig, ClientConnection, DigitallySignedStruct, KeyLog, SignatureScheme};
+use zeroize::Zeroizing;
+
+use super::keys::{TlsSuite, TrafficKeys};
+use super::record::{HEADER_BYTES, SealedBytes};
+use super::record_layer::RecordLayer;
+use super::session::{TlsSession, append_records};
+
+/// The key log's names of our traffic secret and of the relay's.
+const SECRET_LABELS: [&str; 2] = ["CLIENT_TRAFFIC_SECRET_0", "SERVER_TRAFFIC_SECRET_0"];
+
+/// Accepts any certificate whose key has signed the handshake. arti then requires that the relay's
+/// CERTS cell names this certificate (tor-spec, "Negotiating and initializing channels").
+#[derive(Debug)]
+struct AnyCertificate(WebPkiSupportedAlgorithms);
+
+/// The key log of one connection, in memory.
+#[derive(Default)]
+struct TrafficSecrets(Mutex<[Option<Zeroizing<Vec<u8>>>; 2]>);
+
+/// Returns the configuration of links, with the process's provider of cryptography.
+pub(crate) fn client_config() -> ClientConfig {
+    let builder = ClientConfig::builder();
+    let verifier = AnyCertificate(builder.crypto_provider().signature_verification_algorithms);
+    let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+    let mut config = builder.with_no_client_auth();
+    config.resumption = Resumption::disabled();
+    config.enable_secret_extraction = true;
+    config
+}
+
+/// Do the handshake, and read no byte behind it. Returns the relay's certificate too.
+pub(crate) async fn connect(
+    mut config: ClientConfig,
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    name: &str,
+) -> io::Result<(TlsSession, Option<Vec<u8>>)> {
+    let secrets = Arc::new(TrafficSecrets::default());
+    config.key_log = secrets.clone();
+    let name = ServerName::try_from(name.to_owned()).map_err(invalid)?;
+    let mut connection = Box::new(ClientConnection::new(config.into(), name).map_err(invalid)?);
+    let mut received = Ok(());
+    loop {
+        // After an error this is the alert.
+        let mut flight = SealedBytes::default();
+        append_records(&mut connection, &mut flight);
+        received.and(stream.write_all(&flight.vector).await)?;
+        if !connection.is_handshaking() {
+            break;
+        }
+        received = receive_record(&mut connection, stream).await;
+    }
+    let certificate =
+        connection.peer_certificates().and_then(|chain| Some(chain.first()?.to_vec()));
+    let suite =
+        connection.negotiated_cipher_suite().and_then(|suite| TlsSuite::new(suite.suite().into()));
+    let secrets = std::mem::take(&mut *secrets.0.lock().unwrap_or_else(PoisonError::into_inner));
+    let (Some(suite), [Some(ours), Some(theirs)]) = (suite, secrets) else {
+        connection.set_buffer_limit(None);
+        return Ok((TlsSession::Rustls(connection), certificate));
+    };
+    let extracted = connection.dangerous_extract_secrets().map_err(invalid)?;
+    let outward = TrafficKeys::new(suite, ours, extracted.tx.0);
+    let inward = TrafficKeys::new(suite, theirs, extracted.rx.0);
+    Ok((TlsSession::InPlace(Box::new(RecordLayer::new(outward, inward))), certificate))
+}
+
+/// Give rustls exactly one record. The header goes first, so a peer without TLS fails at once.
+async fn receive_record(
+    connection: &mut ClientConnection,
+    stream: &mut (impl AsyncRead + Unpin),
+) -> io::Result<()> {
+    let mut process = |mut bytes: &[u8]| {
+        while !bytes.is_empty() {
+            if connection.read_tls(&mut bytes)? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+            connection.process_new_packets().map_err(invalid)?;
+        }
+        io::Result::Ok(())
+    };
+    let mut header = [0; HEADER_BYTES];
+    stream.read_exact(&mut header).await?;
+    process(&header)?;
+    let mut body = vec![0; u16::from_be_bytes([header[3], header[4]]).into()];
+    stream.read_exact(&mut body).await?;
+    process(&body)
+}
+
+fn invalid(error: impl std::error::Error + Send + Sync + 'static) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, error)
+}
+
+impl KeyLog for TrafficSecrets {
+    fn will_log(&self, label: &str) -> bool {
+        SECRET_LABELS.contains(&label)
+    }
+
+    fn log(&self, label: &str, _: &[u8], secret: &[u8]) {
+        if let Some(at) = SECRET_LABELS.iter().position(|wanted| *wanted == label) {
+            self.0.lock().unwrap_or_else(PoisonError::into_inner)[at] =
+                Some(secret.to_vec().into());
+        }
+    }
+}
+
+impl std::fmt::Debug for TrafficSecrets {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("[redacted]")
+    }
+}
+
+impl ServerCertVerifier for AnyCertificate {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        _: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        _: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        ParsedCertificate::try_from(certificate).map(|_| ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        signed: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        crypto::verify_tls12_signature(signed, certificate, signature, &self.0)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        signed: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        crypto::verify_tls13_signature(signed, certificate, signature, &self.0)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_schemes()
+    }
+}

@@ -1,0 +1,93 @@
+//! The terms of TLS 1.3's records (RFC 8446, sections 5 and 6), and their places in buffers.
+//!
+//! ```text
+//!   23 | 3 3 | length: 2 | encrypted: [ content | type | zeros ] | tag: 16
+//! ```
+
+use std::ops::Range;
+
+pub(super) const HEADER_BYTES: usize = 5;
+pub(super) const TAG_BYTES: usize = 16;
+
+/// The types of content.
+pub(super) const ALERT: u8 = 21;
+pub(super) const HANDSHAKE: u8 = 22;
+pub(super) const APPLICATION_DATA: u8 = 23;
+
+/// The types of the handshake messages that a server may send after the handshake.
+pub(super) const NEW_SESSION_TICKET: u8 = 4;
+pub(super) const KEY_UPDATE: u8 = 24;
+
+/// Records that were sealed in place. Their content stays where it was, so cells lie in a row
+/// whatever the records' lengths; headers and tags are appended.
+#[derive(Default)]
+pub(crate) struct SealedBytes {
+    pub(crate) vector: Vec<u8>,
+    /// The bytes of `vector` in the order in which they have to be sent.
+    pub(crate) parts: Vec<Range<usize>>,
+}
+
+/// The data of the records that a piece of received bytes has completed.
+#[derive(Default)]
+pub(crate) struct Plaintext {
+    /// The first data, if its record began in an earlier piece.
+    pub(crate) copied: Vec<u8>,
+    /// Where the other records' data lies in the piece.
+    pub(crate) in_place: Vec<Range<usize>>,
+}
+
+/// Why no further record is opened.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum RecordError {
+    #[error("the relay has closed the link")]
+    Closed,
+    #[error("the relay has sent the TLS alert {0}")]
+    Alert(u8),
+    #[error("a TLS record is not authentic")]
+    BadRecordMac,
+    #[error("a TLS record is too long")]
+    RecordOverflow,
+    #[error("a TLS record or message is unexpected")]
+    UnexpectedMessage,
+    #[error("a TLS message is malformed")]
+    Decode,
+    #[error("a TLS message has an illegal value")]
+    IllegalParameter,
+}
+
+impl SealedBytes {
+    /// Append bytes that are sent next.
+    pub(super) fn append(&mut self, bytes: &[u8]) {
+        self.parts.push(self.vector.len()..self.vector.len() + bytes.len());
+        self.vector.extend_from_slice(bytes);
+    }
+
+    /// Returns the bytes as the relay gets them.
+    #[cfg(any(test, fuzzing))]
+    pub(crate) fn to_wire(&self) -> Vec<u8> {
+        self.parts.iter().map(|part| &self.vector[part.clone()]).collect::<Vec<_>>().concat()
+    }
+}
+
+#[cfg(any(test, fuzzing))]
+impl Plaintext {
+    /// Append all data, given the `piece` that was opened.
+    pub(crate) fn append_to(self, data: &mut Vec<u8>, piece: &[u8]) {
+        data.extend(self.copied);
+        self.in_place.into_iter().for_each(|range| data.extend_from_slice(&piece[range]));
+    }
+}
+
+impl RecordError {
+    /// Returns the description of the fatal alert that answers this error.
+    pub(super) fn alert(self) -> Option<u8> {
+        match self {
+            RecordError::Closed | RecordError::Alert(_) => None,
+            RecordError::UnexpectedMessage => Some(10),
+            RecordError::BadRecordMac => Some(20),
+            RecordError::RecordOverflow => Some(22),
+            RecordError::IllegalParameter => Some(47),
+            RecordError::Decode => Some(50),
+        }
+    }
+}

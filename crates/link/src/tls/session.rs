@@ -1,0 +1,81 @@
+//! One interface to the records of TLS 1.3 and of TLS 1.2.
+
+use std::io::{self, Read as _, Write as _};
+use std::ops::Range;
+
+use rustls::ClientConnection;
+
+use super::record::{Plaintext, RecordError, SealedBytes};
+use super::record_layer::RecordLayer;
+
+/// A TLS connection after its handshake, without I/O.
+pub(crate) enum TlsSession {
+    InPlace(Box<RecordLayer>),
+    Rustls(Box<ClientConnection>),
+}
+
+impl TlsSession {
+    /// Make records of these bytes of `sealed`: full ones, and one with the rest.
+    pub(crate) fn seal(&mut self, sealed: &mut SealedBytes, data: Range<usize>) {
+        match self {
+            TlsSession::InPlace(layer) => layer.seal(sealed, data),
+            TlsSession::Rustls(connection) => {
+                // The buffer has no limit. A connection that has failed reports that in `open`.
+                let _ = connection.writer().write_all(&sealed.vector[data]);
+                append_records(connection, sealed);
+            }
+        }
+    }
+
+    /// Open the records that `piece` completes. Returns whether the relay may send more.
+    ///
+    /// # Errors
+    /// `InvalidData`; `plaintext` has the data before the wrong record, and `alert` the answer.
+    pub(crate) fn open(
+        &mut self,
+        piece: &mut [u8],
+        plaintext: &mut Plaintext,
+        alert: &mut SealedBytes,
+    ) -> io::Result<bool> {
+        match self {
+            TlsSession::InPlace(layer) => match layer.open(piece, plaintext) {
+                Ok(()) => Ok(true),
+                Err(RecordError::Closed) => Ok(false),
+                Err(error) => {
+                    layer.seal_alert(error, alert);
+                    Err(io::Error::new(io::ErrorKind::InvalidData, error))
+                }
+            },
+            TlsSession::Rustls(connection) => {
+                read_records(connection, piece, &mut plaintext.copied)
+                    .inspect_err(|_| append_records(connection, alert))
+            }
+        }
+    }
+}
+
+/// Append the records that rustls has to send.
+pub(super) fn append_records(connection: &mut ClientConnection, sealed: &mut SealedBytes) {
+    let start = sealed.vector.len();
+    while let Ok(1..) = connection.write_tls(&mut sealed.vector) {}
+    sealed.parts.push(start..sealed.vector.len());
+}
+
+/// Give rustls bytes, and append their data. Returns whether the relay may send more.
+fn read_records(
+    connection: &mut ClientConnection,
+    mut bytes: &[u8],
+    data: &mut Vec<u8>,
+) -> io::Result<bool> {
+    while !bytes.is_empty() {
+        connection.read_tls(&mut bytes)?;
+        let processed = connection.process_new_packets();
+        // The reader ends with `WouldBlock` unless the relay has sent close_notify.
+        let is_closed = connection.reader().read_to_end(data).is_ok();
+        processed.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+        if is_closed {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}

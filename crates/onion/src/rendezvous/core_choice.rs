@@ -1,0 +1,72 @@
+//! Chooses the instance that serves a client, in a time that does not grow with their number.
+//!
+//! A client's *home* is the instance on the core that owns its link. There its cells cross no core,
+//! and no second core has to wake up. The home serves the client while it has time and room.
+//! Otherwise the least loaded of the home and two random instances does.
+
+use std::sync::Arc;
+
+use rand::seq::IndexedRandom as _;
+
+use crate::limits;
+use crate::table::LocalInstance;
+
+/// Returns the instance on this core. Its place is the core's number, unless Turbo has left gaps.
+pub(super) fn on_core(locals: &[Arc<LocalInstance>], core: u16) -> Option<&Arc<LocalInstance>> {
+    let likely = locals.get(usize::from(core));
+    likely.into_iter().chain(locals).find(|local| local.entry.core == core)
+}
+
+/// Returns the instance for a client, which may build `building_max` circuits at a time. `None` if
+/// the candidates are full or draining. `is_busy` tells of a core whether it lacks time.
+pub(super) fn choose<'a>(
+    locals: &'a [Arc<LocalInstance>],
+    home: Option<&'a Arc<LocalInstance>>,
+    building_max: usize,
+    is_busy: impl Fn(u16) -> bool,
+) -> Option<&'a Arc<LocalInstance>> {
+    let takes_clients = |local: &&Arc<LocalInstance>| local.has_room() && !local.is_draining();
+    let home = home.filter(takes_clients);
+    if home.is_some_and(|home| !is_busy(home.entry.core) && is_far_from_full(home, building_max)) {
+        return home;
+    }
+    let others = locals.sample(&mut rand::rng(), 2).filter(takes_clients);
+    home.into_iter().chain(others).min_by_key(|local| local.load())
+}
+
+/// A core has only its share of the slots, the stems and the memory, so a home leaves most of its
+/// share to the clients that it has.
+fn is_far_from_full(home: &LocalInstance, building_max: usize) -> bool {
+    let building = home.rendezvous_waiting() + home.counters.rendezvous_building() as usize;
+    building * limits::HOME_SHARE_DIVISOR < building_max
+        && home.load() * (limits::HOME_SHARE_DIVISOR as u64) < home.circuits.most()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{choose, on_core};
+    use crate::limits::{HOME_SHARE_DIVISOR, RENDEZVOUS_OPEN_MAX};
+    use crate::service::tests::service;
+
+    /// Returns how many of so many clients each of four instances gets, if core 2 owns their link.
+    fn shares(clients: u64, is_building: bool, is_busy: bool) -> Vec<u64> {
+        let locals = service(4).local_instances();
+        let serve = |_| {
+            let chosen = choose(&locals, on_core(&locals, 2), 400, |_| is_busy);
+            let counters = &chosen.expect("all instances have room").counters;
+            (counters.open_rendezvous(), is_building.then(|| counters.building_rendezvous()))
+        };
+        let _open: Vec<_> = (0..clients).map(serve).collect();
+        locals.iter().map(|local| local.load()).collect()
+    }
+
+    #[test]
+    fn the_core_of_the_link_serves_until_it_lacks_time_or_room_and_then_all_share() {
+        assert_eq!(shares(800, false, false), [0, 0, 800, 0]);
+        for shared in [shares(800, false, true), shares(800, true, false)] {
+            assert!(shared.iter().all(|share| (180..=220).contains(share)), "{shared:?}");
+        }
+        let kept = RENDEZVOUS_OPEN_MAX / HOME_SHARE_DIVISOR as u64;
+        assert_eq!(shares(2 * kept, false, false)[2], kept);
+    }
+}

@@ -1,0 +1,74 @@
+//! Whether a data core has time for more clients. The core's driver measures; any core reads.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use crate::{limits, time};
+
+const WINDOW: Duration = Duration::from_millis(limits::BUSY_WINDOW_MS);
+
+/// Set after a busy window. It expires by itself, since a core that sleeps measures nothing.
+#[derive(Default)]
+pub(crate) struct BusyFlag {
+    /// As [`time::uptime`].
+    until_ms: AtomicU64,
+}
+
+/// The time that a core has spent without work in the current window.
+pub(crate) struct IdleTime {
+    window_at: Instant,
+    idle: Duration,
+    idle_since: Option<Instant>,
+}
+
+impl BusyFlag {
+    pub(crate) fn set(&self) {
+        self.until_ms.store((time::uptime() + 2 * WINDOW).as_millis() as u64, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_set(&self) -> bool {
+        time::uptime() < Duration::from_millis(self.until_ms.load(Ordering::Relaxed))
+    }
+}
+
+impl IdleTime {
+    pub(crate) fn new(now: Instant) -> IdleTime {
+        IdleTime { window_at: now, idle: Duration::ZERO, idle_since: None }
+    }
+
+    /// The core has run out of tasks.
+    pub(crate) fn begin(&mut self, now: Instant) {
+        self.idle_since = Some(now);
+    }
+
+    /// The core begins a batch of tasks. Returns whether a busy window has just ended.
+    pub(crate) fn end(&mut self, now: Instant) -> bool {
+        self.idle += self.idle_since.take().map_or(Duration::ZERO, |since| now - since);
+        let window = now - self.window_at;
+        if window < WINDOW {
+            return false;
+        }
+        self.window_at = now;
+        window.saturating_sub(std::mem::take(&mut self.idle)) > window / 100 * limits::BUSY_PERCENT
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use super::IdleTime;
+
+    #[test]
+    fn only_a_window_with_more_work_than_sleep_is_busy() {
+        let mut now = Instant::now();
+        let mut idle = IdleTime::new(now);
+        let mut turn = |(work_ms, sleep_ms)| {
+            idle.begin(now + Duration::from_millis(work_ms));
+            now += Duration::from_millis(work_ms + sleep_ms);
+            idle.end(now)
+        };
+        let turns = [(40, 10), (20, 30), (40, 60), (90, 60_000), (500, 0)];
+        assert_eq!(turns.map(&mut turn), [false, true, false, false, true]);
+    }
+}

@@ -1,0 +1,158 @@
+//! The record of each open link, and how a link is found by its relay. `rustbalance_link` writes
+//! the records; status, the guards' keeper and the choice of a client's core read them.
+
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
+
+use rand::seq::IndexedRandom as _;
+
+use crate::core::{CoreId, current_group};
+use crate::first_hop::{FirstHop, GuardHistory, RelayIdentity};
+use crate::time;
+
+/// One link to a relay, as far as the runtime sees it. The link's stream writes it on the core that
+/// drives the link; status reads it.
+#[derive(Debug)]
+pub struct LinkRecord {
+    /// Stands for the relay's address without revealing it: links are numbered as they open.
+    pub number: u64,
+    /// The relay's address, or that of the `outbound_proxy`. Never shown.
+    pub peer: std::net::SocketAddr,
+    /// Index of the core that polls the link now (as in [`CoreId`]).
+    pub core: AtomicUsize,
+    /// The Tor stack that opened it.
+    pub stack: u16,
+    /// Bytes received from the relay, TLS included.
+    pub bytes_in: AtomicU64,
+    /// Bytes sent to the relay, TLS included.
+    pub bytes_out: AtomicU64,
+    /// Where its bytes are added when it has closed.
+    pub(crate) closed: Arc<LinkBytes>,
+    pub(crate) first_hop: Mutex<FirstHop>,
+    /// Where its relay is noted when it has closed.
+    pub(crate) guards: Arc<GuardHistory>,
+    /// How circuit engines reach it: a type of `rustbalance_link`.
+    pub(crate) shared: OnceLock<Arc<dyn Any + Send + Sync>>,
+    /// Whether it was opened for circuits of one hop, in single onion mode.
+    pub(crate) is_direct: bool,
+    /// Where it is found by its relay.
+    pub(crate) index: Arc<LinkIndex>,
+}
+
+/// The open links whose handshake is over.
+#[derive(Debug, Default)]
+pub(crate) struct LinkIndex {
+    /// All of them, by relay and number.
+    by_relay: RwLock<BTreeMap<(RelayIdentity, u64), Weak<LinkRecord>>>,
+    /// The number and the data core of each link to a guard.
+    guard_cores: RwLock<Vec<(u64, u16)>>,
+}
+
+impl Drop for LinkRecord {
+    fn drop(&mut self) {
+        let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        self.closed.received.fetch_add(read(&self.bytes_in), Ordering::Relaxed);
+        self.closed.sent.fetch_add(read(&self.bytes_out), Ordering::Relaxed);
+        let (first_hop, now) = (self.first_hop(), time::now());
+        if let Some(relay) = first_hop.relay {
+            let mut links = self.index.by_relay.write().unwrap_or_else(PoisonError::into_inner);
+            links.remove(&(relay, self.number));
+        }
+        if let Some(guard) = first_hop.guard().filter(|_| !self.is_direct) {
+            let cores = self.index.guard_cores.write();
+            cores.unwrap_or_else(PoisonError::into_inner).retain(|(link, _)| *link != self.number);
+            self.guards.note_closed(guard, now);
+            self.guards.ends(self.stack, |ends| ends.closed_at = Some(now));
+        } else if first_hop.relay.is_none() && !self.is_direct {
+            // Its handshake has failed.
+            self.guards.ends(self.stack, |ends| ends.note_failed(self.peer, now));
+        }
+    }
+}
+
+/// Bytes of several links together, TLS included.
+#[derive(Debug, Default)]
+pub(crate) struct LinkBytes {
+    pub(crate) received: AtomicU64,
+    pub(crate) sent: AtomicU64,
+}
+
+impl LinkRecord {
+    /// The number of the data core that drives the link; `None` for the control core.
+    pub fn data_core(&self) -> Option<u16> {
+        let index = u16::try_from(self.core.load(Ordering::Relaxed)).ok()?;
+        CoreId(index).data_index()
+    }
+
+    /// Whether it was opened for circuits of one hop, in single onion mode.
+    #[doc(hidden)]
+    pub fn is_direct(&self) -> bool {
+        self.is_direct
+    }
+
+    /// Whether the other link leads to the same relay. Behind a proxy that is known only after both
+    /// handshakes.
+    pub fn has_relay_of(&self, other: &LinkRecord) -> bool {
+        match (self.first_hop().relay, other.first_hop().relay) {
+            (Some(one), Some(other)) => one == other,
+            _ => self.peer == other.peer,
+        }
+    }
+
+    /// What its relay has done as a first hop so far.
+    pub fn first_hop(&self) -> FirstHop {
+        *self.first_hop.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Note how circuit engines reach a link.
+pub fn set_shared(record: &LinkRecord, link: Arc<dyn Any + Send + Sync>) {
+    let _ = record.shared.set(link);
+}
+
+/// Update a link's [`FirstHop`]. The link is listed once its relay is known.
+pub fn set_first_hop(record: &Arc<LinkRecord>, first_hop: FirstHop) {
+    let mut known = record.first_hop.lock().unwrap_or_else(PoisonError::into_inner);
+    let before = std::mem::replace(&mut *known, first_hop);
+    drop(known);
+    if let (None, Some(relay)) = (before.relay, first_hop.relay) {
+        let mut links = record.index.by_relay.write().unwrap_or_else(PoisonError::into_inner);
+        links.insert((relay, record.number), Arc::downgrade(record));
+    }
+    if before.guard().is_none() && first_hop.guard().is_some() && !record.is_direct {
+        let mut cores = record.index.guard_cores.write().unwrap_or_else(PoisonError::into_inner);
+        cores.extend(record.data_core().map(|core| (record.number, core)));
+    }
+}
+
+/// Returns what [`set_shared`] has noted for a stack's links to this relay, the newest first.
+pub fn shared_links<T: Any + Send + Sync>(
+    stack: u16,
+    relay: &RelayIdentity,
+) -> impl Iterator<Item = Arc<T>> {
+    let links = links_to(relay).into_iter().filter(move |link| link.stack == stack);
+    links.filter_map(|link| Arc::clone(link.shared.get()?).downcast().ok())
+}
+
+/// Returns the data core that owns the newest link to this relay.
+pub fn link_core(relay: &RelayIdentity) -> Option<u16> {
+    links_to(relay).first()?.data_core()
+}
+
+/// Draws one of the links to guards, and returns the data core that owns it.
+pub fn random_guard_core() -> Option<u16> {
+    let group = current_group()?;
+    let cores = group.link_index.guard_cores.read().unwrap_or_else(PoisonError::into_inner);
+    cores.choose(&mut rand::rng()).map(|(_, core)| *core)
+}
+
+/// Returns the links to this relay, the newest first.
+fn links_to(relay: &RelayIdentity) -> Vec<Arc<LinkRecord>> {
+    let Some(group) = current_group() else { return Vec::new() };
+    // No record may be dropped under the lock, since its `Drop` takes the lock.
+    let links = group.link_index.by_relay.read().unwrap_or_else(PoisonError::into_inner);
+    let of_relay = links.range((*relay, 0)..=(*relay, u64::MAX));
+    of_relay.rev().filter_map(|(_, link)| link.upgrade()).collect()
+}

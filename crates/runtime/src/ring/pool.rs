@@ -1,0 +1,89 @@
+//! Vectors for the bytes of sockets, in sizes that are powers of two. Each core keeps a few of each
+//! size: a new one costs an allocation, and pages that the kernel has to clear.
+
+use std::cell::RefCell;
+
+use bytes::Bytes;
+
+use crate::limits;
+
+const SMALLEST_BYTES: usize = 4 * 1024;
+const SIZES: usize = (limits::LINK_PIECE_BYTES_MAX / SMALLEST_BYTES).ilog2() as usize + 1;
+
+thread_local! {
+    /// The spare vectors of each size, from the smallest on.
+    static SPARE: RefCell<[Vec<Vec<u8>>; SIZES]> = const {
+        RefCell::new([const { Vec::new() }; SIZES])
+    };
+}
+
+/// A vector that returns to the pool of the core that drops it.
+struct Pooled(Vec<u8>);
+
+/// Returns an empty vector with room for `length` bytes.
+pub fn take(length: usize) -> Vec<u8> {
+    let capacity = length.max(SMALLEST_BYTES).next_power_of_two();
+    with_spare(capacity, Vec::pop).flatten().unwrap_or_else(|| Vec::with_capacity(capacity))
+}
+
+/// Lets several readers refer to a vector. The last one gives it back.
+pub fn share(vector: Vec<u8>) -> Bytes {
+    Bytes::from_owner(Pooled(vector))
+}
+
+/// Keeps a vector for later, unless the core has enough of its size.
+pub(super) fn give_back(mut vector: Vec<u8>) {
+    vector.clear();
+    with_spare(vector.capacity(), |spare| {
+        let most = limits::RING_SPARE_BYTES_MAX / vector.capacity();
+        if spare.len() < most.min(limits::RING_SPARE_PIECES_MAX) {
+            spare.push(vector);
+        }
+    });
+}
+
+pub(super) fn drop_spare() {
+    drop(SPARE.try_with(RefCell::take));
+}
+
+/// Calls `with` on the vectors of this capacity, if it is one of the sizes and the thread lives.
+fn with_spare<T>(capacity: usize, with: impl FnOnce(&mut Vec<Vec<u8>>) -> T) -> Option<T> {
+    let size =
+        (capacity / SMALLEST_BYTES).checked_ilog2().filter(|_| capacity.is_power_of_two())?;
+    SPARE.try_with(|spare| spare.borrow_mut().get_mut(size as usize).map(with)).ok()?
+}
+
+impl AsRef<[u8]> for Pooled {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl Drop for Pooled {
+    fn drop(&mut self) {
+        give_back(std::mem::take(&mut self.0));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{drop_spare, give_back, share, take, with_spare};
+
+    #[test]
+    fn vectors_return_with_their_last_reader_and_only_so_many_are_kept() {
+        let kept = |capacity| with_spare(capacity, |spare| spare.len());
+        let first = share(take(5000));
+        let second = first.clone();
+        drop(first);
+        assert_eq!(kept(8192), Some(0));
+        drop(second);
+        assert_eq!(kept(8192), Some(1));
+        assert_eq!((take(8000).capacity(), kept(8192)), (8192, Some(0)));
+        for capacity in [0, 100, 5000, 4096, 128 << 10, 512 << 10].repeat(100) {
+            give_back(Vec::with_capacity(capacity));
+        }
+        assert_eq!([4096, 128 << 10, 512 << 10].map(kept), [Some(32), Some(8), None]);
+        drop_spare();
+        assert_eq!(kept(4096), Some(0));
+    }
+}

@@ -1,0 +1,104 @@
+//! An introduction point on a circuit of arti's. Its handler runs inside the circuit's reactor.
+
+use tokio::sync::oneshot;
+use tor_cell::relaycell::msg::{AnyRelayMsg, Introduce2, Unrecognized};
+use tor_cell::relaycell::{RelayCmd, RelayMsg as _};
+use tor_circmgr::ServiceOnionServiceIntroTunnel;
+use tor_hscrypto::ops::HsMacKey;
+use tor_proto::{MetaCellDisposition, MsgHandler, TargetHop};
+
+use crate::circuits::CircuitError;
+
+/// What the handler inside the circuit's reactor owns.
+struct PointHandler<F> {
+    /// Sent to when INTRO_ESTABLISHED arrives; `None` afterwards.
+    established: Option<oneshot::Sender<()>>,
+    introduced: F,
+}
+
+impl<F: FnMut(Introduce2) + Send> MsgHandler for PointHandler<F> {
+    fn handle_msg(&mut self, message: AnyRelayMsg) -> tor_proto::Result<MetaCellDisposition> {
+        let unexpected = |command: RelayCmd| {
+            Err(tor_proto::Error::CircProto(format!("unexpected {command} at an intro circuit")))
+        };
+        match message {
+            AnyRelayMsg::IntroEstablished(_) => match self.established.take() {
+                Some(established) => {
+                    // The receiver may be gone: then the circuit is closing.
+                    let _ = established.send(());
+                    Ok(MetaCellDisposition::Consumed)
+                }
+                None => unexpected(RelayCmd::INTRO_ESTABLISHED),
+            },
+            AnyRelayMsg::Introduce2(message) if self.established.is_none() => {
+                (self.introduced)(message);
+                Ok(MetaCellDisposition::Consumed)
+            }
+            other => unexpected(other.cmd()),
+        }
+    }
+}
+
+/// Send the ESTABLISH_INTRO that `encode` binds to this circuit, and wait for the relay's consent.
+pub(super) async fn establish(
+    tunnel: &ServiceOnionServiceIntroTunnel,
+    encode: impl FnOnce(HsMacKey<'_>) -> Result<Vec<u8>, CircuitError>,
+    introduced: impl FnMut(Introduce2) + Send + 'static,
+) -> Result<(), CircuitError> {
+    let binding = tunnel
+        .binding_key(TargetHop::LastHop)
+        .await
+        .map_err(CircuitError::after("bind ESTABLISH_INTRO"))?
+        .ok_or(CircuitError::NoBindingKey)?;
+    let message = Unrecognized::new(RelayCmd::ESTABLISH_INTRO, encode(binding.hs_mac())?);
+    let (established, answer) = oneshot::channel();
+    let handler = PointHandler { established: Some(established), introduced };
+    let _conversation = tunnel
+        .start_conversation(Some(AnyRelayMsg::Unrecognized(message)), handler, TargetHop::LastHop)
+        .await
+        .map_err(CircuitError::after("send ESTABLISH_INTRO"))?;
+    answer.await.map_err(|_| CircuitError::Closed("INTRO_ESTABLISHED"))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::sync::oneshot;
+    use tor_bytes::Reader;
+    use tor_cell::relaycell::msg::{AnyRelayMsg, Body as _, IntroEstablished, Introduce2};
+    use tor_proto::MsgHandler as _;
+
+    use super::PointHandler;
+
+    /// A message as a relay sends it (rend-spec-v3, section 3.2.1): no legacy key, a key of type 2,
+    /// no extension, and what is encrypted.
+    fn introduce2() -> AnyRelayMsg {
+        let body = [&[0; 20][..], &[2, 0, 32], &[1; 32], &[0], &[7; 200]].concat();
+        let message = Introduce2::decode_from_reader(&mut Reader::from_slice(&body));
+        message.expect("it is well-formed").into()
+    }
+
+    /// The relay's consent.
+    fn established() -> AnyRelayMsg {
+        IntroEstablished::new().into()
+    }
+
+    #[test]
+    fn introductions_come_once_the_relay_has_consented_and_it_consents_once() {
+        let (tell, mut told) = oneshot::channel();
+        let mut count = 0;
+        let introduced = |message: Introduce2| {
+            assert_eq!(message.encrypted_body(), [7; 200]);
+            count += 1;
+        };
+        let mut handler = PointHandler { established: Some(tell), introduced };
+        // An error closes the circuit.
+        assert!(handler.handle_msg(introduce2()).is_err());
+        assert!(told.try_recv().is_err());
+        assert!(handler.handle_msg(established()).is_ok());
+        assert!(told.try_recv().is_ok());
+        assert!(handler.handle_msg(introduce2()).is_ok());
+        assert!(handler.handle_msg(introduce2()).is_ok());
+        assert!(handler.handle_msg(established()).is_err());
+        assert_eq!(count, 2);
+    }
+}

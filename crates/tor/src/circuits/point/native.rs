@@ -1,0 +1,73 @@
+//! An introduction point on a circuit of the engine. A task takes its messages in batches and never
+//! waits for their receiver, so a flood does not stop the link.
+
+use std::sync::Arc;
+
+use rustbalance_circuit::BuildError;
+use rustbalance_runtime as runtime;
+use tor_bytes::Reader;
+use tor_cell::relaycell::msg::{Body as _, Introduce2};
+use tor_hscrypto::ops::HsMacKey;
+use tor_linkspec::OwnedCircTarget;
+use tor_netdir::NetDir;
+
+use crate::circuits::CircuitError;
+use crate::engine::{CoreEngine, NO_GUARD, NativeCircuit, NativeError};
+use crate::load::CircuitLaunchError;
+
+/// Closes the circuit when it is dropped, which ends the task.
+pub(super) struct NativePoint {
+    pub(super) circuit: Arc<NativeCircuit>,
+}
+
+impl NativePoint {
+    /// Build the circuit through a guard.
+    pub(super) async fn build(
+        engine: &CoreEngine,
+        netdir: &NetDir,
+        relay: &OwnedCircTarget,
+    ) -> Result<NativePoint, CircuitError> {
+        let built = engine.introduction_circuit_to(netdir, relay).await;
+        built.map(|circuit| NativePoint { circuit: circuit.into() }).map_err(|error| {
+            tracing::debug!("no circuit to an introduction point: {error}");
+            match error {
+                // The stem has failed, which says nothing about the point's relay.
+                NativeError::Guard
+                | NativeError::Stem(_)
+                | NO_GUARD
+                | NativeError::Build(BuildError::Closed) => CircuitLaunchError::Braked.into(),
+                _ => CircuitError::Closed("its last hop"),
+            }
+        })
+    }
+
+    /// Send the ESTABLISH_INTRO that `encode` binds to this circuit, and wait for the consent.
+    pub(super) async fn establish(
+        &self,
+        encode: impl FnOnce(HsMacKey<'_>) -> Result<Vec<u8>, CircuitError>,
+        mut introduced: impl FnMut(Introduce2) + Send + 'static,
+    ) -> Result<(), CircuitError> {
+        let circuit = Arc::clone(&self.circuit);
+        let binding = circuit.binding().ok_or(CircuitError::Closed("ESTABLISH_INTRO"))?;
+        let request = encode(HsMacKey::from(&binding[..]))?;
+        circuit.establish(&request).await.map_err(|_| CircuitError::Closed("INTRO_ESTABLISHED"))?;
+        runtime::spawn(async move {
+            while let Some(messages) = circuit.next_introductions().await {
+                for data in messages {
+                    // A malformed header ends the circuit, as it does in arti.
+                    match Introduce2::decode_from_reader(&mut Reader::from_slice(&data)) {
+                        Ok(message) => introduced(message),
+                        Err(_) => return circuit.close(),
+                    }
+                }
+            }
+        });
+        Ok(())
+    }
+}
+
+impl Drop for NativePoint {
+    fn drop(&mut self) {
+        self.circuit.close();
+    }
+}
