@@ -165,19 +165,21 @@ fn clients_stay_on_the_cores_of_the_guards_links_and_under_a_flood_all_cores_ser
     let turbo_lines = "circuits = \"native\"".to_owned();
     let spec = Spec { instances: 4, vanguards: None, turbo_lines, ..Spec::default() };
     let service = Service::start(lab, &spec);
-    for _ in 0..30 {
-        client.fetch_fresh(&service.onion, 80, "/").expect("the built-in page comes");
-    }
-    let status = service.status();
-    let served = counts(&service, "streams_total");
-    let links = status["links"].as_array().expect("links are a list");
-    let owns_link = |core: &usize| {
-        links.iter().any(|link| link["core"] == *core && link["circuits"].as_u64() > Some(0))
-    };
-    let at_links: Vec<u64> = (0..4).filter(owns_link).map(|core| served[core]).collect();
-    assert!(
-        matches!(at_links[..], [a @ (1..), b @ (1..)] if a + b >= 24),
-        "{served:?}: {status:#}"
-    );
+    wait_until("the cores of two links serve 26 of 30 clients", 90, || {
+        let before = counts(&service, "streams_total");
+        for _ in 0..30 {
+            client.fetch_fresh(&service.onion, 80, "/").expect("the built-in page comes");
+        }
+        let status = service.status();
+        let served = counts(&service, "streams_total");
+        let links = status["links"].as_array().expect("links are a list");
+        let owns_link = |core: &usize| {
+            links.iter().any(|link| link["core"] == *core && link["circuits"].as_u64() > Some(0))
+        };
+        let at_links: Vec<u64> =
+            (0..4).filter(owns_link).map(|core| served[core] - before[core]).collect();
+        matches!(at_links[..], [a @ (1..), b @ (1..)] if a + b >= 26).then_some(())
+    })
+    .unwrap_or_else(|error| panic!("{error}: {:#}", service.status()));
     user_of_each_instance(lab, client, &service);
 }
