@@ -6,10 +6,11 @@ use std::os::unix::net::{UnixDatagram, UnixListener, UnixStream};
 use std::sync::{Arc, Mutex};
 
 use nix::sys::signal::{Signal, kill};
+use rustbalance_lab::client::fresh_user;
 use rustbalance_lab::measure::has_ended;
 use rustbalance_lab::wait_until;
 
-use crate::service::{Service, Spec};
+use crate::service::{Service, Spec, echo, state_dir};
 use crate::upgrading::{process, serving, upgrade};
 
 /// In systemd's place: reads each message at once, as systemd does.
@@ -40,12 +41,16 @@ impl Manager {
 
     /// A service that reports to this one, with a watchdog of two seconds.
     fn start(&self, fault: &str) -> Service {
+        self.start_with(&Spec::default(), fault)
+    }
+
+    fn start_with(&self, spec: &Spec, fault: &str) -> Service {
         let (lab, _) = crate::lab();
         let socket = self.dir.path().join("notify");
         let socket = socket.to_str().expect("it is UTF-8");
         let environment =
             [("NOTIFY_SOCKET", socket), ("WATCHDOG_USEC", "2000000"), ("RUSTBALANCE_FAULT", fault)];
-        Service::start_with_environment(lab, &Spec::default(), &environment)
+        Service::start_with_environment(lab, spec, &environment)
     }
 
     /// How often something was told so far.
@@ -96,6 +101,45 @@ fn a_core_that_hangs_starves_the_watchdog() {
         .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
     assert!(service.log().contains("data-1"), "{}", service.log());
     assert!(!manager.wait_for_another("WATCHDOG=1", 4), "a core hangs");
+}
+
+/// Proves that the command returns when the main process has changed, before the old process has
+/// drained; and that the old process neither stops the unit nor delays its restart.
+#[test]
+fn the_upgrade_command_returns_when_systemd_has_a_new_main_process() {
+    let (lab, client) = crate::lab();
+    let manager = Manager::new();
+    let spec =
+        Spec { backends: vec![echo()], top_lines: "drain_s = 600".into(), ..Spec::default() };
+    let mut service = manager.start_with(&spec, "");
+    let _held = client.stream(&service.onion, 80, &fresh_user()).expect("the service is ready");
+    let socket = state_dir(&service).join("admin.sock");
+    let upgrade = || {
+        let output =
+            lab.command(support::binary()).args(["upgrade", "--socket"]).arg(&socket).output();
+        let output = output.expect("the binary was built");
+        let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        println!("{text}");
+        (output.status.code(), text)
+    };
+    let (code, text) = upgrade();
+    let new = serving(&service).expect("a process answers");
+    lab.keep(new.try_into().expect("pids are small")).expect("the process runs");
+    assert!(
+        code == Some(0) && text.contains(&format!("{new} has taken over")),
+        "{}",
+        service.log()
+    );
+    assert!(manager.wait_for(&format!("MAINPID={new}"), 1, 30));
+    let (code, text) = upgrade();
+    assert!(code == Some(1) && text.contains("previous upgrade has not finished"));
+
+    service.signal(Signal::SIGTERM);
+    wait_until("the old process drains", 30, || service.log().find("a second signal"))
+        .expect("the stream keeps the old process running");
+    kill(process(new), Signal::SIGKILL).expect("the new process runs");
+    service.wait(60);
+    assert_eq!(manager.count("STOPPING=1"), 0);
 }
 
 /// Ask for the file `who`, to the end.

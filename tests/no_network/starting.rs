@@ -7,6 +7,9 @@ mod addresses;
 mod name_service;
 mod packaging;
 mod sealed;
+mod seccomp;
+mod targets;
+mod upgrade;
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream, UdpSocket};

@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use rustbalance_admin::http::token::{
     ADMIN_TOKEN, METRICS_TOKEN, Token, TokenError, local_url, login_url,
 };
-use rustbalance_config::{Config, ConfigError, DASHBOARD_SERVICE, Overrides};
+use rustbalance_config::{Config, DASHBOARD_SERVICE, Overrides};
 use rustbalance_vault::MasterKey;
 
 use crate::args::{
@@ -37,11 +37,17 @@ pub fn run(args: &AdminArgs) -> ExitCode {
     }
 }
 
-fn config(args: &TokenArgs) -> Result<Config, ConfigError> {
+fn config(args: &TokenArgs) -> Result<Config, String> {
     let config = full_configuration(args.config.as_deref(), args.onionbalance.as_deref());
-    let config = config.unwrap_or_else(|| Ok(Config::from_backends(&[], true).into()))?;
-    let state_dir = args.state_dir.clone();
-    config.config.with_overrides(&Overrides { state_dir, ..Overrides::default() })
+    let config = config.unwrap_or_else(|| Ok(Config::from_backends(&[], true).into()));
+    let overrides = Overrides { state_dir: args.state_dir.clone(), ..Overrides::default() };
+    let config = config.and_then(|full| full.config.with_overrides(&overrides));
+    let config = config.map_err(|error| error.to_string())?;
+    match args.state_dir {
+        Some(_) => Ok(config),
+        None => crate::target::locate(config)
+            .map_err(|error| format!("rustbalance: {error}; give its directory with --state-dir")),
+    }
 }
 
 fn token(args: &TokenArgs, config: &Config) -> Result<String, String> {

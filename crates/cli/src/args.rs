@@ -27,6 +27,7 @@ mod target;
 mod top;
 mod tune;
 mod turbo;
+mod upgrade;
 mod vault;
 
 use std::ffi::OsString;
@@ -65,6 +66,7 @@ pub use self::target::{Target, configuration};
 pub use self::top::TopArgs;
 pub use self::tune::{TuneArgs, TuneSubcommand};
 pub use self::turbo::{TurboArgs, TurboChange, TurboSubcommand};
+pub(crate) use self::upgrade::{UpgradeArgs, upgrade_command};
 pub use self::vault::{VaultArgs, VaultSubcommand};
 
 /// Exit code: it failed.
@@ -95,7 +97,8 @@ pub const EXIT_CONFIG: u8 = 78;
     arg_required_else_help = true,
     disable_help_subcommand = true,
     subcommand(client::command()),
-    subcommand(speed::command())
+    subcommand(speed::command()),
+    subcommand(upgrade::command())
 )]
 pub struct Cli {
     /// What to do.

@@ -18,7 +18,8 @@ use crate::args::{
 };
 use crate::hydra::swaps;
 use crate::limits::CLUSTER_TICKET_BYTES_MAX;
-use crate::status::{json, show, show_and_judge, socket, table};
+use crate::status::{json, show, show_and_judge, table};
+use crate::target::socket;
 
 /// Run the command.
 pub fn run(args: &ClusterArgs) -> ExitCode {

@@ -10,7 +10,7 @@ use rustbalance_admin::status::EventStatus;
 
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, EventsArgs};
 use crate::limits;
-use crate::status::socket;
+use crate::target::socket;
 
 /// Run the command.
 pub fn run(args: &EventsArgs) -> ExitCode {

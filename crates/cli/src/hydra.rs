@@ -15,7 +15,8 @@ use crate::args::{
     EXIT_CONFIG, EXIT_FAILED, EXIT_USAGE, HydraArgs, HydraSubcommand, SwapArgs, Target,
 };
 use crate::limits;
-use crate::status::{json, row, show, socket, table};
+use crate::status::{json, row, show, table};
+use crate::target::socket;
 
 /// Run the command.
 pub fn run(args: &HydraArgs) -> ExitCode {

@@ -5,6 +5,7 @@
 //! | [`args`] | arguments and help texts |
 //! | [`run`], `process`, `signals`, `systemd`, `passed` | the process around `rustbalance_node` |
 //! | `logging`, `log_*`, `journal`, `event_log` | the log |
+//! | `target`, `procfs` | find the running process that a command means |
 //! | [`status`], [`turbo`], `top` and others | one subcommand each; most call the admin socket |
 //!
 //! Exit codes: 0, 1 (failed), 64 (wrong command line), 78 (wrong configuration), as in
@@ -40,15 +41,18 @@ mod onionbalance;
 mod passed;
 mod passphrase;
 mod process;
+mod procfs;
 pub mod run;
 mod signals;
 mod speed;
 pub mod status;
 mod systemd;
+mod target;
 #[cfg(feature = "top")]
 pub mod top;
 pub mod tune;
 pub mod turbo;
+mod upgrade;
 mod vault;
 
 use std::io::Write as _;
@@ -81,6 +85,9 @@ pub fn main() -> ExitCode {
     }
     if let Some(matches) = matches.subcommand_matches("speed") {
         return speed::run(matches.get_flag("json"));
+    }
+    if let Some(args) = args::upgrade_command(&matches) {
+        return upgrade::run(&args);
     }
     if let Some((file, without)) = args::torrc_import(&matches) {
         return import::run_for_torrc(&file, &without);

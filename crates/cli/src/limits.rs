@@ -38,6 +38,18 @@ pub const TOP_ONCE_LINES_MAX: usize = 1000;
 /// How long `hydra swap` waits until HSDirs have the descriptor.
 pub const HYDRA_SWAP_SECONDS_WAIT_MAX: u64 = 90;
 
+/// Between two polls of `rustbalance upgrade`.
+pub(crate) const UPGRADE_POLL_MS: u64 = 100;
+
+/// How long `rustbalance upgrade` waits for a new process to appear; then the upgrade has failed.
+pub(crate) const UPGRADE_START_SECONDS_MAX: u64 = 30;
+
+/// How long `rustbalance upgrade` waits for the old process to notice a failure.
+pub(crate) const UPGRADE_ROLLBACK_SECONDS_MAX: u64 = 5;
+
+/// Reports that `rustbalance upgrade` reads; after these it watches the new process from outside.
+pub(crate) const UPGRADE_REPORTS_BYTES_MAX: u64 = 1 << 20;
+
 /// Log lines that wait for the log's reader; lines beyond these are lost.
 pub const LOG_LINES_WAITING_MAX: usize = 1024;
 

@@ -2,13 +2,14 @@
 //! raises the limit of open files, installs a TLS provider, and starts a successor.
 
 use std::ffi::OsString;
-use std::process::Command;
+use std::process::{Command, ExitStatus};
 
 use nix::sys::prctl::set_dumpable;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::stat::{Mode, umask};
 use rustbalance_node::{PassedSockets, Running};
 use rustbalance_runtime::memory::with_huge_pages;
+use tokio::sync::mpsc;
 
 use crate::passed;
 
@@ -39,7 +40,12 @@ pub fn prepare() {
 
 /// Start the program that lies at our path now, with the same arguments, to take over from this
 /// process: with the sockets that were passed to this one, and with the sealed keys that are open.
-pub fn start_successor(running: &Running, sockets: &PassedSockets) {
+/// `ended` gets its exit status.
+pub fn start_successor(
+    running: &Running,
+    sockets: &PassedSockets,
+    ended: mpsc::Sender<ExitStatus>,
+) {
     let mut arguments = std::env::args_os();
     let program = arguments.next().unwrap_or_else(|| "rustbalance".into());
     let mut command = Command::new(&program);
@@ -53,18 +59,25 @@ pub fn start_successor(running: &Running, sockets: &PassedSockets) {
     let mut child = match started {
         Ok(child) => child,
         Err(error) => {
-            return tracing::error!("cannot start {}: {error}; going on", program.display());
+            return tracing::error!("cannot start {}: {error}{NOT_STARTED}", program.display());
         }
     };
     // It outlives this process, unless it fails.
     let waiting = std::thread::Builder::new().name("successor".to_owned()).spawn(move || {
         if let Ok(status) = child.wait() {
-            tracing::warn!("the process that was started to take over has ended: {status}");
+            tracing::warn!("{SUCCESSOR_ENDED}: {status}");
+            let _ = ended.blocking_send(status);
         }
     });
     if let Err(error) = waiting {
         tracing::warn!("no thread waits for the new process: {error}");
     }
+}
+
+/// Whether an event is one of [`start_successor`] about a failure. All releases use these words.
+pub fn is_successor_failure(event: &str) -> bool {
+    event.starts_with(SUCCESSOR_ENDED)
+        || event.starts_with("cannot start ") && event.ends_with(NOT_STARTED)
 }
 
 /// The arguments for a successor: without the descriptor of a passphrase, which has been read.
@@ -81,6 +94,8 @@ fn for_successor(arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
 /// The argument with the descriptor of a passphrase.
 const PASSPHRASE_FD: &str = "--passphrase-fd";
 const TAKE_OVER: &str = "--take-over";
+const SUCCESSOR_ENDED: &str = "the process that was started to take over has ended";
+const NOT_STARTED: &str = "; going on";
 
 #[cfg(test)]
 mod tests {

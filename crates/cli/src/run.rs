@@ -6,7 +6,7 @@
 //! goes to standard error.
 
 use std::io::Write as _;
-use std::process::ExitCode;
+use std::process::{ExitCode, ExitStatus};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -17,9 +17,11 @@ use rustbalance_types::redact::REDACTED;
 
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, RunArgs};
 use crate::logging::{self, STDOUT, is_journal, tell, warn};
+use crate::procfs::ProcessId;
 use crate::signals::{BlockedSignals, SignalCommand, Signals};
-use crate::systemd::{Notifier, feed_watchdog, hung_bound};
-use crate::{allocator, log_book, log_writer, passed, passphrase};
+use crate::systemd::{Notifier, feed_watchdog, hung_bound, is_supervised};
+use crate::upgrade::ReportSender;
+use crate::{allocator, log_book, log_writer, passed, passphrase, target};
 
 enum Failure {
     /// The configuration is wrong: one sentence each.
@@ -29,28 +31,29 @@ enum Failure {
 
 /// Run the command. Signals are `held` until they can be served.
 pub fn run(args: &RunArgs, held: Option<BlockedSignals>) -> ExitCode {
-    let end = serve(args, held);
+    // Before a thread runs, and before a file is opened.
+    let passed = passed::take(args.take_over).map_err(Failure::Failed);
+    let mut reports = if args.take_over { ReportSender::connect() } else { Default::default() };
+    let end = passed.and_then(|passed| serve(args, held, passed, &mut reports));
     log_writer::flush();
-    match end {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(Failure::Config(errors)) => {
-            for error in errors {
-                logging::say(&error);
-            }
-            ExitCode::from(EXIT_CONFIG)
-        }
-        Err(Failure::Failed(error)) => {
-            logging::say(&error);
-            ExitCode::FAILURE
-        }
-    }
+    let (errors, code) = match end {
+        Ok(()) => return ExitCode::SUCCESS,
+        Err(Failure::Config(errors)) => (errors, EXIT_CONFIG),
+        Err(Failure::Failed(error)) => (vec![error], EXIT_FAILED),
+    };
+    errors.iter().for_each(|error| logging::say(error));
+    reports.failed(&errors.join("\n"));
+    ExitCode::from(code)
 }
 
 /// Check everything, start, and wait for the end.
-fn serve(args: &RunArgs, held: Option<BlockedSignals>) -> Result<(), Failure> {
-    // Before a thread runs, and before a file is opened.
-    let passed::Passed { sockets, keys, useless } =
-        passed::take(args.take_over).map_err(Failure::Failed)?;
+fn serve(
+    args: &RunArgs,
+    held: Option<BlockedSignals>,
+    passed: passed::Passed,
+    reports: &mut ReportSender,
+) -> Result<(), Failure> {
+    let passed::Passed { sockets, keys, useless } = passed;
     let failed =
         |error: std::io::Error| Failure::Failed(format!("cannot listen for signals: {error}"));
     let driver =
@@ -62,6 +65,7 @@ fn serve(args: &RunArgs, held: Option<BlockedSignals>) -> Result<(), Failure> {
     drop(held);
     let config = args.full_config().map_err(Failure::Config)?;
     logging::check(&config.log).map_err(|error| Failure::Config(vec![error]))?;
+    check_predecessor(args, &config).map_err(|error| Failure::Config(vec![error]))?;
     logging::init(&config.log).map_err(Failure::Failed)?;
     for warning in config.warnings.iter().chain(&useless) {
         warn(warning);
@@ -87,9 +91,21 @@ fn serve(args: &RunArgs, held: Option<BlockedSignals>) -> Result<(), Failure> {
     })?;
     let following = async {
         let signals = signals.with_interrupt().map_err(failed)?;
-        follow(&running, signals, drain, &sockets, args).await.map_err(Failure::Failed)
+        follow(&running, signals, drain, &sockets, args, reports).await.map_err(Failure::Failed)
     };
     driver.block_on(following)
+}
+
+/// Refuses to take over from the process of another configuration, unless that process has started
+/// this one or the operator has named its state directory.
+fn check_predecessor(args: &RunArgs, config: &FullConfig) -> Result<(), String> {
+    let predecessor = || ProcessId::listening_on(&config.admin_socket()).ok();
+    if !args.take_over || args.state_dir.is_some() || predecessor() == Some(ProcessId::own_parent())
+    {
+        return Ok(());
+    }
+    target::refuse_other_process(config)
+        .map_err(|error| format!("{error}; name the process to replace with --state-dir"))
 }
 
 /// Report a fact about a start or a change, after `prefix`.
@@ -139,29 +155,38 @@ async fn follow(
     drain: Duration,
     sockets: &PassedSockets,
     args: &RunArgs,
+    reports: &mut ReportSender,
 ) -> Result<(), String> {
     let mut progress = running.progress();
     let mut printer = ProgressPrinter::new();
-    let mut systemd = Notifier::default();
+    let mut systemd = Notifier::new(args.take_over);
+    let (successor_ended, mut successor_ends) = tokio::sync::mpsc::channel(1);
     let mut watchdog = std::pin::pin!(feed_watchdog(running));
     let mut hung = std::pin::pin!(running.hung_cores(hung_bound()));
     let mut ends = 0;
     loop {
         let now = progress.borrow_and_update().clone();
         printer.tell(&now);
-        if !now.handed_over {
-            systemd.tell(&now, args.take_over);
-        }
+        systemd.tell(&now, running);
+        reports.progress(&now);
         if let Some(ended) = now.ended {
             return if ended.is_empty() { Ok(()) } else { Err(ended) };
         }
+        let needs_poll = printer.owes(&now) || systemd.is_starting();
         tokio::select! {
-            () = tokio::time::sleep(TELL_INTERVAL), if printer.owes(&now) => {}
+            () = tokio::time::sleep(TELL_INTERVAL), if needs_poll => {}
             changed = progress.changed() => {
                 changed.map_err(|_| "the control core died".to_owned())?;
             }
             () = &mut watchdog, if !now.handed_over => {}
             hung = &mut hung => end_hung(&hung),
+            Some(status) = successor_ends.recv() => {
+                systemd.forget_status();
+                // The main process was our child: systemd notices its end only with ours.
+                if now.handed_over && is_supervised() {
+                    if ExitStatus::success(&status) { running.drain() } else { running.stop() }
+                }
+            }
             asked = signals.next() => {
                 match asked {
                     SignalCommand::End => {}
@@ -172,7 +197,7 @@ async fn follow(
                         continue;
                     }
                     SignalCommand::Upgrade => {
-                        crate::process::start_successor(running, sockets);
+                        crate::process::start_successor(running, sockets, successor_ended.clone());
                         continue;
                     }
                 }

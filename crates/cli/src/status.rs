@@ -2,15 +2,15 @@
 //! ask it show their answers in the same way.
 
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 
 use rustbalance_admin::client::{self, AskError};
 use rustbalance_admin::status::{ClusterStatus, FullStatus, ProcessStatus, ServiceStatus};
-use rustbalance_config::Config;
 
-use crate::args::{EXIT_CONFIG, EXIT_FAILED, StatusArgs, Target, full_configuration};
+use crate::args::{EXIT_CONFIG, EXIT_FAILED, StatusArgs, Target};
 use crate::limits;
+use crate::target::socket;
 
 /// Run `status`.
 pub fn run(args: &StatusArgs) -> ExitCode {
@@ -78,16 +78,6 @@ pub(crate) fn show_and_judge<T>(
     match is_good(&answer) {
         true => ExitCode::SUCCESS,
         false => ExitCode::from(EXIT_FAILED),
-    }
-}
-
-pub(crate) fn socket(target: &Target) -> Result<PathBuf, String> {
-    if let Some(socket) = &target.socket {
-        return Ok(socket.clone());
-    }
-    match full_configuration(target.config.as_deref(), target.onionbalance.as_deref()) {
-        Some(config) => config.map(|config| config.admin_socket()).map_err(|e| e.to_string()),
-        None => Ok(Config::from_backends(&[], true).admin_socket()),
     }
 }
 

@@ -2,18 +2,20 @@
 //!
 //! * `STATUS=` the present step, or the present obstacle, in words.
 //! * `READY=1` once every service's descriptor has been on its HSDirs, or waits only for the
-//!   cluster that this process is a node of; with `MAINPID=` where this process took over from
-//!   another, which reports nothing more from then on. Until then the other one may go on, and
-//!   systemd would end it with a main process that has died.
+//!   cluster or for `vault unlock`; with `MAINPID=` where this process took over from another,
+//!   which reports nothing more from then on. Until then the other one may go on, and systemd would
+//!   end it with a main process that has died.
 //! * `RELOADING=1` at SIGHUP, and `READY=1` when the configuration was read again.
-//! * `STOPPING=1` when a drain begins, with the time that it may take.
+//! * `STOPPING=1` when the main process's drain begins, with the time that it may take.
 //! * `WATCHDOG=1` three times in `WatchdogSec=`, if every core has run a task since the last time.
 //!   If a core hangs, it is not sent, and systemd starts the whole process again. For a core that
 //!   died it is sent: the process itself starts that core again.
 
 use std::time::Duration;
 
+use rustbalance_admin::status::ServiceStatus;
 use rustbalance_node::{Progress, Running};
+use rustbalance_onion::status::KeysState;
 use rustbalance_types::redact::scrub;
 use sd_notify::NotifyState;
 
@@ -26,12 +28,29 @@ const STOP_MARGIN: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(crate) struct Notifier {
     ready: bool,
+    /// Whether this process was started with `--take-over`.
+    is_successor: bool,
+    /// Whether a successor has become the unit's main process.
+    handed_over: bool,
     /// The last `STATUS=`.
     status: String,
 }
 
 impl Notifier {
-    pub(crate) fn tell(&mut self, progress: &Progress, took_over: bool) {
+    pub(crate) fn new(is_successor: bool) -> Notifier {
+        Notifier { is_successor, ..Notifier::default() }
+    }
+
+    /// Whether systemd waits for the end of the unit's start.
+    pub(crate) fn is_starting(&self) -> bool {
+        !self.ready && !self.is_successor && is_supervised()
+    }
+
+    pub(crate) fn tell(&mut self, progress: &Progress, running: &Running) {
+        self.handed_over = progress.handed_over;
+        if self.handed_over {
+            return;
+        }
         let status = match (progress.text.as_str(), progress.ready) {
             ("", true) => "serving".to_owned(),
             ("", false) => "starting".to_owned(),
@@ -43,12 +62,17 @@ impl Notifier {
             send(&[NotifyState::Status(&status)]);
             self.status = status;
         }
-        let is_there = (progress.ready || progress.stands_by) && !progress.takes_over;
+        let is_there = has_started(progress) || self.is_starting() && waits_for_unlock(running);
         if is_there && !self.ready {
             self.ready = true;
-            let main = took_over.then(|| NotifyState::MainPid(std::process::id()));
+            let main = self.is_successor.then(|| NotifyState::MainPid(std::process::id()));
             send(&main.into_iter().chain([NotifyState::Ready]).collect::<Vec<_>>());
         }
+    }
+
+    /// Send `STATUS=` again at the next [`Notifier::tell`]: a successor has overwritten it.
+    pub(crate) fn forget_status(&mut self) {
+        self.status.clear();
     }
 
     /// The configuration is about to be read again. During the start systemd is told nothing of
@@ -69,8 +93,12 @@ impl Notifier {
         }
     }
 
-    /// A drain begins, which may last for `drain`.
+    /// A drain begins, which may last for `drain`. Only the main process reports it: systemd would
+    /// stop the whole unit.
     pub(crate) fn stopping(&mut self, drain: Duration) {
+        if self.handed_over || self.is_successor && !self.ready {
+            return;
+        }
         let microseconds = u32::try_from((drain + STOP_MARGIN).as_micros()).unwrap_or(u32::MAX);
         self.status = "draining".to_owned();
         send(&[
@@ -79,6 +107,24 @@ impl Notifier {
             NotifyState::ExtendTimeoutUsec(microseconds),
         ]);
     }
+}
+
+/// Whether the process serves, or waits only for its cluster, and has replaced any old process.
+pub(crate) fn has_started(progress: &Progress) -> bool {
+    (progress.ready || progress.stands_by) && !progress.takes_over
+}
+
+/// Whether the process runs in a unit that takes notifications.
+pub(crate) fn is_supervised() -> bool {
+    std::env::var_os("NOTIFY_SOCKET").is_some()
+}
+
+/// Whether a key is locked, and all other services are ready. The operator may come hours later.
+fn waits_for_unlock(running: &Running) -> bool {
+    let services = running.status().services;
+    let is_locked = |service: &ServiceStatus| service.vault.state == KeysState::Locked;
+    services.iter().any(is_locked)
+        && services.iter().all(|service| is_locked(service) || service.is_ready())
 }
 
 /// Feed the watchdog for as long as the future is polled; it never ends.

@@ -34,7 +34,7 @@ use self::screen::Screen;
 use self::view::{Task, TopEvent, View};
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, TopArgs};
 use crate::limits;
-use crate::status::socket;
+use crate::target::socket;
 
 /// How long a sample waits for the loop, which waits for keys.
 const TICK: Duration = Duration::from_millis(200);

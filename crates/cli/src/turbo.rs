@@ -12,7 +12,8 @@ use rustbalance_admin::status::{ChosenBy, TurboStatus};
 
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, Target, TurboArgs, TurboChange, TurboSubcommand};
 use crate::limits;
-use crate::status::{json, show, socket};
+use crate::status::{json, show};
+use crate::target::socket;
 
 /// Run the command.
 pub fn run(args: &TurboArgs) -> ExitCode {

@@ -22,7 +22,7 @@
 //! | [`Vault`] | key files, which keys are locked | control core; admin handler |
 //! | [`Visits`] | each core's client for onion backends | each core |
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use rustbalance_config::full::ConfigExtension;
 use rustbalance_control::changing::Changing;
@@ -64,6 +64,8 @@ pub(crate) struct Components {
     pub(crate) visits: Arc<Visits>,
     pub(crate) extension: watch::Sender<ConfigExtension>,
     pub(crate) hostname_files: Arc<HostnameFiles>,
+    /// The configuration file, if there is one; set by `launch`.
+    pub(crate) config_file: Arc<OnceLock<String>>,
     /// The command to the whole process.
     pub(crate) command: watch::Receiver<RunCommand>,
 }

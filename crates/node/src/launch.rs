@@ -226,7 +226,7 @@ impl Launch {
         };
         let mut running = start_after(predecessor, state_dir, options, config.extension.clone())
             .map_err(|error| LaunchError::Failed(error.to_string()))?;
-        running.started_with = Some(Box::new(config));
+        running.set_started_with(config);
         Ok(running)
     }
 }

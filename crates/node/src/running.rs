@@ -71,6 +71,16 @@ pub struct Running {
 }
 
 impl Running {
+    /// Keep the configuration of the start, and show its file in the status.
+    pub(crate) fn set_started_with(&mut self, config: FullConfig) {
+        let file = config.file.as_ref().filter(|file| file.is_file());
+        let file = file.and_then(|file| std::path::absolute(file).ok());
+        if let Some(file) = file.and_then(|file| file.into_os_string().into_string().ok()) {
+            self.components.config_file.get_or_init(|| file);
+        }
+        self.started_with = Some(Box::new(config));
+    }
+
     /// A receiver of the current [`Progress`]. Its `changed` and `wait_for` await the next one.
     pub fn progress(&self) -> watch::Receiver<Progress> {
         self.progress.clone()

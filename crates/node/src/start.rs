@@ -139,6 +139,7 @@ fn components(
         memory: Arc::new(Memory::new(options.memory, &overload)),
         visits,
         extension: watch::channel(extension).0,
+        config_file: Arc::default(),
         hostname_files: Arc::default(),
         command,
     })

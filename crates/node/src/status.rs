@@ -42,6 +42,7 @@ use crate::components::Components;
 pub(crate) fn full_status(components: &Components) -> FullStatus {
     let served = components.registry.served();
     let mut status = FullStatus::from(process(components, &served));
+    status.extension.config_file = components.config_file.get().cloned();
     for (service, shared) in status.extension.services.iter_mut().zip(&served) {
         service.hostname_file_error = components.hostname_files.error(shared.name());
     }

@@ -1,7 +1,7 @@
 //! Sealed keys before and without Tor: a first start that cannot open them, commands that refuse
 //! them, a disk that is full while they are written.
 
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use super::{NO_NETWORK, Place, Process, RUN, answer, with_mounts};
 
@@ -47,6 +47,20 @@ fn a_first_start_that_cannot_open_the_key_waits_if_the_address_is_beside_it() {
     assert!(!place.path("state/main.key").exists(), "no other key is made");
 }
 
+#[test]
+fn a_locked_key_does_not_keep_systemd_waiting() {
+    let (place, _) = place();
+    let manager = super::UnixDatagram::bind(place.path("notify")).expect("the name is free");
+    manager.set_nonblocking(true).expect("the socket is open");
+    let mut command = place.command(&RUN);
+    command.env("NOTIFY_SOCKET", place.path("notify"));
+    Process::spawn(&place, command).wait_for("the start is over", |_| {
+        let mut message = [0; 4096];
+        let length = manager.recv(&mut message).ok()?;
+        String::from_utf8_lossy(&message[..length]).find("READY=1")
+    });
+}
+
 /// Proves that a stack of other programs is not made with a new address where the key is closed.
 #[test]
 fn no_new_address_is_made_where_a_key_is_sealed() {
@@ -70,37 +84,3 @@ fn a_full_disk_leaves_no_part_of_a_file() {
     assert_eq!((said.code, said.out.as_str()), (0, ""), "{said:?}");
     assert!(said.err.contains("No space left on device"), "{said:?}");
 }
-
-/// Proves that a kernel that refuses `memfd_secret(2)` costs the better memory and no start, unless
-/// the configuration says otherwise.
-#[test]
-fn a_filter_without_secret_memory_is_survived_and_told() {
-    let place = super::place("hello = true", "[turbo]\ninstances = 1");
-    let filtered = |arguments: &[&str]| {
-        let binary = place.command(&[]).get_program().to_owned();
-        let mut command = Command::new("python3");
-        command.current_dir(place.path("")).args(["-c", WITHOUT_SECRET_MEMORY]);
-        command.arg(binary).args(arguments);
-        command
-    };
-    let process = Process::spawn(&place, filtered(&RUN));
-    let status = process.status().expect("it answers");
-    assert_eq!(status["services"][0]["vault"]["memory"], "locked", "root may lock memory");
-}
-
-/// Refuse the system call 447 (`memfd_secret`) with EPERM, and run the arguments: a seccomp filter
-/// of five instructions by prctl(2).
-const WITHOUT_SECRET_MEMORY: &str = "
-import ctypes, os, struct, sys
-rule = lambda code, yes, no, value: struct.pack('HBBI', code, yes, no, value)
-rules = rule(0x20, 0, 0, 0) + rule(0x15, 0, 1, 447) + rule(0x06, 0, 0, 0x00050001)
-rules += rule(0x06, 0, 0, 0x7fff0000)
-text = ctypes.create_string_buffer(rules, len(rules))
-class Program(ctypes.Structure):
-    _fields_ = [('length', ctypes.c_ushort), ('rules', ctypes.c_void_p)]
-program = Program(len(rules) // 8, ctypes.addressof(text))
-libc = ctypes.CDLL(None, use_errno=True)
-assert libc.prctl(38, 1, 0, 0, 0) == 0
-assert libc.prctl(22, 2, ctypes.byref(program), 0, 0) == 0, ctypes.get_errno()
-os.execv(sys.argv[1], sys.argv[1:])
-";

@@ -104,6 +104,13 @@ pub fn full_status(path: &Path) -> Result<FullStatus, AskError> {
     get(path, "/api/v1/status")
 }
 
+/// Ask for the status by the line that every release answers; 23b8155 has no API on its socket.
+pub fn status_of_any_version(path: &Path) -> Result<Value, AskError> {
+    let answer = exchange(path, [br#"{"command":"status"}"#, b"\n"], limits::ADMIN_SECONDS_MAX)?;
+    serde_json::from_slice(&answer)
+        .map_err(|source| AskError::Answer { path: path.to_owned(), source })
+}
+
 /// Ask for the published descriptors.
 pub fn descriptors(path: &Path) -> Result<Vec<PublishedStatus>, AskError> {
     get(path, "/api/v1/descriptors")

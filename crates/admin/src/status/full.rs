@@ -31,6 +31,8 @@ pub struct FullStatus {
 #[serde(default)]
 #[non_exhaustive]
 pub struct StatusExtension {
+    /// The absolute path of the configuration file that the process was started with.
+    pub config_file: Option<String>,
     /// One for each of [`ProcessStatus::services`], in the same order.
     pub services: Vec<ServiceStatusExtension>,
 }
@@ -47,7 +49,7 @@ pub struct ServiceStatusExtension {
 impl From<ProcessStatus> for FullStatus {
     fn from(process: ProcessStatus) -> FullStatus {
         let services = vec![ServiceStatusExtension::default(); process.services.len()];
-        FullStatus { process, extension: StatusExtension { services } }
+        FullStatus { process, extension: StatusExtension { services, ..Default::default() } }
     }
 }
 

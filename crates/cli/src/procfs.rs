@@ -1,0 +1,92 @@
+//! Another process of this machine, as `/proc` describes it. Works with a process of any version.
+
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt as _;
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::{fmt, fs, io};
+
+use clap::Parser as _;
+use nix::sys::signal::Signal;
+use nix::sys::socket::{getsockopt, sockopt::PeerCredentials};
+
+use crate::args::{Cli, CliCommand, RunArgs};
+
+/// A process id in our PID namespace; 0 for a process outside of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct ProcessId(pub(crate) i32);
+
+impl ProcessId {
+    /// Returns the process that listens on a unix socket.
+    pub(crate) fn listening_on(socket: &Path) -> io::Result<ProcessId> {
+        Ok(ProcessId(getsockopt(&UnixStream::connect(socket)?, PeerCredentials)?.pid()))
+    }
+
+    /// Returns the parent of this process.
+    pub(crate) fn own_parent() -> ProcessId {
+        ProcessId(nix::unistd::getppid().as_raw())
+    }
+
+    /// Whether the process exists and is no zombie.
+    pub(crate) fn is_alive(self) -> bool {
+        self.field("State").is_some_and(|state| !state.starts_with(['Z', 'X']))
+    }
+
+    /// Whether the process is the first of its PID namespace, which ends with it.
+    pub(crate) fn is_init(self) -> bool {
+        self.field("NSpid").is_some_and(|ids| ids.split_whitespace().next_back() == Some("1"))
+    }
+
+    /// Whether the process has a handler for `signal`.
+    pub(crate) fn catches(self, signal: Signal) -> bool {
+        let mask = self.field("SigCgt").and_then(|mask| u64::from_str_radix(&mask, 16).ok());
+        mask.is_some_and(|mask| mask & (1 << (signal as u64 - 1)) != 0)
+    }
+
+    /// Returns the effective user id.
+    pub(crate) fn uid(self) -> Option<u32> {
+        self.field("Uid")?.split_whitespace().nth(1)?.parse().ok()
+    }
+
+    /// Returns the children of all threads.
+    pub(crate) fn children(self) -> impl Iterator<Item = ProcessId> {
+        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+        let all = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+        all.map(ProcessId).filter(move |child| child.field("PPid") == Some(self.to_string()))
+    }
+
+    /// Returns the arguments, if the command line is one of `rustbalance run`. Their paths stay
+    /// relative if the working directory is hidden, as it is from every user but root.
+    pub(crate) fn run_args(self) -> Option<RunArgs> {
+        let line = fs::read(self.path("cmdline")).ok()?;
+        let words = line.strip_suffix(&[0])?.split(|byte| *byte == 0);
+        let words = words.map(|word| OsString::from(OsStr::from_bytes(word)));
+        let CliCommand::Run(mut args) = Cli::try_parse_from(words).ok()?.command else {
+            return None;
+        };
+        let directory = fs::read_link(self.path("cwd")).unwrap_or_default();
+        let onionbalance = args.onionbalance.iter_mut().flatten();
+        for path in args.config.iter_mut().chain(&mut args.state_dir).chain(onionbalance) {
+            *path = directory.join(&path);
+        }
+        Some(args)
+    }
+
+    /// Returns the value of a line of `/proc/PID/status`.
+    fn field(self, name: &str) -> Option<String> {
+        let status = fs::read(self.path("status")).ok()?;
+        let status = String::from_utf8_lossy(&status);
+        let value = status.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
+        Some(value.trim().to_owned())
+    }
+
+    fn path(self, name: &str) -> PathBuf {
+        format!("/proc/{self}/{name}").into()
+    }
+}
+
+impl fmt::Display for ProcessId {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(formatter)
+    }
+}

@@ -1,0 +1,92 @@
+//! Finds the running process that a command means.
+//!
+//! Every configuration without `state_dir` leads to the default state directory, but only one of
+//! them runs there: `rustbalance@NAME.service` gives `NAME.toml` its directory by `--state-dir`. So
+//! a command first asks the process for its configuration file. It never searches the list of
+//! processes, where any user could pose as the service and receive a passphrase.
+
+use std::path::{Path, PathBuf};
+
+use rustbalance_admin::client::{self, AskError};
+use rustbalance_config::place::default_state_dir;
+use rustbalance_config::{Config, Overrides};
+
+use crate::args::{Target, full_configuration};
+use crate::procfs::ProcessId;
+
+/// Returns the admin socket of the process that `target` names.
+pub(crate) fn socket(target: &Target) -> Result<PathBuf, String> {
+    if let Some(socket) = &target.socket {
+        return Ok(socket.clone());
+    }
+    let config = match full_configuration(target.config.as_deref(), target.onionbalance.as_deref())
+    {
+        Some(loaded) => loaded.map_err(|error| error.to_string())?.config,
+        None => Config::from_backends(&[], true),
+    };
+    let refused = |error| format!("rustbalance: {error}; name the process with --socket");
+    Ok(locate(config).map_err(refused)?.admin_socket())
+}
+
+/// Returns `config` with the state directory of the process that runs it, or unchanged if no
+/// process runs.
+///
+/// # Errors
+/// As [`refuse_other_process`].
+pub(crate) fn locate(config: Config) -> Result<Config, String> {
+    let Some(file) = file_with_default_socket(&config) else { return Ok(config) };
+    let is_running =
+        |config: &Config| runs(&config.admin_socket(), file).is_ok_and(|same| same == Some(true));
+    let mut directory = config.state_dir.clone().into_os_string();
+    directory.push("-");
+    directory.push(file.file_stem().unwrap_or_default());
+    let overrides = Overrides { state_dir: Some(directory.into()), ..Overrides::default() };
+    match config.clone().with_overrides(&overrides) {
+        Ok(instance) if is_running(&instance) && !is_running(&config) => Ok(instance),
+        _ => refuse_other_process(&config).map(|()| config),
+    }
+}
+
+/// Fails if only the default state directory leads from `config` to a process, and that process
+/// runs another configuration.
+pub(crate) fn refuse_other_process(config: &Config) -> Result<(), String> {
+    let file = file_with_default_socket(config).filter(|file| !names_its_socket(config, file));
+    let Some(file) = file else { return Ok(()) };
+    let socket = config.admin_socket();
+    let (path, file_name) = (socket.display(), file.display());
+    match runs(&socket, file) {
+        // The command meets these errors too, and reports them.
+        Ok(Some(true) | None)
+        | Err(AskError::NotListening { .. } | AskError::NotAllowed { .. }) => Ok(()),
+        Ok(Some(false)) => {
+            Err(format!("the process on {path} runs another configuration than {file_name}"))
+        }
+        Err(error) => Err(format!("cannot check that the process runs {file_name}: {error}")),
+    }
+}
+
+fn file_with_default_socket(config: &Config) -> Option<&Path> {
+    config.file.as_deref().filter(|_| config.admin_socket().starts_with(default_state_dir()))
+}
+
+/// Whether the file itself has the state directory, or the whole path of the socket.
+fn names_its_socket(config: &Config, file: &Path) -> bool {
+    let table = std::fs::read_to_string(file).ok().and_then(|text| text.parse().ok());
+    config.admin.socket.is_absolute()
+        || table.is_some_and(|table: toml::Table| table.contains_key("state_dir"))
+}
+
+/// Whether the process on `socket` runs `file`; `None` for a program that embeds the library and
+/// reports no file.
+fn runs(socket: &Path, file: &Path) -> Result<Option<bool>, AskError> {
+    let is_same = |running: &Path| match running.is_absolute() {
+        true => running.canonicalize().is_ok_and(|real| file.canonicalize().ok() == Some(real)),
+        false => running.file_name() == file.file_name(),
+    };
+    if let Some(running) = client::status_of_any_version(socket)?["config_file"].as_str() {
+        return Ok(Some(is_same(Path::new(running))));
+    }
+    // Up to release 9a7d4dd, only the command line has the file.
+    let args = ProcessId::listening_on(socket).ok().and_then(ProcessId::run_args);
+    Ok(args.map(|args| args.config.or(args.onionbalance.flatten()).as_deref().is_some_and(is_same)))
+}

@@ -1,0 +1,199 @@
+//! `rustbalance upgrade`: has the running process start its successor, and follows the successor
+//! until it has taken over or failed.
+//!
+//! ```text
+//!   command --SIGUSR2--> old process --starts--> new process --reports--> command
+//! ```
+//!
+//! The old process only has to handle SIGUSR2, as every release does. If no [`reports`] arrive,
+//! because the new program is an earlier release or does not run at all, the outcome comes from
+//! `/proc`, the admin socket and the old process's events.
+
+mod reports;
+
+use std::io::Write as _;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use rustbalance_admin::client;
+use serde_json::Value;
+
+pub(crate) use self::reports::ReportSender;
+use self::reports::{ReportReceiver, UpgradeReport};
+use crate::args::{EXIT_CONFIG, EXIT_FAILED, UpgradeArgs};
+use crate::procfs::ProcessId;
+use crate::{limits, logging, process, target};
+
+const POLL: Duration = Duration::from_millis(limits::UPGRADE_POLL_MS);
+
+/// An upgrade that has been asked for.
+struct Upgrade {
+    old: ProcessId,
+    new: Option<ProcessId>,
+    /// The admin socket; unknown with `--pid` if the configuration cannot be read.
+    socket: Option<PathBuf>,
+    /// The number of the old process's last event before the signal.
+    last_event: u64,
+    reports: ReportReceiver,
+    started: Instant,
+}
+
+/// Run the command.
+pub(crate) fn run(args: &UpgradeArgs) -> ExitCode {
+    let upgrade = match args.pid.map(ProcessId) {
+        Some(old) => Upgrade::start(old, socket_of(old)),
+        None => match target::socket(&args.target) {
+            Ok(socket) => ProcessId::listening_on(&socket)
+                .map_err(|error| anyhow!("{}", client::explain(&socket, Duration::ZERO, error)))
+                .and_then(|old| Upgrade::start(old, Some(socket))),
+            Err(error) => {
+                eprintln!("{error}");
+                return ExitCode::from(EXIT_CONFIG);
+            }
+        },
+    };
+    match upgrade.and_then(|upgrade| upgrade.follow(args.timeout)) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            logging::say(&format_args!("{error:#}"));
+            ExitCode::from(EXIT_FAILED)
+        }
+    }
+}
+
+impl Upgrade {
+    /// Sends the signal, unless it would harm the process.
+    fn start(old: ProcessId, socket: Option<PathBuf>) -> anyhow::Result<Upgrade> {
+        ensure!(old.0 > 0, "the service runs outside of this PID namespace; run the command there");
+        ensure!(old.is_alive(), "there is no process {old}, or /proc hides it from this user");
+        ensure!(
+            old.run_args().is_some() && old.catches(Signal::SIGUSR2),
+            "process {old} is not `rustbalance run`, and was left alone; a program that embeds \
+             RustBalance is upgraded by starting its new version with `Launch::take_over`"
+        );
+        ensure!(
+            !old.is_init(),
+            "process {old} is the main process of a container, which would end with it; start a \
+             second container with `run --take-over` instead"
+        );
+        if let Some(new) = successor(old) {
+            bail!("an upgrade is under way: process {new} is taking over from process {old}");
+        }
+        let events = socket.as_ref().and_then(|socket| client::events(socket, 0).ok());
+        let last_event = events.unwrap_or_default().last().map_or(0, |event| event.number);
+        let reports = ReportReceiver::listen(old);
+        kill(Pid::from_raw(old.0), Signal::SIGUSR2)
+            .with_context(|| format!("cannot signal process {old}"))?;
+        print(&format!("process {old} starts the new program"));
+        Ok(Upgrade { old, new: None, socket, last_event, reports, started: Instant::now() })
+    }
+
+    fn follow(mut self, timeout_seconds: u64) -> anyhow::Result<()> {
+        let old = self.old;
+        loop {
+            std::thread::sleep(POLL);
+            match self.poll() {
+                Ok(Some(new)) => {
+                    let seconds = self.started.elapsed().as_secs_f32();
+                    print(&format!(
+                        "process {new} has taken over after {seconds:.1} s; process {old} drains \
+                         and ends"
+                    ));
+                    return Ok(());
+                }
+                Ok(None) => ensure!(
+                    self.started.elapsed().as_secs() < timeout_seconds,
+                    "the upgrade has not finished after {timeout_seconds} s, and continues; see \
+                     the service's log"
+                ),
+                Err(reason) => {
+                    // Until then the next command could find the new process, or no socket.
+                    wait_briefly(|| self.is_rolled_back().then_some(()));
+                    let fate = if old.is_alive() { "continues" } else { "has ended too" };
+                    bail!("the upgrade has failed, and process {old} {fate}: {reason}");
+                }
+            }
+        }
+    }
+
+    /// Returns the new process once it has taken over; the error is the reason of its failure.
+    fn poll(&mut self) -> anyhow::Result<Option<ProcessId>> {
+        // Checked before the reports are read: a process sends its reason before it ends.
+        let has_ended = match self.new {
+            Some(new) => !new.is_alive(),
+            None => self.logged_failure().is_some(),
+        };
+        self.new = self.reports.accept().or(self.new).or_else(|| successor(self.old));
+        while let Some(report) = self.reports.receive() {
+            match report {
+                UpgradeReport::Progress(text) => print(&format!("new process: {text}")),
+                UpgradeReport::TookOver => return Ok(self.new),
+                UpgradeReport::Failed(reason) => bail!(reason),
+            }
+        }
+        if has_ended {
+            let reason = wait_briefly(|| self.logged_failure());
+            let reason = reason.as_deref().unwrap_or("the new process has ended");
+            bail!("{reason}; see the service's log");
+        }
+        let may_start = self.old.is_alive()
+            && self.started.elapsed().as_secs() < limits::UPGRADE_START_SECONDS_MAX;
+        ensure!(self.new.is_some() || may_start, "no new process runs; see the service's log");
+        Ok(self.new.filter(|new| !self.reports.is_connected() && self.serves(*new)))
+    }
+
+    /// Whether a new process that sends no reports has taken over.
+    fn serves(&self, new: ProcessId) -> bool {
+        let Some(socket) = &self.socket else { return !self.old.is_alive() && new.is_alive() };
+        let is_published = |service: &Value| service["state"] == "ready";
+        let all_published = |status: Value| {
+            let services = status["services"].as_array();
+            services.is_some_and(|all| !all.is_empty() && all.iter().all(is_published))
+        };
+        ProcessId::listening_on(socket).ok() == Some(new)
+            && (!self.old.is_alive()
+                || client::status_of_any_version(socket).is_ok_and(all_published))
+    }
+
+    /// Returns the old process's event about a successor that has ended or cannot be started.
+    fn logged_failure(&self) -> Option<String> {
+        let events = client::events(self.socket.as_ref()?, self.last_event).ok()?;
+        events.into_iter().map(|event| event.text).find(|text| process::is_successor_failure(text))
+    }
+
+    fn is_rolled_back(&self) -> bool {
+        let has_socket = |socket: &PathBuf| ProcessId::listening_on(socket).ok() == Some(self.old);
+        !self.new.is_some_and(ProcessId::is_alive) && self.socket.as_ref().is_none_or(has_socket)
+    }
+}
+
+/// Returns the admin socket of a process, by its command line.
+fn socket_of(process: ProcessId) -> Option<PathBuf> {
+    let socket = process.run_args()?.full_config().ok()?.admin_socket();
+    (ProcessId::listening_on(&socket).ok()? == process).then_some(socket)
+}
+
+fn successor(old: ProcessId) -> Option<ProcessId> {
+    old.children().find(|child| child.run_args().is_some_and(|args| args.take_over))
+}
+
+/// Waits for the old process to react to a failure.
+fn wait_briefly<T>(mut check: impl FnMut() -> Option<T>) -> Option<T> {
+    let started = Instant::now();
+    loop {
+        let found = check();
+        if found.is_some() || started.elapsed().as_secs() >= limits::UPGRADE_ROLLBACK_SECONDS_MAX {
+            return found;
+        }
+        std::thread::sleep(POLL);
+    }
+}
+
+fn print(line: &str) {
+    // A reader that has gone changes nothing about the outcome.
+    let _ = writeln!(std::io::stdout(), "{line}");
+}
