@@ -48,6 +48,8 @@ mod machine;
 mod offline;
 #[path = "end_to_end/onionbalance.rs"]
 mod onionbalance;
+#[path = "end_to_end/points.rs"]
+mod points;
 #[cfg(feature = "pow")]
 #[path = "end_to_end/pow.rs"]
 mod pow;

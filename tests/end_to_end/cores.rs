@@ -110,7 +110,7 @@ fn with_a_ring_data_cores_make_no_other_calls_on_sockets() {
 }
 
 #[test]
-fn a_core_that_dies_is_started_again_with_new_points() {
+fn a_core_that_dies_is_started_again() {
     let (lab, client) = crate::lab();
     let service =
         Service::start(lab, &Spec { fault: Some("core-died:1:6".to_owned()), ..Spec::default() });

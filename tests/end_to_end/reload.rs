@@ -99,11 +99,7 @@ fn services_come_change_and_go_without_a_gap_for_the_others() {
         impatient.fetch_fresh(&onion, 80, "/").expect_err("nobody serves it any more");
     });
     assert!(fetched.count >= 3, "only {} requests", fetched.count);
-    // An introduction that is on its way just when a point of the older form closes is lost, as
-    // after an upgrade: docs/operating.md.
-    let is_lost = |(_, error): &(_, String)| error.contains("no SOCKS answer in time");
-    let lost = fetched.failed.iter().filter(|one| is_lost(one)).count();
-    assert!(lost <= 1 && fetched.failed.len() == lost, "{fetched:#?}\n{}", service.log());
+    assert!(fetched.failed.is_empty(), "{fetched:#?}\n{}", service.log());
     // What was open before everything is open still, and it is the same process.
     echoes(&mut stream);
     assert_eq!(service.status()["pid"], pid);

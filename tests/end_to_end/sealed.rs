@@ -10,6 +10,7 @@ use rustbalance_lab::measure::has_ended;
 use rustbalance_lab::{Client, wait_until};
 
 use crate::clients::{self, PRIVATE, wait_until_cut};
+use crate::points::stored_points;
 use crate::service::{Service, Spec, echo, reaches, state_dir};
 use crate::upgrading::{process, serving, upgrade};
 
@@ -124,9 +125,7 @@ fn a_sealed_key_is_locked_opened_and_handed_over() {
     service.configure(lab, &spec("wait", 0));
     upgrade(lab, &service).unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
     assert_eq!(keys(&service), "open");
-    // Relays know at once that the old points are gone.
-    let _stirring = client.stirring(lab.relays()).expect("tor answers");
-    is_served(&service, client);
+    fetch().expect("the points have moved");
 
     // Locked, it cannot hand over: the new process ends, and this one goes on.
     assert_eq!(vault(&service, None, &["lock"]).0, 0);
@@ -172,11 +171,13 @@ fn a_start_without_the_passphrase_publishes_what_was_stored_or_waits() {
     is_served(&service, client);
 
     // Nothing is left of the key, in memory or on the disk.
+    assert!(!stored_points(&service).is_empty());
     let (code, text) = vault(&service, None, &["wipe", "--yes"]);
     assert!(code == 0 && text.contains("removed") && text.contains("SSD"), "{code}: {text}");
     wait_for_keys(&service, "locked");
     let state = state_dir(&service);
     assert!(!state.with_file_name("sealed.key").exists() && !stored.exists());
+    assert!(stored_points(&service).is_empty());
     assert!(!service.log().contains(PASSPHRASE));
 }
 

@@ -6,7 +6,7 @@
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime};
 
@@ -49,6 +49,8 @@ pub enum Meeting {
     Replayed(SocketAddr),
     /// As `Nowhere`. Every introduction has a solution of its own.
     Solved(SocketAddr),
+    /// As `Nowhere`. Every introduction is the same message, to one introduction point.
+    Repeated(SocketAddr),
     /// None: the introductions cannot be decrypted. All of them go to one introduction point.
     Nonsense,
 }
@@ -156,6 +158,8 @@ struct Tools {
     puzzle: Option<Instance>,
     /// The solution of [`Meeting::Replayed`].
     replayed: Option<ProofOfWork>,
+    /// The message of [`Meeting::Repeated`].
+    repeated: OnceLock<Introduce1>,
 }
 
 /// The introducer's thread.
@@ -191,7 +195,8 @@ async fn run(
         Instance::new(blinded, params.seed().clone().dangerously_assume_timely())
     });
     let replayed = puzzle.clone().filter(|_| matches!(meeting, Meeting::Replayed(_))).map(solve);
-    let tools = Tools { pool, points, subcredential, meeting, puzzle, replayed };
+    let tools =
+        Tools { pool, points, subcredential, meeting, puzzle, replayed, repeated: OnceLock::new() };
     let worker = || async {
         let mut kept = Vec::new();
         while !over.load(Ordering::Relaxed) {
@@ -278,7 +283,10 @@ async fn introduce(tools: &Tools) -> Result<Option<ClientOnionServiceDataTunnel>
             arrivals.recv().await.ok_or("no RENDEZVOUS_ESTABLISHED")?;
             (Some((tunnel, arrivals)), specs, key)
         }
-        Meeting::Nowhere(address) | Meeting::Replayed(address) | Meeting::Solved(address) => {
+        Meeting::Nowhere(address)
+        | Meeting::Replayed(address)
+        | Meeting::Solved(address)
+        | Meeting::Repeated(address) => {
             let (specs, key) = nowhere(address);
             (None, specs, key)
         }
@@ -288,7 +296,8 @@ async fn introduce(tools: &Tools) -> Result<Option<ClientOnionServiceDataTunnel>
         }
     };
     let makes_sense = !matches!(tools.meeting, Meeting::Nonsense);
-    let point = match makes_sense {
+    let repeats = matches!(tools.meeting, Meeting::Repeated(_));
+    let point = match makes_sense && !repeats {
         true => tools.points.choose(&mut rand::rng()),
         false => tools.points.first(),
     };
@@ -303,6 +312,7 @@ async fn introduce(tools: &Tools) -> Result<Option<ClientOnionServiceDataTunnel>
         if makes_sense { tools.subcredential } else { Subcredential::from([0; 32]) };
     let proof = tools.replayed.clone().or_else(|| tools.puzzle.clone().map(solve));
     let message = introduce1(point, subcredential, (cookie, specs, key), proof);
+    let message = if repeats { tools.repeated.get_or_init(|| message).clone() } else { message };
     let (handler, mut arrivals) = Arrivals::new();
     let last = tunnel.last_hop().map_err(|e| text(&e))?;
     tunnel.start_conversation(Some(message.into()), handler, last).await.map_err(|e| text(&e))?;

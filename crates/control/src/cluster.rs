@@ -488,6 +488,9 @@ impl LocalNode {
     async fn attend(&self, service: &ServiceShared) {
         let mut stage = self.membership.stage();
         let (mut peers, mut grace) = (PeerNodes::new(), self.grace.clone());
+        if service.service.has_inheritable_points() {
+            grace.note_published();
+        }
         let mut logged = None;
         loop {
             let node = self.membership.node().ok();

@@ -298,11 +298,30 @@ impl ServiceRegistry {
         }
     }
 
-    /// Begin to serve these services. Blocks while it reads their clients.
+    /// Begin to serve these services. Blocks while it reads their clients and points.
     pub fn add(&self, services: Vec<Arc<ServiceShared>>) {
-        services.iter().for_each(|service| self.configure_clients(service));
+        for form in &services {
+            self.configure_clients(form);
+            let older = self.forms(&form.onion).pop().map(|older| Arc::clone(&older.service));
+            let keys = Arc::clone(&form.keys.borrow());
+            form.service.inherit_points(older.as_deref(), &self.common.state_dir, &keys);
+        }
         if !services.is_empty() {
             self.now.send_modify(|now| now.extend(services));
+        }
+    }
+
+    /// End the points of removed services, and erase the stored points of every address that is not
+    /// served. The process must hold the state directory. Blocks.
+    pub fn erase_unused_points(&self) {
+        let served: Vec<String> = self.served().iter().map(|form| form.onion.clone()).collect();
+        let mut erased = Ok(());
+        for removed in self.all().iter().filter(|form| !served.contains(&form.onion)) {
+            erased = erased.and(removed.service.end_points());
+        }
+        let unused = rustbalance_onion::erase_unused_points(&self.common.state_dir, &served);
+        if let Err(error) = erased.and(unused) {
+            tracing::warn!("cannot erase the introduction points of a removed service: {error}");
         }
     }
 

@@ -523,6 +523,14 @@ impl Vault {
     fn wipe_as(&self, tell: &dyn Fn()) -> Result<Vec<PathBuf>, VaultError> {
         let services = self.close(true, tell)?;
         let mut left = stored::remove_but(self.state_dir(), |_| false).err();
+        for form in self.registry.all().iter().filter(|form| self.is_sealed(form)) {
+            left = left.or(form.service.erase_stored_points().err().map(|source| KeyError::Io {
+                action: "erase the introduction points in it",
+                path: self.state_dir().to_owned(),
+                source,
+                fix: "remove its directory `points` yourself",
+            }));
+        }
         let mut gone = Vec::new();
         // A service that was removed from the configuration, and still drains, has no file.
         for (service, source) in services.iter().filter_map(|one| Some((one, self.source(one)?))) {

@@ -284,6 +284,7 @@ fn change_services(
         gone.tell(RunCommand::Drain);
     }
     registry.add(come);
+    registry.erase_unused_points();
     changes.removed.dedup();
     Ok(changes)
 }

@@ -195,6 +195,7 @@ pub(crate) fn start_after(
     let (progress_writer, progress) = watch::channel(Progress { onions, ..Progress::default() });
     if predecessor.is_none() {
         components.listeners.set(&options.listens, Occupied::Refuse)?;
+        components.registry.erase_unused_points();
     }
     components.cluster.start().map_err(StartError::Thread)?;
     components.data_cores.start().map_err(StartError::Thread)?;

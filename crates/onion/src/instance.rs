@@ -97,8 +97,15 @@ impl Instance {
         let points =
             Points::new(settings, table, reservations, &self.local, &self.pool, introductions);
         let slots = usize::from(settings.intro_points_per_instance);
+        let leaving = leaving.inspect(|()| {
+            // An instance takes its points with it; a process or a form leaves them to the next.
+            if self.local.entry.stage() >= Stage::Leaves {
+                table.form_points().follow_role(self.local.entry.number, Role::Closed);
+            }
+        });
         let leaving = leaving.shared();
-        let keepers = (0..slots).map(|slot| {
+        let keepers = (0..settings.intro_points_per_instance).map(|slot| {
+            let inherited = points.inherit(slot);
             let (points, leaving) = (Arc::clone(&points), leaving.clone());
             async move {
                 let turn = async {
@@ -109,10 +116,11 @@ impl Instance {
                         .filter(|one| one.keeps_points() && has_time(one) == has_time(&self.local));
                     let place = closing.clone().position(|one| Arc::ptr_eq(one, &self.local));
                     let (count, place) = (closing.count().max(1), place.unwrap_or(0));
-                    runtime::sleep(self.close_after(slot * count + place, slots * count)).await;
+                    let turn = usize::from(slot) * count + place;
+                    runtime::sleep(self.close_after(turn, slots * count)).await;
                 };
                 tokio::select! {
-                    () = points.keep_slot(slot) => {}
+                    () = points.keep_slot(slot, inherited) => {}
                     () = turn => {}
                 }
             }
@@ -126,6 +134,7 @@ impl Instance {
         let replaced = async {
             tokio::select! {
                 () = end_waits => {}
+                () = points.keep_inherited() => {}
                 () = points.expire_lingering() => {}
                 () = leaving.clone() => {}
             }

@@ -21,4 +21,5 @@ pub mod points;
 pub(crate) mod pow;
 pub mod replay;
 pub(crate) mod reservations;
+pub(crate) mod store;
 pub(crate) mod subcredentials;

@@ -16,6 +16,7 @@
 //! | question | module |
 //! |---|---|
 //! | Where is an introduction verified (replay, MAC, proof of work)? | [`intro::accept`] |
+//! | How do points outlive a core, a reload and the process? | `intro::store` |
 //! | Which core serves a client, and over which circuit? | [`rendezvous`] |
 //! | What does a descriptor say, and when is it uploaded? | [`publish`] |
 //! | Which instances has a service, and whose points are published? | [`table`] |
@@ -49,6 +50,7 @@ pub use self::external::managed::{ManagedError, ManagedPoints, ManagedReader};
 pub use self::external::{ExternalConfig, ExternalInstance};
 pub use self::instance::Instance;
 pub use self::instances::{Instances, InstancesError};
+pub use self::intro::store::erase_unused_points;
 pub use self::publish::permit::PublishPermit;
 pub use self::publish::publisher::Publisher;
 pub use self::rendezvous::session::{ServeStream, SessionStream};

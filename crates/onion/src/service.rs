@@ -15,6 +15,7 @@
 //! No lock in them is held across an await, and none is taken for each byte or cell.
 
 pub mod clients;
+mod stored_points;
 
 use std::ops::Deref;
 use std::path::Path;

@@ -37,6 +37,7 @@ use self::selection::UnpublishedKeys;
 use crate::config::ServiceSettings;
 use crate::external::{ExternalConfig, ExternalInstance};
 use crate::intro::points::WearTurns;
+use crate::intro::store::FormPoints;
 use crate::publish::descriptor::{Offer, sendme_increment};
 use crate::publish::spread::InstancePoints;
 use crate::status::{Engine, ExternalState};
@@ -56,7 +57,7 @@ pub struct InstanceTable {
     local_percent: AtomicU8,
     /// Whether the instances on this machine are selected for the descriptors.
     is_selected_here: AtomicBool,
-    /// When the points close that were retired last. Written by the control core, read by slots.
+    /// When the points close that were retired last. Written by the control core.
     grace_ends: watch::Sender<Instant>,
     /// Wakes the publisher when the points or the share of an instance change.
     points_changed: Notify,
@@ -66,6 +67,8 @@ pub struct InstanceTable {
     point_up: Notify,
     /// Points that this process has established, also at the same relay again.
     established_total: AtomicU64,
+    /// Changed once, before any core runs the form, if the address has an older form.
+    pub(crate) form_points: Mutex<FormPoints>,
     unpublished: UnpublishedKeys,
     relays: DailyRelays,
     pub(crate) wear: WearTurns,
@@ -96,6 +99,7 @@ impl InstanceTable {
             externals_changed: Notify::new(),
             point_up: Notify::new(),
             established_total: AtomicU64::new(0),
+            form_points: Mutex::new(FormPoints::new(settings.intro_points_per_instance)),
             unpublished: UnpublishedKeys::default(),
             relays: DailyRelays::default(),
             wear: WearTurns::default(),
@@ -136,6 +140,11 @@ impl InstanceTable {
             gone.circuits.end();
             self.set_points(gone, Vec::new());
         }
+    }
+
+    /// Returns this form's handle on the points of its address.
+    pub(crate) fn form_points(&self) -> FormPoints {
+        self.form_points.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Wake the publisher: the next descriptors differ from the last.
@@ -265,6 +274,7 @@ impl InstanceTable {
         for local in self.local_instances().iter().filter(|local| local.entry.core == core) {
             local.set_alive(false);
             self.set_points(local, Vec::new());
+            self.form_points().note_gap(local.entry.number);
         }
     }
 

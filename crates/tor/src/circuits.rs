@@ -20,7 +20,7 @@ pub use rustbalance_circuit::handshake::padded_answer;
 use tor_netdir::{NetDir, Timeliness, VerbatimCircTargetDecodeError};
 
 pub use self::directory::{DirCircuit, RequestError};
-pub use self::point::PointCircuit;
+pub use self::point::{BuiltPointCircuit, PointCircuit};
 use crate::load::CircuitLaunchError;
 use crate::stack::CircuitPool;
 

@@ -156,6 +156,12 @@ impl MasterKey {
         self.secret.with(|secret| PeriodCredentials::derive(secret, public))
     }
 
+    /// Add the key to a labelled digest, from which other keys are derived. Call it inside
+    /// [`stack::wiped`].
+    pub(crate) fn add_to(&self, digest: &mut impl digest::Update) {
+        self.secret.with(|secret| digest.update(secret.expose()));
+    }
+
     /// Sign a message of `vault::grant`, which begins with a label that no Tor document has.
     #[cfg(feature = "cluster")]
     pub(crate) fn sign(&self, message: &[u8]) -> [u8; 64] {

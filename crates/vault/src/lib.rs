@@ -35,6 +35,7 @@ pub mod limits;
 pub mod memory;
 mod pem;
 pub mod period;
+pub mod point_record;
 #[cfg(feature = "sealed")]
 pub mod sealed;
 #[cfg(not(feature = "sealed"))]

@@ -173,6 +173,8 @@ impl AdminHandler {
             tracing::warn!("the old process did not release the state directory: {error}");
         }
         self.state_dir.lock_soon().await.map_err(|error| format!("cannot take over: {error}"))?;
+        // If this process fails before it is ready, the old one still has its points.
+        defer_points(registry, true);
         Ok(successor)
     }
 
@@ -230,6 +232,8 @@ impl AdminHandler {
         let longest = Duration::from_secs(limits::HANDOVER_UPLOADS_SECONDS_MAX);
         let _ = tokio::time::timeout(longest, behind).await;
         let told = successor.published().await;
+        defer_points(registry, false);
+        registry.erase_unused_points();
         progress.send_modify(|progress| progress.takes_over = false);
         match told {
             Ok(()) => {
@@ -259,6 +263,11 @@ fn set_handed_over(registry: &ServiceRegistry, handed_over: bool) {
             false => permit.give_back(Reason::HandedOver),
         }
     }
+}
+
+/// Leave the introduction points of every service to the old process, or take them.
+fn defer_points(registry: &ServiceRegistry, is_deferred: bool) {
+    registry.all().iter().for_each(|form| form.service.set_points_deferred(is_deferred));
 }
 
 /// Whether a service waits for its cluster, or has never been reachable.

@@ -7,20 +7,21 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
-use rand::RngExt as _;
-use rustbalance_tor::circuits::{CircuitError, PointCircuit};
-use rustbalance_tor::stack::CircuitPool;
-use rustbalance_tor::turns::Purpose;
-use tokio::sync::Notify;
+use digest::Digest as _;
+use rand::{Rng as _, RngExt as _};
+use rustbalance_tor::circuits::{BuiltPointCircuit, CircuitError, PointCircuit};
+use rustbalance_types::secret::SecretBytes;
+use tokio::sync::{Notify, watch};
 use tor_cell::relaycell::hs::est_intro::DosParams;
 use tor_cell::relaycell::msg::Introduce2;
 use tor_hscrypto::pk::{HsIntroPtSessionIdKey, HsSvcNtorKeypair};
 use tor_linkspec::{CircTarget as _, OwnedCircTarget};
-use tor_llcrypto::pk::ed25519;
+use tor_llcrypto::d::Sha3_256;
+use tor_llcrypto::pk::{curve25519, ed25519};
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::backlog::Backlog;
-use super::replay::SeenMessages;
+use super::replay::{ReplayLog, SeenMessages};
 use crate::config::IntroDos;
 use crate::limits;
 
@@ -40,9 +41,10 @@ impl IntroError {
     }
 }
 
-/// The keys of one introduction point, and what belongs to them. They never leave the process;
-/// each point has new ones.
+/// The keys of one introduction point, and what belongs to them. Each point has new ones.
 pub(crate) struct PointKeys {
+    /// Gives all other keys. Leaves the process only in the point's encrypted record.
+    pub(super) seed: SecretBytes<32>,
     /// Names the point to its relay, and signs ESTABLISH_INTRO.
     session_id: ed25519::Keypair,
     /// Decrypts INTRODUCE2.
@@ -50,7 +52,7 @@ pub(crate) struct PointKeys {
     pub(crate) seen: SeenMessages,
     introductions: AtomicU32,
     /// After so many the point is replaced.
-    introductions_max: u32,
+    pub(super) introductions_max: u32,
     /// Notified once when [`limits::WEAR_WATCHED_PERCENT`] of them were accepted.
     nearly_worn_out: Notify,
     /// Notified once when so many were accepted.
@@ -74,11 +76,18 @@ impl PointKeys {
     }
 
     pub(crate) fn lasting(introductions_max: u32) -> Arc<PointKeys> {
-        let mut rng = rand::rng();
+        let mut seed = SecretBytes::zeroed();
+        rand::rng().fill_bytes(seed.expose_mut());
+        PointKeys::from_seed(seed, introductions_max)
+    }
+
+    pub(super) fn from_seed(seed: SecretBytes<32>, introductions_max: u32) -> Arc<PointKeys> {
+        let ntor = curve25519::StaticSecret::from(derive(&seed, "ntor"));
         Arc::new(PointKeys {
-            session_id: ed25519::Keypair::generate(&mut rng),
-            ntor: HsSvcNtorKeypair::generate(&mut rng),
-            seen: SeenMessages::default(),
+            session_id: ed25519::Keypair::from_bytes(&derive(&seed, "session")),
+            ntor: HsSvcNtorKeypair::from_secret_key(ntor.into()),
+            seen: SeenMessages::new(derive(&seed, "replay")),
+            seed,
             introductions: AtomicU32::new(0),
             introductions_max,
             nearly_worn_out: Notify::new(),
@@ -86,6 +95,19 @@ impl PointKeys {
             is_published: AtomicBool::new(false),
             ends: Mutex::new(None),
         })
+    }
+
+    /// Go on with the replay log of another process, and with the wear that the log shows.
+    pub(super) fn resume(&self, log: ReplayLog) -> std::io::Result<()> {
+        self.seen.attach(log)?;
+        let count = u32::try_from(self.seen.count()).unwrap_or(u32::MAX);
+        self.introductions.fetch_max(count, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Returns a name that no descriptor shows.
+    pub(super) fn file_name(&self) -> String {
+        derive(&self.seed, "file")[..8].iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
     pub(crate) fn session_id(&self) -> HsIntroPtSessionIdKey {
@@ -106,8 +128,12 @@ impl PointKeys {
         *ends = Some(ends.map_or(end, |ends| ends.min(end)));
     }
 
+    pub(super) fn is_retired(&self) -> bool {
+        self.ends.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+    }
+
     /// Whether the point was retired, and its grace is over.
-    fn has_ended(&self, now: Instant) -> bool {
+    pub(super) fn has_ended(&self, now: Instant) -> bool {
         self.ends.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|ends| ends <= now)
     }
 
@@ -139,6 +165,10 @@ impl PointKeys {
     }
 }
 
+fn derive(seed: &SecretBytes<32>, label: &str) -> [u8; 32] {
+    Sha3_256::new().chain_update(seed.expose()).chain_update(label).finalize().into()
+}
+
 /// An INTRODUCE2 on its way to decryption.
 pub(crate) struct Introduction {
     pub(crate) keys: Arc<PointKeys>,
@@ -151,25 +181,39 @@ pub(crate) struct EstablishedPoint {
     pub(crate) circuit: PointCircuit,
     /// What clients need to know of it.
     pub(crate) description: IntroPointDesc,
+    /// The limits that the relay was given.
+    pub(super) dos: Option<IntroDos>,
+    /// Where its INTRODUCE2 go. A reload changes that, and keeps the circuit.
+    backlog: watch::Sender<Arc<Backlog>>,
 }
 
-/// Establish a point with `keys` at `relay`, in the turn of `purpose`.
+impl EstablishedPoint {
+    pub(super) fn deliver_to(&self, backlog: &Arc<Backlog>) {
+        self.backlog.send_replace(Arc::clone(backlog));
+    }
+
+    pub(super) fn delivers_to(&self, backlog: &Arc<Backlog>) -> bool {
+        Arc::ptr_eq(&self.backlog.borrow(), backlog)
+    }
+}
+
+/// Establish a point with `keys` on a circuit to `relay`.
 ///
 /// # Errors
 /// [`IntroError`]; the circuit is closed then.
 pub(crate) async fn establish(
-    pool: &CircuitPool,
-    purpose: Purpose,
-    is_direct: bool,
+    circuit: BuiltPointCircuit,
     relay: &OwnedCircTarget,
     keys: &Arc<PointKeys>,
     dos: Option<IntroDos>,
     introductions: &Arc<Backlog>,
 ) -> Result<EstablishedPoint, IntroError> {
     let description = describe(relay, keys)?;
+    let (backlog, current) = watch::channel(Arc::clone(introductions));
     let introduced = {
-        let (keys, introductions) = (Arc::clone(keys), Arc::clone(introductions));
+        let keys = Arc::clone(keys);
         move |message| {
+            let introductions = current.borrow();
             let counters = introductions.counters();
             counters.note_introduction();
             if !keys.is_published() {
@@ -181,13 +225,9 @@ pub(crate) async fn establish(
             }
         }
     };
-    let dos = dos.and_then(dos_params);
-    let session_id = &keys.session_id;
-    let circuit = match is_direct {
-        true => pool.establish_direct_point(purpose, relay, session_id, dos, introduced).await?,
-        false => pool.establish_point_as(purpose, relay, session_id, dos, introduced).await?,
-    };
-    Ok(EstablishedPoint { circuit, description })
+    let params = dos.and_then(dos_params);
+    let circuit = circuit.establish(relay, &keys.session_id, params, introduced).await?;
+    Ok(EstablishedPoint { circuit, description, dos, backlog })
 }
 
 /// The DoS extension, if its values can be sent.

@@ -17,9 +17,13 @@
 //!
 //! Roulette may retire the published points: these linger for its grace only.
 //!
+//! A slot begins with the point that the `store` has for it, if there is one.
+//!
 //! A slot tells the table when its point comes up, and when the first attempt to bring a lost
 //! point back has failed. No slot waits for another, so readiness never depends on all of them.
 
+mod establishing;
+mod inherited;
 mod lingering;
 mod relays;
 mod retry;
@@ -31,10 +35,8 @@ use std::time::{Duration, Instant};
 
 use rand::RngExt as _;
 use rustbalance_runtime as runtime;
-use rustbalance_tor::circuits::PointCircuit;
 use rustbalance_tor::stack::CircuitPool;
-use rustbalance_tor::turns::Purpose;
-use tokio::sync::watch;
+use tor_linkspec::OwnedCircTarget;
 use tor_netdir::Timeliness;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
@@ -44,8 +46,9 @@ use self::retry::{PointEvent, RetryState};
 use self::shown::ShownPoints;
 pub(crate) use self::wear::WearTurns;
 use super::backlog::Backlog;
-use super::point::{self, EstablishedPoint, PointKeys};
+use super::point::{EstablishedPoint, PointKeys};
 use super::reservations::RelayReservations;
+use super::store::{FormPhase, FormPoints, KnownPoint, PointClaim, PointPlace};
 use crate::config::{IntroDos, ServiceSettings};
 use crate::limits;
 use crate::table::{InstanceTable, LocalInstance};
@@ -63,16 +66,29 @@ pub(crate) struct Points {
     introductions: Arc<Backlog>,
     shown: ShownPoints,
     relays: Arc<Relays>,
-    lingering: LingeringPoints<PointCircuit>,
+    lingering: LingeringPoints<LingeringCircuit>,
+    store: FormPoints,
 }
 
-/// A relay with the keys that a point has there.
-struct RelayKeys {
-    reserved: Reserved,
-    keys: Arc<PointKeys>,
-    ends: Instant,
-    /// Tells of each time that points were retired since the relay was chosen.
-    retirements: watch::Receiver<Instant>,
+/// The point of a slot, with its relay.
+pub(crate) struct SlotPoint {
+    claim: PointClaim,
+    _reserved: Reserved,
+    /// The relay as the directory last had it.
+    relay: Option<OwnedCircTarget>,
+}
+
+struct LingeringCircuit {
+    claim: PointClaim,
+    point: Arc<EstablishedPoint>,
+    introductions: Arc<Backlog>,
+}
+
+impl LingeringCircuit {
+    /// Whether the circuit has closed, or has passed to a newer form.
+    fn is_gone(&self) -> bool {
+        self.point.circuit.is_closed() || !self.point.delivers_to(&self.introductions)
+    }
 }
 
 impl Points {
@@ -94,27 +110,35 @@ impl Points {
             introductions: Arc::clone(introductions),
             shown: ShownPoints::new(table, local, slots),
             relays: Relays::new(table, reservations),
-            lingering: LingeringPoints::new(PointCircuit::is_closed),
+            lingering: LingeringPoints::new(LingeringCircuit::is_gone, |gone| gone.claim.end()),
+            store: table.form_points(),
         })
     }
 
-    /// Keep one slot's point up, for as long as the future is polled.
-    pub(crate) async fn keep_slot(&self, slot: usize) {
-        let (mut held, mut retry): (Option<RelayKeys>, _) = (None, RetryState::new());
+    /// Claim the point that a slot had in an earlier form, process or run of the core.
+    pub(crate) fn inherit(&self, slot: u8) -> Option<SlotPoint> {
+        let instance = self.local.entry.number;
+        let claim =
+            self.store.claim(|place| place.instance == instance && place.slot == Some(slot))?;
+        let reserved = self.relays.reserve_this(claim.relay.clone(), true)?;
+        Some(SlotPoint { claim, _reserved: reserved, relay: None })
+    }
+
+    /// Keep one slot's point up, `held` first, for as long as the future is polled.
+    pub(crate) async fn keep_slot(&self, slot: u8, mut held: Option<SlotPoint>) {
+        let mut retry = RetryState::new();
         loop {
+            self.store.until(|| self.store.phase() != FormPhase::Yielded).await;
             if retry.gives_up() {
+                held.iter().for_each(|given_up| given_up.claim.end());
                 // Chosen while the old relay is still reserved, so that it is not drawn again.
-                held = self.choose();
+                held = self.choose(slot);
                 self.withdraw(slot);
             }
-            let event = match held.take().or_else(|| self.choose()) {
-                None => PointEvent::NoRelay,
-                Some(mut chosen) => {
-                    let event = self.attempt(slot, &mut chosen).await;
-                    // After its lifetime a point gives up its relay and its keys.
-                    held = (event != PointEvent::Spent).then_some(chosen);
-                    event
-                }
+            let event;
+            (event, held) = match held.or_else(|| self.choose(slot)) {
+                None => (PointEvent::NoRelay, None),
+                Some(chosen) => self.attempt(slot, chosen).await,
             };
             if retry.apply(event) {
                 let ended = Instant::now();
@@ -128,44 +152,71 @@ impl Points {
         }
     }
 
-    /// One attempt at a relay, and the life of the point if it comes up.
-    async fn attempt(&self, slot: usize, chosen: &mut RelayKeys) -> PointEvent {
-        let point = match self.establish(slot, chosen).await {
-            Ok(point) => point,
-            Err(error) => {
-                tracing::debug!(slot, "introduction point: {error}");
+    /// One attempt at a relay, and the life of the point if it comes up. Returns the point too,
+    /// unless the slot needs another.
+    async fn attempt(&self, slot: u8, mut chosen: SlotPoint) -> (PointEvent, Option<SlotPoint>) {
+        let SlotPoint { claim, relay: last, .. } = &mut chosen;
+        let established = async {
+            let relay = self.relay_of(claim).or_else(|event| last.clone().ok_or(event))?;
+            *last = Some(relay.clone());
+            Ok((self.establish(Some(slot), claim, &relay).await?, relay))
+        };
+        let (point, relay) = match established.await {
+            Ok(established) => established,
+            Err(event) => {
                 self.withdraw(slot);
-                return if error.is_ours() { PointEvent::NotAsked } else { PointEvent::Refused };
+                return (event, (event != PointEvent::Spent).then_some(chosen));
             }
         };
         let up_since = Instant::now();
         // Before the publisher hears of the point.
-        self.table.note_unpublished_point(&chosen.keys);
-        self.shown.announce(slot, Some(point.description.clone()));
-        self.table.note_point_up();
-        let mut grace_ends = None;
+        self.table.note_unpublished_point(&claim.keys);
+        self.shown.announce(slot.into(), Some(point.description.clone()));
+        let is_spent = tokio::select! {
+            () = point.circuit.wait_for_close() => false,
+            () = self.store.until(|| !point.delivers_to(&self.introductions)) => false,
+            () = self.store.until(|| claim.keys.is_retired()) => true,
+            () = self.spent(claim, &relay, &point.description) => true,
+        };
+        if is_spent {
+            if claim.keys.is_retired() {
+                // The node may be selected again before the slot has another point.
+                self.shown.announce(slot.into(), None);
+            }
+            self.linger(chosen.claim, point);
+            return (PointEvent::Spent, None);
+        }
+        if self.store.phase() == FormPhase::Yielded {
+            return (PointEvent::Yielded, Some(chosen));
+        }
+        tracing::debug!(slot, "an introduction point has lost its circuit");
+        (PointEvent::Lost(up_since.elapsed()), Some(chosen))
+    }
+
+    /// Wait until a point is to be replaced, and this form may do so.
+    async fn spent(&self, claim: &PointClaim, relay: &OwnedCircTarget, point: &IntroPointDesc) {
         tokio::select! {
-            () = point.circuit.wait_for_close() => {
-                tracing::debug!(slot, "an introduction point has lost its circuit");
-                return PointEvent::Lost(up_since.elapsed());
+            () = self.table.wear.due(&claim.keys) => {}
+            () = runtime::sleep_until(claim.place().ends) => {}
+            () = self.store.until(|| claim.place().slot.is_none()) => {}
+            () = relays::unlisted(self.pool.directory().as_ref(), relay) => {
+                tracing::debug!("the relay of an introduction point has left the consensus");
             }
-            () = self.table.wear.due(&chosen.keys) => {}
-            () = runtime::sleep_until(chosen.ends) => {}
-            end = retired(&mut chosen.retirements, &chosen.keys) => grace_ends = Some(end),
-            () = relays::unlisted(self.pool.directory().as_ref(), &chosen.reserved.relay) => {
-                tracing::debug!(slot, "the relay of an introduction point has left the consensus");
-            }
-            () = self.gives_way(&point.description) => {
-                tracing::debug!(slot, "an external instance has a point at the same relay");
+            () = self.gives_way(point) => {
+                tracing::debug!("an external instance has a point at the same relay");
             }
         }
-        self.lingering.push(point.circuit, Arc::clone(&chosen.keys), Instant::now());
-        if let Some(end) = grace_ends {
-            self.lingering.end_by(end);
-            // The node may be selected again before the slot has another point.
-            self.shown.announce(slot, None);
-        }
-        PointEvent::Spent
+        self.store.until(|| self.store.phase() != FormPhase::Yielded).await;
+    }
+
+    /// Keep a point open for clients that have an older descriptor.
+    fn linger(&self, claim: PointClaim, point: Arc<EstablishedPoint>) {
+        claim.linger_at(self.local.entry.number);
+        let keys = Arc::clone(&claim.keys);
+        let until = claim.place().ends;
+        let introductions = Arc::clone(&self.introductions);
+        let circuit = LingeringCircuit { claim, point, introductions };
+        self.lingering.push(circuit, keys, until, Instant::now());
     }
 
     /// Wait until this point has to leave its relay to an external instance, and there is another
@@ -202,13 +253,10 @@ impl Points {
     /// Close replaced points that no client can use any more, for as long as the future is polled.
     /// One after another: [`crate::instance`] says why.
     pub(crate) async fn expire_lingering(&self) {
-        let mut retirements = self.table.retirements();
+        let mut changes = self.store.changes();
         loop {
             let poll = Duration::from_millis(limits::POINTS_LINGERING_POLL_MS);
-            // Also where no point of this instance is published now.
-            if let Ok(Ok(())) = runtime::timeout(poll, retirements.changed()).await {
-                self.lingering.end_by(*retirements.borrow());
-            }
+            let _ = runtime::timeout(poll, changes.changed()).await;
             while self.lingering.has_useless(Instant::now()) {
                 // At random, since other instances close theirs at the same time.
                 let gap_ms = limits::POINT_LEAVE_GAP_MS_MAX / 2..=limits::POINT_LEAVE_GAP_MS_MAX;
@@ -224,45 +272,21 @@ impl Points {
         self.lingering.close_oldest()
     }
 
-    /// Establish a point. Where circuits are rationed, one that the service can do without waits
-    /// behind uploads and clients.
-    async fn establish(
-        &self,
-        slot: usize,
-        chosen: &RelayKeys,
-    ) -> Result<EstablishedPoint, point::IntroError> {
-        let is_essential = self.table.is_essential(&self.local, slot);
-        let purpose = if is_essential { Purpose::Point } else { Purpose::Look };
-        let Points { pool, is_direct, dos, introductions, .. } = self;
-        let (relay, keys) = (&chosen.reserved.relay, &chosen.keys);
-        point::establish(pool, purpose, *is_direct, relay, keys, *dos, introductions).await
-    }
-
     /// A relay and new keys for it; `None` when no relay is left.
-    fn choose(&self) -> Option<RelayKeys> {
+    fn choose(&self, slot: u8) -> Option<SlotPoint> {
         let netdir = self.pool.directory().netdir(Timeliness::Timely).ok()?;
         let reserved = self.relays.reserve(&netdir)?;
         let ends = Instant::now() + lifetime();
-        let retirements = self.table.retirements();
-        Some(RelayKeys { reserved, keys: PointKeys::generate(), ends, retirements })
+        let place = PointPlace { instance: self.local.entry.number, slot: Some(slot), ends };
+        let point = KnownPoint::new(PointKeys::generate(), reserved.ids.clone(), place);
+        Some(SlotPoint { claim: self.store.add(point), _reserved: reserved, relay: None })
     }
 
     /// Take a slot's point out of the descriptor, unless it was replaced and still answers.
-    fn withdraw(&self, slot: usize) {
+    fn withdraw(&self, slot: u8) {
         let now = Instant::now();
-        self.shown.withdraw(slot, |name| self.lingering.answers(name, now));
+        self.shown.withdraw(slot.into(), |name| self.lingering.answers(name, now));
     }
-}
-
-/// Wait until the point with these keys is retired; returns when its grace ends. A point that was
-/// never published is known to no client, and stays.
-async fn retired(retirements: &mut watch::Receiver<Instant>, keys: &PointKeys) -> Instant {
-    while retirements.changed().await.is_ok() {
-        if keys.is_published() {
-            return *retirements.borrow();
-        }
-    }
-    std::future::pending().await
 }
 
 /// How long a point lives, drawn for each set of keys.

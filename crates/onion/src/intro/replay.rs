@@ -3,16 +3,26 @@
 //!
 //! * [`SeenMessages`] belongs to one introduction point and lives as long as its keys: a message
 //!   that is replayed to other keys does not decrypt, so nothing is kept longer than the point.
+//!   A stored point has a `log` of them in its file.
 //! * [`SeenCookies`] is shared by all cores: C tor sends a cookie again through another point when
 //!   the first does not answer, and a second circuit to the same rendezvous point with the same
 //!   cookie is useless.
 //!
 //! Both hash with std's random key, so an attacker cannot choose values that share a bucket.
 
+mod log;
+
 use std::collections::HashSet;
-use std::sync::{Mutex, PoisonError};
+use std::io;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use digest::Digest as _;
+use tokio::sync::watch;
+use tor_llcrypto::d::Sha3_256;
+
+use self::log::MessageTag;
+pub(crate) use self::log::ReplayLog;
 use crate::limits;
 
 /// Length of the MAC that ends an INTRODUCE2 (rend-spec-v3, section 3.2.1).
@@ -22,36 +32,111 @@ const MAC_BYTES: usize = 32;
 ///
 /// The MAC covers the whole message under a key that only the client and we know: two messages
 /// that decrypt have the same MAC only when they are the same message.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct SeenMessages {
-    /// First halves of the MACs, at most [`limits::INTRODUCTIONS_SEEN_MAX`].
-    macs: Mutex<HashSet<[u8; MAC_BYTES / 2]>>,
+    /// Keys the tags, so that a file does not show which messages a relay has passed on.
+    salt: [u8; 32],
+    seen: Mutex<SeenTags>,
+    /// Whether no further message is accepted.
+    is_full: watch::Sender<bool>,
+}
+
+#[derive(Default)]
+struct SeenTags {
+    /// About [`limits::INTRODUCTIONS_SEEN_MAX`] at most.
+    tags: HashSet<MessageTag>,
+    /// Has all of `tags`.
+    log: Option<ReplayLog>,
 }
 
 impl SeenMessages {
-    /// The part of an encrypted body that identifies it. `None` for a body without a whole MAC.
-    fn name(encrypted_body: &[u8]) -> Option<[u8; MAC_BYTES / 2]> {
-        let start = encrypted_body.len().checked_sub(MAC_BYTES)?;
-        encrypted_body.get(start..start + MAC_BYTES / 2)?.try_into().ok()
+    pub(crate) fn new(salt: [u8; 32]) -> SeenMessages {
+        SeenMessages { salt, ..SeenMessages::default() }
     }
 
     /// Whether this message was accepted before. Asked before the costly decryption.
     pub(crate) fn contains(&self, encrypted_body: &[u8]) -> bool {
-        let macs = self.macs.lock().unwrap_or_else(PoisonError::into_inner);
-        Self::name(encrypted_body).is_some_and(|name| macs.contains(&name))
+        self.tag(encrypted_body).is_some_and(|tag| self.lock().tags.contains(&tag))
     }
 
     /// Remember a message that decrypted. `false` when it was seen before or cannot be kept.
+    ///
+    /// If the log cannot be written, the point goes on without its file. If the file cannot be
+    /// invalidated either, the point accepts nothing more.
     pub(crate) fn insert(&self, encrypted_body: &[u8]) -> bool {
-        let mut macs = self.macs.lock().unwrap_or_else(PoisonError::into_inner);
-        macs.len() < limits::INTRODUCTIONS_SEEN_MAX
-            && Self::name(encrypted_body).is_some_and(|name| macs.insert(name))
+        let Some(tag) = self.tag(encrypted_body) else { return false };
+        let SeenTags { tags, log } = &mut *self.lock();
+        if self.is_full() || tags.contains(&tag) {
+            return false;
+        }
+        let failed = log.take_if(|log| log.append(&[tag], tags).is_err());
+        let is_kept = failed.is_none_or(|log| log.invalidate(tags));
+        let is_accepted = is_kept && tags.insert(tag);
+        if !is_kept || tags.len() >= limits::INTRODUCTIONS_SEEN_MAX {
+            self.is_full.send_replace(true);
+        }
+        is_accepted
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.lock().tags.len()
     }
 
     /// Whether no further message can be told from a replay: then the point is useless.
     pub(crate) fn is_full(&self) -> bool {
-        let macs = self.macs.lock().unwrap_or_else(PoisonError::into_inner);
-        macs.len() >= limits::INTRODUCTIONS_SEEN_MAX
+        *self.is_full.borrow()
+    }
+
+    /// Wait until [`Self::is_full`].
+    pub(crate) async fn full(&self) {
+        // Cannot fail: `self` holds the sender.
+        let _ = self.is_full.subscribe().wait_for(|is_full| *is_full).await;
+    }
+
+    /// Read `log`, add the tags that it lacks, and use it from now on.
+    pub(crate) fn attach(&self, mut log: ReplayLog) -> io::Result<()> {
+        let mut logged = HashSet::new();
+        log.read(&mut logged)?;
+        let mut seen = self.lock();
+        log.read(&mut logged)?;
+        let missing: Vec<MessageTag> = seen.tags.difference(&logged).copied().collect();
+        if !missing.is_empty() {
+            log.append(&missing, &mut logged)?;
+            logged.extend(missing);
+        }
+        if logged.len() >= limits::INTRODUCTIONS_SEEN_MAX {
+            self.is_full.send_replace(true);
+        }
+        *seen = SeenTags { tags: logged, log: Some(log) };
+        Ok(())
+    }
+
+    pub(crate) fn has_log(&self) -> bool {
+        self.lock().log.is_some()
+    }
+
+    /// Run `write`, unless the log has failed: a record would make its emptied file valid again.
+    pub(crate) fn with_whole_log(&self, write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        let SeenTags { tags, log } = &mut *self.lock();
+        log.as_mut().ok_or_else(|| io::Error::other("a replay log has failed"))?.read(tags)?;
+        write()
+    }
+
+    /// Accept nothing more; returns the log, which is complete.
+    pub(crate) fn close(&self) -> Option<ReplayLog> {
+        let mut seen = self.lock();
+        self.is_full.send_replace(true);
+        seen.log.take()
+    }
+
+    /// Returns the tag of an encrypted body; `None` for a body without a whole MAC.
+    fn tag(&self, encrypted_body: &[u8]) -> Option<MessageTag> {
+        let mac = encrypted_body.last_chunk::<MAC_BYTES>()?;
+        Some(log::tag_of(&Sha3_256::new().chain_update(self.salt).chain_update(mac).finalize()))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, SeenTags> {
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

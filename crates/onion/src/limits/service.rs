@@ -44,6 +44,13 @@ pub const INTRODUCTIONS_SEEN_MAX: usize = 2 * INTRODUCTIONS_PER_POINT_MAX as usi
 /// closes.
 pub const POINTS_LINGERING_MAX: usize = 40;
 
+/// Lingering points of one instance that come back after a restart or a panic; the older ones end.
+/// Each gap adds one, so this bounds the circuits of a process that crashes again and again.
+pub(crate) const POINTS_LINGERING_AFTER_GAP_MAX: usize = 6;
+
+/// How often the files of points are compared with the points, so that a failed write is retried.
+pub(crate) const POINT_FILES_POLL_SECONDS: u64 = 30;
+
 /// How often lingering points are checked: those of no use close.
 pub const POINTS_LINGERING_POLL_MS: u64 = 5_000;
 
@@ -172,6 +179,7 @@ pub(crate) const CIRCUIT_SERIALS_APART: u32 = 1 << 30;
 /// last of them has named any.
 pub(crate) const OTHERS_CLIENTS_SECONDS: u64 = 3600;
 
+const _: () = assert!(POINTS_LINGERING_AFTER_GAP_MAX <= POINTS_LINGERING_MAX);
 const _: () = assert!(INTRO_POINTS_DEFAULT <= INTRO_POINTS_MAX);
 const _: () = assert!(INTRODUCTIONS_PER_POINT_MIN < INTRODUCTIONS_PER_POINT_MAX);
 const _: () = assert!(REPUBLISH_SECONDS_MAX < DESCRIPTOR_LIFETIME_MINUTES as u64 * 60);

@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 /// Why a process may not publish: of several reasons, status shows the first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -95,6 +95,8 @@ pub struct PublishPermit {
     was_elsewhere: AtomicBool,
     /// Wakes the publisher when a reason is gone.
     given_back: Notify,
+    /// Changes when [`Reason::HandedOver`] is set or cleared.
+    hand_overs: watch::Sender<()>,
 }
 
 impl PublishPermit {
@@ -108,13 +110,19 @@ impl PublishPermit {
         let mut reasons = self.reasons();
         reasons.insert(reason, reason.words().to_owned());
         self.was_elsewhere.fetch_or(reason.is_elsewhere(), Ordering::Relaxed);
+        self.hand_overs.send_if_modified(|()| reason == Reason::HandedOver);
     }
 
     /// Clear this reason.
     pub fn give_back(&self, reason: Reason) {
         if self.reasons().remove(&reason).is_some() {
             self.given_back.notify_one();
+            self.hand_overs.send_if_modified(|()| reason == Reason::HandedOver);
         }
+    }
+
+    pub(crate) fn hand_overs(&self) -> watch::Receiver<()> {
+        self.hand_overs.subscribe()
     }
 
     /// Wait until a reason is gone. For the publisher alone.

@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Instant;
 
 use rustbalance_types::role::Role;
-use tokio::sync::watch;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::{InstanceTable, LocalInstance};
@@ -76,6 +75,7 @@ impl InstanceTable {
     /// Replace each published point of this process. The old points answer until `grace_ends`.
     pub fn retire_points(&self, grace_ends: Instant) {
         self.grace_ends.send_replace(grace_ends);
+        self.form_points().retire(grace_ends);
     }
 
     /// Whether this machine is out of the descriptors, and its retired points still answer.
@@ -89,7 +89,8 @@ impl InstanceTable {
     }
 
     /// Changes at each later call of [`Self::retire_points`].
-    pub(crate) fn retirements(&self) -> watch::Receiver<Instant> {
+    #[cfg(test)]
+    pub(crate) fn retirements(&self) -> tokio::sync::watch::Receiver<Instant> {
         self.grace_ends.subscribe()
     }
 
@@ -104,6 +105,7 @@ impl InstanceTable {
     /// control core alone.
     pub fn set_roles(&self, roles: &[(Arc<LocalInstance>, Role)]) {
         for (local, role) in roles {
+            self.form_points().follow_role(local.entry.number, *role);
             local.role.send_replace(*role);
             if *role == Role::Closed {
                 local.forget_points();
@@ -143,6 +145,7 @@ impl InstanceTable {
             let name = keys.session_id();
             if points.clone().any(|point| *point.ipt_sid_key() == name) {
                 keys.set_published();
+                self.form_points().wake_writer();
             }
             !keys.is_published()
         });

@@ -41,6 +41,12 @@ impl Grace {
         Grace { rules, reuses, configured, was_published: false }
     }
 
+    /// The node has inherited points that were published: its turn may have ended meanwhile.
+    #[doc(hidden)]
+    pub fn note_published(&mut self) {
+        self.was_published = true;
+    }
+
     /// How long this node's points still answer, if they are to be retired now: once after a turn,
     /// in a cluster of so many `members`.
     pub fn look(

@@ -29,6 +29,9 @@ use crate::turns::Purpose;
 /// An introduction point's circuit that is up. Dropping it closes the circuit.
 pub struct PointCircuit(PointCarrier);
 
+/// A circuit to a relay that is no introduction point yet. Dropping it closes the circuit.
+pub struct BuiltPointCircuit(PointCarrier);
+
 enum PointCarrier {
     Native(NativePoint),
     Arti { tunnel: ServiceOnionServiceIntroTunnel, _open: CountedCircuit },
@@ -52,9 +55,12 @@ impl PointCircuit {
     }
 }
 
-impl PointCarrier {
+impl BuiltPointCircuit {
     /// Make the last hop of the circuit an introduction point.
-    async fn establish(
+    ///
+    /// # Errors
+    /// [`CircuitError`]; the circuit is closed then.
+    pub async fn establish(
         self,
         relay: &OwnedCircTarget,
         session_id: &ed25519::Keypair,
@@ -74,7 +80,7 @@ impl PointCarrier {
             })
         };
         let established = async {
-            match &self {
+            match &self.0 {
                 PointCarrier::Native(point) => point.establish(encode, introduced).await,
                 PointCarrier::Arti { tunnel, .. } => {
                     arti::establish(tunnel, encode, introduced).await
@@ -84,7 +90,7 @@ impl PointCarrier {
         let wait = Duration::from_millis(limits::POINT_ESTABLISH_MS_MAX);
         let established = runtime::timeout(wait, established).await;
         established.map_err(|_| CircuitError::NoAnswer("INTRO_ESTABLISHED"))??;
-        Ok(PointCircuit(self))
+        Ok(PointCircuit(self.0))
     }
 }
 
@@ -117,37 +123,34 @@ impl CircuitPool {
         dos: Option<DosParams>,
         introduced: impl FnMut(Introduce2) + Send + 'static,
     ) -> Result<PointCircuit, CircuitError> {
-        let netdir = self.netdir()?;
-        self.turn(purpose).await?;
-        let wait = Duration::from_millis(limits::POINT_BUILD_MS_MAX);
-        let circuit = runtime::timeout(wait, Box::pin(self.circuit_to_point(&netdir, relay))).await;
-        let circuit = circuit.map_err(|_| CircuitError::NoAnswer("circuit"))??;
-        drop(netdir);
+        let circuit = self.build_point_circuit(purpose, false, relay).await?;
         circuit.establish(relay, session_id, dos, introduced).await
     }
 
-    /// [`Self::establish_point_as`] over one hop, in single onion mode; over three where no such
-    /// circuit can be built.
+    /// Build a circuit for a point at `relay`, in the turn of `purpose`. One that `is_direct`, in
+    /// single onion mode, has one hop; or three where no such circuit can be built.
     ///
     /// # Errors
-    /// [`CircuitError`]; the circuit is closed then.
+    /// [`CircuitError`].
     #[doc(hidden)]
-    pub async fn establish_direct_point(
+    pub async fn build_point_circuit(
         &self,
         purpose: Purpose,
+        is_direct: bool,
         relay: &OwnedCircTarget,
-        session_id: &ed25519::Keypair,
-        dos: Option<DosParams>,
-        introduced: impl FnMut(Introduce2) + Send + 'static,
-    ) -> Result<PointCircuit, CircuitError> {
+    ) -> Result<BuiltPointCircuit, CircuitError> {
         let netdir = self.netdir()?;
-        let wait = Duration::from_millis(limits::DIRECT_POINT_MS_MAX);
-        let circuit = runtime::timeout(wait, Box::pin(self.one_hop_to_point(&netdir, relay))).await;
-        drop(netdir);
-        match circuit {
-            Ok(Some(circuit)) => circuit.establish(relay, session_id, dos, introduced).await,
-            _ => self.establish_point_as(purpose, relay, session_id, dos, introduced).await,
+        if is_direct {
+            let wait = Duration::from_millis(limits::DIRECT_POINT_MS_MAX);
+            let direct = runtime::timeout(wait, Box::pin(self.one_hop_to_point(&netdir, relay)));
+            if let Ok(Some(circuit)) = direct.await {
+                return Ok(BuiltPointCircuit(circuit));
+            }
         }
+        self.turn(purpose).await?;
+        let wait = Duration::from_millis(limits::POINT_BUILD_MS_MAX);
+        let circuit = runtime::timeout(wait, Box::pin(self.circuit_to_point(&netdir, relay))).await;
+        circuit.map_err(|_| CircuitError::NoAnswer("circuit"))?.map(BuiltPointCircuit)
     }
 
     async fn circuit_to_point(

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use tor_hscrypto::pk::HsIntroPtSessionIdKey;
 
@@ -21,12 +21,14 @@ struct Lingering<C> {
 /// [`limits::POINTS_LINGERING_MAX`], a further one closes the oldest.
 pub(super) struct LingeringPoints<C> {
     is_closed: fn(&C) -> bool,
+    /// Closes a point that shall never come back.
+    end: fn(C),
     points: Mutex<VecDeque<Lingering<C>>>,
 }
 
 impl<C> LingeringPoints<C> {
-    pub(super) fn new(is_closed: fn(&C) -> bool) -> LingeringPoints<C> {
-        LingeringPoints { is_closed, points: Mutex::default() }
+    pub(super) fn new(is_closed: fn(&C) -> bool, end: fn(C)) -> LingeringPoints<C> {
+        LingeringPoints { is_closed, end, points: Mutex::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<Lingering<C>>> {
@@ -34,16 +36,20 @@ impl<C> LingeringPoints<C> {
     }
 
     fn is_of_use(&self, point: &Lingering<C>, now: Instant) -> bool {
-        !(self.is_closed)(&point.circuit) && now < point.until && !point.keys.seen.is_full()
+        !(self.is_closed)(&point.circuit)
+            && now < point.until
+            && !point.keys.seen.is_full()
+            && !point.keys.has_ended(now)
     }
 
     /// Keep a replaced point open while clients may still have it in a descriptor.
-    pub(super) fn push(&self, circuit: C, keys: Arc<PointKeys>, now: Instant) {
+    pub(super) fn push(&self, circuit: C, keys: Arc<PointKeys>, until: Instant, now: Instant) {
         self.close_one_useless(now);
-        let until = now + Duration::from_secs(limits::POINT_LINGER_SECONDS);
         let mut points = self.lock();
-        if points.len() >= limits::POINTS_LINGERING_MAX {
-            points.pop_front();
+        if points.len() >= limits::POINTS_LINGERING_MAX
+            && let Some(oldest) = points.pop_front()
+        {
+            (self.end)(oldest.circuit);
         }
         points.push_back(Lingering { circuit, keys, until });
     }
@@ -54,12 +60,9 @@ impl<C> LingeringPoints<C> {
         alive.any(|point| point.keys.session_id() == *name)
     }
 
-    /// Let no point that lingers now answer for longer than until `end`.
-    pub(super) fn end_by(&self, end: Instant) {
-        for point in self.lock().iter_mut() {
-            point.until = point.until.min(end);
-            point.keys.end_by(end);
-        }
+    /// Drop the points that another form or process has taken, without ending them.
+    pub(super) fn release_closed(&self) {
+        self.lock().retain(|point| !(self.is_closed)(&point.circuit));
     }
 
     /// Whether there is a point that no client can use any more.
@@ -70,8 +73,10 @@ impl<C> LingeringPoints<C> {
     /// Close the oldest of these points, if there is one.
     pub(super) fn close_one_useless(&self, now: Instant) {
         let mut points = self.lock();
-        if let Some(at) = points.iter().position(|point| !self.is_of_use(point, now)) {
-            points.remove(at);
+        if let Some(at) = points.iter().position(|point| !self.is_of_use(point, now))
+            && let Some(useless) = points.remove(at)
+        {
+            (self.end)(useless.circuit);
         }
     }
 
@@ -97,13 +102,14 @@ mod tests {
 
     /// None yet, of such circuits.
     fn none() -> LingeringPoints<Circuit> {
-        LingeringPoints::new(|closed| closed.get())
+        LingeringPoints::new(|closed| closed.get(), drop)
     }
 
     /// A point is replaced: its circuit and its keys.
     fn replace(points: &LingeringPoints<Circuit>, now: Instant) -> (Circuit, Arc<PointKeys>) {
         let (circuit, keys) = (Circuit::default(), PointKeys::generate());
-        points.push(Rc::clone(&circuit), Arc::clone(&keys), now);
+        let until = now + Duration::from_secs(limits::POINT_LINGER_SECONDS);
+        points.push(Rc::clone(&circuit), Arc::clone(&keys), until, now);
         (circuit, keys)
     }
 
@@ -155,9 +161,9 @@ mod tests {
         let (points, now) = (none(), Instant::now());
         let retired = [replace(&points, now), replace(&points, now)];
         let end = now + Duration::from_secs(60);
-        points.end_by(end);
+        retired.iter().for_each(|(_, keys)| keys.end_by(end));
         let (_circuit, later) = replace(&points, now);
-        points.end_by(end + Duration::from_secs(60));
+        retired.iter().for_each(|(_, keys)| keys.end_by(end + Duration::from_secs(60)));
         assert!(!points.has_useless(end - Duration::from_millis(1)));
         assert!(retired.iter().all(|(_, keys)| !points.answers(&keys.session_id(), end)));
         assert!(points.answers(&later.session_id(), end));

@@ -28,8 +28,7 @@ pub(super) struct Relays {
 /// A relay that is reserved for a point, until this is dropped.
 pub(super) struct Reserved {
     relays: Arc<Relays>,
-    pub(super) relay: OwnedCircTarget,
-    ids: RelayIds,
+    pub(super) ids: RelayIds,
 }
 
 impl Drop for Reserved {
@@ -61,17 +60,22 @@ impl Relays {
             Some(relay) => (relay, false),
             None => (select(netdir, &own)?, true),
         };
-        let ids = RelayIds::from_relay_ids(&relay);
+        self.reserve_this(RelayIds::from_relay_ids(&relay), shared)
+    }
+
+    /// Reserve this relay; `None` if it carries a point, unless it may be `shared`.
+    pub(super) fn reserve_this(self: &Arc<Self>, ids: RelayIds, shared: bool) -> Option<Reserved> {
         if !self.reservations.reserve(&ids, shared) {
             return None;
         }
         self.own().push(ids.clone());
-        Some(Reserved { relays: Arc::clone(self), relay, ids })
+        Some(Reserved { relays: Arc::clone(self), ids })
     }
 
     /// A random relay without a point of the service, wherever its instance is.
     pub(super) fn select_free(&self, netdir: &NetDir) -> Option<OwnedCircTarget> {
         let mut taken = self.reservations.relays();
+        taken.extend(self.table.form_points().unclaimed_relays());
         for external in self.table.external_instances().iter() {
             taken.extend(external.points().iter().filter_map(relay_of));
         }

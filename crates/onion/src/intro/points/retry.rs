@@ -18,6 +18,8 @@ pub(super) enum PointEvent {
     LinkWasLost,
     /// The point's lifetime or its introductions are used up.
     Spent,
+    /// A newer form or process has taken the point, or is about to.
+    Yielded,
     Waited,
     /// Another point came up during a wait: the network is back.
     NetworkBack,
@@ -50,7 +52,7 @@ impl RetryState {
                 self.failures += 1;
                 true
             }
-            PointEvent::Lost(_) | PointEvent::Spent => {
+            PointEvent::Lost(_) | PointEvent::Spent | PointEvent::Yielded => {
                 *self = RetryState::new();
                 false
             }

@@ -19,6 +19,9 @@ pub(crate) struct WearTurns(Mutex<Option<Instant>>);
 impl WearTurns {
     /// Wait until the point with these keys is to be replaced.
     pub(super) async fn due(&self, keys: &PointKeys) {
+        if keys.introductions_left() == 0 {
+            return;
+        }
         let early = async {
             keys.nearly_worn_out().await;
             loop {
@@ -31,6 +34,7 @@ impl WearTurns {
         };
         tokio::select! {
             () = keys.worn_out.notified() => {}
+            () = keys.seen.full() => {}
             () = early => {}
         }
     }

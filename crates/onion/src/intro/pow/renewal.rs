@@ -25,7 +25,7 @@ pub(crate) struct FloodSigns {
 /// What was suggested, and when the points were replaced for it.
 #[derive(Debug, Default)]
 pub(crate) struct PointRenewal {
-    /// Whether the last effort was 0. A process that starts amid a flood has new points anyway.
+    /// Whether the last effort was 0.
     was_zero: bool,
     /// When the effort left 0, as long as clients may have descriptors from before.
     owed_since: Option<Instant>,

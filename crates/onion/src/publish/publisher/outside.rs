@@ -27,6 +27,7 @@ use super::round::{DueUpload, UploadDone, UploadEnd};
 use super::verification::{HsdirAnswer, Question};
 use super::{Event, Publisher};
 use crate::external::remote::probe::{Presence, probe};
+use crate::intro::store::PointWriter;
 use crate::limits;
 use crate::publish::fence::Fence;
 use crate::publish::hsdir::{self, Held, UploadError};
@@ -142,6 +143,14 @@ impl Publisher {
             probe_results: Mailbox::new(limits::ANSWERS_WAITING_MAX),
             questions: Arc::clone(&self.questions),
         };
+        // Clients come to inherited points before any upload.
+        self.note_directory(&network.view(), Instant::now());
+        self.follow_puzzles(Now::read());
+        let mut writer = PointWriter::begin(&self.service, self.keys.clone(), self.fence.is_some());
+        tokio::join!(self.follow_events(network), writer.run());
+    }
+
+    async fn follow_events(&mut self, network: Network) {
         let mut directory_events = network.pool.directory().events();
         let mut event = Event::Directory;
         loop {

@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use digest::Digest as _;
 use rustbalance_vault::client_keys::ClientKey;
+use tor_llcrypto::d::Sha3_256;
 
 use super::ClientsError;
 use super::address::AddressClients;
@@ -81,6 +83,14 @@ impl ServiceClients {
         self.with(|address| address.published())
     }
 
+    /// Returns a digest of this node's authorized clients; zeros for a public service.
+    pub(crate) fn digest(&self) -> [u8; 32] {
+        let Some(clients) = self.with(|address| address.list()) else { return [0; 32] };
+        let mut keys: Vec<String> = clients.iter().map(|(_, key)| key.to_string()).collect();
+        keys.sort();
+        Sha3_256::digest(keys.concat()).into()
+    }
+
     /// Retire the points if one of the `readers` of earlier descriptors is no longer authorized.
     pub(crate) fn retire_points_for(&self, readers: Option<&[ClientKey]>) {
         let Some(now) = self.published() else { return };
@@ -108,6 +118,7 @@ impl ServiceForm {
     pub(super) fn republish(&self) {
         self.has_changed.store(true, Ordering::Relaxed);
         self.dispatcher.table.wake_publisher();
+        self.dispatcher.table.form_points().wake_writer();
     }
 
     /// Retire the published points; if it `disconnects`, close all circuits after their grace.

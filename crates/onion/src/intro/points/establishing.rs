@@ -1,0 +1,85 @@
+//! Gives a point a circuit: a new one, or after a reload the one that the older form has.
+
+use std::sync::Arc;
+
+use rustbalance_tor::turns::Purpose;
+use tor_linkspec::OwnedCircTarget;
+use tor_netdir::Timeliness;
+use tor_netdoc::doc::hsdesc::IntroPointDesc;
+
+use super::Points;
+use super::retry::PointEvent;
+use crate::intro::point::{self, EstablishedPoint, IntroError};
+use crate::intro::store::{FormPhase, PointClaim};
+
+impl Points {
+    /// Returns a point's relay as the directory has it now.
+    pub(super) fn relay_of(&self, claim: &PointClaim) -> Result<OwnedCircTarget, PointEvent> {
+        let netdir = self.pool.directory().netdir(Timeliness::Timely);
+        let netdir = netdir.map_err(|_| PointEvent::NotAsked)?;
+        let relay = netdir.by_ids(&claim.relay).ok_or(PointEvent::Refused)?;
+        Ok(OwnedCircTarget::from_circ_target(&relay))
+    }
+
+    /// Establish a point for `slot`, or with `None` to linger. Where circuits are rationed, one
+    /// that the service can do without waits behind uploads and clients.
+    pub(super) async fn establish(
+        &self,
+        slot: Option<u8>,
+        claim: &PointClaim,
+        relay: &OwnedCircTarget,
+    ) -> Result<Arc<EstablishedPoint>, PointEvent> {
+        let core = self.local.entry.core;
+        if !claim.is_wanted_in(slot) {
+            return Err(PointEvent::Spent);
+        }
+        if let Some(point) = claim.established_on(core).filter(|point| point.dos == self.dos) {
+            self.wait_until_active(slot, claim, &point.description).await?;
+            if !point.circuit.is_closed() {
+                point.deliver_to(&self.introductions);
+                self.store.note_change();
+                self.table.note_point_up();
+                return Ok(point);
+            }
+        }
+        let failed = |error: IntroError| {
+            tracing::debug!(slot, "introduction point: {error}");
+            if error.is_ours() { PointEvent::NotAsked } else { PointEvent::Refused }
+        };
+        let is_essential =
+            slot.is_some_and(|slot| self.table.is_essential(&self.local, slot.into()));
+        let purpose = if is_essential { Purpose::Point } else { Purpose::Look };
+        let description = point::describe(relay, &claim.keys).map_err(failed)?;
+        let built = self.pool.build_point_circuit(purpose, self.is_direct, relay).await;
+        let built = built.map_err(|error| failed(error.into()))?;
+        self.wait_until_active(slot, claim, &description).await?;
+        let point = point::establish(built, relay, &claim.keys, self.dos, &self.introductions);
+        let point = Arc::new(point.await.map_err(failed)?);
+        claim.set_established(core, &point);
+        self.table.note_point_up();
+        Ok(point)
+    }
+
+    /// Wait until this form may take a published point. The point counts as up meanwhile, since the
+    /// older form or process serves it.
+    async fn wait_until_active(
+        &self,
+        slot: Option<u8>,
+        claim: &PointClaim,
+        description: &IntroPointDesc,
+    ) -> Result<(), PointEvent> {
+        if !claim.keys.is_published() {
+            return Ok(());
+        }
+        let waits = || self.store.phase() == FormPhase::Preparing && claim.is_wanted_in(slot);
+        if let Some(slot) = slot.filter(|_| waits()) {
+            self.shown.announce(slot.into(), Some(description.clone()));
+        }
+        self.store.until(|| !waits()).await;
+        match self.store.phase() {
+            _ if !claim.is_wanted_in(slot) => Err(PointEvent::Spent),
+            FormPhase::Active => Ok(()),
+            _ => Err(PointEvent::Yielded),
+        }
+    }
+}
