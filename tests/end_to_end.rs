@@ -66,6 +66,8 @@ mod secrets;
 mod serve;
 #[path = "end_to_end/single_onion.rs"]
 mod single_onion;
+#[path = "end_to_end/steady.rs"]
+mod steady;
 #[path = "end_to_end/systemd.rs"]
 mod systemd;
 #[path = "end_to_end/torrc.rs"]

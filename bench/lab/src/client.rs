@@ -90,8 +90,8 @@ impl Lab {
     /// When it does not start.
     pub fn client_with(&self, name: &str, extra: &str) -> Result<Client> {
         let dir = self.new_directory(&format!("client-{name}"))?;
-        let (socks, control, mut torrc) = match &self.record().namespaces {
-            None => {
+        let (socks, control, mut torrc) = match self.has_dos_defence() || self.far.is_some() {
+            false => {
                 let (socks, control) = (free_port()?, free_port()?);
                 let torrc = format!(
                     "SocksPort 127.0.0.1:{socks} IsolateSOCKSAuth\n\
@@ -100,18 +100,21 @@ impl Lab {
                 let local = |port: u16| ([127, 0, 0, 1], port).into();
                 (SocksAddress::Tcp(local(socks)), ControlAddress::Tcp(local(control)), torrc)
             }
-            Some(namespaces) => {
+            // A port in another namespace cannot be reached.
+            true => {
                 let (socks, control) = (dir.join("socks"), dir.join("control"));
                 let torrc = format!(
-                    "SocksPort unix:{} IsolateSOCKSAuth\nControlPort unix:{}\n\
-                     OutboundBindAddress {}\n",
+                    "SocksPort unix:{} IsolateSOCKSAuth\nControlPort unix:{}\n",
                     socks.display(),
-                    control.display(),
-                    namespaces.add_service_address()?
+                    control.display()
                 );
                 (SocksAddress::Unix(socks), ControlAddress::Unix(control), torrc)
             }
         };
+        if let (Some(namespaces), None) = (&self.record().namespaces, &self.far) {
+            let address = namespaces.add_service_address()?;
+            torrc.push_str(&format!("OutboundBindAddress {address}\n"));
+        }
         torrc.push_str(extra);
         torrc.push('\n');
         torrc.push_str(&self.record().dir_authorities);

@@ -7,17 +7,18 @@
 //! ```
 //!
 //! The namespace has no way out but these listeners, so [`Far`] knows every relay that was dialled.
+//! In a lab with the DoS defence, relays see each such namespace at an address of its own.
 //! It needs root.
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, Shutdown, SocketAddr, SocketAddrV4, TcpListener, TcpStream};
 use std::os::fd::AsRawFd as _;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anyhow::{Context as _, Result, anyhow};
 use nix::sched::{CloneFlags, setns};
-use nix::sys::socket;
+use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrStorage};
 use rand::RngExt as _;
 
 use crate::namespaces::ip;
@@ -29,14 +30,23 @@ use crate::{Lab, Relay, require};
 pub struct Far {
     /// The namespace of the services.
     namespace: String,
-    /// The namespace from which relays and backends are reached; `None` for the caller's.
-    outside: Option<String>,
+    /// From where relays are reached.
+    outside: Origin,
     /// What all links go over.
     path: NetworkPath,
     /// The listeners' threads write it.
     links: Arc<Mutex<Links>>,
     /// The listeners in the namespace.
     listeners: Mutex<Vec<TcpListener>>,
+}
+
+/// From where a forwarded connection is made.
+#[derive(Clone, Debug, Default)]
+struct Origin {
+    /// The namespace; `None` for the caller's.
+    namespace: Option<String>,
+    /// The source address; `None` leaves it to the kernel.
+    address: Option<Ipv4Addr>,
 }
 
 /// The links to relays.
@@ -55,23 +65,31 @@ struct Links {
 }
 
 impl Lab {
-    /// A handle whose [`Lab::command`] and [`Lab::onion_service`] run far from the relays, and the
-    /// way in between. Start clients and backends through this handle, not through the new one.
+    /// A handle whose commands, onion services and clients run far from the relays, and the
+    /// way in between. Start backends through this handle, not through the new one.
     ///
     /// # Errors
     /// When no network namespace can be made.
     pub fn far(&self, latency: Latency) -> Result<(Lab, Far)> {
         require(&["ip"])?;
         let namespace = format!("rblab{}f", rand::rng().random_range(0..1_000_000));
-        let mut lab = Lab::below(self.dir(), self.record().clone())?;
+        let mut lab = self.handle()?;
         ip(&format!("netns add {namespace}"))?;
         // The keeper that ends first removes the other's directory.
         for keeper in [lab.keeper(), self.keeper()] {
+            // The new process of an upgrade is on no keeper's list.
+            keeper.undo(&format!("ip netns pids {namespace} | xargs -r kill -s KILL"))?;
             keeper.undo(&format!("ip netns delete {namespace}"))?;
         }
         ip(&format!("-n {namespace} link set lo up"))?;
         lab.far = Some(namespace.clone());
-        let outside = self.record().namespaces.as_ref().map(|pair| pair.services().to_owned());
+        let outside = match &self.record().namespaces {
+            Some(pair) => Origin {
+                namespace: Some(pair.services().to_owned()),
+                address: Some(pair.add_service_address()?.parse()?),
+            },
+            None => Origin::default(),
+        };
         let (links, listeners) = Default::default();
         let far = Far { namespace, outside, path: NetworkPath::new(latency), links, listeners };
         self.relays().iter().try_for_each(|relay| far.lead_to(relay))?;
@@ -95,7 +113,17 @@ impl Far {
     /// # Errors
     /// When the address is in use in the namespace.
     pub fn reach(&self, backend: SocketAddr) -> Result<()> {
-        self.listen(backend, NetworkPath::default(), |_| true)
+        let origin = Origin { address: None, ..self.outside.clone() };
+        self.listen(backend, origin, NetworkPath::default(), |_| true)
+    }
+
+    /// Let the services reach an address on the loopback of another far namespace, without delay.
+    ///
+    /// # Errors
+    /// When the address is in use in this namespace.
+    pub fn reach_in(&self, other: &Far, address: SocketAddr) -> Result<()> {
+        let origin = Origin { namespace: Some(other.namespace.clone()), address: None };
+        self.listen(address, origin, NetworkPath::default(), |_| true)
     }
 
     /// Nicknames of the relays that the services have dialled so far.
@@ -153,7 +181,7 @@ impl Far {
             let address = address.parse()?;
             let links = Arc::clone(&self.links);
             let nickname = relay.nickname.clone();
-            self.listen(address, self.path.clone(), move |link| {
+            self.listen(address, self.outside.clone(), self.path.clone(), move |link| {
                 let mut links = lock(&links);
                 links.dialled.extend(link.try_clone().map(|link| (nickname.clone(), link)));
                 links.addresses.insert(address);
@@ -169,10 +197,11 @@ impl Far {
     }
 
     /// Lead the connections to an address in the namespace that `admit` accepts over `path` to the
-    /// same address outside.
+    /// same address, as seen from `origin`.
     fn listen(
         &self,
         address: SocketAddr,
+        origin: Origin,
         path: NetworkPath,
         admit: impl Fn(&TcpStream) -> bool + Send + 'static,
     ) -> Result<()> {
@@ -182,14 +211,13 @@ impl Far {
         let listener = listener.map_err(|_| anyhow!("a thread of the lab has panicked"))?;
         let listener = listener.with_context(|| format!("cannot listen on {address}"))?;
         lock(&self.listeners).push(listener.try_clone()?);
-        let outside = self.outside.clone();
         std::thread::spawn(move || -> Result<()> {
-            outside.as_deref().map_or(Ok(()), enter)?;
+            origin.namespace.as_deref().map_or(Ok(()), enter)?;
             for near in listener.incoming().map_while(Result::ok) {
                 let connect = || {
                     // The round trip of TCP's handshake.
                     std::thread::sleep(2 * path.latency().delay);
-                    path.join(&near, &TcpStream::connect(address)?)
+                    path.join(&near, &connect_from(origin.address, address)?)
                 };
                 if admit(&near) && connect().is_err() {
                     let _ = near.shutdown(Shutdown::Both);
@@ -209,6 +237,16 @@ impl Drop for Far {
         }
         self.dialled().iter().for_each(|relay| self.block(relay));
     }
+}
+
+/// Open a connection with this source address.
+fn connect_from(source: Option<Ipv4Addr>, to: SocketAddr) -> std::io::Result<TcpStream> {
+    let Some(source) = source else { return TcpStream::connect(to) };
+    let stream =
+        socket::socket(AddressFamily::Inet, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
+    socket::bind(stream.as_raw_fd(), &SockaddrStorage::from(SocketAddrV4::new(source, 0)))?;
+    socket::connect(stream.as_raw_fd(), &SockaddrStorage::from(to))?;
+    Ok(stream.into())
 }
 
 /// Move the calling thread into a network namespace of `ip netns`.

@@ -24,8 +24,10 @@ pub mod measure;
 pub mod namespaces;
 mod network;
 mod node;
+pub mod open_loop;
 mod parameters;
 mod path;
+pub mod pattern;
 pub mod peers;
 pub mod service;
 mod socks;
@@ -162,6 +164,14 @@ impl Lab {
         Lab::below(&dir, record)
     }
 
+    /// Another handle of this lab. Processes that are started through it end with it.
+    ///
+    /// # Errors
+    /// When its directory cannot be made.
+    pub fn handle(&self) -> Result<Lab> {
+        Lab::below(&self.dir, self.record.clone())
+    }
+
     /// A handle with a directory of its own below `dir`, and a keeper of its own.
     fn below(dir: &Path, record: Record) -> Result<Lab> {
         let own = tempfile::Builder::new().prefix("user-").tempdir_in(dir)?.keep();
@@ -198,6 +208,11 @@ impl Lab {
     /// The relays, authorities first.
     pub fn relays(&self) -> &[Relay] {
         &self.record.relays
+    }
+
+    /// Whether the relays have the public network's DoS defence: see [`LabOptions::netns`].
+    pub fn has_dos_defence(&self) -> bool {
+        self.record.namespaces.is_some()
     }
 
     /// Stop a relay at once, as if its machine had lost power.

@@ -6,6 +6,7 @@ use std::process::Stdio;
 
 use anyhow::{Context as _, Result, bail};
 
+use crate::control::ControlAddress;
 use crate::measure::has_ended;
 use crate::wait::{last_lines, require, wait_until};
 use crate::{Client, Lab, OnionService, OnionServiceSpec, free_port};
@@ -45,6 +46,16 @@ impl Frontend {
     /// Where OnionBalance writes its log.
     pub fn log(&self) -> PathBuf {
         self.config.with_file_name("log")
+    }
+
+    /// Add an instance to the configuration, before OnionBalance starts.
+    ///
+    /// # Errors
+    /// When the file cannot be written.
+    pub fn add_instance(&self, instance: &OnionService) -> Result<()> {
+        let list = format!("instances:\n  - address: {}\n", instance.hostname);
+        let yaml = std::fs::read_to_string(&self.config)?.replace("instances:\n", &list);
+        Ok(std::fs::write(&self.config, yaml)?)
     }
 }
 
@@ -190,14 +201,16 @@ impl Lab {
         tor: &Client,
         level: &str,
     ) -> Result<OnionBalance> {
-        let crate::control::ControlAddress::Tcp(control) = tor.control_address().clone() else {
-            bail!("OnionBalance needs a lab without namespaces");
-        };
         let log = std::fs::File::options().create(true).append(true).open(frontend.log())?;
         let mut command = self.command("onionbalance");
+        match tor.control_address() {
+            ControlAddress::Tcp(control) => {
+                command.args(["-i", "127.0.0.1", "-p", &control.port().to_string()])
+            }
+            ControlAddress::Unix(path) => command.arg("-s").arg(path),
+        };
         command
-            .args(["--is-testnet", "-i", "127.0.0.1", "-p", &control.port().to_string()])
-            .args(["-v", level, "-c"])
+            .args(["--is-testnet", "-v", level, "-c"])
             .arg(&frontend.config)
             .stdout(Stdio::null())
             .stderr(log);

@@ -13,7 +13,7 @@ use crate::sample::{Sample, Summary, summary};
 use crate::subject::{Kind, OTHER};
 use crate::suites::{
     builds, bytes, clients, dashboards, far, hydra, memory, moves, nodes, plane, rendezvous, start,
-    users, wire,
+    steady, users, wire,
 };
 
 /// The file of bounds, from the root of the repository.
@@ -299,7 +299,8 @@ fn measured(samples: &[Sample]) -> Vec<(&'static str, &'static str, Option<f64>)
     let rules = rules.map(|rule| (rule.name, rule.suite, (rule.measure)(samples)));
     let beside = rules_beside().into_iter();
     let beside = beside.map(|rule| (rule.name, rule.of.0, rule.measure(samples)));
-    rules.chain(beside).collect()
+    let steady = steady::figures::bounded(samples).map(|(name, value)| (name, steady::NAME, value));
+    rules.chain(beside).chain(steady).collect()
 }
 
 /// The A/A difference of each figure of [`measured`]: the figure with only the first of two equal
@@ -416,7 +417,11 @@ pub fn check(samples: &[Sample], suites: &[&str], path: &Path) -> Result<Vec<Ver
     let has_other = samples.iter().any(|sample| sample.subject.contains(OTHER));
     let mut verdicts = Vec::new();
     let all = measured(samples).into_iter().zip(noise(samples));
-    for ((name, _, measured), noise) in all.filter(|((_, suite, _), _)| suites.contains(suite)) {
+    for ((name, suite, measured), noise) in all {
+        // A run of `steady` may have only some of its cases.
+        if !suites.contains(&suite) || (suite == steady::NAME && measured.is_none()) {
+            continue;
+        }
         let at_most = *bounds
             .get(name)
             .with_context(|| format!("{} has no bound `{name}`", path.display()))?;

@@ -24,7 +24,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context as _, Result};
 use clap::{Parser, ValueEnum};
-use rustbalance_lab::Size;
+use rustbalance_lab::{Lab, Size};
 
 use self::bench::{Bench, C_TORS, Level};
 use self::binaries::Binary;
@@ -32,14 +32,14 @@ use self::site::Site;
 use self::subject::{Kind, OTHER, Subject};
 use self::suites::{
     self as suite, builds, bytes, clients, dashboards, far, flood, hydra, memory, moves, nodes,
-    rendezvous, scale, start, tuning, users, wire,
+    rendezvous, scale, start, steady, tuning, users, wire,
 };
 
 /// Compare RustBalance with C tor, and with C tor, OnionBalance and HAProxy together.
 ///
 /// Brings a private Tor network up on this machine, lets the subjects take turns, and writes raw
 /// data (JSON lines), a report and pictures to a new directory. Nothing touches the public Tor
-/// network. Without SUITE all suites run; with --quick all but the last ten.
+/// network. Without SUITE all suites run; with --quick all but the last eleven.
 #[derive(Parser)]
 #[command(
     name = "bench/run",
@@ -85,6 +85,8 @@ struct Arguments {
     /// What to run
     #[arg(value_name = "SUITE")]
     suites: Vec<Suite>,
+    #[command(flatten)]
+    steady: steady::Options,
 }
 
 /// A suite.
@@ -124,6 +126,8 @@ enum Suite {
     Builds,
     /// Memory for 32,000 users at the far end, beside --other
     Users,
+    /// Clients at a fixed rate through upgrades, restarts, crashes and stalls; as root
+    Steady,
 }
 
 impl Suite {
@@ -147,11 +151,12 @@ impl Suite {
             Suite::Wire => wire::NAME,
             Suite::Builds => builds::NAME,
             Suite::Users => users::NAME,
+            Suite::Steady => steady::NAME,
         }
     }
 
     /// Steps that it takes; `rounds` are those of the suites that measure running subjects.
-    fn steps(self, level: Level, rounds: usize) -> usize {
+    fn steps(self, level: Level, rounds: usize, arguments: &Arguments) -> usize {
         match self {
             Suite::Bytes => bytes::steps(level, rounds),
             Suite::Rendezvous => rendezvous::steps(rounds),
@@ -169,6 +174,7 @@ impl Suite {
             Suite::Wire => wire::steps(rounds),
             Suite::Builds => builds::steps(level, rounds),
             Suite::Users => users::steps(level),
+            Suite::Steady => steady::steps(level, &arguments.steady),
         }
     }
 }
@@ -231,6 +237,7 @@ fn run(arguments: &Arguments) -> Result<bool> {
                 Suite::Wire,
                 Suite::Builds,
                 Suite::Users,
+                Suite::Steady,
             ];
             all.iter().copied().filter(|suite| !left_out.contains(suite)).collect()
         }
@@ -250,12 +257,15 @@ fn run(arguments: &Arguments) -> Result<bool> {
     // Vanguards full need more relays than the small lab has; the far end brings its own.
     let has_own_relays = suites.iter().all(|suite| matches!(suite, Suite::Builds | Suite::Users));
     let size = if level == Level::Smoke || has_own_relays { Size::Small } else { Size::Full };
-    let site = Site::start(size, &arguments.rustbalance)?;
+    // `steady` needs a lab with the DoS defence, and no other suite runs in one.
+    let is_steady_alone = suites == [Suite::Steady] && level != Level::Smoke;
+    let lab = if is_steady_alone { steady::lab()? } else { Lab::shared(size)? };
+    let site = Site::start(lab, &arguments.rustbalance)?;
     let rounds = arguments.rounds.unwrap_or(level.pick(1, 5, 5));
-    let steps = suites.iter().map(|suite| suite.steps(level, rounds)).sum();
+    let steps = suites.iter().map(|suite| suite.steps(level, rounds, arguments)).sum();
     let mut bench = Bench::new(site, level, &out.join("raw.jsonl"), steps)?;
     bench.measure_idle()?;
-    run_suites(&mut bench, &suites, rounds, arguments.epoll, other.as_deref())?;
+    run_suites(&mut bench, &suites, rounds, arguments, other.as_deref())?;
     // A smoke run shows that everything works: there a void round is a failure.
     let failed = level == Level::Smoke && bench.samples.iter().any(|one| one.void.is_some());
     let holds = report(out, report::Run { samples: &bench.samples, level })?;
@@ -285,7 +295,7 @@ fn run_suites(
     bench: &mut Bench,
     suites: &[Suite],
     rounds: usize,
-    epoll: bool,
+    arguments: &Arguments,
     other_binary: Option<&Path>,
 ) -> Result<()> {
     // The small lab of a smoke run has too few relays for its full vanguards.
@@ -306,6 +316,7 @@ fn run_suites(
             Suite::Wire => wire::run(bench, rounds)?,
             Suite::Builds => builds::run(bench, rounds, other_binary)?,
             Suite::Users => users::run(bench, other_binary)?,
+            Suite::Steady => steady::run(bench, &arguments.steady, arguments.rounds)?,
             Suite::Bytes | Suite::Rendezvous | Suite::Flood | Suite::Scale => {}
         }
     }
@@ -313,7 +324,7 @@ fn run_suites(
     if !suites.iter().any(|suite| shared.contains(suite)) {
         return Ok(());
     }
-    let kinds: Vec<Kind> = kinds(bench.level, epoll).into_iter().chain(other).collect();
+    let kinds: Vec<Kind> = kinds(bench.level, arguments.epoll).into_iter().chain(other).collect();
     let mut subjects: Vec<Subject> = bench.start(&kinds)?;
     bench.measure_idle()?;
     for suite in shared.into_iter().filter(|suite| suites.contains(suite)) {
@@ -340,7 +351,8 @@ fn run_suites(
             | Suite::Tuning
             | Suite::Wire
             | Suite::Builds
-            | Suite::Users => {}
+            | Suite::Users
+            | Suite::Steady => {}
         }
     }
     Ok(())

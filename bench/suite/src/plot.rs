@@ -1,5 +1,5 @@
-//! Pictures of a report: bars with the spread of the rounds, as SVG, and as PNG where rsvg-convert
-//! is there.
+//! Pictures of a report: bars with the spread of the rounds, and bars of shares. As SVG, and as PNG
+//! where rsvg-convert is there.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -43,6 +43,51 @@ const COLOURS: [RGBColor; 7] = [
 /// When the files cannot be written.
 pub fn bars(path: &Path, title: &str, unit: &str, names: &[String], bars: &[Bar]) -> Result<()> {
     draw(path, title, unit, names, bars).map_err(|error| anyhow!("cannot draw: {error}"))?;
+    convert(path);
+    Ok(())
+}
+
+/// Draw a row for each label: three counts, from good to bad, and a bar of their shares.
+///
+/// # Errors
+/// When the files cannot be written.
+pub fn shares(path: &Path, names: [&str; 3], rows: &[(String, [f64; 3])]) -> Result<()> {
+    const ROW: i32 = 22;
+    const BAR_LEFT: f64 = 330.0;
+    const BAR_WIDTH: f64 = 360.0;
+    const COLUMNS: [i32; 3] = [705, 780, 840];
+    let colours = [COLOURS[4], COLOURS[1], RGBColor(0, 0, 0)];
+    let height = ROW.unsigned_abs() * u32::try_from(rows.len() + 2)?;
+    let area = SVGBackend::new(path, (SIZE.0, height)).into_drawing_area();
+    area.fill(&WHITE)?;
+    let write = |text: &str, x, y| area.draw(&Text::new(text, (x, y + 3), ("sans-serif", 15)));
+    let fill = |left, right, y, colour: RGBColor| {
+        area.draw(&Rectangle::new([(left, y), (right, y + ROW - 6)], colour.filled()))
+    };
+    for ((name, x), colour) in names.into_iter().zip(COLUMNS).zip(colours) {
+        fill(x, x + 10, ROW / 2, colour)?;
+        write(name, x + 14, ROW / 2)?;
+    }
+    for (row, (label, counts)) in (1..).zip(rows) {
+        let y = row * ROW + ROW / 2;
+        write(label, 10, y)?;
+        let mut left = BAR_LEFT;
+        for ((count, x), colour) in counts.iter().zip(COLUMNS).zip(colours) {
+            write(&count.to_string(), x + 14, y)?;
+            if *count > 0.0 {
+                let right = left + BAR_WIDTH * count / counts.iter().sum::<f64>();
+                fill(left as i32, right.round() as i32, y, colour)?;
+                left = right;
+            }
+        }
+    }
+    area.present()?;
+    convert(path);
+    Ok(())
+}
+
+/// Write a PNG beside an SVG.
+fn convert(path: &Path) {
     // Without the program there is the SVG alone.
     let _ = Command::new("rsvg-convert")
         .arg("--output")
@@ -51,7 +96,6 @@ pub fn bars(path: &Path, title: &str, unit: &str, names: &[String], bars: &[Bar]
         .stdin(Stdio::null())
         .stderr(Stdio::null())
         .status();
-    Ok(())
 }
 
 /// See [`bars`].

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 use rustbalance_lab::client::{fresh_user, random_file};
-use rustbalance_lab::{Client, Lab, Nginx, Size};
+use rustbalance_lab::{Client, Lab, Nginx};
 use sha2::{Digest as _, Sha256};
 
 /// The port of nginx on every subject's address.
@@ -41,15 +41,13 @@ pub struct Site {
 }
 
 impl Site {
-    /// Bring everything up, in the lab that `RUSTBALANCE_LAB_DIR` names or in a new one; takes half
-    /// a minute.
+    /// Bring everything up, in this lab.
     ///
     /// # Errors
     /// When a part does not start, or there is no binary.
-    pub fn start(size: Size, rustbalance: &std::path::Path) -> Result<Site> {
+    pub fn start(lab: Lab, rustbalance: &std::path::Path) -> Result<Site> {
         let rustbalance = std::fs::canonicalize(rustbalance)
             .with_context(|| format!("there is no {}", rustbalance.display()))?;
-        let lab = Lab::shared(size)?;
         let root = lab.dir().join("www");
         std::fs::create_dir_all(&root)?;
         let page = random_file(&root, "page", PAGE_BYTES)?;

@@ -15,6 +15,9 @@ use crate::site::Site;
 
 /// The table that switches single onion mode on.
 pub const SINGLE_ONION: &str = "[single_onion]\nenabled = true\nlocation_is_public = true\n";
+/// The lines of a torrc that do so.
+pub const SINGLE_ONION_TORRC: &str =
+    "HiddenServiceSingleHopMode 1\nHiddenServiceNonAnonymousMode 1";
 
 /// A part of the name of each subject that runs the binary of `--other`.
 pub const OTHER: &str = "other binary";
@@ -419,11 +422,10 @@ fn run_rustbalance(
 
 /// Start a C tor daemon with an onion service.
 fn start_c_tor(name: String, site: &Site, is_single_onion: bool) -> Result<Subject> {
-    let single_onion = "HiddenServiceSingleHopMode 1\nHiddenServiceNonAnonymousMode 1";
     let service = site.lab.onion_service(&OnionServiceSpec {
         ports: site.targets().to_vec(),
         vanguards_lite: !is_single_onion,
-        extra: if is_single_onion { single_onion } else { "" }.to_owned(),
+        extra: if is_single_onion { SINGLE_ONION_TORRC } else { "" }.to_owned(),
     })?;
     let tree = Tree { roots: vec![service.pid] };
     let onion = service.hostname.clone();

@@ -14,6 +14,7 @@ pub mod plane;
 pub mod rendezvous;
 pub mod scale;
 pub mod start;
+pub mod steady;
 pub mod tuning;
 pub mod users;
 pub mod wire;

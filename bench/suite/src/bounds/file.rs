@@ -12,7 +12,7 @@ pub type Bounds = BTreeMap<String, f64>;
 /// Read the file.
 ///
 /// # Errors
-/// When it cannot be read, a line is not a name and a number above 0, or a name stands twice.
+/// When it cannot be read, a line is not a name and a number from 0 up, or a name stands twice.
 pub fn read(path: &Path) -> Result<Bounds> {
     let text =
         std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
@@ -30,8 +30,8 @@ fn parse(text: &str) -> Result<Bounds> {
             [name, at_most] => (name, at_most.parse::<f64>().ok()),
             _ => ("", None),
         };
-        let Some(at_most) = at_most.filter(|at_most| at_most.is_finite() && *at_most > 0.0) else {
-            bail!("line {number}: write a name and a number above 0, as in `bytes.shared 1.6`");
+        let Some(at_most) = at_most.filter(|at_most| at_most.is_finite() && *at_most >= 0.0) else {
+            bail!("line {number}: write a name and a number from 0 up, as in `bytes.shared 1.6`");
         };
         if bounds.insert(name.to_owned(), at_most).is_some() {
             bail!("line {number}: `{name}` has a bound already");
@@ -75,7 +75,7 @@ mod tests {
     fn a_bound_is_read_from_its_line_and_a_wrong_line_is_named() {
         let bounds = parse("# x 1\n\nx.y  1.45 # why\n").expect("it is right");
         assert_eq!(bounds, Bounds::from([("x.y".to_owned(), 1.45)]));
-        for wrong in ["x", "x 1 2", "x one", "x 0", "x inf", "x NaN", "a 2"] {
+        for wrong in ["x", "x 1 2", "x one", "x -1", "x inf", "x NaN", "a 2"] {
             let error = parse(&format!("a 1\n{wrong}\n")).expect_err(wrong);
             assert!(error.to_string().starts_with("line 2: "), "{wrong}: {error}");
         }

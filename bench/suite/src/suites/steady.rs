@@ -1,0 +1,121 @@
+//! `steady`: new clients at a fixed rate, beside long downloads and idle streams, while a service
+//! that is 75 ms from its guards is upgraded, restarted, killed and disturbed. The relays have the
+//! public network's DoS defence. It needs root, for network namespaces.
+//!
+//! A lost client is a result here and makes no round void; an event that fails does.
+
+mod c_tor;
+mod case;
+mod clients;
+mod deployment;
+pub mod figures;
+mod nodes;
+mod plan;
+mod schedule;
+mod streams;
+mod tally;
+mod trial;
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use rustbalance_lab::{Lab, LabOptions, Size};
+
+use self::case::{Case, Program};
+use self::plan::Plan;
+use self::schedule::Event;
+use crate::bench::{Bench, Level};
+
+/// The suite's name.
+pub const NAME: &str = "steady";
+
+/// The suite's arguments.
+#[derive(clap::Args)]
+#[command(next_help_heading = "Options of `steady`")]
+pub struct Options {
+    /// Cases with one event: upgrade, restart, crash. Cases with a schedule: one-node, three-nodes,
+    /// single-onion, each optionally with +pow and +auth [default: all, plain and with both]
+    #[arg(long, value_delimiter = ',', value_name = "CASE,...")]
+    cases: Vec<Case>,
+    /// The events of a schedule [default: all]
+    #[arg(long, value_delimiter = ',', value_name = "EVENT,...")]
+    events: Vec<Event>,
+    /// Decides the order of events, their nodes, and the pauses
+    #[arg(long, default_value_t = 1)]
+    seed: u64,
+    /// Repeat RustBalance's schedule for this time [default: each event once]
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..=1440))]
+    minutes: Option<u64>,
+    /// New clients a second
+    #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u32).range(1..=100))]
+    rate: u32,
+    /// Leave out C tor and OnionBalance
+    #[arg(long)]
+    no_peers: bool,
+    /// Keep the logs of RustBalance and of the clients, and a list of late and lost requests
+    #[arg(long, value_name = "DIR")]
+    logs: Option<PathBuf>,
+}
+
+impl Options {
+    /// Returns each case with each program that is measured in it.
+    fn trials(&self, level: Level) -> Vec<(Case, Program)> {
+        let cases = match (self.cases.is_empty(), level) {
+            (false, _) => self.cases.clone(),
+            (true, Level::Smoke) => vec![Case::Scheduled(Default::default())],
+            (true, _) => Case::all(),
+        };
+        let programs = |case: Case| {
+            let peer = case.peer().filter(|_| !self.no_peers && level != Level::Smoke);
+            [Program::RustBalance].into_iter().chain(peer).map(move |program| (case, program))
+        };
+        cases.into_iter().flat_map(programs).collect()
+    }
+}
+
+/// Steps that it takes.
+pub fn steps(level: Level, options: &Options) -> usize {
+    options.trials(level).len()
+}
+
+/// Starts a lab with the DoS defence, and with enough relays for full vanguards.
+///
+/// # Errors
+/// When the lab does not start, or the caller is not root.
+pub fn lab() -> Result<Lab> {
+    Lab::start(LabOptions { size: Size::Full, netns: true, ..LabOptions::default() })
+}
+
+/// Measures one program at a time. `rounds` is the number of events in a case with one event.
+///
+/// # Errors
+/// When no lab starts, or results cannot be written.
+pub fn run(bench: &mut Bench, options: &Options, rounds: Option<usize>) -> Result<()> {
+    if !nix::unistd::geteuid().is_root() {
+        bench.say("steady is left out: a network namespace needs root");
+        return Ok(());
+    }
+    let is_smoke = bench.level == Level::Smoke;
+    let shared = &bench.site.lab;
+    let lab = if is_smoke || shared.has_dos_defence() { shared.handle()? } else { lab()? };
+    let binary = bench.site.rustbalance.clone();
+    for (case, program) in options.trials(bench.level) {
+        let plan = Plan { case, program, options, rounds, is_smoke, binary: &binary };
+        bench.say(&format!("{NAME}, {case}, {}, seed {}", program.name(), options.seed));
+        let periods = match trial::run(&lab.handle()?, &plan) {
+            Ok(periods) => periods,
+            Err(error) => vec![(tally::NO_EVENT.to_owned(), Err(error))],
+        };
+        for (round, (event, measured)) in periods.into_iter().enumerate() {
+            bench.record_result(
+                NAME,
+                &format!("{case}: {event}"),
+                program.name(),
+                round,
+                measured,
+            )?;
+        }
+        bench.step(&format!("{NAME}, {case}, {}", program.name()));
+    }
+    Ok(())
+}

@@ -1,0 +1,93 @@
+//! The peers of `steady`: one C tor daemon, or several behind OnionBalance.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, bail};
+use nix::sys::signal::Signal;
+use rustbalance_lab::open_loop::PORT;
+use rustbalance_lab::{Lab, OnionService, OnionServiceSpec};
+
+use super::case::{Program, Topology};
+use super::deployment::{Deployment, Machine, signal, wait_for_end};
+use super::plan::Plan;
+use super::schedule::Event;
+use crate::subject::SINGLE_ONION_TORRC;
+
+/// The events that C tor has.
+pub const EVENTS: [Event; 5] =
+    [Event::Reload, Event::Restart, Event::Kill, Event::Stall, Event::Freeze];
+/// The second hops of vanguards lite.
+const VANGUARDS: usize = 4;
+
+/// The running daemons.
+pub struct Daemons<'a> {
+    /// The service's address.
+    onion: String,
+    /// Each daemon with its machine.
+    daemons: Vec<(&'a Machine, OnionService)>,
+    /// The second hops, where the schedule freezes one: C tor would draw others at each start.
+    vanguards: Vec<String>,
+    /// The machine of OnionBalance, to which no event happens.
+    _frontend: Option<Machine>,
+}
+
+impl<'a> Daemons<'a> {
+    /// Starts a daemon on each machine.
+    pub fn start(lab: &Lab, machines: &'a [Machine], plan: &Plan<'_>) -> Result<Daemons<'a>> {
+        let mut spec = OnionServiceSpec::instance(vec![(PORT, lab.pattern_backend()?)]);
+        if plan.program == Program::CTor {
+            spec.vanguards_lite = plan.case.variant().topology != Topology::SingleOnion;
+            spec.extra = if spec.vanguards_lite { "" } else { SINGLE_ONION_TORRC }.to_owned();
+        }
+        let mut vanguards = Vec::new();
+        if plan.events().contains(&Event::Freeze) {
+            let relays = lab.relays().iter().rev().take(VANGUARDS);
+            vanguards.extend(relays.map(|relay| relay.fingerprint.clone()));
+            spec.extra += &format!("\nHSLayer2Nodes {}", vanguards.join(","));
+        }
+        if plan.program == Program::CTor {
+            let daemon = machines[0].lab.onion_service(&spec)?;
+            let onion = daemon.hostname.clone();
+            let daemons = vec![(&machines[0], daemon)];
+            return Ok(Daemons { onion, daemons, vanguards, _frontend: None });
+        }
+        let own = Machine::new(lab)?;
+        let frontend = own.lab.balanced(1, 0, &spec.ports)?.0.remove(0);
+        let mut daemons = Vec::new();
+        for machine in machines {
+            let daemon = machine.lab.balanced_service(&spec, &frontend.hostname)?;
+            frontend.add_instance(&daemon)?;
+            daemons.push((machine, daemon));
+        }
+        own.lab.start_onionbalance(&frontend, &own.lab.client("frontend")?, "warning")?;
+        Ok(Daemons { onion: frontend.hostname, daemons, vanguards, _frontend: Some(own) })
+    }
+}
+
+impl Deployment for Daemons<'_> {
+    fn onion(&self) -> &str {
+        &self.onion
+    }
+
+    fn vanguards(&self) -> Result<Vec<String>> {
+        Ok(self.vanguards.clone())
+    }
+
+    fn apply(&mut self, event: Event, node: usize) -> Result<Duration> {
+        let (machine, daemon) = &mut self.daemons[node];
+        let begun = Instant::now();
+        match event {
+            Event::Reload => signal(daemon.pid, Signal::SIGHUP)?,
+            Event::Restart | Event::Kill => {
+                signal(
+                    daemon.pid,
+                    if event == Event::Kill { Signal::SIGKILL } else { Signal::SIGTERM },
+                )?;
+                wait_for_end(daemon.pid)?;
+                *daemon = machine.lab.restart_onion_service(daemon)?;
+            }
+            _ => bail!("C tor has no {}", event.name()),
+        }
+        Ok(begun.elapsed())
+    }
+}

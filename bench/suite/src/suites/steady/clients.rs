@@ -1,0 +1,75 @@
+//! The C tor clients of `steady`, which have the public network's patience.
+
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result};
+use rustbalance_lab::client::IMPATIENT;
+use rustbalance_lab::open_loop::fetch_page;
+use rustbalance_lab::{Client, Lab, Relay, wait_until};
+
+use super::deployment::WAIT_SECONDS_MAX;
+use super::figures::{NEXT_PAGE, REFETCHED};
+use super::tally::PATIENCE;
+use crate::sample::Values;
+
+/// A client that is not served so long after a crash gives up, and that time is its result.
+const NEXT_PAGE_SECONDS_MAX: u64 = 120;
+/// From a crash to the next request: relays have heard of the closed links by then.
+const NEXT_REQUEST_AFTER: Duration = Duration::from_secs(1);
+
+/// The settings that all clients of a trial share.
+pub struct Settings<'a> {
+    /// The relay that the schedule freezes. Clients avoid it: one of 16 relays would be in half of
+    /// their own paths, and one of the public network's is in almost none.
+    pub avoided: Option<&'a Relay>,
+    /// The directory for their logs, if those are kept.
+    pub logs: Option<&'a Path>,
+}
+
+impl Settings<'_> {
+    /// Starts a client, with the private line `key` if the service is private.
+    pub fn start(&self, lab: &Lab, name: &str, key: Option<&str>) -> Result<Client> {
+        let mut torrc = IMPATIENT.to_owned();
+        if let Some(relay) = self.avoided {
+            torrc += &format!("ExcludeNodes {}\n", relay.fingerprint);
+        }
+        if let Some(logs) = self.logs {
+            torrc += &format!("Log [rend]info notice file {}/client-{name}.log\n", logs.display());
+        }
+        if let Some(key) = key {
+            let dir = lab.dir().join(format!("keys-{name}"));
+            std::fs::DirBuilder::new().mode(0o700).create(&dir)?;
+            std::fs::write(dir.join("service.auth_private"), key)?;
+            torrc += &format!("ClientOnionAuthDir {}\n", dir.display());
+        }
+        Ok(lab.client_with(name, &torrc)?.with_timeout(PATIENCE))
+    }
+}
+
+/// Waits until a client is served with a descriptor that it has just fetched.
+pub fn refresh(client: &Client, onion: &str) -> Result<()> {
+    let begun = Instant::now();
+    loop {
+        client.control()?.new_identity()?;
+        let result = fetch_page(client, onion);
+        if result.is_ok() || begun.elapsed().as_secs() > WAIT_SECONDS_MAX {
+            return result.context("the service cannot be reached");
+        }
+        // C tor would put off an earlier NEWNYM, into the measurement.
+        std::thread::sleep(Duration::from_secs(11));
+    }
+}
+
+/// Measures the time from a crash, which begins now, to this client's next page.
+pub fn next_page(client: &Client, onion: &str) -> Result<Values> {
+    let crashed = Instant::now();
+    let query = format!("GETINFO hs/client/desc/id/{}", onion.trim_end_matches(".onion"));
+    let held = client.control()?.command(&query).context("the client holds no descriptor")?;
+    std::thread::sleep(NEXT_REQUEST_AFTER);
+    let page = wait_until("a page", NEXT_PAGE_SECONDS_MAX, || fetch_page(client, onion).ok());
+    let seconds = crashed.elapsed().as_secs_f64();
+    let has_served = page.is_ok() && client.control()?.command(&query).ok() == Some(held);
+    Ok(Values::from([(NEXT_PAGE, seconds), (REFETCHED, f64::from(!has_served))]))
+}

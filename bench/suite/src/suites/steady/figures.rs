@@ -1,0 +1,190 @@
+//! The figures of `steady`: their names, the bounded values, and the suite's part of the report.
+//! A sample is one period of a trial, and its case is `CASE: EVENT`.
+
+use std::fmt::Write as _;
+use std::path::Path;
+
+use anyhow::Result;
+
+use super::NAME;
+use super::case::{Case, Program};
+use super::schedule::Event;
+use super::tally::NO_EVENT;
+use crate::plot;
+use crate::sample::{Sample, Summary};
+
+/// New clients that had their page within 5 s.
+pub const SERVED: &str = "served";
+/// New clients that had their page later.
+pub const LATE: &str = "late";
+/// New clients without a page.
+pub const LOST: &str = "lost";
+/// The longest time in which no new client got a page.
+pub const GAP: &str = "seconds_without_service";
+/// The time until the program reported the event's success.
+pub const SECONDS: &str = "seconds";
+/// Downloads that broke off.
+pub const DOWNLOADS_CUT: &str = "downloads_cut";
+/// Answers with a wrong byte.
+pub const WRONG: &str = "wrong_answers";
+/// Relays that a node dialled for the first time.
+pub const GUARDS_ADDED: &str = "guards_added";
+/// Pages that the removed client got.
+pub const REMOVED_SERVED: &str = "removed_client_served";
+/// The time from a crash to the far client's next page.
+pub const NEXT_PAGE: &str = "seconds_to_next_page";
+/// 1 if that client was not served with the descriptor that it held, else 0.
+pub const REFETCHED: &str = "descriptor_failed";
+
+/// Some periods of one program.
+struct Selection<'a>(Vec<&'a Sample>);
+
+impl<'a> Selection<'a> {
+    /// Selects by case and event. A failure is selected with every event of its case.
+    fn of(
+        samples: &'a [Sample],
+        program: Program,
+        case: impl Fn(Case) -> bool,
+        event: impl Fn(&str) -> bool,
+    ) -> Selection<'a> {
+        let is_selected = |sample: &&Sample| {
+            let (own_case, own_event) = case_and_event(sample);
+            sample.suite == NAME
+                && sample.subject == program.name()
+                && own_case.parse().is_ok_and(&case)
+                && (sample.void.is_some() || event(own_event))
+        };
+        Selection(samples.iter().filter(is_selected).collect())
+    }
+
+    /// Reduces a figure's values: `None` without any, and no number after a failure.
+    fn reduce(&self, figure: &str, reduce: fn(&[f64]) -> Option<f64>) -> Option<f64> {
+        if self.0.iter().any(|sample| sample.void.is_some()) {
+            return Some(f64::NAN);
+        }
+        let values = self.0.iter().filter_map(|sample| sample.values.get(figure).copied());
+        reduce(&values.collect::<Vec<_>>())
+    }
+
+    fn sum(&self, figure: &str) -> Option<f64> {
+        self.reduce(figure, |values| (!values.is_empty()).then(|| values.iter().sum()))
+    }
+
+    fn most(&self, figure: &str) -> Option<f64> {
+        self.reduce(figure, |values| Some(Summary::of(values)?.most))
+    }
+
+    fn median(&self, figure: &str) -> Option<f64> {
+        self.reduce(figure, |values| Some(Summary::of(values)?.median))
+    }
+
+    /// Returns how many of `per` new clients had one of these outcomes.
+    fn share(&self, outcomes: &[&str], per: f64) -> Option<f64> {
+        let sum = |names: &[&str]| names.iter().map(|name| self.sum(name)).sum::<Option<f64>>();
+        Some(per * sum(outcomes)? / sum(&[SERVED, LATE, LOST])?)
+    }
+}
+
+/// Returns each bound's name and value; `None` where the run had no case for the bound.
+pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 9] {
+    let ours = Program::RustBalance;
+    let events = |program, wanted| {
+        Selection::of(samples, program, |case| case == wanted, |event| event != NO_EVENT)
+    };
+    let upgrade = events(ours, Case::Upgrade);
+    let crash = events(ours, Case::Crash);
+    let next_pages =
+        crash.median(NEXT_PAGE).zip(events(Program::CTor, Case::Crash).median(NEXT_PAGE));
+    let counts = |event: &str| event != Event::Kill.name() && event != Event::Stall.name();
+    let scheduled = Selection::of(samples, ours, |case| matches!(case, Case::Scheduled(_)), counts);
+    let all = Selection::of(samples, ours, |_| true, |_| true);
+    [
+        ("steady.upgrade", upgrade.share(&[LATE, LOST], 100.0)),
+        ("steady.upgrade-time", upgrade.most(SECONDS)),
+        ("steady.restart", events(ours, Case::Restart).most(GAP)),
+        ("steady.crash", next_pages.map(|(ours, theirs)| ours / theirs)),
+        ("steady.crash-descriptor", crash.sum(REFETCHED)),
+        ("steady.lost", scheduled.share(&[LOST], 1000.0)),
+        ("steady.wrong", all.sum(WRONG)),
+        ("steady.guards", all.sum(GUARDS_ADDED)),
+        ("steady.removed", all.sum(REMOVED_SERVED)),
+    ]
+}
+
+/// Returns the suite's part of the report, and draws its picture into `dir`.
+///
+/// # Errors
+/// When the picture cannot be written.
+pub fn report(dir: &Path, samples: &[Sample]) -> Result<String> {
+    let mut periods: Vec<&Sample> =
+        samples.iter().filter(|sample| sample.suite == NAME && sample.void.is_none()).collect();
+    if periods.is_empty() {
+        return Ok(String::new());
+    }
+    periods.sort_by_key(|sample| &sample.case);
+    let mut text =
+        "\n## Clients under steady load\n\n![Served, late and lost clients](steady.svg)\n\n\
+        | case: event | subject | times | served | late | lost | downloads cut | \
+        longest time without service, s |\n|---|---|---|---|---|---|---|---|\n"
+            .to_owned();
+    let mut rows = Vec::new();
+    for group in periods.chunk_by(|a, b| a.case == b.case && a.subject == b.subject) {
+        let Sample { case, subject, .. } = group[0];
+        let times = group.len();
+        let group = Selection(group.to_vec());
+        let [served, late, lost, cut] =
+            [SERVED, LATE, LOST, DOWNLOADS_CUT].map(|figure| group.sum(figure).unwrap_or_default());
+        let gap = group.most(GAP).unwrap_or_default();
+        writeln!(
+            text,
+            "| {case} | {subject} | {times} | {served} | {late} | {lost} | {cut} | {gap:.1} |"
+        )?;
+        rows.push((format!("{case}, {subject}"), [served, late, lost]));
+    }
+    plot::shares(&dir.join("steady.svg"), [SERVED, LATE, LOST], &rows)?;
+    Ok(text)
+}
+
+/// Returns the two parts of a sample's case.
+fn case_and_event(sample: &Sample) -> (&str, &str) {
+    sample.case.split_once(": ").unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{LATE, LOST, NAME, SERVED, Sample, bounded};
+
+    fn period(case: &str, subject: &str, [served, late, lost]: [f64; 3]) -> Sample {
+        let values = [(SERVED, served), (LATE, late), (LOST, lost)].into();
+        Sample {
+            suite: NAME,
+            case: case.into(),
+            subject: subject.into(),
+            round: 0,
+            values,
+            void: None,
+        }
+    }
+
+    fn value(samples: &[Sample], name: &str) -> Option<f64> {
+        bounded(samples).into_iter().find(|bound| bound.0 == name).expect("the bound exists").1
+    }
+
+    #[test]
+    fn only_kills_and_stalls_may_lose_clients_and_a_failed_event_holds_no_bound() {
+        let mut samples = vec![
+            period("one-node: freeze", "RustBalance", [490.0, 9.0, 1.0]),
+            period("three-nodes+auth: restart", "RustBalance", [498.0, 0.0, 2.0]),
+            period("one-node: kill", "RustBalance", [0.0, 0.0, 50.0]),
+            period("one-node: stall", "RustBalance", [0.0, 0.0, 50.0]),
+            period("one-node: restart", "C tor", [0.0, 0.0, 50.0]),
+            period("upgrade: no event", "RustBalance", [100.0, 0.0, 0.0]),
+            period("upgrade: upgrade", "RustBalance", [95.0, 3.0, 2.0]),
+        ];
+        assert_eq!(value(&samples, "steady.lost"), Some(3.0));
+        assert_eq!(value(&samples, "steady.upgrade"), Some(5.0));
+        assert_eq!(value(&samples, "steady.restart"), None);
+        samples[2].void = Some("the process has ended".to_owned());
+        assert!(value(&samples, "steady.lost").is_some_and(f64::is_nan));
+    }
+}

@@ -1,0 +1,232 @@
+//! One trial of `steady`: starts a program and its clients, offers the load, and takes the steps.
+
+use std::path::PathBuf;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, Result, anyhow};
+use nix::sys::signal::Signal;
+use rustbalance_lab::open_loop::{OpenLoop, fetch_page};
+use rustbalance_lab::{Client, Lab, Latency, Relay};
+
+use super::c_tor::Daemons;
+use super::case::{Case, Program};
+use super::clients::{self, Settings};
+use super::deployment::{Deployment, LATENCY, Machine};
+use super::figures::{GUARDS_ADDED, SECONDS};
+use super::nodes::{Nodes, REMOVED_CLIENT};
+use super::plan::Plan;
+use super::schedule::{Event, Step};
+use super::streams::Streams;
+use super::tally::{NO_EVENT, Period, Traffic};
+use crate::sample::Values;
+
+/// C tor processes that the new clients share.
+const CLIENT_PROCESSES: usize = 3;
+/// The load before the first event. With the start's circuits it empties a guard's bucket of 60.
+const WARM_UP: Duration = Duration::from_secs(30);
+/// Every pause of a smoke run.
+const SMOKE_PAUSE: Duration = Duration::from_secs(1);
+/// The latency of stalled links.
+const STALLED: Latency = Latency::ms(3000, 0);
+/// How long links are stalled.
+const STALL: Duration = Duration::from_secs(10);
+/// How long a vanguard hangs.
+const FREEZE: Duration = Duration::from_secs(20);
+/// The time within which `client remove` promises to shut a client out.
+const REMOVAL: Duration = Duration::from_secs(20);
+
+/// A trial under way.
+struct Trial<'a> {
+    /// The plan.
+    plan: &'a Plan<'a>,
+    /// The network.
+    lab: &'a Lab,
+    /// The machines of the nodes.
+    machines: &'a [Machine],
+    /// The service.
+    service: Box<dyn Deployment + 'a>,
+    /// The vanguard that [`Event::Freeze`] stops.
+    vanguard: Option<&'a Relay>,
+    /// The far client of [`Case::Crash`].
+    holder: Option<Client>,
+    /// The client that [`Event::Remove`] removes.
+    removed: Option<Client>,
+    /// The requests of that client, from its removal on.
+    removed_load: Option<OpenLoop>,
+    /// The periods so far.
+    periods: Vec<Period>,
+}
+
+/// Returns the name and the figures of each period. The error of an event that failed comes last.
+pub fn run(lab: &Lab, plan: &Plan<'_>) -> Result<Vec<(String, Result<Values>)>> {
+    let logs = log_directory(plan)?;
+    let machines = (0..plan.nodes()).map(|_| Machine::new(lab)).collect::<Result<Vec<_>>>()?;
+    let mut key = None;
+    let mut removed_key = None;
+    let service: Box<dyn Deployment> = if plan.program == Program::RustBalance {
+        let nodes = Nodes::start(lab, &machines, plan, logs.as_deref().unwrap_or(lab.dir()))?;
+        if plan.case.variant().auth {
+            removed_key = Some(nodes.authorize(REMOVED_CLIENT)?);
+            key = Some(nodes.authorize("load")?);
+        }
+        Box::new(nodes)
+    } else {
+        Box::new(Daemons::start(lab, &machines, plan)?)
+    };
+    let freezes = plan.events().contains(&Event::Freeze);
+    let vanguard = freezes.then(|| choose_vanguard(lab, &machines, &*service)).transpose()?;
+    let settings = Settings { avoided: vanguard, logs: logs.as_deref() };
+    let numbers = 0..if plan.is_smoke { 1 } else { CLIENT_PROCESSES };
+    let clients = numbers.map(|number| settings.start(lab, &number.to_string(), key.as_deref()));
+    let clients = clients.collect::<Result<Vec<_>>>()?;
+    let removed =
+        removed_key.map(|key| settings.start(lab, REMOVED_CLIENT, Some(&key))).transpose()?;
+    let far = (plan.case == Case::Crash).then(|| Machine::new(lab)).transpose()?;
+    let holder = far.as_ref().map(|far| settings.start(&far.lab, "far", None)).transpose()?;
+    for client in clients.iter().chain(&removed) {
+        clients::refresh(client, service.onion())?;
+    }
+
+    let streams = Streams::default();
+    for (usage, client) in plan.streams().iter().zip(clients.iter().cycle()) {
+        streams.add(*usage, client, service.onion());
+    }
+    let load = OpenLoop::start(&clients, service.onion(), plan.options.rate);
+    let mut trial = Trial {
+        plan,
+        lab,
+        machines: &machines,
+        service,
+        vanguard,
+        holder,
+        removed,
+        removed_load: None,
+        periods: Vec::new(),
+    };
+    let failure = trial.take_steps().err();
+    let traffic = Traffic {
+        ended: Instant::now(),
+        clients: load.finish(),
+        streams: streams.finish(),
+        removed: trial.removed_load.map(OpenLoop::finish).unwrap_or_default(),
+    };
+    traffic.count(&mut trial.periods);
+    if let Some(logs) = logs {
+        std::fs::write(logs.join("requests.log"), traffic.list(&trial.periods))?;
+    }
+    let last = trial.periods.last().map(|period| period.event.clone());
+    let periods = trial.periods.into_iter().map(|period| (period.event, Ok(period.values)));
+    Ok(periods.chain(last.zip(failure.map(Err))).collect())
+}
+
+impl Trial<'_> {
+    /// Takes the plan's steps until one fails or the time is over.
+    fn take_steps(&mut self) -> Result<()> {
+        let begun = Instant::now();
+        self.periods.push(Period { event: NO_EVENT.to_owned(), begun, values: Values::new() });
+        self.pause(WARM_UP);
+        let mut before = self.counters()?;
+        for step in self.plan.steps() {
+            if self.plan.duration().is_some_and(|duration| begun.elapsed() >= duration) {
+                break;
+            }
+            if let Some(holder) = &self.holder {
+                clients::refresh(holder, self.service.onion())?;
+            }
+            let event = step.event.name();
+            eprintln!("{:>6} s: {event}, node {}", begun.elapsed().as_secs(), step.node);
+            let at = self.periods.len();
+            self.periods.push(Period { event, begun: Instant::now(), values: Values::new() });
+            self.periods[at].values = self.measure(step)?;
+            self.pause(step.pause);
+            let after = self.counters()?;
+            self.periods[at]
+                .values
+                .extend(after.iter().map(|(name, now)| (*name, now - before[name])));
+            before = after;
+        }
+        Ok(())
+    }
+
+    /// Applies an event, while the far client, if there is one, asks for its next page.
+    fn measure(&mut self, step: Step) -> Result<Values> {
+        let onion = self.service.onion().to_owned();
+        let ask = |holder| std::thread::spawn(move || clients::next_page(&holder, &onion));
+        let asking = self.holder.clone().map(ask);
+        let mut values = Values::from([(SECONDS, self.apply(step)?.as_secs_f64())]);
+        if let Some(asking) = asking {
+            values.extend(asking.join().map_err(|_| anyhow!("a client panicked"))??);
+        }
+        Ok(values)
+    }
+
+    /// Applies an event, and returns its length.
+    fn apply(&mut self, Step { event, node, .. }: Step) -> Result<Duration> {
+        match event {
+            Event::Stall => {
+                self.machines[node].far.set(STALLED);
+                sleep(STALL);
+                self.machines[node].far.set(LATENCY);
+                Ok(STALL)
+            }
+            Event::Freeze => {
+                let vanguard = self.vanguard.context("no vanguard was chosen")?;
+                vanguard.signal(Signal::SIGSTOP)?;
+                sleep(FREEZE);
+                vanguard.signal(Signal::SIGCONT)?;
+                Ok(FREEZE)
+            }
+            Event::Remove => {
+                let client = self.removed.take().context("the service is public")?;
+                fetch_page(&client, self.service.onion()).context("before the removal")?;
+                let took = self.service.apply(event, node)?;
+                sleep(REMOVAL);
+                self.removed_load = Some(OpenLoop::start(&[client], self.service.onion(), 1));
+                Ok(took)
+            }
+            _ => self.service.apply(event, node),
+        }
+    }
+
+    /// Returns the network's counters, whose growth is a figure of each period.
+    fn counters(&self) -> Result<Values> {
+        let mut counters = Values::new();
+        if self.plan.is_anonymous() {
+            let dialled = self.machines.iter().map(|machine| machine.far.dialled().len());
+            counters.insert(GUARDS_ADDED, dialled.sum::<usize>() as f64);
+        }
+        if self.lab.has_dos_defence() {
+            let refused = self.lab.relays().iter().map(Relay::circuits_refused);
+            counters.insert("circuits_refused", refused.sum::<Result<u64>>()? as f64);
+        }
+        Ok(counters)
+    }
+
+    /// Lets the load run.
+    fn pause(&self, time: Duration) {
+        sleep(if self.plan.is_smoke { SMOKE_PAUSE } else { time });
+    }
+}
+
+/// Returns a vanguard that is neither an authority nor the guard of any node.
+fn choose_vanguard<'a>(
+    lab: &'a Lab,
+    machines: &[Machine],
+    service: &dyn Deployment,
+) -> Result<&'a Relay> {
+    let dialled: Vec<String> = machines.iter().flat_map(|machine| machine.far.dialled()).collect();
+    let free = |fingerprint: &String| {
+        let relay = lab.relays().iter().find(|relay| relay.fingerprint == *fingerprint)?;
+        (relay.v3ident.is_none() && !dialled.contains(&relay.nickname)).then_some(relay)
+    };
+    service.vanguards()?.iter().find_map(free).context("every vanguard is a guard or an authority")
+}
+
+/// Makes the trial's directory below that of `--logs`.
+fn log_directory(plan: &Plan<'_>) -> Result<Option<PathBuf>> {
+    let Some(logs) = &plan.options.logs else { return Ok(None) };
+    let dir = logs.join(format!("{}-{:?}", plan.case, plan.program));
+    std::fs::create_dir_all(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
+    Ok(Some(dir.canonicalize()?))
+}
