@@ -24,6 +24,8 @@ mod dashboard;
 mod defence;
 #[path = "end_to_end/descriptor.rs"]
 mod descriptor;
+#[path = "end_to_end/drain.rs"]
+mod drain;
 #[path = "end_to_end/embed.rs"]
 mod embed;
 #[path = "end_to_end/engines.rs"]
@@ -38,6 +40,8 @@ mod filter;
 mod guards;
 #[path = "end_to_end/hydra.rs"]
 mod hydra;
+#[path = "end_to_end/links.rs"]
+mod links;
 #[path = "end_to_end/listeners.rs"]
 mod listeners;
 #[path = "end_to_end/losses.rs"]

@@ -11,7 +11,6 @@ use rustbalance_lab::wait_until;
 use rustbalance_runtime::{IoChoice, driver};
 use seccompiler::{BpfProgram, TargetArch};
 
-use crate::losses::fetch_with_older_descriptor;
 use crate::service::{Service, Spec};
 use crate::upgrading::{process, serving, upgrade};
 
@@ -150,7 +149,7 @@ fn the_real_binary_serves_drains_and_upgrades_under_the_filters_of_the_unit() {
     })
     .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
     upgrade(lab, &service).unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
-    fetch_with_older_descriptor(&service.onion, "/");
+    client.fetch_fresh(&service.onion, 80, "/").expect("the descriptor is still good");
     let last = serving(&service).expect("it answers");
     kill(process(last), Signal::SIGTERM).expect("it runs");
     wait_until("it ends", 30, || has_ended(last).then_some(())).expect("it drains");

@@ -8,11 +8,10 @@ use rustbalance_lab::wait_until;
 use crate::service::{Service, Spec};
 use crate::upgrading::{process, serving, upgrade, upgrade_under_requests};
 
-/// One: each takes a minute, since both processes build circuits slowly. `long/upgrades` has ten.
 #[test]
 fn an_upgrade_loses_no_request() {
     let (lab, _) = crate::lab();
-    upgrade_under_requests(lab, 1);
+    upgrade_under_requests(lab, 2);
 }
 
 /// Have a new process started that is to take over from this one; its number.

@@ -2,7 +2,7 @@
 //! network namespaces, with the public network's parameters (`DoSCircuitCreationMinConnections=2`,
 //! `Rate=2`). Over one link, more than two rendezvous a second for three minutes: no CREATE is
 //! refused and no client fails. The control shows that the test can fail: with a second link from
-//! the same address, the guard refuses CREATEs. An upgrade is such a second link, for a while.
+//! the same address, the guard refuses CREATEs. So would an upgrade whose links cannot pass.
 
 use std::time::{Duration, Instant};
 
@@ -130,17 +130,8 @@ fn a_second_link_from_another_address_is_not_refused_circuits() {
 }
 
 #[test]
-fn an_upgrade_under_load_is_refused_no_circuit() {
-    let (lab, _) = lab();
-    // As `upgrading` says, C tor's client gives up requests at the start of a time period; its log
-    // has them.
-    let said = tempfile::tempdir().expect("a temporary directory can be made");
-    let file = |turn: usize| said.path().join(turn.to_string());
-    let client = |turn: usize| {
-        let torrc = format!("Log [rend]info file {}", file(turn).display());
-        lab.client_with(&format!("u{turn}"), &torrc).expect("it starts")
-    };
-    let clients: Vec<_> = (0..3).map(client).collect();
+fn a_rationed_upgrade_under_load_is_refused_no_circuit() {
+    let (lab, clients) = lab();
     // Two services: each instance has a point of each, and each has descriptors to upload.
     let port_lines = "[[service]]\nname = \"second\"\n[[service.port]]\nvirtual = 80\nhello = true";
     let spec = Spec {
@@ -150,6 +141,7 @@ fn an_upgrade_under_load_is_refused_no_circuit() {
         ..Spec::default()
     };
     let service = Service::start(&lab, &spec);
+    service.configure(&lab, &upgrading::with_other_links(&spec));
     let old = u64::from(service.pid());
     let (count, failed, refused) = std::thread::scope(|scope| {
         let fetching = scope.spawn(|| load(&clients, &[&service.onion], 1, 180));
@@ -164,25 +156,15 @@ fn an_upgrade_under_load_is_refused_no_circuit() {
         (count, failed, (refused_by_old, creates_refused(&service)))
     });
     let by_guards = circuits_refused(&lab);
-    let given_up = |turn: usize| {
-        let said = std::fs::read_to_string(file(turn)).expect("the client has written it");
-        said.matches(upgrading::GIVEN_UP).count()
-    };
-    let given_up: usize = (0..3).map(given_up).sum();
-    println!(
-        "{count} requests, {} failed, {given_up} given up by the client; refused: {refused:?}, \
-         {by_guards}",
-        failed.len()
-    );
+    println!("{count} requests, {} failed; refused: {refused:?}, {by_guards}", failed.len());
     let new = upgrading::serving(&service).expect("it answers");
     assert_ne!(new, old);
     let status = service.service_status()["instances"].clone();
     let _ = nix::sys::signal::kill(upgrading::process(new), nix::sys::signal::Signal::SIGTERM);
     assert_eq!(by_guards, 0, "a relay has refused CREATEs\n{}", service.log());
     assert_eq!(refused, (0, 0), "circuits that were needed were refused");
-    let by_client = failed.iter().filter(|error| error.ends_with("SOCKS error 1")).count();
     assert!(
-        count == 180 && failed.len() == by_client && by_client <= given_up,
+        count == 180 && failed.is_empty(),
         "{} of {count}: {failed:?}\n{status}\n{}",
         failed.len(),
         service.log()

@@ -40,7 +40,7 @@ fn an_upgrade_while_a_flooded_instance_is_out_loses_no_request() {
     });
 }
 
-/// Proves that nearly every circuit serves a client where an upgrade allows 1.4 circuits a second,
+/// Proves that nearly every circuit serves a client where a rationed upgrade allows 1.4 a second,
 /// and five clients come in a second that leave their rendezvous points after 4 s.
 #[test]
 fn the_circuits_of_an_upgrade_go_to_clients_that_still_wait() {
@@ -48,20 +48,14 @@ fn the_circuits_of_an_upgrade_go_to_clients_that_still_wait() {
     let spec =
         Spec { backends: vec![echo()], top_lines: "drain_s = 300".into(), ..Spec::default() };
     let service = Service::start(&lab, &spec);
-    let (onion, old) = (&service.onion, upgrading::serving(&service));
+    let onion = &service.onion;
     // The old process drains, and so keeps its links, for as long as this stream is open.
     let holder = lab.client("holder").expect("a client starts");
     let _held = holder.stream(onion, 80, &fresh_user()).expect("it serves");
-    service.signal(Signal::SIGUSR2);
-    let new = wait_until("a new process has published", 180, || {
-        let pid = upgrading::serving(&service).filter(|pid| Some(*pid) != old)?;
-        (service.service_status()["state"] == "ready").then_some(pid)
-    });
-    let new = new.unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
-    lab.keep(new.try_into().expect("pids are small")).expect("it runs");
+    service.configure(&lab, &upgrading::with_other_links(&spec));
+    let new = upgrading::take_over(&lab, &service);
     // Until it drains, the old process keeps the larger part of the guards' allowance.
     let logged = |text| wait_until(text, 90, || service.log().contains(text).then_some(()));
-    logged("took over").expect("its uploads end");
     service.signal(Signal::SIGTERM);
     logged("the old process takes no new clients").expect("it was told to drain");
     let client = |name| lab.client_with(name, IMPATIENT).expect("a client starts");

@@ -1,7 +1,7 @@
 //! A RustBalance process beside a lab: its configuration, its start, its status, its end.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{Read as _, Write as _};
+use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::os::fd::OwnedFd;
 use std::os::unix::process::CommandExt as _;
@@ -10,6 +10,7 @@ use std::process::{Child, Command, ExitStatus};
 use std::time::{Duration, Instant};
 
 use command_fds::{CommandFdExt as _, FdMapping};
+use rustbalance_lab::client::fresh_user;
 use rustbalance_lab::{Client, Lab, Log, backend, wait_until};
 use serde_json::Value;
 
@@ -316,14 +317,12 @@ pub fn echo() -> String {
 
 /// Whether a client gets a stream that goes through.
 pub fn reaches(client: &Client, onion: &str) -> bool {
-    let answered = || -> std::io::Result<bool> {
-        let user = rustbalance_lab::client::fresh_user();
-        let stream = client.stream(onion, 80, &user);
-        let mut stream = stream.map_err(|error| std::io::Error::other(format!("{error:#}")))?;
-        stream.write_all(b"hello")?;
-        let mut answer = [0; 5];
-        stream.read_exact(&mut answer)?;
-        Ok(answer == *b"hello")
-    };
-    answered().unwrap_or(false)
+    client.stream(onion, 80, &fresh_user()).is_ok_and(|mut stream| echoes(&mut stream, 5))
+}
+
+/// Whether so many bytes come back unchanged on a stream to [`echo`].
+pub fn echoes(stream: &mut (impl Read + Write), bytes: usize) -> bool {
+    let sent: Vec<u8> = (0..bytes).map(|at| (at % 251) as u8).collect();
+    let mut answer = vec![0; bytes];
+    stream.write_all(&sent).and_then(|()| stream.read_exact(&mut answer)).is_ok() && answer == sent
 }

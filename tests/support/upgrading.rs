@@ -1,6 +1,6 @@
 //! Upgrades under test: how a new process is made to take over, and what has to hold then.
 //!
-//! C tor itself loses one kind of request, which the client's own log tells from all others. At the
+//! Where points change, C tor itself loses one kind of request, which its own log shows. At the
 //! start of a time period the client forgets the descriptor that it has; a request that has chosen
 //! an introduction point by then looks the point up in the new descriptor, and is given up if that
 //! has others: `consider_sending_introduce1` in its `hs_client.c`. The lab's periods are 8 minutes.
@@ -13,6 +13,7 @@ use nix::unistd::Pid;
 use rustbalance_lab::measure::has_ended;
 use rustbalance_lab::{Client, Lab, wait_until};
 
+use crate::over::OverAtLast;
 use crate::service::{Service, Spec};
 
 /// The process that answers on the admin socket.
@@ -62,15 +63,6 @@ impl LoggedClient {
 /// Requests that come to their end in the time of each upgrade, at least.
 const REQUESTS_EACH: usize = 3;
 
-/// Ends the requests also where what they accompany has panicked.
-struct Over<'a>(&'a AtomicBool);
-
-impl Drop for Over<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 /// Do something while a client fetches pages on fresh circuits, one after another. `work` sees how
 /// many requests have ended. Returns also how many there were, and what those say that have failed.
 pub fn under_requests<T>(
@@ -92,7 +84,7 @@ pub fn under_requests<T>(
             }
             failed
         });
-        let guard = Over(&over);
+        let guard = OverAtLast(&over);
         let done = work(&ended_requests);
         drop(guard);
         let failed = fetch.join().expect("the client does not panic");
@@ -100,8 +92,7 @@ pub fn under_requests<T>(
     })
 }
 
-/// Upgrade so many times in a row under requests on fresh circuits; none may fail but for the two
-/// causes that docs/operating.md names.
+/// Upgrade so many times in a row under requests on fresh circuits; none may fail.
 pub fn upgrade_under_requests(lab: &Lab, times: usize) {
     let spec = Spec { top_lines: "drain_s = 5".to_owned(), ..Spec::default() };
     upgrade_during(lab, times, &spec, |_, _| {});
@@ -115,11 +106,9 @@ pub fn upgrade_during<T>(
     spec: &Spec,
     begin: impl FnOnce(&Service, &Client) -> T,
 ) {
-    let logged = LoggedClient::start(lab, "upgrades", "");
-    let client = &logged.client;
+    let client = &lab.client("upgrades").expect("a client starts");
     let service = Service::start(lab, spec);
     let begun = begin(&service, client);
-    let stirring = client.stirring(lab.relays()).expect("tor answers");
     let (ended, (fetched, failed)) = under_requests(client, &service.onion, |ended_requests| {
         let mut ended = Ok(());
         for _ in 0..times {
@@ -131,7 +120,7 @@ pub fn upgrade_during<T>(
         }
         ended
     });
-    drop((begun, stirring));
+    drop(begun);
     let last = serving(&service);
     // The last one is no child of ours.
     if let Some(last) = last.filter(|pid| *pid != u64::from(service.pid())) {
@@ -139,18 +128,28 @@ pub fn upgrade_during<T>(
         let _ = wait_until("the last one ends", 30, || has_ended(last).then_some(()));
     }
     ended.unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
-    let given_up = logged.count(GIVEN_UP);
-    println!("{fetched} requests, {} failed, {given_up} given up by the client", failed.len());
-    // C tor's SOCKS error 1 has other causes as well: its own log bounds how many are excused.
-    let by_client = failed.iter().filter(|error| error.ends_with("SOCKS error 1")).count();
-    // An introduction that is on its way just when the old process's point closes is lost as well,
-    // as docs/operating.md says: its client makes another one, and only takes longer.
-    assert!(
-        failed.len() == by_client && by_client <= given_up,
-        "{} of {fetched} failed: {failed:?}\n{}",
-        failed.len(),
-        service.log()
-    );
+    assert!(failed.is_empty(), "{} of {fetched}: {failed:?}\n{}", failed.len(), service.log());
+}
+
+/// The spec with a change that keeps links from passing, and that excludes no relay of the lab.
+pub fn with_other_links(spec: &Spec) -> Spec {
+    let turbo_lines = "[arti.path_rules]\nreachable_addrs = [\"0.0.0.0/0:*\"]".to_owned();
+    Spec { turbo_lines, ..spec.clone() }
+}
+
+/// Have a new process take over; its number, while the old one may still drain.
+pub fn take_over(lab: &Lab, service: &Service) -> u64 {
+    let before = service.log().len();
+    kill(process(serving(service).expect("it answers")), Signal::SIGUSR2).expect("it runs");
+    wait_until("a new process has taken over", 180, || {
+        let log = service.log();
+        assert!(!log[before..].contains("this process continues"), "{log}");
+        log[before..].contains("took over: ").then_some(())
+    })
+    .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    let new = serving(service).expect("it answers");
+    lab.keep(new.try_into().expect("pids are small")).expect("it runs");
+    new
 }
 
 /// Have a new process take over; its number, once it serves and the old one has ended.
@@ -163,7 +162,6 @@ pub fn replace(lab: &Lab, service: &Service) -> Result<u64, String> {
         })
     })
     .map_err(|error| error.to_string())?;
-    // Both build circuits slowly, and it drains after the new one has published.
     wait_until("the old process ends", 120, || has_ended(old).then_some(()))
         .map_err(|error| error.to_string())?;
     Ok(new)

@@ -42,6 +42,8 @@ pub mod command {
     pub const VARIABLE: u8 = 128;
     /// Has the certificates of a link's relay.
     pub const CERTS: u8 = 129;
+    /// A challenge that only a relay answers.
+    pub const AUTH_CHALLENGE: u8 = 130;
 }
 
 /// The circuit ID of a cell, or of its start.

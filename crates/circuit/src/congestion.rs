@@ -74,6 +74,11 @@ impl Window {
         round_trip_us >= 1000 * limits::SLOW_ROUND_TRIP_MS
     }
 
+    /// Returns the sent cells for which a SENDME is still to come.
+    pub(crate) fn unacknowledged(&self) -> usize {
+        self.expected.len() * self.increment as usize
+    }
+
     /// Cells that may be queued now.
     pub(crate) fn room(&self) -> usize {
         let window = self.vegas.as_ref().map_or(self.fixed, Vegas::window);

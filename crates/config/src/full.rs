@@ -35,6 +35,8 @@ pub struct FullConfig {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConfigExtension {
+    /// Whether new clients are served while earlier streams drain.
+    pub drain_serves_new: bool,
     /// By the name of the service; see [`ConfigExtension::service`].
     pub(crate) services: BTreeMap<String, ServiceExtension>,
 }

@@ -6,6 +6,8 @@ pub enum RunCommand {
     /// Serve.
     #[default]
     Serve,
+    /// The process ends, and serves new clients until its earlier streams have drained.
+    Stopping,
     /// Another process, or another form of the same service in this one, publishes in its place:
     /// serve clients that still come, and drain soon.
     HandedOver,
@@ -13,4 +15,11 @@ pub enum RunCommand {
     Drain,
     /// End now.
     Stop,
+}
+
+impl RunCommand {
+    /// Whether the process or the service waits for its streams, or has stopped.
+    pub fn is_draining(self) -> bool {
+        self == RunCommand::Stopping || self >= RunCommand::Drain
+    }
 }

@@ -12,7 +12,7 @@ use tor_rtcompat::tls::TlsConnector;
 use tor_rtcompat::{CertifiedConn, StreamOps};
 
 use crate::shared::{LinkPipe, SharedLink};
-use crate::tls;
+use crate::{replay, tls};
 
 /// What arti reads and writes a link's cells on.
 pub struct LinkTls {
@@ -81,9 +81,12 @@ impl TlsConnector<LinkStream> for Connector {
         mut stream: LinkStream,
         sni_hostname: &str,
     ) -> io::Result<LinkTls> {
+        if let Some((stream, certificate)) = replay::take_stream() {
+            return Ok(LinkTls { stream, certificate: Some(certificate) });
+        }
         let (session, certificate) =
             tls::connect(self.0.clone(), &mut stream, sni_hostname).await?;
-        let link = SharedLink::start(stream, session);
+        let link = SharedLink::start(stream, session, certificate.clone().unwrap_or_default());
         Ok(LinkTls { stream: LinkPipe::new(link), certificate })
     }
 }

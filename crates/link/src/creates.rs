@@ -71,6 +71,13 @@ impl Creates {
         }
     }
 
+    /// The answers to the CREATEs so far may go to another process.
+    pub(crate) fn forget_unanswered(&mut self) {
+        self.unanswered = UnansweredCreates::default();
+        self.first_hop.silent_since = None;
+        self.record();
+    }
+
     /// This cell has come from the relay.
     #[inline]
     pub(crate) fn received(&mut self, LinkCell { circuit, command, bytes }: LinkCell<'_>) {
@@ -147,7 +154,7 @@ fn identity(certs: &[u8]) -> tor_bytes::Result<Option<RelayIdentity>> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::{
         CERTS, CREATE_FAST, CREATE2, CREATED_FAST, CREATED2, Creates, DESTROY, LinkCell, NETINFO,
     };
@@ -161,7 +168,7 @@ mod tests {
     }
 
     /// CERTS with a certificate of another type, and the one that names the identity.
-    fn certs(identity: [u8; 32]) -> Vec<u8> {
+    pub(crate) fn certs(identity: [u8; 32]) -> Vec<u8> {
         let signing = [&[1, 4][..], &[0; 37], &[1, 0, 32, 4, 0], &identity, &[0; 64]].concat();
         let body = [&[2, 1, 0, 3, 7, 7, 7, 4, 0, 140][..], &signing].concat();
         [&[0, 0, 0, 0, CERTS, 0, 150][..], &body].concat()

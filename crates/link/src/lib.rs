@@ -8,16 +8,20 @@
 //! ```
 //!
 //! [`multiplexer`] and [`tls::RecordLayer`] have no I/O. [`shared`] joins them with the socket.
+//! In an upgrade, [`handover`] passes open links to the new process.
 
 mod connector;
 mod creates;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
+pub mod handover;
 mod late_destroy;
 pub mod limits;
 pub mod multiplexer;
+mod replay;
 pub mod rtcompat;
 pub mod shared;
 pub mod tls;
+mod transcript;
 
 pub use self::rtcompat::CoreRuntime;

@@ -46,6 +46,16 @@ pub(crate) const ENGINES_MAX: usize = 2 * INSTANCES_MAX as usize;
 /// A circuit ID is not used again for this long after a DESTROY, and its cells are dropped.
 pub(crate) const ID_HELD_SECONDS: u64 = 60;
 
+/// A link is not read while the other process of an upgrade has no room for its cells. After so
+/// long, that process loses its circuits on the link.
+pub(crate) const GUEST_STALL_MS_MAX: u64 = 3_000;
+
+/// Longest wait for the other process while the links are offered. Then the upgrade fails.
+pub(crate) const OFFER_SECONDS_MAX: u64 = 10;
+
+/// Bytes of a link's exported state: four for each circuit ID. A longer state closes the link.
+pub(crate) const LINK_STATE_BYTES_MAX: usize = 64 << 20;
+
 const _: () = assert!(WRITE_CELLS_MAX * CELL_BYTES <= 2 * RECORD_DATA_BYTES_MAX);
 // Vectors have sizes that are powers of two.
 const _: () = assert!(BATCH_CELLS_MAX * CELL_BYTES + BATCH_TLS_BYTES_MAX <= 128 * 1024);

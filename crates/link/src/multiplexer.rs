@@ -7,6 +7,7 @@
 //! does the link's handshake.
 
 mod framing;
+mod handover;
 mod padding;
 #[cfg(test)]
 mod tests;
@@ -17,7 +18,7 @@ use std::time::{Duration, Instant};
 use rand::Rng;
 use rustbalance_circuit::cell::{self, CELL_BYTES, command};
 
-use self::framing::Framer;
+pub(crate) use self::framing::Framer;
 pub use self::framing::LinkCell;
 use self::padding::Padding;
 use crate::limits;
@@ -54,6 +55,8 @@ pub struct Multiplexer {
     ids: Ids,
     /// When padding is due.
     padding: Padding,
+    /// Whether an earlier process has done the handshake, so that arti's must not leave.
+    is_inherited: bool,
 }
 
 /// The circuit IDs of a link.
@@ -95,7 +98,9 @@ impl Multiplexer {
     ) {
         self.outward.read(bytes, |cell| {
             let is_replaced = self.padding.note_arti_cell(cell.command == command::PADDING, now);
-            if !is_replaced && self.ids.admit(LinkParty::Arti, cell, now, sink) {
+            if self.is_inherited && matches!(cell.command, command::VERSIONS | command::NETINFO) {
+                sink.sent(cell);
+            } else if !is_replaced && self.ids.admit(LinkParty::Arti, cell, now, sink) {
                 wire.extend_from_slice(cell.bytes);
                 self.padding.note_sent(now);
             }
@@ -192,12 +197,16 @@ impl Ids {
 
     /// Hold an ID, if it is this party's.
     fn destroy(&mut self, id: u32, party: LinkParty, now: Instant) -> bool {
-        let Some(owner) = self.owners.get_mut(&id).filter(|owner| **owner == Some(party)) else {
-            return false;
-        };
-        *owner = None;
+        let is_own = self.owners.get(&id) == Some(&Some(party));
+        if is_own {
+            self.hold(id, now);
+        }
+        is_own
+    }
+
+    fn hold(&mut self, id: u32, now: Instant) {
+        self.owners.insert(id, None);
         self.held.push_back((now + Duration::from_secs(limits::ID_HELD_SECONDS), id));
-        true
     }
 
     /// Free the IDs that were held for long enough.
@@ -205,7 +214,10 @@ impl Ids {
         while let Some(&(until, id)) = self.held.front()
             && until <= now
         {
-            self.owners.remove(&id);
+            // An ID that was held here may have come back in use, with another process's state.
+            if self.owners.get(&id) == Some(&None) {
+                self.owners.remove(&id);
+            }
             self.held.pop_front();
         }
     }

@@ -20,7 +20,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::thread::LocalKey;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use async_trait::async_trait;
 use futures::channel::oneshot;
@@ -39,7 +39,7 @@ use tor_rtcompat::{
 
 use crate::connector::Connector;
 use crate::shared::take_flushed_owner;
-use crate::tls;
+use crate::{replay, tls};
 
 /// The runtime of the calling core.
 #[derive(Clone, Copy, Debug, Default)]
@@ -180,11 +180,19 @@ impl SleepProvider for CoreRuntime {
     type SleepFuture = Sleep;
 
     fn sleep(&self, duration: Duration) -> Self::SleepFuture {
-        time::sleep(duration)
+        // arti sleeps for no time before it dials, and a replay has one poll.
+        match duration.is_zero() && replay::age().is_some() {
+            true => time::no_sleep(),
+            false => time::sleep(duration),
+        }
     }
 
     fn now(&self) -> Instant {
         time::now()
+    }
+
+    fn wallclock(&self) -> SystemTime {
+        SystemTime::now() - replay::age().unwrap_or_default()
     }
 }
 
@@ -249,7 +257,10 @@ impl NetStreamProvider<SocketAddr> for CoreRuntime {
         addr: &SocketAddr,
         _options: &Self::ConnectOptions,
     ) -> io::Result<LinkStream> {
-        LinkStream::connect(*addr).await
+        match replay::age() {
+            Some(_) => LinkStream::placeholder(*addr),
+            None => LinkStream::connect(*addr).await,
+        }
     }
 
     async fn listen(&self, _: &SocketAddr, _: &TcpListenOptions) -> io::Result<NoListener> {

@@ -4,6 +4,8 @@
 //! Compiled with the feature `admin`; otherwise `no_admin_handler.rs` replaces it.
 
 mod dashboard;
+mod links;
+mod ration;
 mod revocations;
 mod succession;
 
@@ -44,6 +46,7 @@ use rustbalance_vault::sealed::Passphrase;
 use tokio::sync::watch;
 
 pub(crate) use self::dashboard::dashboard_problem;
+use self::links::UpgradeLinks;
 use crate::components::Components;
 use crate::limits;
 use crate::options::Options;
@@ -65,6 +68,7 @@ pub(crate) struct AdminHandler {
     dashboard: Option<(SocketAddr, Vec<String>)>,
     /// The connection to the old process of an upgrade, also after its end.
     old_process: OnceLock<Arc<OldProcess>>,
+    links: UpgradeLinks,
     /// Signals that an upgrade has failed and this process continues. Its socket files may be gone.
     went_on: watch::Sender<()>,
 }
@@ -86,6 +90,7 @@ impl AdminHandler {
             log_book: options.log_book.clone(),
             dashboard: options.dashboard.map(|address| (address, options.dashboard_hosts.clone())),
             old_process: OnceLock::new(),
+            links: UpgradeLinks::new(options),
             went_on: watch::Sender::new(()),
         })
     }
@@ -379,8 +384,12 @@ async fn verify(shared: &ServiceShared) -> VerifiedStatus {
 ///
 /// # Errors
 /// What is in the way, in a sentence.
-pub(crate) fn find_predecessor(config: &Config) -> Result<Option<Predecessor>, String> {
-    let found = Predecessor::find(&config.admin_socket()).map_err(|error| error.to_string())?;
+pub(crate) fn find_predecessor(
+    config: &Config,
+    link_settings: Option<&str>,
+) -> Result<Option<Predecessor>, String> {
+    let found = Predecessor::find_with_links(&config.admin_socket(), link_settings)
+        .map_err(|error| error.to_string())?;
     let real = |path: &std::path::Path| std::fs::canonicalize(path).ok();
     match found {
         Some(other) if real(&other.offer.state_dir) != real(&config.state_dir) => Err(format!(

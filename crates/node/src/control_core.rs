@@ -4,8 +4,9 @@
 //! Runs on the thread `control`. Nothing on it can stall a data core: they share queues and
 //! atomics with it, and no lock that is held across an await.
 
+mod drain;
+
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -102,7 +103,7 @@ impl ControlCore {
         if let Some(predecessor) = &predecessor {
             self.progress.send_modify(|progress| progress.takes_over = true);
             tokio::select! {
-                () = self.admin_handler.begin(predecessor) => {}
+                begun = self.admin_handler.begin(predecessor) => begun?,
                 _ = command.wait_for(|command| *command != RunCommand::Serve) => return Ok(()),
             }
         }
@@ -140,6 +141,7 @@ impl ControlCore {
         let mut daemons = std::pin::pin!(daemons);
         let ended = tokio::select! {
             ended = publish => ended,
+            error = self.admin_handler.watch_inherited_links() => Err(error),
             error = stack.watch_protocols() => Err(error.to_string()),
             () = watch => Ok(()),
             () = memory.watch(registry, listeners, cores, stack.queue_quota()) => Ok(()),
@@ -352,76 +354,6 @@ impl ControlCore {
                 _ = registry.changed() => {}
                 _ = futures::future::select_all(changed.chain([never])) => {}
             }
-        }
-    }
-
-    /// Wait for the command to leave; then close the listeners, and let clients and the cluster go.
-    async fn drain_when_told(&self) {
-        let mut command = self.components.command.clone();
-        let _ = command.wait_for(|command| *command != RunCommand::Serve).await;
-        self.components.listeners.end();
-        self.serve_latecomers(command.clone()).await;
-        let streams = async {
-            self.drain_streams(command.clone()).await;
-            self.drain_daemons(command.clone()).await;
-        };
-        // Another node publishes without this one's points meanwhile.
-        futures::future::join(streams, self.components.cluster.end()).await;
-    }
-
-    /// After a hand-over, go on for as long as a drain may take: clients that hold an older
-    /// descriptor still come to the points in it.
-    async fn serve_latecomers(&self, mut command: watch::Receiver<RunCommand>) {
-        if *command.borrow() != RunCommand::HandedOver {
-            return;
-        }
-        self.progress.send_modify(|progress| progress.handed_over = true);
-        let told_more = command.wait_for(|command| *command >= RunCommand::Drain);
-        if tokio::time::timeout(self.drain, told_more).await.is_err() {
-            self.command.send_modify(|command| *command = (*command).max(RunCommand::Drain));
-        }
-    }
-
-    /// Wait until no client is left and the links have been quiet for a moment, or until the
-    /// deadline or the command to stop. The links matter because a closed stream may still have
-    /// cells in its circuit's queue, which go out as the client acknowledges earlier ones.
-    async fn drain_streams(&self, mut command: watch::Receiver<RunCommand>) {
-        let deadline = Instant::now() + self.drain;
-        tokio::select! {
-            () = self.clients_leave(deadline) => {}
-            _ = command.wait_for(|command| *command == RunCommand::Stop) => {}
-        }
-    }
-
-    /// After the last stream, a daemon still has cells in its circuits' queues, as our links have.
-    async fn drain_daemons(&self, mut command: watch::Receiver<RunCommand>) {
-        if !self.components.daemons.numbers().is_empty() {
-            let quiet = Duration::from_millis(limits::DRAIN_QUIET_MS);
-            let stop = command.wait_for(|command| *command == RunCommand::Stop);
-            let _ = tokio::time::timeout(quiet, stop).await;
-        }
-    }
-
-    async fn clients_leave(&self, deadline: Instant) {
-        let busy = || {
-            let services = self.components.registry.all();
-            services.iter().any(|one| one.service.is_busy())
-                || self.components.listeners.handoff.is_busy()
-        };
-        let sent = || -> u64 {
-            let links = self.components.cores.group.links();
-            links.iter().map(|link| link.bytes_out.load(Ordering::Relaxed)).sum()
-        };
-        let quiet = Duration::from_millis(limits::DRAIN_QUIET_MS);
-        let (mut before, mut since) = (sent(), Instant::now());
-        while Instant::now() < deadline {
-            let now = sent();
-            if busy() || now.abs_diff(before) > limits::DRAIN_QUIET_BYTES {
-                (before, since) = (now, Instant::now());
-            } else if since.elapsed() >= quiet || self.components.cores.group.links().is_empty() {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 }

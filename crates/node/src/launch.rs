@@ -20,6 +20,7 @@ use rustbalance_proxy::handler::Handlers;
 use rustbalance_proxy::passed::{PassedSocket, PassedSockets};
 use rustbalance_runtime::{IoChoice, driver, memory, pinning};
 use rustbalance_tor::ArtiSettings;
+use rustbalance_tor::stack::link_settings;
 use rustbalance_types::log_book::LogBook;
 use rustbalance_types::state_dir::StateDir;
 use rustbalance_vault::unlock::{Found, Unlocker};
@@ -182,7 +183,8 @@ impl Launch {
         })?;
         let memory_max = config.memory_max.bytes(memory::available_bytes());
         let arti = with_bounded_queues(arti, memory_max);
-        let predecessor = find_predecessor(&config, take_over, &mut tell)?;
+        let stacks = if in_process { stacks(&config, &plan) } else { 1 };
+        let predecessor = find_predecessor(&config, &arti, stacks, take_over, &mut tell)?;
         let (state_dir, arti) = match &predecessor {
             Some(_) => (StateDir::beside(&config.state_dir), arti.sharing_state()),
             None => (StateDir::take(&config.state_dir), arti),
@@ -208,7 +210,7 @@ impl Launch {
             handlers,
             listens: config.listens.clone(),
             sockets,
-            stacks: if in_process { stacks(&config, &plan) } else { 1 },
+            stacks,
             source_addresses: config.turbo.source_addresses.clone(),
             io,
             io_falls_back,
@@ -285,12 +287,16 @@ fn refused(problems: Vec<StartProblem>) -> LaunchError {
 /// socket's path is free.
 fn find_predecessor(
     config: &Config,
+    arti: &ArtiSettings,
+    stacks: u16,
     take_over: bool,
     tell: &mut impl FnMut(Notice),
 ) -> Result<Option<Predecessor>, LaunchError> {
     let wrong = |error| LaunchError::Config(vec![error]);
     if take_over {
-        if let Some(predecessor) = admin_handler::find_predecessor(config).map_err(wrong)? {
+        let links = link_settings(arti, stacks, &config.turbo.source_addresses);
+        let found = admin_handler::find_predecessor(config, links.as_deref());
+        if let Some(predecessor) = found.map_err(wrong)? {
             return Ok(Some(predecessor));
         }
         tell(Notice::Warning("no process to take over from: starting normally".into()));

@@ -15,6 +15,10 @@ pub const DRAIN_QUIET_MS: u64 = 3_000;
 /// and less than a client's acknowledgement releases (31 cells and more).
 pub const DRAIN_QUIET_BYTES: u64 = 8 * 600;
 
+/// With `drain_serves_new`: the time for the last clients once the points have closed. A restart is
+/// without service for so long, and a rendezvous with its first answer takes three round trips.
+pub(crate) const DRAIN_LAST_CLIENTS_MS: u64 = 2_000;
+
 // Upgrade, in the order of its steps
 
 /// Longest wait of a new process before it opens its first link, for a guard that has just made
@@ -34,6 +38,12 @@ pub const HANDOVER_SLOW_SECONDS_MAX: u64 = 690;
 /// Longest wait of a new process that has published for its remaining uploads, before the old one
 /// drains.
 pub const HANDOVER_UPLOADS_SECONDS_MAX: u64 = 60;
+
+/// Longest wait of a new process for the sockets of its links. A stalled link passes later.
+pub const HANDOVER_LINKS_MS_MAX: u64 = 2_000;
+
+/// An old process whose links have closed, and which still runs so much later, goes on.
+pub const HANDOVER_END_MS_MAX: u64 = 1_000;
 
 /// How often a new process checks for revocations that the old one has not had.
 pub const REVOCATIONS_POLL_MS: u64 = 100;

@@ -46,8 +46,12 @@ impl AdminHandler {
         match *predecessor {}
     }
 
-    pub(crate) async fn begin(&self, predecessor: &Predecessor) {
+    pub(crate) async fn begin(&self, predecessor: &Predecessor) -> Result<(), String> {
         match *predecessor {}
+    }
+
+    pub(crate) async fn watch_inherited_links(&self) -> String {
+        std::future::pending().await
     }
 
     pub(crate) async fn take_over(&self, predecessor: Predecessor) -> Result<Successor, String> {
@@ -59,7 +63,7 @@ impl AdminHandler {
     }
 }
 
-pub(crate) fn find_predecessor(_: &Config) -> Result<Option<Predecessor>, String> {
+pub(crate) fn find_predecessor(_: &Config, _: Option<&str>) -> Result<Option<Predecessor>, String> {
     Ok(None)
 }
 

@@ -260,12 +260,19 @@ impl Running {
         }
     }
 
-    /// Begin an orderly end: accept no new client, and serve open streams until they close or the
-    /// configured drain time is over. Returns at once; await [`Running::ended`].
+    /// Begin an orderly end: serve open streams until they close or the configured drain time is
+    /// over. New clients are accepted meanwhile only with `drain_serves_new`. Returns at once;
+    /// await [`Running::ended`].
     pub fn drain(&self) {
+        // In an upgrade the other process takes the new clients.
+        let serves_new = self.components.extension.borrow().drain_serves_new
+            && !self.progress.borrow().takes_over;
         self.command.send_if_modified(|command| {
             let before = *command;
-            *command = before.max(RunCommand::Drain);
+            *command = match before {
+                RunCommand::Serve | RunCommand::Stopping if serves_new => RunCommand::Stopping,
+                _ => before.max(RunCommand::Drain),
+            };
             *command != before
         });
     }

@@ -145,10 +145,10 @@ fn components(
     })
 }
 
-fn cores(options: &mut Options, count: usize, stacks: u16) -> Cores {
+fn cores(options: &Options, count: usize, stacks: u16) -> Cores {
     let group = CoreGroup::new();
     group.set_stacks(stacks);
-    group.set_sources(std::mem::take(&mut options.source_addresses));
+    group.set_sources(options.source_addresses.clone());
     Cores::new(group, count, options.io, options.io_falls_back, options.spin)
 }
 

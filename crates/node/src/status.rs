@@ -10,7 +10,6 @@ use rustbalance_admin::status::{
     InstanceState, InstanceStatus, LookUpsStatus, ProcessStatus, RouletteStatus, ServiceStatus,
     VaultStatus, VerificationStatus,
 };
-use rustbalance_control::command::RunCommand;
 use rustbalance_control::cores::Cores;
 use rustbalance_control::health;
 use rustbalance_control::registry::ServiceShared;
@@ -169,7 +168,7 @@ fn state(
     shared: &ServiceShared,
     missing_nodes: Option<&String>,
 ) -> (ServiceState, Option<String>) {
-    if *components.command.borrow() >= RunCommand::Drain {
+    if components.command.borrow().is_draining() {
         return (ServiceState::Draining, None);
     }
     if let Some(text) = components.bootstrap.waiting_for() {
@@ -198,7 +197,7 @@ fn service(
     missing_nodes: Option<&String>,
 ) -> ServiceStatus {
     let publisher = shared.publisher.borrow().clone();
-    let draining = *components.command.borrow() >= RunCommand::Drain;
+    let draining = components.command.borrow().is_draining();
     let (state, reason) = state(components, shared, missing_nodes);
     let reasons = reason.into_iter().chain(shared.warning.map(str::to_owned));
     let reason = reasons.reduce(|reason, warning| format!("{reason}; {warning}"));

@@ -106,6 +106,12 @@ impl Service {
             || self.referrals.waiting() + queued > 0
     }
 
+    /// Whether a stream that ended at least `ago` still has cells that are not acknowledged.
+    #[doc(hidden)]
+    pub fn is_delivering(&self, ago: std::time::Duration) -> bool {
+        self.table.local_instances().iter().any(|local| local.circuits.is_delivering(ago))
+    }
+
     /// Request a check of all HSDirs. The result is the first [`crate::status::Verification`] whose
     /// `answers` is no less than the returned number.
     pub fn want_check(&self) -> u64 {

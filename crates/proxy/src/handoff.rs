@@ -41,6 +41,8 @@ struct Lane {
     arrivals: Mailbox<(AcceptedConnection, StreamGuard)>,
     /// Streams that it serves, those that were handed to it included.
     live: AtomicU64,
+    /// Those of them that began before [`Handoff::begin_drain`].
+    early: AtomicU64,
     /// Whether it runs.
     up: AtomicBool,
 }
@@ -52,15 +54,20 @@ pub struct Handoff {
     lanes: Box<[OnceLock<Arc<Lane>>]>,
     /// One more than the highest number of a core that ever ran.
     reach: AtomicUsize,
+    is_draining: AtomicBool,
 }
 
 /// A stream that a core serves, until this is dropped.
 #[derive(Debug)]
-pub struct StreamGuard(Arc<Lane>);
+pub struct StreamGuard {
+    lane: Arc<Lane>,
+    is_early: bool,
+}
 
 impl Drop for StreamGuard {
     fn drop(&mut self) {
-        self.0.live.fetch_sub(1, Ordering::Relaxed);
+        self.lane.live.fetch_sub(1, Ordering::Relaxed);
+        self.lane.early.fetch_sub(self.is_early.into(), Ordering::Relaxed);
     }
 }
 
@@ -74,7 +81,7 @@ impl Handoff {
     /// For at most so many data cores, none of which runs yet.
     pub fn new(cores: usize) -> Arc<Handoff> {
         let lanes = (0..cores).map(|_| OnceLock::new()).collect();
-        Arc::new(Handoff { lanes, reach: AtomicUsize::new(0) })
+        Arc::new(Handoff { lanes, reach: AtomicUsize::new(0), is_draining: AtomicBool::new(false) })
     }
 
     fn lane(&self, core: usize) -> &Arc<Lane> {
@@ -83,6 +90,7 @@ impl Handoff {
             Arc::new(Lane {
                 arrivals: Mailbox::new(limits::HANDOFF_WAITING_MAX),
                 live: AtomicU64::new(0),
+                early: AtomicU64::new(0),
                 up: AtomicBool::new(false),
             })
         })
@@ -103,7 +111,9 @@ impl Handoff {
     pub fn count(&self, core: usize) -> StreamGuard {
         let lane = Arc::clone(self.lane(core));
         lane.live.fetch_add(1, Ordering::Relaxed);
-        StreamGuard(lane)
+        let is_early = !self.is_draining.load(Ordering::Relaxed);
+        lane.early.fetch_add(is_early.into(), Ordering::Relaxed);
+        StreamGuard { lane, is_early }
     }
 
     /// Streams that a core serves.
@@ -114,6 +124,21 @@ impl Handoff {
     /// Whether any core serves a stream.
     pub fn is_busy(&self) -> bool {
         (0..self.lanes.len()).any(|core| self.live(core) > 0)
+    }
+
+    /// Tell the streams that are open now from those that begin later.
+    #[doc(hidden)]
+    pub fn begin_drain(&self) {
+        self.is_draining.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether any core serves a stream from before [`Handoff::begin_drain`].
+    #[doc(hidden)]
+    pub fn has_early_streams(&self) -> bool {
+        self.lanes
+            .iter()
+            .filter_map(OnceLock::get)
+            .any(|lane| lane.early.load(Ordering::Relaxed) > 0)
     }
 
     /// Serve the connections that are handed to this core, for as long as the future is polled.

@@ -96,6 +96,8 @@ pub struct CoreGroup {
     links_placed: AtomicUsize,
     /// The core of each link whose connection is being made.
     pub(crate) connecting: Mutex<Vec<CoreId>>,
+    /// No guard is dialled while this has a receiver: see [`crate::link_stream::DialHold`].
+    pub(crate) dial_holds: tokio::sync::watch::Sender<()>,
     /// Tor stacks that the cores share: data core `n` belongs to stack `n % stacks`.
     stacks: AtomicUsize,
     /// Local addresses that links go out from: see [`CoreGroup::set_sources`].
@@ -369,6 +371,12 @@ fn trim_each(mut cores: Vec<CoreHandle>, trim: impl Fn() + Clone + Send + 'stati
 /// Links of the calling core's process that are open now; none on a thread that is no core.
 pub fn open_links() -> Vec<Arc<LinkRecord>> {
     current_group().map(|group| group.links()).unwrap_or_default()
+}
+
+/// Returns the data cores of a stack in the caller's process.
+pub fn cores_of_stack(stack: u16) -> Vec<CoreHandle> {
+    let Some(group) = current_group() else { return Vec::new() };
+    group.data_cores().into_iter().filter(|core| group.stack_of(Some(core.id)) == stack).collect()
 }
 
 /// Run a task on a core of the caller's process. `false` if that core has ended.

@@ -21,6 +21,7 @@ pub mod cgroup;
 pub mod core;
 pub mod driver;
 pub mod executor;
+pub mod fd_passing;
 pub mod first_hop;
 pub mod kernel_socket;
 mod lag;

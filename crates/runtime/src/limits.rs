@@ -79,6 +79,9 @@ pub const SOCKET_RECEIVED_BYTES_MAX: usize = 128 * 1024;
 /// that is handed over below this bound may end above it.
 pub const SOCKET_OUTGOING_BYTES_MAX: usize = 64 * 1024;
 
+/// Bytes of a message that carries file descriptors. A longer one is an error.
+pub(crate) const FD_MESSAGE_BYTES_MAX: usize = 1 << 20;
+
 /// How long a socket of a ring whose handle is gone may take to send what was written.
 pub const SOCKET_LINGER_MS: u64 = 2_000;
 

@@ -133,7 +133,12 @@ pub fn shared_links<T: Any + Send + Sync>(
     relay: &RelayIdentity,
 ) -> impl Iterator<Item = Arc<T>> {
     let links = links_to(relay).into_iter().filter(move |link| link.stack == stack);
-    links.filter_map(|link| Arc::clone(link.shared.get()?).downcast().ok())
+    links.filter_map(|link| shared_link(&link))
+}
+
+/// Returns what [`set_shared`] has noted for a link.
+pub fn shared_link<T: Any + Send + Sync>(record: &LinkRecord) -> Option<Arc<T>> {
+    Arc::clone(record.shared.get()?).downcast().ok()
 }
 
 /// Returns the data core that owns the newest link to this relay.

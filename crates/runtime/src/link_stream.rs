@@ -5,6 +5,8 @@
 //! `rustbalance_link` reads and writes it as a stream for the handshakes, and then exchanges whole
 //! vectors with it.
 
+mod handover;
+
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
@@ -22,6 +24,7 @@ use tokio::io::ReadBuf;
 use tokio::net::{TcpSocket, TcpStream};
 use tor_rtcompat::StreamOps;
 
+pub use self::handover::DialHold;
 use crate::attempts::Attempt;
 use crate::core::{CoreHandle, LinkRecord, current_group};
 use crate::link_owner::{LinkOwner, opens_direct};
@@ -80,6 +83,9 @@ impl LinkStream {
         let is_proxy = reachable.is_some_and(|reachable| reachable.is_proxy(peer));
         // An address that is not dialled is no failed attempt.
         reachable.filter(|_| !is_proxy).map_or(Ok(()), |reachable| reachable.check(peer))?;
+        if let Some(group) = group.as_ref().filter(|_| !opens_direct()) {
+            group.dial_holds.closed().await;
+        }
         let attempt = Attempt::begin(group, peer);
         let link = match LinkOwner::choose() {
             Some(owner) => LinkStream::open_on(&owner.core, peer).await,

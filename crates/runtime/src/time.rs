@@ -64,6 +64,7 @@ pub struct Sleep(TimerKind);
 enum TimerKind {
     Core(Timer),
     Tokio(Pin<Box<tokio::time::Sleep>>),
+    Over,
 }
 
 /// The time was over before the future was ready.
@@ -86,12 +87,18 @@ pub fn sleep(duration: Duration) -> Sleep {
     sleep_until(Instant::now() + duration.min(YEARS))
 }
 
+/// Returns a sleep that is ready at its first poll. A sleep of zero waits for the next tick.
+pub fn no_sleep() -> Sleep {
+    Sleep(TimerKind::Over)
+}
+
 impl Sleep {
     /// Be ready at another time.
     pub fn reset(&mut self, at: Instant) {
         match &mut self.0 {
             TimerKind::Core(timer) => timer.reset(at),
             TimerKind::Tokio(sleep) => sleep.as_mut().reset(at.into()),
+            TimerKind::Over => *self = sleep_until(at),
         }
     }
 }
@@ -110,6 +117,7 @@ impl Future for Sleep {
         match &mut self.0 {
             TimerKind::Core(timer) => Pin::new(timer).poll(cx),
             TimerKind::Tokio(sleep) => sleep.as_mut().poll(cx),
+            TimerKind::Over => Poll::Ready(()),
         }
     }
 }

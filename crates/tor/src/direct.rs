@@ -64,6 +64,11 @@ impl DirectLinks {
         }
     }
 
+    /// Count the direct links from the old process of an upgrade.
+    pub(crate) fn count_inherited(&self, links: &[Weak<Channel>]) {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(links);
+    }
+
     /// The link to a relay, at an address that the consensus lists; `None` if none opens, or if
     /// there are [`limits::DIRECT_LINKS_MAX`] with a circuit each.
     pub(crate) async fn channel(&self, relay: &Relay<'_>) -> Option<Arc<Channel>> {

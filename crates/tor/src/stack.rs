@@ -13,6 +13,7 @@
 //! bootstrap opens the guard's link first, and the link's reactor has to go to a data core. Manager
 //! tasks run on the core that made the stack; each pool's tasks on the core that made the pool.
 
+mod inherited;
 mod managers;
 
 use std::path::PathBuf;
@@ -32,6 +33,7 @@ use tor_netdir::{MdReceiver as _, NetDirProvider, Timeliness};
 use tor_netdoc::types::policy::AddrPortPattern;
 use tor_rtcompat::scheduler::TaskHandle;
 
+pub use self::inherited::link_settings;
 use self::managers::Managers;
 use crate::config::{ArtiSettings, report};
 use crate::directory::Directory;

@@ -59,7 +59,12 @@ enum RequestLine {
         bytes: usize,
     },
     /// Make room for a new process.
-    Handover,
+    Handover {
+        /// The settings of its links, if it can use those of this process.
+        links: Option<String>,
+    },
+    /// Offer the links to that process.
+    Links,
     /// Take the revocations of a new process.
     Revocations,
 }
@@ -285,9 +290,18 @@ async fn talk(stream: UnixStream, source: &dyn StatusSource) -> io::Result<()> {
             in_time(read.read_exact(&mut passphrase)).await?;
             unlock(source, &passphrase).await?
         }
-        Ok(RequestLine::Handover) => match source.succession() {
-            Some(old) => return succession::converse(BufReader::new(read), write, old).await,
+        Ok(RequestLine::Handover { links }) => match source.succession() {
+            Some(old) => {
+                return succession::converse(BufReader::new(read), write, old, links).await;
+            }
             None => error_text("this process does not support upgrades")?,
+        },
+        Ok(RequestLine::Links) => match source.succession().and_then(|old| old.links()) {
+            Some(links) => {
+                let stream = read.reunite(write).map_err(io::Error::other)?;
+                return links.send_links(stream.into_std()?).await;
+            }
+            None => error_text("this process does not pass its links on")?,
         },
         Ok(RequestLine::Revocations) => {
             return revocations::converse(BufReader::new(read), write, source).await;

@@ -2,22 +2,24 @@
 //!
 //! ```text
 //!   new process                         old process
-//!   {"command":"handover"}       ->     serves and publishes
-//!                                <-     {"handover":"offered","state_dir":"...",
+//!   {"command":"handover",       ->     serves and publishes
+//!    "links":"..."}              <-     {"handover":"offered","state_dir":"...","links":true,
 //!                                        "creates":25,"rest_ms":0,"services":["main"]}
+//!   {"command":"links"}          ->     on a second connection: `rustbalance_link::handover`
 //!   ... gets a directory and introduction points ...
 //!   {"handover":"take"}          ->     publishes no more, unlocks the state directory
 //!                                <-     {"handover":"yours"}
-//!   ... publishes ...
+//!   ... publishes, takes the links ...
 //!   {"handover":"published"}     ->     serves clients that still come to its points, then ends
-//!                                <-     {"handover":"leaving"}
+//!                                <-     {"handover":"leaving","links":true}
 //!                                <-     {"handover":"draining"}, once its points close
 //!                                <-     (the connection ends with the process)
 //! ```
 //!
-//! Until that end both processes build circuits slowly: a guard that sees two links from one
-//! address refuses circuits that come fast. If the connection ends before `published`, or the
-//! dialogue takes too long, nothing changes: the old process goes on.
+//! Unless `links` is true, both processes build circuits slowly until that end: a guard that sees
+//! two links from one address refuses circuits that come fast. Earlier releases ignore the field.
+//! If the connection ends before `published`, or the dialogue takes too long, the old process goes
+//! on.
 
 use std::io::{self, BufRead as _, Write as _};
 use std::os::unix::net::UnixStream;
@@ -88,6 +90,25 @@ pub trait Succession: Send + Sync + 'static {
     /// # Errors
     /// When the successor still holds the state directory.
     fn go_on(&self) -> Result<(), SuccessionError>;
+
+    /// The process's links, if it can pass them on.
+    #[doc(hidden)]
+    fn links(&self) -> Option<&dyn LinkSuccession> {
+        None
+    }
+}
+
+/// A process that can pass its links to its successor.
+pub trait LinkSuccession: Send + Sync {
+    /// As [`Succession::offer`], to a successor whose links have these settings.
+    fn offer_with_links(&self, settings: Option<&str>) -> Result<HandoverTerms, SuccessionError>;
+
+    /// Whether both processes use the same links to guards. Asked after the offer, and again after
+    /// [`Succession::leave`].
+    fn shares_links(&self) -> bool;
+
+    /// Send the links over this connection.
+    fn send_links(&self, stream: UnixStream) -> BoxFuture<'static, io::Result<()>>;
 }
 
 /// What two processes share while one takes over from the other.
@@ -115,6 +136,10 @@ fn yes() -> bool {
     true
 }
 
+fn is_false(flag: &bool) -> bool {
+    !flag
+}
+
 /// What the new process asks, after `{"command":"handover"}`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "handover", rename_all = "lowercase")]
@@ -130,11 +155,21 @@ enum Ask {
 #[serde(tag = "handover", rename_all = "lowercase")]
 enum Reply {
     /// A handover is possible, on these terms.
-    Offered(HandoverTerms),
+    Offered {
+        #[serde(flatten)]
+        terms: HandoverTerms,
+        /// Whether the new process gets the old one's links.
+        #[serde(default, skip_serializing_if = "is_false")]
+        links: bool,
+    },
     /// The old process publishes no more, and the state directory is free.
     Yours,
     /// The old process will end.
-    Leaving,
+    Leaving {
+        /// Whether it has no link to a guard but those.
+        #[serde(default, skip_serializing_if = "is_false")]
+        links: bool,
+    },
     /// Its points close: new clients come to the successor alone.
     Draining,
 }
@@ -151,8 +186,13 @@ pub(super) async fn converse(
     mut read: impl AsyncBufRead + Unpin,
     mut write: impl AsyncWrite + Unpin,
     old: &dyn Succession,
+    link_settings: Option<String>,
 ) -> io::Result<()> {
-    let offer = match old.offer() {
+    let offer = match old.links() {
+        Some(links) => links.offer_with_links(link_settings.as_deref()),
+        None => old.offer(),
+    };
+    let offer = match offer {
         Ok(offer) => offer,
         Err(error) => return refuse(&mut write, &error).await,
     };
@@ -161,7 +201,7 @@ pub(super) async fn converse(
     let published = matches!(tokio::time::timeout(deadline, dialogue).await, Ok(Ok(())));
     if published {
         old.leave();
-        say(&mut write, &Reply::Leaving).await?;
+        say(&mut write, &Reply::Leaving { links: shares_links(old) }).await?;
         tokio::select! {
             ended = until_end(&mut read) => return ended,
             () = old.drains() => say(&mut write, &Reply::Draining).await?,
@@ -188,7 +228,7 @@ async fn dialogue(
     old: &dyn Succession,
     offer: HandoverTerms,
 ) -> io::Result<()> {
-    say(write, &Reply::Offered(offer)).await?;
+    say(write, &Reply::Offered { terms: offer, links: shares_links(old) }).await?;
     expect(read, Ask::Take).await?;
     if let Err(error) = old.yield_state() {
         refuse(write, &error).await?;
@@ -196,6 +236,10 @@ async fn dialogue(
     }
     say(write, &Reply::Yours).await?;
     expect(read, Ask::Published).await
+}
+
+fn shares_links(old: &dyn Succession) -> bool {
+    old.links().is_some_and(|links| links.shares_links())
 }
 
 /// Read the next request, which has to be `ask`.
@@ -240,6 +284,7 @@ pub struct Predecessor {
     /// Its admin socket.
     path: PathBuf,
     stream: UnixStream,
+    shares_links: bool,
     /// The old process's terms.
     pub offer: HandoverTerms,
 }
@@ -251,6 +296,18 @@ impl Predecessor {
     /// # Errors
     /// [`AskError`]: it refuses, and gives a reason.
     pub fn find(path: &Path) -> Result<Option<Predecessor>, AskError> {
+        Predecessor::find_with_links(path, None)
+    }
+
+    /// As [`Predecessor::find`]; asks for the links too, if they have these settings.
+    #[doc(hidden)]
+    pub fn find_with_links(
+        path: &Path,
+        settings: Option<&str>,
+    ) -> Result<Option<Predecessor>, AskError> {
+        // Settings that do not fit into a request cost the links, and not the upgrade.
+        let settings = settings.filter(|text| text.len() < limits::ADMIN_REQUEST_BYTES_MAX / 2);
+        let request = serde_json::json!({ "command": "handover", "links": settings });
         let wait = Duration::from_secs(limits::ADMIN_SECONDS_MAX);
         let failed = |source| super::client::explain(path, wait, source);
         let mut stream = match UnixStream::connect(path).map_err(failed) {
@@ -262,16 +319,29 @@ impl Predecessor {
         let mut talk = || {
             stream.set_read_timeout(Some(wait))?;
             stream.set_write_timeout(Some(wait))?;
-            stream.write_all(b"{\"command\":\"handover\"}\n")?;
+            stream.write_all(format!("{request}\n").as_bytes())?;
             // The old process sends one line and waits for ours: no byte is read ahead.
             io::BufReader::new(&stream).read_line(&mut line)?;
             stream.set_nonblocking(true)
         };
         talk().map_err(failed)?;
         match understand(path, &line)? {
-            Reply::Offered(offer) => Ok(Some(Predecessor { path: path.to_owned(), stream, offer })),
+            Reply::Offered { terms: offer, links: shares_links } => {
+                Ok(Some(Predecessor { path: path.to_owned(), stream, shares_links, offer }))
+            }
             other => Err(strange(path, &other)),
         }
+    }
+
+    /// Returns the connection on which the old process sends its links; `None` if it keeps them.
+    #[doc(hidden)]
+    pub fn ask_for_links(&self) -> io::Result<Option<UnixStream>> {
+        if !self.shares_links {
+            return Ok(None);
+        }
+        let mut stream = UnixStream::connect(&self.path)?;
+        stream.write_all(b"{\"command\":\"links\"}\n")?;
+        Ok(Some(stream))
     }
 
     /// Go on with the dialogue on the control core.
@@ -281,7 +351,12 @@ impl Predecessor {
     pub fn wake(self) -> io::Result<Successor> {
         let stream = tokio::net::UnixStream::from_std(self.stream)?;
         let stream = tokio::io::BufReader::new(stream);
-        Ok(Successor { path: self.path, stream, offer: self.offer })
+        Ok(Successor {
+            path: self.path,
+            stream,
+            shares_links: self.shares_links,
+            offer: self.offer,
+        })
     }
 }
 
@@ -291,6 +366,7 @@ pub struct Successor {
     /// The old one's admin socket.
     path: PathBuf,
     stream: tokio::io::BufReader<tokio::net::UnixStream>,
+    shares_links: bool,
     /// The old process's terms.
     pub offer: HandoverTerms,
 }
@@ -298,12 +374,25 @@ pub struct Successor {
 impl Successor {
     /// Have the old process stop publishing and let go of the state directory.
     pub async fn take(&mut self) -> Result<(), AskError> {
-        self.ask(Ask::Take, &Reply::Yours).await
+        match self.ask(Ask::Take).await? {
+            Reply::Yours => Ok(()),
+            other => Err(strange(&self.path, &other)),
+        }
     }
 
     /// Tell the old process that it can end.
     pub async fn published(&mut self) -> Result<(), AskError> {
-        self.ask(Ask::Published, &Reply::Leaving).await
+        match self.ask(Ask::Published).await? {
+            Reply::Leaving { links } => self.shares_links = links,
+            other => return Err(strange(&self.path, &other)),
+        }
+        Ok(())
+    }
+
+    /// Whether both processes use the same links to guards, by the old one's last answer.
+    #[doc(hidden)]
+    pub fn shares_links(&self) -> bool {
+        self.shares_links
     }
 
     /// Wait until the old process takes no new client, or has ended.
@@ -318,8 +407,7 @@ impl Successor {
         let _ = until_end(&mut self.stream).await;
     }
 
-    /// Send `ask`; any reply but `good` is an error.
-    async fn ask(&mut self, ask: Ask, good: &Reply) -> Result<(), AskError> {
+    async fn ask(&mut self, ask: Ask) -> Result<Reply, AskError> {
         let wait = Duration::from_secs(limits::ADMIN_SECONDS_MAX);
         let mut line = String::new();
         let talk = async {
@@ -333,10 +421,7 @@ impl Successor {
         let timed_out = |_| Err(io::ErrorKind::TimedOut.into());
         let talked = tokio::time::timeout(wait, talk).await.unwrap_or_else(timed_out);
         talked.map_err(|source| super::client::explain(&self.path, wait, source))?;
-        match understand(&self.path, &line)? {
-            answer if answer == *good => Ok(()),
-            other => Err(strange(&self.path, &other)),
-        }
+        understand(&self.path, &line)
     }
 }
 

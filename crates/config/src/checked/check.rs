@@ -136,6 +136,8 @@ pub(super) fn check(
         None => place::default_state_dir(),
     };
     let drain = checker.within(raw.drain_s(), 0..=DRAIN_SECONDS_MAX);
+    checker.extension.drain_serves_new =
+        raw.drain_serves_new.as_ref().is_some_and(|typed| typed.value);
     let memory_max = check_memory(&raw.memory_max().at, &mut checker);
     let admin = check_admin(&raw.admin, &state_dir, &mut checker);
     let mut services = check_services(&raw, &mut checker);

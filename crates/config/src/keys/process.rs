@@ -27,12 +27,17 @@ table! {
             "\"/var/lib/rustbalance\"",
         ), Start, |config| config.state_dir.as_path();
 
-        /// Seconds for which open streams are served after SIGTERM, 0 to 3600. Meanwhile no new
-        /// client is accepted, but clients that have already asked are served. 30 leaves room below
-        /// the 90 seconds after which systemd kills.
+        /// Seconds for which open streams are served after SIGTERM or an upgrade, 0 to 3600. 30
+        /// leaves room below the 90 seconds after which systemd kills.
         ///
         /// It ends sooner once no client is served and the links have been quiet for three seconds.
         drain_s: Number = number(DRAIN_SECONDS_DEFAULT), Restart, |config| config.drain;
+
+        /// Whether new clients are served after SIGTERM, until the streams from before the signal
+        /// have ended or `drain_s` is over. Later streams then get two more seconds. With `false`,
+        /// a restart refuses new clients for the whole drain.
+        drain_serves_new: Switch = needed("`false`", "true"), Reload,
+            |config| config.extension.drain_serves_new;
 
         /// Memory that the process may use: a percentage of the machine's or the cgroup's, or an
         /// amount of at least 32 MiB, as in `"2 GiB"` or `"500 MB"`. Near the limit, circuits

@@ -15,11 +15,11 @@ pub struct LinkCell<'a> {
 
 /// Where a direction stands.
 #[derive(Default)]
-pub(super) struct Framer {
+pub(crate) struct Framer {
     /// Whether VERSIONS has come: the first cell, and the only one with an ID of two bytes.
     has_versions: bool,
     /// The start of a cell whose end has not come: less than 65,542 bytes.
-    start: Vec<u8>,
+    pub(super) start: Vec<u8>,
 }
 
 impl<'a> LinkCell<'a> {
@@ -32,8 +32,13 @@ impl<'a> LinkCell<'a> {
 }
 
 impl Framer {
+    /// For bytes that do not begin with VERSIONS.
+    pub(crate) fn after_versions() -> Framer {
+        Framer { has_versions: true, start: Vec::new() }
+    }
+
     /// Give the cells that `bytes` complete to `found`, in order. Only the first may be a copy.
-    pub(super) fn read(&mut self, mut bytes: &[u8], mut found: impl FnMut(LinkCell<'_>)) {
+    pub(crate) fn read(&mut self, mut bytes: &[u8], mut found: impl FnMut(LinkCell<'_>)) {
         while !bytes.is_empty() {
             let piece;
             if self.start.is_empty() && bytes.len() >= self.needed(bytes) {

@@ -1,5 +1,7 @@
 //! A link's socket with its TLS and its multiplexer: cells go to the socket, and received bytes to
-//! their parties. Nothing here waits or wakes.
+//! their parties. Nothing here wakes a party.
+
+mod forwarding;
 
 use std::io;
 use std::sync::Arc;
@@ -11,16 +13,20 @@ use rustbalance_runtime::link_stream::LinkStream;
 use rustbalance_runtime::ring::pool;
 use rustbalance_runtime::time;
 
+use self::forwarding::Forwarding;
 use super::parties::{LinkParties, PortState};
 use crate::creates::Creates;
 use crate::limits;
 use crate::multiplexer::Multiplexer;
 use crate::tls::{Plaintext, SealedBytes, TlsSession};
+use crate::transcript::Transcript;
 
 /// The state of an open link.
-pub(super) struct LinkConnection {
+pub(crate) struct LinkConnection {
     pub(super) stream: LinkStream,
-    session: TlsSession,
+    /// `None` while the other process of an upgrade has the TLS state, and `stream` leads there.
+    session: Option<TlsSession>,
+    forwarding: Forwarding,
     multiplexer: Multiplexer,
     pub(super) parties: LinkParties,
     /// The number of the port that was attached last.
@@ -31,16 +37,25 @@ pub(super) struct LinkConnection {
 }
 
 impl LinkConnection {
-    pub(super) fn new(stream: LinkStream, session: TlsSession) -> LinkConnection {
+    pub(super) fn new(
+        stream: LinkStream,
+        session: Option<TlsSession>,
+        certificate: Vec<u8>,
+    ) -> LinkConnection {
         LinkConnection {
-            parties: LinkParties::new(Creates::new(stream.record())),
+            parties: LinkParties::new(Creates::new(stream.record()), Transcript::new(certificate)),
             stream,
             session,
+            forwarding: Forwarding::default(),
             multiplexer: Multiplexer::default(),
             last_port: 0,
             sealed: SealedBytes::default(),
             plaintext: Plaintext::default(),
         }
+    }
+
+    pub(crate) fn transcript(&mut self) -> &mut Transcript {
+        &mut self.parties.transcript
     }
 
     /// Add a port and return its number, unless the link has its maximum of ports.
@@ -79,13 +94,18 @@ impl LinkConnection {
     pub(super) fn pad(&mut self) -> Option<Instant> {
         let mut wire = Vec::new();
         let due = self.multiplexer.pad(&mut wire, time::now(), &mut rand::rng());
-        self.send(wire, limits::RECORD_DATA_BYTES_MAX);
+        if !self.is_passing() {
+            self.send(wire, limits::RECORD_DATA_BYTES_MAX);
+        }
         due
     }
 
     /// Open a piece of received bytes, and route its cells. Returns whether more may come.
     pub(super) fn receive(&mut self, mut piece: Vec<u8>) -> io::Result<bool> {
-        let opened = self.session.open(&mut piece, &mut self.plaintext, &mut self.sealed);
+        let Some(session) = &mut self.session else {
+            return self.receive_forwarded(piece).map(|()| true);
+        };
+        let opened = session.open(&mut piece, &mut self.plaintext, &mut self.sealed);
         self.send_sealed();
         let Plaintext { copied, in_place } = &mut self.plaintext;
         if !copied.is_empty() || in_place.iter().any(|data| !data.is_empty()) {
@@ -108,7 +128,11 @@ impl LinkConnection {
         let length = cells.len();
         self.sealed.vector = cells;
         for start in (0..length).step_by(write_bytes) {
-            self.session.seal(&mut self.sealed, start..length.min(start + write_bytes));
+            let part = start..length.min(start + write_bytes);
+            match &mut self.session {
+                Some(session) => session.seal(&mut self.sealed, part),
+                None => self.sealed.parts.push(part),
+            }
         }
         self.send_sealed();
     }

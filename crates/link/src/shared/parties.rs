@@ -15,6 +15,10 @@ use crate::creates::Creates;
 use crate::late_destroy::LateDestroys;
 use crate::limits;
 use crate::multiplexer::{CellSink, LinkCell, LinkParty};
+use crate::transcript::Transcript;
+
+/// The other process of an upgrade counts as the engine with this number, which no port has.
+pub(super) const GUEST_PORT: u32 = 0;
 
 /// What a link and one engine share.
 pub(super) struct PortState {
@@ -39,13 +43,16 @@ pub(super) struct LinkParties {
     run: Option<(u32, Range<usize>)>,
     /// Cells that are not in arti's pipe yet.
     pub(super) arti: Vec<u8>,
+    /// Cells that are not in the guest's socket yet.
+    pub(super) guest: Vec<u8>,
+    pub(super) transcript: Transcript,
     pub(super) destroys: LateDestroys,
     pub(super) creates: Creates,
 }
 
 impl LinkParties {
-    pub(super) fn new(creates: Creates) -> LinkParties {
-        LinkParties { creates, ..LinkParties::default() }
+    pub(super) fn new(creates: Creates, transcript: Transcript) -> LinkParties {
+        LinkParties { creates, transcript, ..LinkParties::default() }
     }
 
     /// While `route` runs, engines get references to the cells that lie in `piece`.
@@ -83,11 +90,15 @@ impl LinkParties {
 
     fn deliver(&mut self, party: LinkParty, cell: LinkCell<'_>) {
         match party {
+            LinkParty::Engine(GUEST_PORT) => self.guest.extend_from_slice(cell.bytes),
             LinkParty::Engine(port) => self.add_to_run(port, cell.bytes),
             LinkParty::Arti if cell.command == command::DESTROY => {
                 self.destroys.hold(cell.bytes, time::now())
             }
-            LinkParty::Arti => self.arti.extend_from_slice(cell.bytes),
+            LinkParty::Arti => {
+                self.transcript.note(cell);
+                self.arti.extend_from_slice(cell.bytes);
+            }
         }
     }
 

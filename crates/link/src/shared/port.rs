@@ -72,9 +72,10 @@ impl LinkPort {
 
     /// Send a batch of whole cells, for which the link [has room](Self::has_room).
     pub fn send(&self, batch: Vec<u8>) {
-        let message = if self.is_local {
-            let mut connection = self.link.connection();
-            let Some(connection) = &mut *connection else { return };
+        let message = if self.is_local
+            && let Some(connection) = &mut *self.link.connection()
+            && !connection.is_passing()
+        {
             connection.send_for_engine(self.number, batch);
             let task_has_work = !self.link.messages.is_empty()
                 || self.link.pipe_has_news.load(Ordering::SeqCst)

@@ -2,16 +2,17 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Instant;
 
+use rustbalance_runtime::link_stream::DialHold;
 use rustbalance_runtime::time::{self, Sleep};
 
 use super::connection::LinkConnection;
 use super::parties::LinkParties;
-use super::{PortMessage, SharedLink};
+use super::{LostLink, PortMessage, SharedLink};
 use crate::limits;
 
 /// Carries cells between the socket and the parties, until the link closes.
@@ -27,10 +28,12 @@ pub(super) struct LinkTask {
     destroys: Option<Sleep>,
     /// How the link has ended, for arti.
     end: Result<(), io::ErrorKind>,
+    /// Set if the link ends while this process is its guest.
+    lost: Weak<LostLink>,
 }
 
 impl LinkTask {
-    pub(super) fn new(link: Arc<SharedLink>) -> LinkTask {
+    pub(super) fn new(link: Arc<SharedLink>, lost: Weak<LostLink>) -> LinkTask {
         LinkTask {
             link,
             is_pipe_full: false,
@@ -38,6 +41,7 @@ impl LinkTask {
             padding: None,
             destroys: None,
             end: Err(io::ErrorKind::ConnectionAborted),
+            lost,
         }
     }
 
@@ -47,18 +51,22 @@ impl LinkTask {
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
         self.link.task.register(cx.waker());
-        if self.poll_send(connection, cx)?.is_ready()
-            || self.poll_receive(connection, cx)?.is_ready()
-        {
+        if self.poll_send(connection, cx)?.is_ready() {
             return Poll::Ready(Ok(()));
         }
+        connection.stop_when_flushed(cx)?;
+        let was_passing = connection.is_passing();
+        if self.poll_receive(connection, cx)?.is_ready() {
+            return Poll::Ready(Ok(()));
+        }
+        let has_passed = was_passing && !connection.is_passing();
         poll_timer(&mut self.padding, cx, || connection.pad());
         let LinkParties { destroys, arti, .. } = &mut connection.parties;
         poll_timer(&mut self.destroys, cx, || {
             destroys.release(arti, time::now());
             destroys.due()
         });
-        if !arti.is_empty() {
+        if !arti.is_empty() || has_passed {
             cx.waker().wake_by_ref();
         }
         // Without a ring, a PADDING leaves only here.
@@ -66,7 +74,7 @@ impl LinkTask {
         Poll::Pending
     }
 
-    /// Send for arti and the ports in turns. Ready when arti has dropped its end.
+    /// Send for the guest, arti and the ports in turns. Ready when arti has dropped its end.
     fn poll_send(
         &mut self,
         connection: &mut LinkConnection,
@@ -74,17 +82,25 @@ impl LinkTask {
     ) -> Poll<io::Result<()>> {
         for _ in 0..limits::TURNS_MAX {
             let has_room = connection.stream.poll_room(cx)?.is_ready();
+            let has_guest_sent = has_room && connection.poll_guest(cx)?.is_ready();
+            let has_room = has_room && !connection.is_passing();
             if self.link.pipe_has_news.load(Ordering::SeqCst) {
                 let is_next = !self.was_arti_last || self.link.messages.is_empty();
                 if has_room && is_next && self.send_for_arti(connection) {
                     continue;
                 }
-                if self.link.pipe().is_dropped {
+                // arti drops a link that is idle in this process, whatever the guest has on it.
+                let is_for_guest = connection.has_guest() && connection.parties.ports.is_empty();
+                if self.link.pipe().is_dropped && !is_for_guest {
                     return Poll::Ready(Ok(()));
                 }
             }
             let next = has_room.then(|| self.link.messages.pop());
-            let Some((port, message)) = next.flatten() else { return Poll::Pending };
+            let (port, message) = match next.flatten() {
+                Some(next) => next,
+                None if has_guest_sent => continue,
+                None => return Poll::Pending,
+            };
             match message {
                 PortMessage::Cells(batch) => connection.send_for_engine(port, batch),
                 PortMessage::Written => {}
@@ -117,14 +133,14 @@ impl LinkTask {
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
         for _ in 0..limits::TURNS_MAX {
-            if !self.deliver(&mut connection.parties) {
+            let has_guest_room = connection.poll_guest_room(cx).is_ready();
+            if !self.deliver(&mut connection.parties) || !has_guest_room {
                 return Poll::Pending;
             }
             let piece = ready!(connection.stream.poll_take(cx))?;
             if piece.is_empty() {
-                return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
-            }
-            if !connection.receive(piece)? {
+                connection.pass_state().ok_or(io::ErrorKind::UnexpectedEof)?;
+            } else if !connection.receive(piece)? {
                 return Poll::Ready(Ok(()));
             }
         }
@@ -139,6 +155,9 @@ impl LinkTask {
         if !parties.arti.is_empty() || self.is_pipe_full {
             let mut pipe = self.link.pipe();
             pipe.inward.extend(std::mem::take(&mut parties.arti));
+            if pipe.is_dropped {
+                pipe.inward.clear();
+            }
             self.is_pipe_full = pipe.inward.len() >= limits::UNDELIVERED_BYTES_MAX;
             pipe.is_awaited = self.is_pipe_full;
             let reader = pipe.reader.take();
@@ -183,6 +202,9 @@ impl Future for LinkTask {
 impl Drop for LinkTask {
     fn drop(&mut self) {
         let Some(mut connection) = self.link.connection().take() else { return };
+        if let Some(lost) = self.lost.upgrade().filter(|_| connection.is_guest()) {
+            lost.get_or_init(DialHold::new);
+        }
         self.deliver(&mut connection.parties);
         self.link.is_closed.store(true, Ordering::SeqCst);
         connection.parties.ports.values().for_each(|port| port.engine.wake_by_ref());

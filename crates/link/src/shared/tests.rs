@@ -22,14 +22,14 @@ use crate::tls::tests::{SUITES, records, server};
 use crate::tls::{client_config, connect};
 
 /// VERSIONS with 4 and 5.
-const VERSIONS: [u8; 9] = [0, 0, 7, 0, 4, 0, 4, 0, 5];
+pub(crate) const VERSIONS: [u8; 9] = [0, 0, 7, 0, 4, 0, 4, 0, 5];
 /// The range of the padding timer.
 const PADDING: (Duration, Duration) = (Duration::from_secs(100), Duration::from_secs(200));
 
-type RelayStream = StreamOwned<ServerConnection, TcpStream>;
+pub(crate) type RelayStream = StreamOwned<ServerConnection, TcpStream>;
 
 /// A link of the calling thread after its VERSIONS. `relay` runs on a thread of its own.
-async fn link_to<T: Send + 'static>(
+pub(crate) async fn link_to<T: Send + 'static>(
     suite: SupportedCipherSuite,
     relay: fn(RelayStream) -> T,
 ) -> (Arc<SharedLink>, LinkPipe, oneshot::Receiver<T>) {
@@ -47,7 +47,7 @@ async fn link_to<T: Send + 'static>(
         done.send(relay(theirs)).is_ok()
     });
     let (session, _) = connect(client_config(), &mut stream, "relay").await.expect("TLS agrees");
-    let link = SharedLink::start(stream, session);
+    let link = SharedLink::start(stream, session, b"certificate".to_vec());
     let mut pipe = LinkPipe::new(Arc::clone(&link));
     pipe.write_all(&VERSIONS).await.expect("the link is open");
     pipe.read_exact(&mut [0; VERSIONS.len()]).await.expect("VERSIONS comes");
@@ -56,7 +56,7 @@ async fn link_to<T: Send + 'static>(
 
 /// Sends every cell back until a NETINFO comes, in records that cut cells. Returns the IDs of the
 /// DESTROYs, which the link drops when they come back.
-fn echo(mut stream: RelayStream) -> Vec<u32> {
+pub(crate) fn echo(mut stream: RelayStream) -> Vec<u32> {
     let (mut unread, mut destroyed): (Vec<u8>, Vec<u32>) = Default::default();
     let mut room = vec![0; 10_000];
     while let Ok(length @ 1..) = stream.read(&mut room) {
@@ -78,24 +78,24 @@ fn echo(mut stream: RelayStream) -> Vec<u32> {
     destroyed
 }
 
-async fn attach(link: &Arc<SharedLink>) -> LinkPort {
+pub(crate) async fn attach(link: &Arc<SharedLink>) -> LinkPort {
     let waker = poll_fn(|cx| Poll::Ready(cx.waker().clone())).await;
     LinkPort::attach(link, PADDING, waker).expect("the link has room")
 }
 
 /// Wait for a condition of a port that the calling task has attached.
-async fn until(mut holds: impl FnMut() -> bool) {
+pub(crate) async fn until(mut holds: impl FnMut() -> bool) {
     poll_fn(|_| if holds() { Poll::Ready(()) } else { Poll::Pending }).await;
 }
 
-fn numbered(id: u32, number: u32) -> Cell {
+pub(crate) fn numbered(id: u32, number: u32) -> Cell {
     let mut cell = cell::empty(id, if number == 0 { command::CREATE2 } else { command::RELAY });
     cell[510..].copy_from_slice(&number.to_be_bytes());
     cell
 }
 
 /// Make a circuit, send so many numbered cells on it, and check that all come back in order.
-async fn exchange(link: &Arc<SharedLink>, id: u32, count: u32) {
+pub(crate) async fn exchange(link: &Arc<SharedLink>, id: u32, count: u32) {
     let port = attach(link).await;
     let mut unsent = (0..count).map(|number| numbered(id, number));
     let mut expected = unsent.clone();

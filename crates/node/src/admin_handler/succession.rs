@@ -1,5 +1,7 @@
 //! Both sides of an upgrade: handing over to a new process, and taking over from an old one.
 
+use std::io;
+use std::os::unix::net::UnixStream;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
@@ -7,27 +9,26 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rustbalance_admin::revocations::OldProcess;
-use rustbalance_admin::succession::{HandoverTerms, Succession, SuccessionError};
+use rustbalance_admin::succession::{HandoverTerms, LinkSuccession, Succession, SuccessionError};
 use rustbalance_config::DASHBOARD_SERVICE;
-use rustbalance_control::changing::Changing;
 use rustbalance_control::clients;
 use rustbalance_control::command::RunCommand;
 use rustbalance_control::registry::{ServiceRegistry, ServiceShared};
-use rustbalance_control::stacks::Stacks;
 use rustbalance_onion::publish::permit::Reason;
 use rustbalance_onion::rendezvous::session::number_apart_from;
 use rustbalance_runtime as runtime;
-use rustbalance_tor::{GuardShare, TorStack};
+use rustbalance_tor::GuardShare;
 use rustbalance_vault::ServiceKeys;
 use tokio::sync::watch;
 
+use super::ration::{creates_left, is_behind, share_guards, share_no_more, shares, slowly, up};
 use super::{AdminHandler, Predecessor, Successor, revocations};
 use crate::components::Components;
 use crate::limits;
 use crate::running::Progress;
 
-impl Succession for AdminHandler {
-    fn offer(&self) -> Result<HandoverTerms, SuccessionError> {
+impl LinkSuccession for AdminHandler {
+    fn offer_with_links(&self, settings: Option<&str>) -> Result<HandoverTerms, SuccessionError> {
         if *self.command.borrow() != RunCommand::Serve {
             return Err(SuccessionError::Ending);
         }
@@ -42,7 +43,13 @@ impl Succession for AdminHandler {
         self.begin_hand_over()?;
         tracing::info!("a new process starts, to take over");
         let (own, creates, rest_ms) = shares(creates_left(&self.components.stacks));
-        share_guards(&self.components.stacks, Some(GuardShare::Old(own)));
+        match self.links.offer(settings) {
+            // The ration of an upgrade that has just failed would stay otherwise.
+            Ok(()) => share_guards(&self.components.stacks, None),
+            Err(reason) => self.ration(own, reason),
+        }
+        // The new process reads its guards from the disk, where arti writes them once a minute.
+        up(&self.components.stacks).for_each(|stack| stack.store_state());
         let services = self.components.registry.served();
         let services = services.iter().map(|one| one.name());
         // The dashboard's service has its own key on each machine.
@@ -57,6 +64,24 @@ impl Succession for AdminHandler {
         })
     }
 
+    fn shares_links(&self) -> bool {
+        self.links.are_shared()
+    }
+
+    fn send_links(&self, stream: UnixStream) -> BoxFuture<'static, io::Result<()>> {
+        self.links.send(stream)
+    }
+}
+
+impl Succession for AdminHandler {
+    fn offer(&self) -> Result<HandoverTerms, SuccessionError> {
+        self.offer_with_links(None)
+    }
+
+    fn links(&self) -> Option<&dyn LinkSuccession> {
+        Some(self)
+    }
+
     fn yield_state(&self) -> Result<(), SuccessionError> {
         self.state_dir.give_up()?;
         self.components.cluster.make_room();
@@ -68,14 +93,19 @@ impl Succession for AdminHandler {
     fn leave(&self) {
         tracing::info!("the new process has published: this process ends soon");
         self.components.vault.drop_handed_over();
+        if let Err(reason) = self.links.leave() {
+            self.ration(0, reason);
+        }
         self.command.send_modify(|command| *command = (*command).max(RunCommand::HandedOver));
     }
 
     fn drains(&self) -> BoxFuture<'static, ()> {
-        let (stacks, mut command) = (Arc::clone(&self.components.stacks), self.command.subscribe());
+        let stacks = Arc::clone(&self.components.stacks);
+        let mut command = self.command.subscribe();
+        let share = (!self.links.are_shared()).then_some(GuardShare::Leaving);
         async move {
             let _ = command.wait_for(|command| *command >= RunCommand::Drain).await;
-            share_guards(&stacks, Some(GuardShare::Leaving));
+            share_guards(&stacks, share);
         }
         .boxed()
     }
@@ -83,6 +113,7 @@ impl Succession for AdminHandler {
     fn go_on(&self) -> Result<(), SuccessionError> {
         // This process still holds the lock, unless `yield_state` has released it.
         self.state_dir.lock()?;
+        self.links.withdraw();
         // Before the next descriptor: the new process may have changed the clients.
         clients::read_all(&self.components.registry);
         set_handed_over(&self.components.registry, false);
@@ -125,6 +156,12 @@ impl AdminHandler {
         }
     }
 
+    /// Limit this old process to so many circuits at once, and to a slow rate after them.
+    fn ration(&self, creates: u64, reason: &str) {
+        tracing::warn!("circuits are rationed, since the links cannot pass: {reason}");
+        share_guards(&self.components.stacks, Some(GuardShare::Old(creates)));
+    }
+
     /// Connect to the old process, before this one takes a command or a client. No key can be
     /// locked until the old process has ended. Blocks.
     pub(crate) fn connect(&self, _: &Predecessor) {
@@ -135,9 +172,13 @@ impl AdminHandler {
         }
     }
 
-    /// Limit this new process's share of the guards. Call it before the first link opens: from then
-    /// on, guards see two links from one address.
-    pub(crate) async fn begin(&self, predecessor: &Predecessor) {
+    /// Use the old process's links, or else limit this process's share of the guards, which will
+    /// see two links from one address. Call it before the first link opens.
+    pub(crate) async fn begin(&self, predecessor: &Predecessor) -> Result<(), String> {
+        let failed = |error| format!("cannot get the links of the old process: {error}");
+        if let Some(stream) = predecessor.ask_for_links().map_err(failed)? {
+            return self.links.inherit(stream).await.map_err(failed);
+        }
         let HandoverTerms { creates, rest_ms, .. } = predecessor.offer;
         let share = GuardShare::New(creates.min(limits::GUARD_CREATES_BURST));
         share_guards(&self.components.stacks, Some(share));
@@ -146,6 +187,17 @@ impl AdminHandler {
             let rest_ms = rest_ms.min(limits::HANDOVER_REST_MS_MAX);
             tokio::time::sleep(Duration::from_millis(rest_ms)).await;
         }
+        Ok(())
+    }
+
+    /// Returns only with an error, when this process has to leave the service to the old one.
+    pub(crate) async fn watch_inherited_links(&self) -> String {
+        self.links.lost_guard(|| self.old_process_runs()).await;
+        "a link to a guard has closed during the upgrade: the old process goes on; try again".into()
+    }
+
+    fn old_process_runs(&self) -> bool {
+        self.old_process.get().is_some_and(|old_process| old_process.is_connected())
     }
 
     /// Wait, within a bound, until every instance that fits into one descriptor has an introduction
@@ -166,6 +218,7 @@ impl AdminHandler {
         if tokio::time::timeout(longest, enough).await.is_err() {
             tracing::warn!("introduction points are still missing; taking over anyway");
         }
+        self.links.settled().await;
         let mut successor =
             predecessor.wake().map_err(|error| format!("cannot take over: {error}"))?;
         if let Err(error) = successor.take().await {
@@ -215,8 +268,11 @@ impl AdminHandler {
     ) -> Result<(), String> {
         let Components { registry, stacks, .. } = &self.components;
         let longest = slowly(registry, limits::HANDOVER_PUBLISH_SECONDS_MAX);
-        let (mut now, may_stand_by) = (progress.subscribe(), successor.offer.stands_by);
-        let ready = now.wait_for(|now| now.ready || may_stand_by && now.stands_by);
+        let mut now = progress.subscribe();
+        let may_stand_by = successor.offer.stands_by;
+        // A process that was told to end must not take the links.
+        let serves = || *self.command.borrow() == RunCommand::Serve;
+        let ready = now.wait_for(|now| (now.ready || may_stand_by && now.stands_by) && serves());
         if tokio::time::timeout(longest, ready).await.is_err() {
             let seconds = longest.as_secs();
             return Err(format!(
@@ -231,7 +287,12 @@ impl AdminHandler {
         };
         let longest = Duration::from_secs(limits::HANDOVER_UPLOADS_SECONDS_MAX);
         let _ = tokio::time::timeout(longest, behind).await;
+        self.links.take().await;
         let told = successor.published().await;
+        let is_rationed = !successor.shares_links();
+        if is_rationed && stacks.share().is_none() {
+            share_guards(stacks, Some(GuardShare::New(0)));
+        }
         defer_points(registry, false);
         registry.erase_unused_points();
         progress.send_modify(|progress| progress.takes_over = false);
@@ -240,14 +301,14 @@ impl AdminHandler {
                 tracing::info!("took over: the old process ends soon");
                 // Until it drains, the old process serves the clients that hold its descriptor.
                 successor.drains().await;
-                share_guards(stacks, Some(GuardShare::Serving));
+                share_guards(stacks, is_rationed.then_some(GuardShare::Serving));
                 tracing::info!("the old process takes no new clients, and drains");
             }
             Err(error) => tracing::warn!("the old process does not answer: {error}"),
         }
         // A process that is silent, or has given the dialogue up, still has clients and keys.
         successor.ended().await;
-        while self.old_process.get().is_some_and(|old_process| old_process.is_connected()) {
+        while self.old_process_runs() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         Ok(())
@@ -286,67 +347,13 @@ fn is_changing(registry: &ServiceRegistry) -> bool {
     serving > registry.served().len()
 }
 
-/// Split the `left` circuits of a guard's allowance, less the reserve. Returns the old process's
-/// share, the new process's, and the milliseconds until the reserve has refilled.
-fn shares(left: u64) -> (u64, u64, u64) {
-    let per_pause = limits::GUARD_CREATES_PER_SECOND * limits::SHARE_PAUSE_MS_OLD - 1_000;
-    let lacks = limits::GUARD_CREATES_RESERVE.saturating_sub(left);
-    let rest_ms = lacks * 1_000 * limits::SHARE_PAUSE_MS_OLD / per_pause;
-    let free = left.saturating_sub(limits::GUARD_CREATES_RESERVE);
-    // The new process builds circuits for points and uploads; the old one only for clients.
-    (free / 3, free - free / 3, rest_ms)
-}
-
-fn up(stacks: &Stacks) -> impl Iterator<Item = Arc<TorStack>> {
-    (0..stacks.count()).filter_map(|number| stacks.get(number))
-}
-
-/// Limit every stack to this share of the guards' allowance; `None` lifts the limit.
-fn share_guards(stacks: &Stacks, share: Option<GuardShare>) {
-    // Held until all stacks know: a stack that comes up meanwhile gets the newest.
-    let mut in_force = stacks.share_in_force();
-    *in_force = share;
-    up(stacks).for_each(|stack| stack.share_guards(share));
-}
-
-/// Lift the limit once the links of the other process are gone, unless another upgrade has begun.
-async fn share_no_more(stacks: &Stacks, changing: &Changing) {
-    tokio::time::sleep(Duration::from_millis(limits::SHARE_AFTER_MS)).await;
-    if !changing.handing_over.load(Ordering::Relaxed) {
-        share_guards(stacks, None);
-    }
-}
-
-/// `seconds`, or longer if the circuits of all points and uploads take longer at the slow rate.
-fn slowly(registry: &ServiceRegistry, seconds: u64) -> Duration {
-    let asks = |one: &Arc<ServiceShared>| {
-        let points = one.service.settings.intro_points_per_instance;
-        one.service.local_instances().len() as u64 * u64::from(points) + limits::HSDIRS_OF_A_SERVICE
-    };
-    let asks: u64 = registry.all().iter().map(asks).sum();
-    let seconds = seconds + asks * limits::SHARE_PAUSE_MS_NEW / 1_000;
-    Duration::from_secs(seconds.min(limits::HANDOVER_SLOW_SECONDS_MAX))
-}
-
-/// Whether points or uploads wait for their turn to ask for a circuit.
-fn is_behind(stacks: &Stacks) -> bool {
-    up(stacks).any(|stack| stack.is_behind())
-}
-
-/// The fewest circuits that any stack's guards would still create at once.
-fn creates_left(stacks: &Stacks) -> u64 {
-    let left = up(stacks).map(|stack| stack.creates_left()).min();
-    left.unwrap_or(limits::GUARD_CREATES_BURST)
-}
-
 #[cfg(test)]
 mod tests {
     use rustbalance_control::command::RunCommand;
     use rustbalance_control::registry::testing::{registry, service};
     use rustbalance_onion::publish::permit::Reason;
 
-    use super::{is_changing, shares};
-    use crate::limits;
+    use super::is_changing;
 
     #[test]
     fn a_service_changes_until_its_older_form_is_told_to_go() {
@@ -361,17 +368,5 @@ mod tests {
         old.service.publish_right.withhold(Reason::Replaced);
         old.tell(RunCommand::HandedOver);
         assert!(!is_changing(&registry));
-    }
-
-    #[test]
-    fn the_reserve_is_left_alone_and_waited_for_where_it_is_gone() {
-        let most = limits::GUARD_CREATES_BURST;
-        for left in 0..=most {
-            let (old, new, rest_ms) = shares(left);
-            assert!(old <= new && rest_ms <= limits::HANDOVER_REST_MS_MAX, "{left}");
-            assert_eq!(old + new, left.saturating_sub(limits::GUARD_CREATES_RESERVE));
-            assert_eq!(rest_ms == 0, left >= limits::GUARD_CREATES_RESERVE, "{left}");
-        }
-        assert!(shares(most).1 >= 28, "an instance or four, two periods: at once");
     }
 }

@@ -13,6 +13,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
 
 use rand::RngExt as _;
 use rustbalance_runtime::time;
@@ -100,6 +101,8 @@ pub(crate) struct OpenCircuit {
     opened_ms: u64,
     /// When a stream last began or ended; 0 while there was none.
     used_ms: AtomicU64,
+    /// When its last stream ended, while cells of that stream are not acknowledged; else 0.
+    delivering_since_ms: AtomicU64,
     /// How long it may be without a stream while something is short.
     idle_ms_max: u64,
     /// Its open streams, and some that are gone.
@@ -174,6 +177,36 @@ impl OpenCircuit {
         flow
     }
 
+    /// A stream has ended. If it was the last, the circuit counts as one with a stream for as long
+    /// as cells are `unacknowledged`: relays drop queued cells when a circuit closes.
+    pub(crate) async fn deliver(&self, unacknowledged: impl Fn() -> usize) {
+        /// Ends the delivery also when the task is dropped with its core.
+        struct Delivering<'a>(&'a AtomicU64);
+        impl Drop for Delivering<'_> {
+            fn drop(&mut self) {
+                self.0.store(0, Ordering::Relaxed);
+            }
+        }
+        // The task of an earlier stream may still be here, and goes on for this one.
+        if self.streams() > 0 || self.delivering_since_ms.swap(now_ms(), Ordering::Relaxed) != 0 {
+            return;
+        }
+        let _delivering = Delivering(&self.delivering_since_ms);
+        let flow = self.open_flow();
+        let mut cells = unacknowledged();
+        while cells > 0 && self.streams() == 0 && self.idle_ms(now_ms()) < limits::DELIVERY_MS_MAX {
+            flow.note_outward(None);
+            time::sleep(Duration::from_millis(limits::DELIVERY_POLL_MS)).await;
+            let before = std::mem::replace(&mut cells, unacknowledged());
+            flow.note_outward(Some(before.abs_diff(cells)));
+        }
+        self.note_used(now_ms());
+    }
+
+    fn delivering_since_ms(&self) -> Option<u64> {
+        Some(self.delivering_since_ms.load(Ordering::Relaxed)).filter(|since| *since != 0)
+    }
+
     fn poll(&self, now_ms: u64) -> StreamActivity {
         let mut all = StreamActivity { held: 0, stuck: 0, quiet_ms: u64::MAX };
         let mut flows = self.flows.lock().unwrap_or_else(PoisonError::into_inner);
@@ -193,7 +226,7 @@ impl OpenCircuit {
     fn turn(&self, now_ms: u64, shortage: Shortage) -> Option<(EvictionRank, u64, u64)> {
         let scarce = shortage >= Shortage::Scarce;
         let used_ms = self.used_ms.load(Ordering::Relaxed);
-        if self.streams() > 0 {
+        if self.streams() > 0 || self.delivering_since_ms().is_some() {
             let StreamActivity { held, stuck, quiet_ms } = self.poll(now_ms);
             // Streams that are not accepted yet have waited for a backend since the last one began.
             let quiet_ms = quiet_ms.min(self.idle_ms(now_ms));
@@ -322,6 +355,7 @@ impl OpenCircuits {
             streams_max,
             opened_ms,
             used_ms: AtomicU64::new(0),
+            delivering_since_ms: AtomicU64::new(0),
             idle_ms_max: rand::rng().random_range(bounds),
             flows: Mutex::default(),
             told: AtomicBool::new(false),
@@ -347,6 +381,16 @@ impl OpenCircuits {
     /// How many streams they have, with those that wait for a backend.
     pub(crate) fn streams(&self) -> usize {
         Arc::strong_count(&self.streams.0) - 1
+    }
+
+    /// Whether a stream that ended at least `ago` still has cells that are not acknowledged.
+    pub(crate) fn is_delivering(&self, ago: Duration) -> bool {
+        let ended_ms = now_ms().saturating_sub(ago.as_millis() as u64);
+        let circuits = self.lock();
+        circuits
+            .values()
+            .filter_map(|circuit| circuit.delivering_since_ms())
+            .any(|since| since <= ended_ms)
     }
 
     pub(crate) fn has(&self, serial: u32) -> bool {

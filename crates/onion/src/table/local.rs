@@ -79,9 +79,10 @@ impl LocalInstance {
         self.rendezvous.len()
     }
 
-    /// Whether a stream is open, or an accepted client has not begun its first stream yet.
+    /// Whether a stream is open or not delivered, or an accepted client has not begun one yet.
     pub(crate) fn is_busy(&self) -> bool {
         self.waiting() + self.counters.rendezvous_young() + self.counters.streams_open() > 0
+            || self.circuits.is_delivering(std::time::Duration::ZERO)
     }
 
     fn waiting(&self) -> u64 {

@@ -32,7 +32,7 @@ pub fn share(vector: Vec<u8>) -> Bytes {
 }
 
 /// Keeps a vector for later, unless the core has enough of its size.
-pub(super) fn give_back(mut vector: Vec<u8>) {
+pub fn give_back(mut vector: Vec<u8>) {
     vector.clear();
     with_spare(vector.capacity(), |spare| {
         let most = limits::RING_SPARE_BYTES_MAX / vector.capacity();

@@ -103,7 +103,8 @@ impl Receive {
         let mut state = socket.state();
         state.asked = false;
         let has_to_read = state.is_behind && state.received.len() > 0;
-        if state.receiving.is_some() || has_to_read || state.closed || state.end.is_some() {
+        let is_over = state.closed || state.is_given_up || state.end.is_some();
+        if state.receiving.is_some() || has_to_read || is_over {
             return None;
         }
         (state.receiving, state.full_in_a_row) = (Some(key), 0);

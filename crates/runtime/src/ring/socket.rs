@@ -47,6 +47,8 @@ pub(super) struct SocketState {
     /// The operation that receives, while there is one.
     pub(super) receiving: Option<OpKey>,
     pub(super) stopping: bool,
+    /// Whether further bytes stay in the kernel, for another process.
+    pub(super) is_given_up: bool,
     /// Single receives that are left before the next multishot one.
     pub(super) receives_once: u8,
     /// Buffers that the multishot receive has filled, in a row.
@@ -167,6 +169,26 @@ impl Socket {
         Ok(Socket::new(fd, remote_queue))
     }
 
+    /// As [`Socket::adopt`], on the ring of this socket.
+    #[doc(hidden)]
+    pub fn adopt_beside(&self, fd: OwnedFd) -> io::Result<Socket> {
+        socket2::SockRef::from(&fd).set_nonblocking(false)?;
+        Ok(Socket::new(fd, Arc::clone(&self.shared.remote_queue)))
+    }
+
+    /// Leave further bytes in the kernel. The reader gets every byte that the ring has received,
+    /// and then the end, as if the peer were done.
+    #[doc(hidden)]
+    pub fn stop_receiving(&self) {
+        let mut state = self.shared.state();
+        state.is_given_up = true;
+        if let Some(key) = state.receiving.filter(|_| !state.stopping) {
+            state.stopping = true;
+            drop(state);
+            self.shared.remote_queue.run(RemoteOperation::Cancel(key));
+        }
+    }
+
     /// Have the ring's own thread run this operation for the socket.
     fn run(&self, operation: fn(Arc<ConnectedSocket>) -> RemoteOperation) {
         self.shared.remote_queue.run(operation(Arc::clone(&self.shared)));
@@ -226,7 +248,8 @@ impl Socket {
     }
 
     /// Take the next piece that has come, without a copy. Empty when the peer is done.
-    pub(crate) fn poll_take(&self, cx: &mut Context<'_>) -> Poll<io::Result<Vec<u8>>> {
+    #[doc(hidden)]
+    pub fn poll_take(&self, cx: &mut Context<'_>) -> Poll<io::Result<Vec<u8>>> {
         let mut piece = Vec::new();
         let taken = self.poll_read_with(cx, |state| {
             state.takes_pieces = true;
@@ -259,6 +282,7 @@ impl Socket {
             None if self.shared.remote_queue.has_ended() => {
                 return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
             }
+            None if state.is_given_up && state.receiving.is_none() => return Poll::Ready(Ok(0)),
             None => set(&mut state.reader, cx),
         }
         drop(state);
@@ -302,7 +326,8 @@ impl Socket {
     }
 
     /// Wait until [`Socket::has_room`].
-    pub(crate) fn poll_room(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    #[doc(hidden)]
+    pub fn poll_room(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.poll_send(cx, &[]).map_ok(drop)
     }
 

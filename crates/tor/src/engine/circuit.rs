@@ -194,6 +194,11 @@ impl NativeCircuit {
         Some(NativeStream { circuit: Arc::clone(self), key, port, is_ended: false })
     }
 
+    /// Returns how many cells wait for the link or for the client's SENDME.
+    pub fn unacknowledged_cells(&self) -> usize {
+        self.driver.with(|state| state.engine.unacknowledged_cells(self.key))
+    }
+
     /// Wait until the circuit has closed. The future does not keep it open.
     pub fn closed(&self) -> impl Future<Output = CloseCause> + Send + use<> {
         let news = Arc::clone(&self.news);

@@ -1,6 +1,6 @@
 //! Makes and starts arti's managers for one stack.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use rustbalance_link::CoreRuntime;
 use rustbalance_link::rtcompat::without_spawning;
@@ -11,9 +11,10 @@ use tor_guardmgr::GuardMgr;
 use tor_netdir::NetDirProvider;
 use tor_netdir::params::NetParameters;
 use tor_persist::{FsStateMgr, StateMgr};
+use tor_proto::channel::Channel;
 use tor_rtcompat::scheduler::TaskHandle;
 
-use super::{StackError, manager};
+use super::{StackError, inherited, manager};
 use crate::config::{ArtiSettings, report};
 use crate::engine::StackPaths;
 use crate::guards::GuardKeeper;
@@ -32,6 +33,8 @@ pub(super) struct Managers {
     pub(super) chanmgr: Arc<ChanMgr<CoreRuntime>>,
     /// Where guards and vanguards are kept.
     state: StateFiles,
+    /// The direct links from the old process of an upgrade.
+    inherited: Vec<Weak<Channel>>,
 }
 
 impl Managers {
@@ -74,6 +77,7 @@ impl Managers {
             Arc::clone(&memory.tracker),
         )
         .map_err(manager("start the link manager"))?;
+        let inherited = inherited::verify(number, &chanmgr);
         let chanmgr = Arc::new(chanmgr);
         let (guardmgr, tasks) = without_spawning(|| {
             GuardMgr::new(runtime, state.clone(), config)
@@ -83,7 +87,7 @@ impl Managers {
         let circmgr =
             CircMgr::new(config, state.clone(), &runtime, Arc::clone(&chanmgr), &guards.manager)
                 .map_err(manager("start the circuit manager"))?;
-        Ok(Managers { guards, circmgr: Arc::new(circmgr), chanmgr, state })
+        Ok(Managers { guards, circmgr: Arc::new(circmgr), chanmgr, state, inherited })
     }
 
     /// Start their tasks on the calling core; with this `share` of what guards allow.
@@ -116,7 +120,11 @@ impl Managers {
             (Arc::clone(&self.guards), Arc::clone(&self.chanmgr), Arc::clone(load));
         let (directory, vanguards) = (Arc::clone(directory), self.state.vanguards.clone());
         let paths = || StackPaths::new(settings, number, guards, links, load, directory, vanguards);
-        Ok(settings.has_native_circuits().then(paths).transpose()?.map(Arc::new))
+        let paths = settings.has_native_circuits().then(paths).transpose()?;
+        if let Some(direct) = paths.as_ref().and_then(|paths| paths.direct.as_ref()) {
+            direct.count_inherited(&self.inherited);
+        }
+        Ok(paths.map(Arc::new))
     }
 }
 

@@ -88,7 +88,7 @@ fn told(old: &Old, lines: &str) -> (String, Vec<&'static str>) {
             answers
         };
         let conversing = async {
-            converse(BufReader::new(read), write, old).await.expect("the other reads");
+            converse(BufReader::new(read), write, old, None).await.expect("the other reads");
         };
         tokio::join!(asking, conversing).0
     });
@@ -153,7 +153,7 @@ fn the_connection_lasts_until_one_of_the_two_has_ended() {
     driver.expect("a driver").block_on(async {
         let (mut new, side) = tokio::io::duplex(4096);
         let (read, write) = tokio::io::split(side);
-        let mut conversing = std::pin::pin!(converse(BufReader::new(read), write, &old));
+        let mut conversing = std::pin::pin!(converse(BufReader::new(read), write, &old, None));
         new.write_all(format!("{TAKE}{PUBLISHED}").as_bytes()).await.expect("it listens");
         let mut told = String::new();
         let answers = async {

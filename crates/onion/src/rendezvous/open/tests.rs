@@ -1,12 +1,14 @@
 //! Which circuit closes first, and what is recorded of streams.
 
+use std::cell::Cell;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::FutureExt as _;
 use rustbalance_types::overload::Shortage;
 use tokio::sync::Semaphore;
 
-use super::{EvictionRank, Flow, ListedCircuit, OpenCircuits};
+use super::{EvictionRank, Flow, ListedCircuit, OpenCircuits, now_ms};
 use crate::limits;
 
 /// A circuit that opened at this time, on which so many streams are served.
@@ -174,4 +176,25 @@ fn native_circuits_are_bounded_by_the_cores_share_of_the_memory() {
     assert_eq!(most(1_200_000_000), 8192);
     circuits.set_native();
     assert_eq!([0, 1_200_000_000, u64::MAX].map(most), [8192, 100_000, 250_000]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_circuit_is_not_idle_before_its_last_cells_are_acknowledged() {
+    let list = OpenCircuits::default();
+    let places = [enter(&list, 1, now_ms(), 0)];
+    let cells = Cell::new(62);
+    let mut delivery = Box::pin(places[0].circuit.deliver(|| cells.get()));
+    let mut later_ms = now_ms();
+    for (left, expected) in [
+        (62, vec![]),
+        (31, vec![]),
+        (31, vec![(EvictionRank::Stuck, 1)]),
+        (0, vec![(EvictionRank::Idle, 1)]),
+    ] {
+        cells.set(left);
+        let _ = tokio::time::timeout(Duration::from_secs(1), &mut delivery).await;
+        later_ms += 2 * limits::CIRCUIT_ENDED_MS.max(limits::STREAM_STUCK_MS);
+        assert_eq!(turns(&list, &places, later_ms, Shortage::Scarce), expected, "{left}");
+        assert_eq!(list.is_delivering(Duration::ZERO), left > 0);
+    }
 }

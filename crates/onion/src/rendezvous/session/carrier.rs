@@ -73,6 +73,14 @@ impl ClientCircuit {
         }
     }
 
+    /// Returns how many cells are known to be on their way to the client. arti does not tell.
+    pub(super) fn unacknowledged_cells(&self) -> usize {
+        match self {
+            ClientCircuit::Native(circuit) => circuit.unacknowledged_cells(),
+            ClientCircuit::Arti(_) => 0,
+        }
+    }
+
     pub(super) fn close(&self) {
         match self {
             ClientCircuit::Native(circuit) => circuit.close(),

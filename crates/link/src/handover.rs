@@ -1,0 +1,214 @@
+//! Passes the open links of a process to the new process of an upgrade. A second link would arm a
+//! guard's defence against denial of service.
+//!
+//! 1. The old process [offers](offer_all) each link, and the new one
+//!    [becomes a guest](InheritedLinks::receive) on it.
+//! 2. The new process's arti [verifies](verify_inherited) each link by its recorded handshake.
+//! 3. Once it is ready, the new process [takes](InheritedLinks::take) the sockets and the TLS
+//!    states, and the old one is the guest until it ends.
+//!
+//! `shared::connection::forwarding` has the messages on one link. Every function here is for the
+//! links of the calling core's process.
+
+mod offer;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::sync::{Arc, PoisonError, Weak};
+use std::time::Duration;
+
+use futures::channel::oneshot;
+use rustbalance_runtime::core::{LinkRecord, cores_of_stack};
+use rustbalance_runtime::first_hop::RelayIdentity;
+use rustbalance_runtime::link_stream::LinkStream;
+use rustbalance_runtime::{blocking, fd_passing, link_record, open_links, time};
+
+use self::offer::LinkOffer;
+use crate::limits;
+use crate::replay::{Replay, replaying};
+use crate::shared::{LinkConnection, LinkPipe, LostLink, SharedLink};
+
+/// The version of the messages. Links pass only between processes that have the same.
+pub const VERSION: u32 = 1;
+
+/// The links that the new process has from the old one.
+#[derive(Default)]
+pub struct InheritedLinks {
+    links: Vec<Arc<SharedLink>>,
+    lost: Arc<LostLink>,
+}
+
+/// An inherited link that arti has to dial.
+pub struct InheritedLink {
+    /// The relay's identity.
+    pub relay: RelayIdentity,
+    /// The relay's address.
+    pub peer: SocketAddr,
+    /// Whether it was opened for circuits of one hop.
+    pub is_direct: bool,
+}
+
+/// Whether every link to a guard can pass to another process.
+pub fn can_pass_guards() -> bool {
+    holds_for_guards(LinkConnection::can_pass)
+}
+
+/// Whether the other process uses every link to a guard: none has opened since the offer.
+pub fn shares_all_guards() -> bool {
+    holds_for_guards(|connection| connection.is_guest() || connection.has_guest())
+}
+
+/// Offer each verified link that can pass, and then send an empty message.
+pub async fn offer_all(stream: UnixStream) -> io::Result<()> {
+    let links: Vec<_> = shared_links().collect();
+    exchange(stream, move |stream| {
+        for (record, link) in links {
+            let offered = link.with_connection(|connection| {
+                let offer = describe(&record, connection)?;
+                Some((offer, connection.add_guest()))
+            });
+            if let Some((offer, sockets)) = offered.flatten() {
+                fd_passing::send(stream, &offer.encode(), &sockets?)?;
+            }
+        }
+        fd_passing::send(stream, &[], &[])
+    })
+    .await
+}
+
+/// The upgrade has failed: close the new process's circuits. It can take no link any more.
+pub fn remove_guests() {
+    for (_, link) in shared_links() {
+        link.with_connection(LinkConnection::remove_guest);
+    }
+}
+
+impl InheritedLinks {
+    /// Become a guest on each link that the old process offers.
+    pub async fn receive(stream: UnixStream) -> io::Result<InheritedLinks> {
+        let mut offers = exchange(stream, receive_offers).await?;
+        // The cores of a stack take turns, so its guards' links lie on different cores.
+        offers.sort_by_key(|(offer, _)| (offer.stack, !offer.is_guard));
+        let mut inherited = InheritedLinks::default();
+        for (turn, (offer, sockets)) in offers.into_iter().enumerate() {
+            let cores = cores_of_stack(offer.stack);
+            let core = turn.checked_rem(cores.len()).map(|at| &cores[at]);
+            let core = core.ok_or_else(|| io::Error::other("a Tor stack has no data core"))?;
+            let lost = if offer.is_guard { Arc::downgrade(&inherited.lost) } else { Weak::new() };
+            let (done, link) = oneshot::channel();
+            core.spawn(async move { drop(done.send(inherit(offer, sockets, lost))) });
+            inherited.links.push(link.await.map_err(io::Error::other)??);
+        }
+        Ok(inherited)
+    }
+
+    /// Whether a link to a guard has ended before it was taken. This process then dials no guard
+    /// until `self` is dropped.
+    pub fn has_lost_guard(&self) -> bool {
+        self.lost.get().is_some()
+    }
+
+    /// Ask for the socket and the TLS state of each link. One that is stalled passes later.
+    pub fn take(&self) {
+        for link in &self.links {
+            link.with_connection(LinkConnection::ask_for_state);
+        }
+    }
+
+    /// Whether each link has passed or ended.
+    pub fn are_taken(&self) -> bool {
+        let is_guest = |link: &Arc<SharedLink>| link.with_connection(|open| open.is_guest());
+        !self.links.iter().any(|link| is_guest(link) == Some(true))
+    }
+}
+
+/// Call `dial` once for each inherited link of a stack. arti's first poll of a dial there opens the
+/// link; a link that arti does not accept is closed.
+pub fn verify_inherited(stack: u16, mut dial: impl FnMut(InheritedLink)) {
+    for (record, link) in shared_links().filter(|(record, _)| record.stack == stack) {
+        let relay = link.unverified.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let Some(relay) = relay else { continue };
+        let replay = link.with_connection(|connection| {
+            let transcript = connection.transcript();
+            let age = transcript.ended_at.map(|at| at.elapsed()).unwrap_or_default();
+            let pipe = LinkPipe::new(Arc::clone(&link));
+            Replay { stream: Some((pipe, transcript.certificate.clone())), age }
+        });
+        let Some(replay) = replay else { continue };
+        let inherited = InheritedLink { relay, peer: record.peer, is_direct: record.is_direct() };
+        replaying(replay, || dial(inherited));
+    }
+}
+
+fn shared_links() -> impl Iterator<Item = (Arc<LinkRecord>, Arc<SharedLink>)> {
+    let records = open_links().into_iter();
+    records.filter_map(|record| link_record::shared_link(&record).map(|link| (record, link)))
+}
+
+fn is_guard(record: &LinkRecord) -> bool {
+    !record.is_direct() && record.first_hop().guard().is_some()
+}
+
+fn holds_for_guards(holds: fn(&mut LinkConnection) -> bool) -> bool {
+    let mut guards = shared_links().filter(|(record, _)| is_guard(record));
+    guards.all(|(_, link)| link.with_connection(holds).unwrap_or(true))
+}
+
+/// Returns the offer of a link that is verified and can pass.
+fn describe(record: &LinkRecord, connection: &mut LinkConnection) -> Option<LinkOffer> {
+    let relay = record.first_hop().relay.filter(|_| connection.can_pass())?;
+    let transcript = connection.transcript();
+    Some(LinkOffer {
+        stack: record.stack,
+        is_direct: record.is_direct(),
+        is_guard: is_guard(record),
+        relay,
+        age: transcript.ended_at?.elapsed(),
+        peer: record.peer,
+        certificate: transcript.certificate.clone(),
+        cells: transcript.cells.clone(),
+    })
+}
+
+fn receive_offers(stream: &UnixStream) -> io::Result<Vec<(LinkOffer, [OwnedFd; 2])>> {
+    let mut offers = Vec::new();
+    loop {
+        let (bytes, sockets) = fd_passing::receive(stream)?;
+        if bytes.is_empty() {
+            return Ok(offers);
+        }
+        let offer = LinkOffer::decode(&bytes).zip(sockets.try_into().ok());
+        offers.push(offer.ok_or(io::ErrorKind::InvalidData)?);
+    }
+}
+
+/// Start an offered link on the calling core.
+fn inherit(
+    offer: LinkOffer,
+    [unix, tcp]: [OwnedFd; 2],
+    lost: Weak<LostLink>,
+) -> io::Result<Arc<SharedLink>> {
+    let stream = LinkStream::inherit(unix, offer.peer, offer.is_direct)?;
+    let mut connection = LinkConnection::inherited(stream, tcp, offer.certificate, &offer.cells);
+    connection.transcript().ended_at = time::now().checked_sub(offer.age);
+    let link = SharedLink::spawn(connection, lost);
+    *link.unverified.lock().unwrap_or_else(PoisonError::into_inner) = Some(offer.relay);
+    Ok(link)
+}
+
+/// Send or receive on a thread that may block.
+async fn exchange<T: Send + 'static>(
+    stream: UnixStream,
+    talk: impl FnOnce(&UnixStream) -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let longest = Some(Duration::from_secs(limits::OFFER_SECONDS_MAX));
+    stream.set_nonblocking(false)?;
+    stream.set_read_timeout(longest)?;
+    stream.set_write_timeout(longest)?;
+    let talked = blocking::spawn(move || talk(&stream)).await.map_err(io::Error::other)?;
+    talked.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}

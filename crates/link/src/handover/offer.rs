@@ -1,0 +1,60 @@
+//! The message in which the old process offers one link:
+//!
+//! ```text
+//!   stack: 2 | is direct | is a guard's | relay: 32 | age in ms: 8 | address | certificate | cells
+//! ```
+//!
+//! Each of the last three follows its length of four bytes. The address is text.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use rustbalance_runtime::first_hop::RelayIdentity;
+use tor_bytes::Reader;
+
+pub(super) struct LinkOffer {
+    pub(super) stack: u16,
+    pub(super) is_direct: bool,
+    pub(super) is_guard: bool,
+    pub(super) relay: RelayIdentity,
+    /// The time since the handshake.
+    pub(super) age: Duration,
+    pub(super) peer: SocketAddr,
+    /// The relay's TLS certificate.
+    pub(super) certificate: Vec<u8>,
+    /// The relay's cells of the handshake.
+    pub(super) cells: Vec<u8>,
+}
+
+impl LinkOffer {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut bytes = self.stack.to_be_bytes().to_vec();
+        bytes.extend([u8::from(self.is_direct), u8::from(self.is_guard)]);
+        bytes.extend(self.relay);
+        bytes.extend((self.age.as_millis() as u64).to_be_bytes());
+        for field in [self.peer.to_string().as_bytes(), &self.certificate, &self.cells] {
+            bytes.extend((field.len() as u32).to_be_bytes());
+            bytes.extend(field);
+        }
+        bytes
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Option<LinkOffer> {
+        let mut bytes = Reader::from_slice(bytes);
+        Some(LinkOffer {
+            stack: bytes.take_u16().ok()?,
+            is_direct: bytes.take_u8().ok()? == 1,
+            is_guard: bytes.take_u8().ok()? == 1,
+            relay: bytes.extract().ok()?,
+            age: Duration::from_millis(bytes.take_u64().ok()?),
+            peer: str::from_utf8(take_field(&mut bytes)?).ok()?.parse().ok()?,
+            certificate: take_field(&mut bytes)?.to_vec(),
+            cells: take_field(&mut bytes)?.to_vec(),
+        })
+    }
+}
+
+fn take_field<'a>(bytes: &mut Reader<'a>) -> Option<&'a [u8]> {
+    let length = bytes.take_u32().ok()?;
+    bytes.take(length as usize).ok()
+}

@@ -1,0 +1,50 @@
+//! The state of a [`Multiplexer`] that passes to another process with the link's socket:
+//!
+//! ```text
+//!   count: 4 | IDs in use | count: 4 | IDs that are held | the start of the relay's next cell
+//! ```
+
+use std::time::Instant;
+
+use tor_bytes::Reader;
+
+use super::{CellSink, LinkParty, Multiplexer};
+
+impl Multiplexer {
+    /// For a link whose handshake an earlier process has done.
+    pub(crate) fn inherited() -> Multiplexer {
+        Multiplexer { is_inherited: true, ..Multiplexer::default() }
+    }
+
+    /// Returns the state for the process that was the party `other`. From now on that process
+    /// forwards whole cells to this one.
+    pub(crate) fn export(&mut self, other: LinkParty) -> Vec<u8> {
+        self.ids.owners.retain(|_, owner| *owner != Some(other));
+        let mut state = Vec::new();
+        for is_in_use in [true, false] {
+            let ids = self.ids.owners.iter().filter(|(_, owner)| owner.is_some() == is_in_use);
+            state.extend((ids.clone().count() as u32).to_be_bytes());
+            state.extend(ids.flat_map(|(id, _)| id.to_be_bytes()));
+        }
+        state.append(&mut self.inward.start);
+        state
+    }
+
+    /// Add the state of the process that is the party `other` from now on.
+    pub(crate) fn import(
+        &mut self,
+        mut state: Reader<'_>,
+        other: LinkParty,
+        now: Instant,
+        sink: &mut impl CellSink,
+    ) -> tor_bytes::Result<()> {
+        for _ in 0..state.take_u32()? {
+            self.ids.owners.insert(state.take_u32()?, Some(other));
+        }
+        for _ in 0..state.take_u32()? {
+            self.ids.hold(state.take_u32()?, now);
+        }
+        self.receive(state.into_rest(), now, sink);
+        Ok(())
+    }
+}

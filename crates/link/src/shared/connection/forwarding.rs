@@ -1,0 +1,269 @@
+//! A link that two processes use in an upgrade. The *host* has the TCP socket and the TLS state;
+//! the *guest* is one more party on the host's link, over a unix socket that carries plain cells.
+//!
+//! ```text
+//!   old process                                      new process
+//!   host                  <------- cells ------->    guest
+//!   sends no more         <------- TAKE ---------    sends no more
+//!   the kernel has all sealed records
+//!   the ring receives no more
+//!   gives the TLS state up -- STATE, STATE_END ->    adopts the TCP socket
+//!   guest                 <------- cells ------->    host
+//! ```
+//!
+//! The export consumes the TLS state, so only one process ever seals with it. If a process fails
+//! after the ring has stopped, the link closes. The three messages are cells of variable length; a
+//! relay cannot forge one, because the host forwards only the cells of the guest's circuits.
+
+use std::io;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use rustbalance_circuit::cell::{BODY_AT, command};
+use rustbalance_runtime::link_stream::LinkStream;
+use rustbalance_runtime::ring::{Socket, pool};
+use rustbalance_runtime::time::{self, Sleep};
+use tor_bytes::Reader;
+use zeroize::Zeroizing;
+
+use super::LinkConnection;
+use crate::limits;
+use crate::multiplexer::{Framer, LinkCell, LinkParty, Multiplexer};
+use crate::shared::parties::GUEST_PORT;
+use crate::tls::{RecordLayer, TlsSession};
+
+/// The guest has sent its last cell as a guest.
+const TAKE: u8 = 0xf0;
+/// A part of the state: `length: 2 | the record layer's | the multiplexer's`.
+const STATE: u8 = 0xf1;
+const STATE_END: u8 = 0xf2;
+
+const GUEST: LinkParty = LinkParty::Engine(GUEST_PORT);
+
+/// This process's side of the unix socket.
+#[derive(Default)]
+pub(super) struct Forwarding {
+    /// Finds the other process's cells.
+    framer: Framer,
+    step: PassingStep,
+    /// In the host: the unix socket.
+    guest: Option<Socket>,
+    /// In the host: ready when the guest has had no room for too long.
+    stall: Option<Sleep>,
+    /// Whether another process has got a descriptor of the TCP socket from this one.
+    was_offered: bool,
+    /// In the new process: that descriptor, until it is adopted.
+    offered: Option<OwnedFd>,
+}
+
+/// How far the TLS state is on its way to the new process.
+#[derive(Default)]
+enum PassingStep {
+    /// Cells flow both ways.
+    #[default]
+    Idle,
+    /// The old process waits until the kernel has its records.
+    Flushing,
+    /// The old process opens the last records that its ring has received.
+    Stopped,
+    /// The new process has so much of the state.
+    Asked(Zeroizing<Vec<u8>>),
+}
+
+impl LinkConnection {
+    /// A guest's connection. The relay's `cells` of the handshake wait for arti.
+    pub(crate) fn inherited(
+        stream: LinkStream,
+        offered: OwnedFd,
+        certificate: Vec<u8>,
+        cells: &[u8],
+    ) -> LinkConnection {
+        let mut connection = LinkConnection::new(stream, None, certificate);
+        connection.forwarding.framer = Framer::after_versions();
+        connection.forwarding.offered = Some(offered);
+        connection.multiplexer = Multiplexer::inherited();
+        connection.multiplexer.receive(cells, time::now(), &mut connection.parties);
+        connection
+    }
+
+    /// Whether the link's state can pass to another process. That of TLS 1.2 stays in rustls.
+    pub(crate) fn can_pass(&mut self) -> bool {
+        matches!(self.session, Some(TlsSession::InPlace(_))) && self.stream.ring_socket().is_ok()
+    }
+
+    pub(crate) fn is_guest(&self) -> bool {
+        self.session.is_none()
+    }
+
+    pub(crate) fn has_guest(&self) -> bool {
+        self.forwarding.guest.is_some()
+    }
+
+    /// Whether the TLS state is on its way. No cell may be sent meanwhile.
+    pub(crate) fn is_passing(&self) -> bool {
+        !matches!(self.forwarding.step, PassingStep::Idle)
+    }
+
+    /// Take a guest in place of an earlier one. Returns its unix socket, and the TCP socket.
+    pub(crate) fn add_guest(&mut self) -> io::Result<[OwnedFd; 2]> {
+        self.remove_guest();
+        let (ours, theirs) = UnixStream::pair()?;
+        let socket = self.stream.ring_socket()?;
+        let offered = socket.as_fd().try_clone_to_owned()?;
+        self.forwarding.guest = Some(socket.adopt_beside(ours.into())?);
+        self.forwarding.framer = Framer::after_versions();
+        self.forwarding.was_offered = true;
+        Ok([theirs.into(), offered])
+    }
+
+    /// Close the guest's socket, and destroy its circuits.
+    pub(crate) fn remove_guest(&mut self) {
+        if self.forwarding.guest.take().is_some() {
+            self.forwarding.step = PassingStep::Idle;
+            self.forwarding.stall = None;
+            self.parties.guest.clear();
+            self.detach(GUEST_PORT);
+        }
+    }
+
+    /// Ask the host for the TLS state.
+    pub(crate) fn ask_for_state(&mut self) {
+        if self.forwarding.offered.is_some() && !self.is_passing() {
+            self.send_message(TAKE, &[]);
+            self.forwarding.step = PassingStep::Asked(Zeroizing::default());
+        }
+    }
+
+    /// Send the guest's next cells, or remove a guest that has ended. Ready after either.
+    pub(crate) fn poll_guest(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Some(guest) = &self.forwarding.guest else { return Poll::Pending };
+        match ready!(guest.poll_take(cx)) {
+            Ok(piece) if !piece.is_empty() => self.receive_forwarded(piece)?,
+            _ => self.remove_guest(),
+        }
+        Poll::Ready(Ok(()))
+    }
+
+    /// Give the guest its cells. Ready when it has room for more, or is gone.
+    pub(crate) fn poll_guest_room(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let Forwarding { guest: Some(guest), stall, .. } = &mut self.forwarding else {
+            return Poll::Ready(());
+        };
+        let all = 0..self.parties.guest.len();
+        if !all.is_empty() {
+            guest.send_parts(std::mem::take(&mut self.parties.guest), &[all]);
+        }
+        // A guest that has ended is removed once its last cells are read.
+        if guest.poll_room(cx).is_ready() {
+            *stall = None;
+            return Poll::Ready(());
+        }
+        let longest = Duration::from_millis(limits::GUEST_STALL_MS_MAX);
+        ready!(Pin::new(stall.get_or_insert_with(|| time::sleep(longest))).poll(cx));
+        tracing::warn!("the other process of the upgrade reads no cell: closing its circuits");
+        self.remove_guest();
+        cx.waker().wake_by_ref();
+        Poll::Ready(())
+    }
+
+    /// Stop the ring's receiving, once the guest has asked and the kernel has all sealed records.
+    pub(crate) fn stop_when_flushed(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        if let PassingStep::Flushing = self.forwarding.step {
+            let socket = self.stream.ring_socket()?;
+            if socket.poll_sent(cx)?.is_ready() {
+                socket.stop_receiving();
+                self.forwarding.step = PassingStep::Stopped;
+            }
+        }
+        Ok(())
+    }
+
+    /// The stream has no further bytes. If the ring was stopped, pass the state and go on as the
+    /// guest; `None` if the link has ended.
+    pub(crate) fn pass_state(&mut self) -> Option<()> {
+        let PassingStep::Stopped = std::mem::take(&mut self.forwarding.step) else { return None };
+        let TlsSession::InPlace(layer) = self.session.take()? else { return None };
+        let records = layer.export()?;
+        *self.stream.ring_socket().ok()? = self.forwarding.guest.take()?;
+        let length = u16::try_from(records.len()).ok()?.to_be_bytes();
+        let cells = self.multiplexer.export(GUEST);
+        let state = Zeroizing::new([&length[..], &records, &cells].concat());
+        state.chunks(u16::MAX.into()).for_each(|part| self.send_message(STATE, part));
+        self.send_message(STATE_END, &[]);
+        self.parties.creates.forget_unanswered();
+        Some(())
+    }
+
+    /// Read a piece from the other process.
+    pub(super) fn receive_forwarded(&mut self, piece: Vec<u8>) -> io::Result<()> {
+        let mut framer = std::mem::take(&mut self.forwarding.framer);
+        let mut outward = Vec::new();
+        let mut is_valid = true;
+        framer.read(&piece, |cell| is_valid = is_valid && self.apply(cell, &mut outward).is_some());
+        self.forwarding.framer = framer;
+        pool::give_back(piece);
+        self.send_for_engine(GUEST_PORT, outward);
+        is_valid.then_some(()).ok_or_else(|| io::ErrorKind::InvalidData.into())
+    }
+
+    /// Handle a cell of the other process; a guest's is appended to `outward`. `None` if the link
+    /// has to close.
+    fn apply(&mut self, cell: LinkCell<'_>, outward: &mut Vec<u8>) -> Option<()> {
+        let is_guest = self.is_guest();
+        match (cell.command, &mut self.forwarding.step) {
+            (TAKE, step @ PassingStep::Idle) if !is_guest => *step = PassingStep::Flushing,
+            (STATE, PassingStep::Asked(state)) if state.len() < limits::LINK_STATE_BYTES_MAX => {
+                state.extend_from_slice(&cell.bytes[BODY_AT + 2..]);
+            }
+            (STATE_END, PassingStep::Asked(state)) => {
+                let state = std::mem::take(state);
+                self.become_host(&state)?;
+            }
+            (TAKE | STATE | STATE_END, _) => return None,
+            // The host pads the link.
+            (command::PADDING | command::VERSIONS | command::VARIABLE.., _) => {}
+            _ if is_guest => {
+                self.parties.creates.note_alive();
+                self.multiplexer.receive(cell.bytes, time::now(), &mut self.parties);
+            }
+            (_, PassingStep::Idle) => outward.extend_from_slice(cell.bytes),
+            _ => return None,
+        }
+        Some(())
+    }
+
+    fn become_host(&mut self, state: &[u8]) -> Option<()> {
+        let mut state = Reader::from_slice(state);
+        let length = state.take_u16().ok()?;
+        let layer = RecordLayer::import(state.take(length.into()).ok()?)?;
+        self.multiplexer.import(state, GUEST, time::now(), &mut self.parties).ok()?;
+        let socket = self.stream.ring_socket().ok()?;
+        let adopted = socket.adopt_beside(self.forwarding.offered.take()?).ok()?;
+        self.forwarding.guest = Some(std::mem::replace(socket, adopted));
+        self.forwarding.step = PassingStep::Idle;
+        self.session = Some(TlsSession::InPlace(Box::new(layer)));
+        Some(())
+    }
+
+    /// Send the host a message of at most 65,535 bytes.
+    fn send_message(&mut self, command: u8, body: &[u8]) {
+        let [high, low] = (body.len() as u16).to_be_bytes();
+        let message = [&[0, 0, 0, 0, command, high, low], body].concat();
+        let length = message.len();
+        self.send(message, length);
+    }
+}
+
+/// A process that hangs with a descriptor of the socket must not keep the connection open: the
+/// guard would see it beside the next link.
+impl Drop for LinkConnection {
+    fn drop(&mut self) {
+        if self.forwarding.was_offered && !self.is_guest() {
+            // Fails only for a connection that has ended.
+            let _ = self.stream.shut_down();
+        }
+    }
+}

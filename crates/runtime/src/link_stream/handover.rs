@@ -1,0 +1,59 @@
+//! A link's socket in an upgrade. While the other process has the TCP socket, a unix socket to that
+//! process stands in its place. `rustbalance_link::handover` has the steps.
+
+use std::io;
+use std::net::{Shutdown, SocketAddr};
+use std::os::fd::OwnedFd;
+
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+
+use super::{LinkSocket, LinkStream, unconnected};
+use crate::core::current_group;
+use crate::ring::{self, Socket};
+
+/// While one exists, the process's connections to guards wait: the other process may dial them.
+pub struct DialHold(#[expect(dead_code, reason = "kept for its Drop")] watch::Receiver<()>);
+
+impl DialHold {
+    /// Returns a hold on the calling core's process; `None` on a thread that is no core.
+    pub fn new() -> Option<DialHold> {
+        current_group().map(|group| DialHold(group.dial_holds.subscribe()))
+    }
+}
+
+#[doc(hidden)]
+impl LinkStream {
+    /// A link of the calling data core to `peer`, whose cells go over `socket` to another process.
+    pub fn inherit(socket: OwnedFd, peer: SocketAddr, is_direct: bool) -> io::Result<LinkStream> {
+        Ok(LinkStream {
+            socket: LinkSocket::Ring(Socket::adopt(socket)?),
+            record: current_group().map(|group| group.record_link(peer, is_direct)),
+            awaits_proxy_request: false,
+        })
+    }
+
+    /// A stream that is never connected, for arti when it dials a link that is open already.
+    pub fn placeholder(peer: SocketAddr) -> io::Result<LinkStream> {
+        let socket = unconnected(peer, None)?;
+        socket.set_nonblocking(true)?;
+        let socket = match ring::current_remote_queue() {
+            Some(_) => LinkSocket::Ring(Socket::adopt(socket.into())?),
+            None => LinkSocket::Tokio(TcpStream::from_std(socket.into())?, Vec::new()),
+        };
+        Ok(LinkStream { socket, record: None, awaits_proxy_request: false })
+    }
+
+    /// Returns the socket, which the caller may replace. Fails for a link of the control core.
+    pub fn ring_socket(&mut self) -> io::Result<&mut Socket> {
+        match &mut self.socket {
+            LinkSocket::Ring(socket) => Ok(socket),
+            LinkSocket::Tokio(..) => Err(io::ErrorKind::Unsupported.into()),
+        }
+    }
+
+    /// End the connection, also if another process has a descriptor of it.
+    pub fn shut_down(&mut self) -> io::Result<()> {
+        socket2::SockRef::from(&*self.ring_socket()?).shutdown(Shutdown::Both)
+    }
+}

@@ -1,0 +1,48 @@
+//! Gives a stack's link manager the links that the process has inherited in an upgrade.
+
+use std::net::Ipv4Addr;
+use std::sync::{Arc, Weak};
+
+use futures::FutureExt as _;
+use rustbalance_link::{CoreRuntime, handover};
+use tor_chanmgr::{ChanMgr, ChannelUsage};
+use tor_linkspec::OwnedChanTarget;
+use tor_proto::channel::Channel;
+
+use crate::config::{ArtiSettings, report};
+
+/// Returns the settings that decide how links are opened, as text. Links pass only between
+/// processes whose texts are equal. `None` behind a proxy, whose handshake is not recorded.
+pub fn link_settings(arti: &ArtiSettings, stacks: u16, sources: &[Ipv4Addr]) -> Option<String> {
+    let reachable: Vec<String> = arti.reachable().iter().map(ToString::to_string).collect();
+    let sources: Vec<String> = sources.iter().map(ToString::to_string).collect();
+    arti.channel().outbound_proxy().is_none().then(|| {
+        format!(
+            "version={} stacks={stacks} sources={} reachable={} single_onion={}",
+            handover::VERSION,
+            sources.join(","),
+            reachable.join(","),
+            arti.is_single_onion(),
+        )
+    })
+}
+
+/// Have `manager` verify the inherited links of a stack, before any task can dial their relays.
+/// Returns the direct ones.
+pub(super) fn verify(stack: u16, manager: &ChanMgr<CoreRuntime>) -> Vec<Weak<Channel>> {
+    let mut direct = Vec::new();
+    handover::verify_inherited(stack, |link| {
+        let mut target = OwnedChanTarget::builder();
+        target.ed_identity(link.relay.into()).addrs(vec![link.peer]);
+        let target = target.build().expect("an identity and an address make a target");
+        // The usage decides only whether arti pads the link, which the first stem asks for.
+        let open = tokio::task::unconstrained(manager.get_or_launch(&target, ChannelUsage::Dir));
+        match open.now_or_never() {
+            Some(Ok((channel, _))) if link.is_direct => direct.push(Arc::downgrade(&channel)),
+            Some(Ok(_)) => {}
+            Some(Err(error)) => tracing::warn!("an inherited link is refused: {}", report(&error)),
+            None => tracing::warn!("an inherited link is refused: its handshake is not whole"),
+        }
+    });
+    direct
+}
