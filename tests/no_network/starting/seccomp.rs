@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use super::{Place, Process, RUN};
+use super::{Place, Process, RUN, answer};
 
 /// `run`, with a system call that fails with `errno`.
 fn refusing(place: &Place, call: libc::c_long, errno: i32) -> Command {
@@ -37,4 +37,13 @@ fn a_filter_without_secret_memory_is_survived_and_told() {
     let process = Process::spawn(&place, refusing(&place, libc::SYS_memfd_secret, libc::EPERM));
     let status = process.status().expect("it answers");
     assert_eq!(status["services"][0]["vault"]["memory"], "locked", "root may lock memory");
+}
+
+/// Podman's profile answers as a kernel without io_uring does.
+#[test]
+fn a_filter_that_answers_enosys_is_not_taken_for_an_old_kernel() {
+    let place = super::place("hello = true", "[turbo]\ninstances = 1");
+    let mut command = refusing(&place, libc::SYS_io_uring_setup, libc::ENOSYS);
+    let refused = answer(command.args(["--io", "uring"]));
+    assert!(refused.code == 78 && refused.err.contains("seccomp"), "{refused:?}");
 }

@@ -24,7 +24,7 @@ pub enum ProbeError {
     )]
     Forbidden,
     /// The kernel has no io_uring, or not all of what is needed.
-    #[error("this kernel's io_uring is too old: Linux 6.1 is needed")]
+    #[error("this kernel's io_uring is missing or too old: Linux 6.1 is needed")]
     TooOld,
     /// Memory or descriptors are short.
     #[error("io_uring does not start: {}", explain(.0))]
@@ -49,10 +49,17 @@ impl From<io::Error> for ProbeError {
     fn from(error: io::Error) -> ProbeError {
         match error.raw_os_error() {
             Some(libc::EPERM | libc::EACCES) => ProbeError::Forbidden,
+            // Podman's profile answers as a kernel without io_uring does.
+            Some(libc::ENOSYS) if has_seccomp_filter() => ProbeError::Forbidden,
             Some(libc::ENOSYS | libc::EINVAL | libc::EOPNOTSUPP) => ProbeError::TooOld,
             _ => ProbeError::Refused(error),
         }
     }
+}
+
+fn has_seccomp_filter() -> bool {
+    let status = std::fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
+    status.lines().any(|line| line.split_whitespace().eq(["Seccomp:", "2"]))
 }
 
 /// How many rings can be made at the same time, besides those that this user's processes hold; and,
