@@ -16,7 +16,7 @@ readonly PACKAGES_OF_CHECKS=(shellcheck lintian python3-venv)
 readonly PACKAGES_TO_RELEASE=(binutils dpkg-dev jq)
 readonly PACKAGES_OF_BROWSER=(chromium nodejs npm)
 # prometheus: for promtool, and 100 MB large. nftables keeps nodes apart.
-readonly PACKAGES_OF_LONG_TESTS=(valgrind prometheus nftables)
+readonly PACKAGES_OF_LONG_TESTS=(valgrind prometheus nftables qemu-system-x86 mmdebstrap e2fsprogs socat)
 readonly NEXTEST_VERSION=0.9.143
 
 # Debian keeps nginx and haproxy here, and not in everybody's PATH.

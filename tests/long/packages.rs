@@ -1,9 +1,11 @@
 //! What `scripts/release` builds: a static binary, the same from any directory, that needs nothing
-//! of the system below it; and the image, run as Docker and Kubernetes run it, on a private Tor
-//! network.
+//! of the system below it; the image, run as Docker and Kubernetes run it; and the package in a
+//! virtual machine.
 
 mod image;
-mod upgrade;
+mod manual;
+mod systemd;
+mod vm;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

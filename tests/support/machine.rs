@@ -1,5 +1,5 @@
 //! A copy of this machine to install packages on: its files below an overlay that goes away with
-//! it, and processes of its own. It has no network, or that of a lab.
+//! it, and processes of its own. It has no network, and systemd does not run.
 //!
 //! ```text
 //!   unshare (mount, net, pid) --> chroot ROOT bash     ends when our pipe closes; the kernel then
@@ -26,7 +26,7 @@ mount --rbind /sys "$root/sys"
 mount -t proc proc "$root/proc"
 mount -t tmpfs -o mode=755 tmpfs "$root/run"
 mount -t tmpfs -o mode=1777 tmpfs "$root/tmp"
-mkdir --parents "$root/run/systemd/system" "$root/run/lock"
+mkdir --parents "$root/run/lock"
 for shared in "$0" "$1"; do
     mkdir --parents "$root$shared"
     mount --bind "$shared" "$root$shared"
@@ -57,15 +57,13 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// Make one in which `shared` is seen as well and, `on_loopback`, what listens here.
+    /// Make one in which `shared` is seen as well.
     ///
     /// # Errors
     /// Why this machine cannot: no right to, or no overlay file system.
-    pub fn new(shared: &Path, on_loopback: bool) -> Result<Machine, String> {
-        let network = if on_loopback { None } else { Some("--net") };
+    pub fn new(shared: &Path) -> Result<Machine, String> {
         let mut holder = Command::new("unshare")
-            .args(["--mount", "--pid", "--fork", "--kill-child"])
-            .args(network)
+            .args(["--mount", "--net", "--pid", "--fork", "--kill-child"])
             .args(["--propagation", "private", "bash", "-c", HOLD])
             .arg(rustbalance_lab::repository())
             .arg(shared)
@@ -88,34 +86,6 @@ impl Machine {
         Ok(Machine { holder, first, base: base.trim().to_owned() })
     }
 
-    /// Make one with a stand-in for `systemctl`, which runs the service of the package; `None`, and
-    /// a word on it, where this machine cannot.
-    pub fn with_systemctl(shared: &Path, on_loopback: bool) -> Option<Machine> {
-        let machine = Machine::new(shared, on_loopback).map_err(|error| {
-            rustbalance_lab::skipped(format!("no copy of this machine: {error}"));
-        });
-        let machine = machine.ok()?;
-        // In its place: apt gives the scripts of packages a PATH of its own.
-        let stand_in = concat!(env!("CARGO_MANIFEST_DIR"), "/systemctl");
-        machine.does(&format!(
-            "touch /run/systemctl.calls && cp {stand_in} /usr/bin/systemctl
-             printf '#!/bin/sh\ncat /run/rustbalance.log\n' >/usr/bin/journalctl"
-        ));
-        Some(machine)
-    }
-
-    /// A package of the next version, in which the binary has another content.
-    pub fn next_version(&self, package: &Path) -> &'static str {
-        self.does(&format!(
-            "dpkg-deb --raw-extract {} /tmp/next && cd /tmp/next && echo next >/tmp/note &&
-             objcopy --add-section .next=/tmp/note usr/bin/rustbalance &&
-             sed -i 's/^Version: .*/Version: 99-1/' DEBIAN/control &&
-             dpkg-deb -Znone --build /tmp/next /tmp/next.deb",
-            package.display()
-        ));
-        "/tmp/next.deb"
-    }
-
     /// Run a command of bash there, as root, with nothing to read.
     pub fn run(&self, command: &str) -> Answer {
         let output = Command::new("nsenter")
@@ -134,10 +104,7 @@ impl Machine {
     /// [`Machine::run`], of a command that has to succeed; returns what it said.
     pub fn does(&self, command: &str) -> String {
         let answer = self.run(command);
-        if answer.code != Some(0) {
-            let log = self.run("tail --lines=30 /run/rustbalance.log");
-            panic!("{:?}: {command}\n{}\nits log:\n{}", answer.code, answer.text, log.text);
-        }
+        assert_eq!(answer.code, Some(0), "{command}\n{}", answer.text);
         answer.text
     }
 }

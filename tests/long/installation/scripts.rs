@@ -1,6 +1,6 @@
-//! `scripts/install` and `scripts/uninstall` on a copy of this machine.
+//! `scripts/install` on a copy of this machine.
 
-use super::{AS_USER, machine, released};
+use super::released;
 use support::machine::Machine;
 
 /// What the scripts write.
@@ -20,7 +20,10 @@ fn cores(machine: &Machine, number: u16) {
 
 #[test]
 fn the_installation_proposes_turbo_above_8_cores_and_keeps_what_was_changed() {
-    let Some(machine) = machine(false) else { return };
+    let machine = match Machine::new(env!("CARGO_TARGET_TMPDIR").as_ref()) {
+        Ok(machine) => machine,
+        Err(error) => return rustbalance_lab::skipped(format!("no copy of this machine: {error}")),
+    };
     let install = format!("install --package {}", released(".deb").display());
     let config = || machine.does(&format!("cat {CONFIG}"));
 
@@ -30,7 +33,7 @@ fn the_installation_proposes_turbo_above_8_cores_and_keeps_what_was_changed() {
     assert!(said.contains("Nothing is started yet"), "{said}");
     let shipped = config();
     assert!(!shipped.contains("[turbo]") && shipped.contains("hello = true"), "{shipped}");
-    assert!(!machine.does("cat /run/systemctl.calls").contains("enable"));
+    assert_eq!(machine.does("find /etc/systemd -name 'rustbalance*'"), "", "nothing is enabled");
 
     // There is no terminal: nothing is written, and it says what to do.
     cores(&machine, 16);
@@ -57,35 +60,4 @@ fn the_installation_proposes_turbo_above_8_cores_and_keeps_what_was_changed() {
     machine.does("dpkg --purge rustbalance");
     let (code, said) = script(&machine, &install, "n\n");
     assert_eq!((code, config().contains("enabled = false")), (Some(0), true), "{said}");
-}
-
-#[test]
-fn the_service_starts_when_told_and_only_a_purge_takes_its_key() {
-    let Some(machine) = machine(false) else { return };
-    let install = format!("install --package {} --yes --start", released(".deb").display());
-    let (code, said) = script(&machine, &install, "");
-    assert_eq!(code, Some(0), "{said}");
-    let key = "/var/lib/rustbalance/main.key";
-    let address = machine.does(&format!("{AS_USER} rustbalance key show {key} | sed -n 1p"));
-    assert!(said.contains(address.trim()) && said.contains(key), "{said}");
-    let (code, again) = script(&machine, &install, "");
-    assert_eq!((code, again.contains(address.trim())), (Some(0), true), "{again}");
-
-    let (code, said) = script(&machine, "uninstall", "");
-    assert_eq!(code, Some(0), "{said}");
-    machine.does(&format!("test ! -e /usr/bin/rustbalance && test -s {key} && test -e {CONFIG}"));
-    assert_eq!(machine.run("pgrep --uid rustbalance").code, Some(1), "it has ended");
-
-    script(&machine, &install, "");
-    let (code, said) = script(&machine, "uninstall --purge", "yes\n");
-    assert_eq!(code, Some(1), "{said}");
-    assert!(said.contains(address.trim()) && said.contains("nothing was removed"), "{said}");
-    machine.does(&format!("test -e /usr/bin/rustbalance && test -s {key}"));
-    machine.does("cp --archive /var/lib/rustbalance /var/lib/rustbalance-backup");
-    let (code, said) = script(&machine, "uninstall --purge", "purge\n");
-    assert_eq!(code, Some(0), "{said}");
-    machine.does("test ! -e /var/lib/rustbalance && test ! -e /etc/rustbalance");
-    machine.does("test -s /var/lib/rustbalance-backup/main.key");
-    let (code, said) = script(&machine, "uninstall --purge --yes", "");
-    assert_eq!(code, Some(0), "nothing is left to remove: {said}");
 }

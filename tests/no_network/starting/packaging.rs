@@ -80,9 +80,11 @@ fn no_unit_is_restarted_for_a_wrong_configuration() {
 }
 
 #[test]
-fn a_purge_of_the_package_removes_no_key_and_no_backup() {
+fn a_purge_of_the_package_removes_all_guards_but_no_key_and_no_backup() {
     let script = r#"mount -t tmpfs none /var/lib; mount -t tmpfs none /etc; cd /var/lib
-        mkdir -p rustbalance/arti rustbalance-shop rustbalance-backup/arti
+        mkdir -p rustbalance/arti rustbalance-shop/arti rustbalance-backup/arti
+        mkdir -p /etc/rustbalance rustbalance-shop/ctor/1/data; touch /etc/rustbalance/shop.toml
+        touch rustbalance-shop/arti/guards rustbalance-shop/ctor/1/data/state
         touch rustbalance/main.key rustbalance/sealed rustbalance/arti/guards
         touch rustbalance-shop/main.key rustbalance-backup/arti/guards
         sh "$0" purge >&2; find . -type f | LC_ALL=C sort"#;

@@ -1,0 +1,69 @@
+//! What a newcomer does, in a virtual machine: every command of `docs/install.md` in its order,
+//! from a Debian without RustBalance to a page that a Tor client gets, and back.
+
+use rustbalance_lab::{Lab, Size};
+
+use super::vm::VirtualMachine;
+
+const CONFIG: &str = "/etc/rustbalance/rustbalance.toml";
+const KEY: &str = "/var/lib/rustbalance/main.key";
+
+/// The commands of a page, a line each.
+fn commands(page: &str) -> Vec<&str> {
+    let blocks = page.split("```sh\n").skip(1);
+    blocks.flat_map(|rest| rest.split("```").next().unwrap_or_default().lines()).collect()
+}
+
+#[test]
+fn every_command_of_the_installation_works_and_only_a_confirmed_purge_takes_the_key() {
+    let lab = Lab::shared(Size::Small).expect("a lab can be had");
+    let client = lab.client("newcomer").expect("a client starts");
+    let mut guest = VirtualMachine::boot(&lab, &[]);
+    let commands = commands(include_str!("../../../docs/install.md"));
+    assert!(commands.len() > 10, "{commands:?}");
+
+    guest.does(commands[0]);
+    let state = guest.run("systemctl is-enabled rustbalance || systemctl is-active rustbalance");
+    assert_eq!(state.text, "disabled\ninactive");
+    assert_eq!(guest.does("stat -c '%U %a' /var/lib/rustbalance"), "rustbalance 700");
+    guest.does("test -s /usr/share/man/man1/rustbalance-upgrade.1.gz");
+    // The lab in the place of the public network.
+    guest.does(&format!("cat lab.toml >>{CONFIG}"));
+    let mut onion = String::new();
+    for command in &commands[1..] {
+        let output = guest.does(command);
+        if *command == "rustbalance status" && onion.is_empty() {
+            onion.extend(output.lines().next().and_then(|line| line.split(' ').next_back()));
+            let page = client.fetch_fresh(&onion, 80, "/").expect("the service is ready");
+            assert!(String::from_utf8_lossy(&page.body).contains("RustBalance"));
+        } else if *command == "systemctl reload rustbalance" {
+            guest.wait_for("rustbalance status | grep 127.0.0.1:8080");
+        } else if command.starts_with("scripts/install") {
+            assert!(output.contains(&onion) && output.contains(KEY), "the address has stayed");
+        }
+    }
+    assert!(onion.ends_with(".onion"), "{onion}");
+    guest.does(&format!("test ! -e /usr/bin/rustbalance; ls {KEY} {CONFIG}"));
+    assert_eq!(guest.run("pgrep --uid rustbalance").code, Some(1), "the service has ended");
+
+    guest.does(commands[0]);
+    podman_is_named_as_the_obstacle_to_io_uring(&mut guest);
+    let refused = guest.run("echo yes | scripts/uninstall --purge");
+    assert!(refused.code == Some(1) && refused.text.contains(&onion), "{refused:?}");
+    guest.does("test -e /usr/bin/rustbalance; cp -a /var/lib/rustbalance{,-backup}");
+    guest.does("echo purge | scripts/uninstall --purge; scripts/uninstall --purge --yes");
+    let left = guest.does("find /etc /usr /var -xdev -name '*rustbalance*'");
+    assert_eq!(left, "/var/lib/rustbalance-backup");
+    guest.does("test -s /var/lib/rustbalance-backup/main.key");
+}
+
+/// Podman's seccomp profile answers `ENOSYS`, as a kernel without io_uring does.
+fn podman_is_named_as_the_obstacle_to_io_uring(guest: &mut VirtualMachine) {
+    let refused = guest.run(
+        "mkdir /tmp/root; cp --no-dereference /lib /lib64 /tmp/root
+         podman run --rm --network none --volume /usr:/usr:ro --rootfs /tmp/root \
+             rustbalance run --hello --io uring",
+    );
+    assert_eq!(refused.code, Some(78), "{refused:?}");
+    assert!(refused.text.contains("seccomp") && !refused.text.contains("too old"), "{refused:?}");
+}

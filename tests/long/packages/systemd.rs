@@ -1,0 +1,189 @@
+//! The package's units under a real systemd, in a virtual machine: upgrades, stops, instances, a
+//! boot and a purge.
+
+use std::io::{Read as _, Write as _};
+use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use rustbalance_lab::client::{Stream, fresh_user};
+use rustbalance_lab::{Client, Lab, Size, wait_until};
+use support::service::{echo, reaches};
+
+use super::run;
+use super::vm::VirtualMachine;
+
+const INSTALL: &str = "dpkg --install rustbalance_*.deb";
+const INSTALL_NEXT: &str = "dpkg --install next.deb";
+/// Makes a package of a later version, whose binary has another content.
+const MAKE_NEXT: &str = "dpkg-deb --raw-extract rustbalance_*.deb next
+    echo >>next/usr/bin/rustbalance
+    sed -i 's/^Version: .*/Version: 99-1/' next/DEBIAN/control
+    dpkg-deb -Znone --build next next.deb";
+
+/// Boots a guest and installs the package, with a configuration of an echo service for each name.
+fn installed(lab: &Lab, names: &[&str]) -> VirtualMachine {
+    let backend = echo();
+    let mut guest = VirtualMachine::boot(lab, std::slice::from_ref(&backend));
+    run(Command::new("sh").args(["-ec", MAKE_NEXT]).current_dir(guest.share()));
+    guest.does(INSTALL);
+    let config = format!(
+        "drain_s = 120\n[turbo]\ninstances = 2\n[[service]]\nname = \"main\"\n[[service.port]]\n\
+         virtual = 80\nbackends = [\"{backend}\"]"
+    );
+    for name in names {
+        guest.does(&format!("echo '{config}' | cat - lab.toml >/etc/rustbalance/{name}.toml"));
+    }
+    guest
+}
+
+fn property(guest: &mut VirtualMachine, unit: &str, name: &str) -> String {
+    guest.does(&format!("systemctl show --property={name} --value {unit}"))
+}
+
+fn status(guest: &mut VirtualMachine, state_dir: &str) -> serde_json::Value {
+    let command = format!("rustbalance status --json --socket /var/lib/{state_dir}/admin.sock");
+    let text = guest.run(&command).text;
+    serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}"))
+}
+
+/// Runs a script while a client comes on one fresh circuit after another; none may fail.
+fn under_requests(
+    guest: &mut VirtualMachine,
+    client: &Client,
+    onion: &str,
+    script: &str,
+) -> String {
+    let is_over = AtomicBool::new(false);
+    let requests = || {
+        let pause = || {
+            let started = Instant::now();
+            wait_until("a second is over", 60, || (started.elapsed().as_secs() > 0).then_some(()))
+        };
+        let turns = (0..600).take_while(|_| pause().is_ok() && !is_over.load(Ordering::Relaxed));
+        turns.map(|_| reaches(client, onion)).collect::<Vec<_>>()
+    };
+    std::thread::scope(|scope| {
+        let requests = scope.spawn(requests);
+        let answer = guest.run(script);
+        is_over.store(true, Ordering::Relaxed);
+        let served = requests.join().expect("the client does not panic");
+        println!("# {script} ({} requests)\n{}", served.len(), answer.text);
+        assert!(answer.code == Some(0) && !served.contains(&false), "{served:?}");
+        answer.text
+    })
+}
+
+/// Stops the unit. Each stream in turn has to work for longer than an idle process takes to end,
+/// and is then closed.
+fn stop_drains(guest: &mut VirtualMachine, streams: Vec<Stream>) {
+    guest.does("systemctl stop --no-block rustbalance");
+    for mut stream in streams {
+        let started = Instant::now();
+        while started.elapsed() < Duration::from_secs(10) {
+            guest.run("sleep 1");
+            stream.write_all(b"?").expect("the stream is open");
+            stream.read_exact(&mut [0]).expect("the stream is served during the stop");
+        }
+        assert_eq!(property(guest, "rustbalance", "ActiveState"), "deactivating");
+    }
+    guest.does("systemctl stop rustbalance; ! pgrep --uid rustbalance");
+    assert_eq!(property(guest, "rustbalance", "Result"), "success");
+}
+
+/// `RUSTBALANCE_TEST_OLD_BINARY` may name an earlier release, which the package then replaces.
+#[test]
+fn a_package_upgrades_its_unit_or_says_why_not_and_a_stop_drains_both_processes() {
+    let lab = Lab::shared(Size::Small).expect("a lab can be had");
+    let client = lab.client("upgrades").expect("a client starts");
+    let guest = &mut installed(&lab, &["rustbalance"]);
+    guest.does("systemctl start rustbalance");
+    let onion = status(guest, "rustbalance")["services"][0]["onion"].take();
+    let onion = onion.as_str().expect("a service has an address");
+    let open = |client: &Client| client.stream(onion, 80, &fresh_user()).expect("the unit serves");
+    let output = guest.does("/var/lib/dpkg/info/rustbalance.postinst configure");
+    assert!(output.contains("rustbalance.service: skipped: it runs this version"));
+
+    // The new process dies while the old one, its parent, has a stream.
+    let first = lab.client("first").expect("a client starts");
+    let _held = open(&first);
+    guest.does("runuser -u rustbalance -- rustbalance upgrade");
+    guest.does("systemctl kill --signal=KILL --kill-whom=main rustbalance");
+    guest.wait_for("systemctl show rustbalance --property=NRestarts | grep =1");
+    guest.does("systemctl start rustbalance; ! journalctl -u rustbalance | grep -i 'watchdog t'");
+
+    // A process that systemd has started itself.
+    let after_crash = lab.client("after-crash").expect("a client starts");
+    stop_drains(guest, vec![open(&after_crash)]);
+
+    if let Some(old) = std::env::var_os("RUSTBALANCE_TEST_OLD_BINARY") {
+        std::fs::copy(old, guest.share().join("old")).expect("the variable names a file");
+        guest.does("install old /usr/bin/rustbalance");
+    }
+    guest.does("systemctl start rustbalance");
+    let old = property(guest, "rustbalance", "MainPID");
+
+    guest.does("sed -i '1i misspelt = 1' /etc/rustbalance/rustbalance.toml");
+    assert_eq!(guest.run("systemctl reload rustbalance").code, Some(1));
+    let output = guest.does(INSTALL_NEXT);
+    assert!(output.contains("rustbalance.service: failed") && output.contains("misspelt"));
+    assert_eq!(property(guest, "rustbalance", "MainPID"), old);
+    guest.does("sed -i 1d /etc/rustbalance/rustbalance.toml");
+
+    let of_old_process = open(&client);
+    let output = under_requests(guest, &client, onion, INSTALL_NEXT);
+    assert!(output.contains("rustbalance.service: upgraded"));
+    let new = property(guest, "rustbalance", "MainPID");
+    guest.does(&format!("cmp /proc/{new}/exe /usr/bin/rustbalance; kill -0 {old}"));
+    let later = lab.client("later").expect("a client starts");
+    stop_drains(guest, vec![open(&later), of_old_process]);
+}
+
+#[test]
+fn instances_hold_up_no_boot_are_told_apart_and_are_purged() {
+    let lab = Lab::shared(Size::Small).expect("a lab can be had");
+    let guest = &mut installed(&lab, &["rustbalance", "shop"]);
+    let seal = r#""$0" key new plain.key; echo secret | "$0" key seal plain.key shop.key \
+        --passphrase-fd 0"#;
+    run(Command::new("sh").args(["-ec", seal, support::binary()]).current_dir(guest.share()));
+    let offline = "[[service]]\n[[service.port]]\nvirtual = 80\nhello = true\n";
+    std::fs::write(
+        guest.share().join("offline.toml"),
+        [offline, support::program::NO_NETWORK].concat(),
+    )
+    .expect("the directory is writable");
+    let settings = "grep -r . /proc/sys/net/core/{somaxconn,*mem_max,netdev_max_backlog}";
+    let untuned = guest.does(settings);
+    guest.does(
+        r#"install -m 600 -o rustbalance shop.key* offline.toml /etc/rustbalance
+        sed -i -e '/^name/a key = "shop.key"' -e '$a [vault]\nunlock = "wait"' \
+            /etc/rustbalance/shop.toml
+        systemctl enable rustbalance rustbalance@{shop,offline} rustbalance-tune"#,
+    );
+
+    guest.reboot();
+    for unit in ["multi-user.target", "rustbalance-tune", "rustbalance@shop", "rustbalance"] {
+        guest.wait_for(&format!("systemctl is-active {unit}"));
+    }
+    assert_ne!(guest.does(settings), untuned);
+    assert_eq!(status(guest, "rustbalance-shop")["services"][0]["vault"]["state"], "locked");
+
+    let turbo_off = "rustbalance turbo off --no-wait --config /etc/rustbalance/shop.toml";
+    guest.does(turbo_off);
+    assert_eq!(status(guest, "rustbalance-shop")["turbo"], false);
+    let output = guest.does(INSTALL_NEXT);
+    for line in ["e.service: upgraded", "@shop.service: failed", "@offline.service: skipped"] {
+        assert!(output.contains(line), "{line}");
+    }
+    guest.does("systemctl stop rustbalance@shop");
+    assert_eq!(guest.run(turbo_off).code, Some(78));
+    assert_eq!(status(guest, "rustbalance")["turbo"], true);
+
+    let guards = "find /var/lib/rustbalance* -name '*guards*'";
+    assert!(guest.does(guards).contains("rustbalance-shop"));
+    assert!(guest.does("dpkg --purge rustbalance").contains("/var/lib/rustbalance stays"));
+    assert_eq!(guest.does(guards), "");
+    assert_eq!(guest.does(settings), untuned);
+    assert_eq!(guest.does("find /etc/systemd /usr -name '*rustbalance*'"), "");
+    guest.does("ls /var/lib/rustbalance{,-offline}/*.key; ! pgrep --uid rustbalance");
+}
