@@ -196,6 +196,8 @@ async fn follow(
                         systemd.reloaded();
                         continue;
                     }
+                    // The next upgrade is the successor's.
+                    SignalCommand::Upgrade if now.handed_over => continue,
                     SignalCommand::Upgrade => {
                         crate::process::start_successor(running, sockets, successor_ended.clone());
                         continue;
