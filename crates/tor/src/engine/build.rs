@@ -282,7 +282,7 @@ impl StemBuilder {
     }
 
     /// Whether a vanguard is passed over now.
-    fn is_failing(&self, relay: &Ed25519Identity) -> bool {
+    pub(super) fn is_failing(&self, relay: &Ed25519Identity) -> bool {
         let failures = lock(&self.failures).get(relay).copied();
         failures.is_some_and(|(count, at)| count >= limits::VANGUARD_FAILURES_MAX && is_recent(at))
     }

@@ -225,14 +225,18 @@ impl StemPool {
         let (answer, answered) = oneshot::channel();
         let (chooser, mut state) = (&self.builder.paths.chooser, lock(&self.state));
         state.demand.note_client(time::now());
-        // Stems close together with their link, so the first one stands for the others.
+        // Stems close together with their link, so a closed first one is seldom alone.
         if state.ready.first().is_some_and(|ready| !ready.stem.circuit.is_open()) {
             state.ready.retain(|ready| ready.stem.circuit.is_open());
         }
         let fits = |ReadyStem { stem, .. }: &ReadyStem| {
             stem.circuit.is_open() && chooser.fits(netdir, &stem.relays, &point)
         };
-        if let Some(at) = state.ready.iter().position(fits) {
+        // A relay may have fallen silent since a stem was built through it.
+        let is_sound =
+            |stem: &Stem| !stem.relays.iter().any(|relay| self.builder.is_failing(relay));
+        let sound = state.ready.iter().position(|ready| is_sound(&ready.stem) && fits(ready));
+        if let Some(at) = sound.or_else(|| state.ready.iter().position(fits)) {
             let _ = answer.send(Ok(state.ready.remove(at).stem));
         } else if state.builds.room() > 0 {
             state.requests += 1;
