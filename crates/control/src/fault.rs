@@ -8,6 +8,7 @@
 //! `memory:BYTES` has the first data core hold so much more memory.
 //! `leak:FILE` writes the points of standby instances to a file.
 //! `epoch:SECONDS` is how long Roulette keeps a selection at the level `calm`.
+//! `unready:FILE` keeps the new process of an upgrade from taking over while the file exists.
 //! `no-ring:THREAD`, read by `rustbalance_runtime::driver`, denies this thread its ring.
 
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -109,4 +110,12 @@ fn planned(core: u16) -> Option<(FaultKind, u64)> {
     let (number, seconds) = rest.split_once(':')?;
     let seconds = seconds.parse().ok()?;
     (number.parse() == Ok(core)).then_some((kind, seconds))
+}
+
+/// Wait for as long as the new process of an upgrade is to stay unready.
+pub async fn while_unready() {
+    let fault = std::env::var("RUSTBALANCE_FAULT").unwrap_or_default();
+    while fault.strip_prefix("unready:").is_some_and(|file| std::path::Path::new(file).exists()) {
+        runtime::sleep(Duration::from_millis(20)).await;
+    }
 }

@@ -71,6 +71,11 @@ impl Creates {
         }
     }
 
+    /// An earlier process has used the relay as a guard.
+    pub(crate) fn note_guard(&mut self) {
+        self.first_hop.is_guard = true;
+    }
+
     /// The answers to the CREATEs so far may go to another process.
     pub(crate) fn forget_unanswered(&mut self) {
         self.unanswered = UnansweredCreates::default();

@@ -10,7 +10,6 @@
 //! `shared::connection::forwarding` has the messages on one link. Every function here is for the
 //! links of the calling core's process.
 
-mod offer;
 #[cfg(test)]
 mod tests;
 
@@ -24,11 +23,11 @@ use std::time::Duration;
 use futures::channel::oneshot;
 use rustbalance_runtime::core::{LinkRecord, cores_of_stack};
 use rustbalance_runtime::first_hop::RelayIdentity;
-use rustbalance_runtime::link_stream::LinkStream;
+use rustbalance_runtime::link_stream::{LinkStream, is_dialling};
 use rustbalance_runtime::{blocking, fd_passing, link_record, open_links, time};
 
-use self::offer::LinkOffer;
 use crate::limits;
+use crate::offer::LinkOffer;
 use crate::replay::{Replay, replaying};
 use crate::shared::{LinkConnection, LinkPipe, LostLink, SharedLink};
 
@@ -64,6 +63,10 @@ pub fn shares_all_guards() -> bool {
 
 /// Offer each verified link that can pass, and then send an empty message.
 pub async fn offer_all(stream: UnixStream) -> io::Result<()> {
+    let until = time::now() + Duration::from_secs(limits::OFFER_DIAL_SECONDS_MAX);
+    while is_dialling() && time::now() < until {
+        time::sleep(Duration::from_millis(10)).await;
+    }
     let links: Vec<_> = shared_links().collect();
     exchange(stream, move |stream| {
         for (record, link) in links {
@@ -149,23 +152,20 @@ fn shared_links() -> impl Iterator<Item = (Arc<LinkRecord>, Arc<SharedLink>)> {
     records.filter_map(|record| link_record::shared_link(&record).map(|link| (record, link)))
 }
 
-fn is_guard(record: &LinkRecord) -> bool {
-    !record.is_direct() && record.first_hop().guard().is_some()
-}
-
 fn holds_for_guards(holds: fn(&mut LinkConnection) -> bool) -> bool {
-    let mut guards = shared_links().filter(|(record, _)| is_guard(record));
-    guards.all(|(_, link)| link.with_connection(holds).unwrap_or(true))
+    let fails = |connection: &mut LinkConnection| connection.leads_to_guard() && !holds(connection);
+    !shared_links().any(|(_, link)| link.with_connection(fails) == Some(true))
 }
 
 /// Returns the offer of a link that is verified and can pass.
 fn describe(record: &LinkRecord, connection: &mut LinkConnection) -> Option<LinkOffer> {
     let relay = record.first_hop().relay.filter(|_| connection.can_pass())?;
+    let is_guard = connection.leads_to_guard();
     let transcript = connection.transcript();
     Some(LinkOffer {
         stack: record.stack,
         is_direct: record.is_direct(),
-        is_guard: is_guard(record),
+        is_guard,
         relay,
         age: transcript.ended_at?.elapsed(),
         peer: record.peer,
@@ -193,8 +193,7 @@ fn inherit(
     lost: Weak<LostLink>,
 ) -> io::Result<Arc<SharedLink>> {
     let stream = LinkStream::inherit(unix, offer.peer, offer.is_direct)?;
-    let mut connection = LinkConnection::inherited(stream, tcp, offer.certificate, &offer.cells);
-    connection.transcript().ended_at = time::now().checked_sub(offer.age);
+    let connection = LinkConnection::inherited(stream, tcp, &offer);
     let link = SharedLink::spawn(connection, lost);
     *link.unverified.lock().unwrap_or_else(PoisonError::into_inner) = Some(offer.relay);
     Ok(link)

@@ -18,6 +18,7 @@ pub mod handover;
 mod late_destroy;
 pub mod limits;
 pub mod multiplexer;
+mod offer;
 mod replay;
 pub mod rtcompat;
 pub mod shared;

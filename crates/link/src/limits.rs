@@ -53,9 +53,13 @@ pub(crate) const GUEST_STALL_MS_MAX: u64 = 3_000;
 /// Longest wait for the other process while the links are offered. Then the upgrade fails.
 pub(crate) const OFFER_SECONDS_MAX: u64 = 10;
 
+/// Longest wait for the links that are opening. A later one is not offered.
+pub(crate) const OFFER_DIAL_SECONDS_MAX: u64 = 3;
+
 /// Bytes of a link's exported state: four for each circuit ID. A longer state closes the link.
 pub(crate) const LINK_STATE_BYTES_MAX: usize = 64 << 20;
 
 const _: () = assert!(WRITE_CELLS_MAX * CELL_BYTES <= 2 * RECORD_DATA_BYTES_MAX);
 // Vectors have sizes that are powers of two.
 const _: () = assert!(BATCH_CELLS_MAX * CELL_BYTES + BATCH_TLS_BYTES_MAX <= 128 * 1024);
+const _: () = assert!(OFFER_DIAL_SECONDS_MAX < OFFER_SECONDS_MAX);

@@ -24,7 +24,7 @@ use tokio::io::ReadBuf;
 use tokio::net::{TcpSocket, TcpStream};
 use tor_rtcompat::StreamOps;
 
-pub use self::handover::DialHold;
+pub use self::handover::{DialHold, is_dialling};
 use crate::attempts::Attempt;
 use crate::core::{CoreHandle, LinkRecord, current_group};
 use crate::link_owner::{LinkOwner, opens_direct};

@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 use futures::channel::oneshot;
 use futures::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use rustbalance_circuit::cell::{self, CELL_BYTES, command};
+use rustbalance_runtime::link_owner::as_direct;
 use rustbalance_runtime::link_stream::LinkStream;
 use rustbalance_runtime::testing::on_ring;
 use rustbalance_runtime::{CoreGroup, CoreId, sleep, timeout};
@@ -146,9 +147,9 @@ fn a_guest_that_ends_or_hangs_loses_only_its_own_circuits() {
 }
 
 #[test]
-fn a_link_that_is_idle_in_its_host_stays_for_its_guest() {
+fn a_direct_link_that_is_idle_in_its_host_stays_for_its_guest() {
     on_ring(|| async {
-        let (_link, mut old_pipe, destroyed) = first_process(SUITES[0]).await;
+        let (_link, mut old_pipe, destroyed) = as_direct(first_process(SUITES[0])).await;
         let (inherited, mut pipe) = next_process(101).await;
         inherited.take();
         round_trip(&mut pipe, 101, 1).await;

@@ -89,9 +89,7 @@ impl LinkTask {
                 if has_room && is_next && self.send_for_arti(connection) {
                     continue;
                 }
-                // arti drops a link that is idle in this process, whatever the guest has on it.
-                let is_for_guest = connection.has_guest() && connection.parties.ports.is_empty();
-                if self.link.pipe().is_dropped && !is_for_guest {
+                if self.link.pipe().is_dropped && !connection.stays_for_guest() {
                     return Poll::Ready(Ok(()));
                 }
             }

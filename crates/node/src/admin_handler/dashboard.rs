@@ -2,6 +2,7 @@
 //! process takes over.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rustbalance_admin::{StatusSource, http};
@@ -51,10 +52,11 @@ impl AdminHandler {
             }
         };
         let mut command = self.command.subscribe();
+        let is_upgrade = || self.components.changing.handing_over.load(Ordering::Relaxed);
         tokio::select! {
             () = served => {}
             // The new process waits for the address.
-            _ = command.wait_for(|command| *command == RunCommand::HandedOver) => {}
+            _ = command.wait_for(|command| *command >= RunCommand::HandedOver && is_upgrade()) => {}
         }
         std::future::pending().await
     }

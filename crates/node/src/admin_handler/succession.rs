@@ -270,9 +270,7 @@ impl AdminHandler {
         let longest = slowly(registry, limits::HANDOVER_PUBLISH_SECONDS_MAX);
         let mut now = progress.subscribe();
         let may_stand_by = successor.offer.stands_by;
-        // A process that was told to end must not take the links.
-        let serves = || *self.command.borrow() == RunCommand::Serve;
-        let ready = now.wait_for(|now| (now.ready || may_stand_by && now.stands_by) && serves());
+        let ready = now.wait_for(|now| now.ready || may_stand_by && now.stands_by);
         if tokio::time::timeout(longest, ready).await.is_err() {
             let seconds = longest.as_secs();
             return Err(format!(
@@ -287,6 +285,12 @@ impl AdminHandler {
         };
         let longest = Duration::from_secs(limits::HANDOVER_UPLOADS_SECONDS_MAX);
         let _ = tokio::time::timeout(longest, behind).await;
+        #[cfg(feature = "fault-injection")]
+        rustbalance_control::fault::while_unready().await;
+        if *self.command.borrow() != RunCommand::Serve {
+            // This process drains and ends, and the old one goes on with its links and points.
+            return std::future::pending().await;
+        }
         self.links.take().await;
         let told = successor.published().await;
         let is_rationed = !successor.shares_links();

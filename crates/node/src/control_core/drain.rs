@@ -30,8 +30,12 @@ impl ControlCore {
                 () = self.told(RunCommand::Stop) => {}
             }
         };
-        // Another node publishes without this one's points meanwhile.
-        futures::future::join(clients, self.components.cluster.end()).await;
+        let cluster = async {
+            // While it takes new clients, a node has to hear of clients that are removed.
+            self.told(RunCommand::HandedOver).await;
+            self.components.cluster.end().await;
+        };
+        futures::future::join(clients, cluster).await;
     }
 
     async fn drain_clients(&self) {

@@ -4,6 +4,7 @@
 use std::io;
 use std::net::{Shutdown, SocketAddr};
 use std::os::fd::OwnedFd;
+use std::sync::PoisonError;
 
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -20,6 +21,13 @@ impl DialHold {
     pub fn new() -> Option<DialHold> {
         current_group().map(|group| DialHold(group.dial_holds.subscribe()))
     }
+}
+
+/// Whether the calling core's process is opening a link that may be a guard's.
+pub fn is_dialling() -> bool {
+    let Some(group) = current_group() else { return false };
+    let connects = !group.connecting.lock().unwrap_or_else(PoisonError::into_inner).is_empty();
+    connects || group.links().iter().any(|link| !link.is_direct && link.first_hop().relay.is_none())
 }
 
 #[doc(hidden)]

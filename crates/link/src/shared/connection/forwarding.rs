@@ -32,6 +32,7 @@ use zeroize::Zeroizing;
 use super::LinkConnection;
 use crate::limits;
 use crate::multiplexer::{Framer, LinkCell, LinkParty, Multiplexer};
+use crate::offer::LinkOffer;
 use crate::shared::parties::GUEST_PORT;
 use crate::tls::{RecordLayer, TlsSession};
 
@@ -74,19 +75,33 @@ enum PassingStep {
 }
 
 impl LinkConnection {
-    /// A guest's connection. The relay's `cells` of the handshake wait for arti.
+    /// A guest's connection. The relay's cells of the handshake wait for arti.
     pub(crate) fn inherited(
         stream: LinkStream,
         offered: OwnedFd,
-        certificate: Vec<u8>,
-        cells: &[u8],
+        offer: &LinkOffer,
     ) -> LinkConnection {
-        let mut connection = LinkConnection::new(stream, None, certificate);
+        let mut connection = LinkConnection::new(stream, None, offer.certificate.clone());
         connection.forwarding.framer = Framer::after_versions();
         connection.forwarding.offered = Some(offered);
         connection.multiplexer = Multiplexer::inherited();
-        connection.multiplexer.receive(cells, time::now(), &mut connection.parties);
+        connection.multiplexer.receive(&offer.cells, time::now(), &mut connection.parties);
+        connection.parties.transcript.ended_at = time::now().checked_sub(offer.age);
+        if offer.is_guard {
+            connection.parties.creates.note_guard();
+        }
         connection
+    }
+
+    pub(crate) fn leads_to_guard(&self) -> bool {
+        let record = self.stream.record().filter(|record| !record.is_direct());
+        record.is_some_and(|record| record.first_hop().guard().is_some())
+    }
+
+    /// Whether the link stays open for the guest when arti has dropped it as idle. A guard's link
+    /// does not, because arti's next link would be a second.
+    pub(crate) fn stays_for_guest(&self) -> bool {
+        self.has_guest() && self.parties.ports.is_empty() && !self.leads_to_guard()
     }
 
     /// Whether the link's state can pass to another process. That of TLS 1.2 stays in rustls.

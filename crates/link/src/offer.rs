@@ -1,4 +1,4 @@
-//! The message in which the old process offers one link:
+//! The message in which the old process of an upgrade offers one link:
 //!
 //! ```text
 //!   stack: 2 | is direct | is a guard's | relay: 32 | age in ms: 8 | address | certificate | cells
@@ -12,22 +12,22 @@ use std::time::Duration;
 use rustbalance_runtime::first_hop::RelayIdentity;
 use tor_bytes::Reader;
 
-pub(super) struct LinkOffer {
-    pub(super) stack: u16,
-    pub(super) is_direct: bool,
-    pub(super) is_guard: bool,
-    pub(super) relay: RelayIdentity,
+pub(crate) struct LinkOffer {
+    pub(crate) stack: u16,
+    pub(crate) is_direct: bool,
+    pub(crate) is_guard: bool,
+    pub(crate) relay: RelayIdentity,
     /// The time since the handshake.
-    pub(super) age: Duration,
-    pub(super) peer: SocketAddr,
+    pub(crate) age: Duration,
+    pub(crate) peer: SocketAddr,
     /// The relay's TLS certificate.
-    pub(super) certificate: Vec<u8>,
+    pub(crate) certificate: Vec<u8>,
     /// The relay's cells of the handshake.
-    pub(super) cells: Vec<u8>,
+    pub(crate) cells: Vec<u8>,
 }
 
 impl LinkOffer {
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = self.stack.to_be_bytes().to_vec();
         bytes.extend([u8::from(self.is_direct), u8::from(self.is_guard)]);
         bytes.extend(self.relay);
@@ -39,7 +39,7 @@ impl LinkOffer {
         bytes
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> Option<LinkOffer> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<LinkOffer> {
         let mut bytes = Reader::from_slice(bytes);
         Some(LinkOffer {
             stack: bytes.take_u16().ok()?,
