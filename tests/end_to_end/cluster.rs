@@ -16,7 +16,7 @@ use crate::nodes::{
 use crate::recovery::served_again;
 use crate::service::{Service, Spec, state_dir};
 use crate::turbo::fetched_while;
-use crate::upgrading::{GIVEN_UP, LoggedClient, process, replace, under_requests};
+use crate::upgrading::{process, replace, under_requests};
 
 #[test]
 fn nodes_serve_one_address_and_one_of_them_publishes_whichever_dies() {
@@ -162,19 +162,15 @@ fn a_publisher_that_sleeps_is_replaced_and_nodes_that_all_start_anew_find_each_o
 fn nodes_are_upgraded_and_end_while_clients_come() {
     let (lab, _) = crate::lab();
     let (mut nodes, _kept) = cluster(lab, 3, Keys::Copied);
-    let logged = LoggedClient::start(lab, "cluster-upgrades", "");
+    let client = lab.client("cluster-upgrades").expect("a client starts");
     let first = publisher_of(&nodes, 9);
     let onion = nodes[0].service.onion.clone();
-    let (upgraded, (fetched, failed)) = under_requests(&logged.client, &onion, |_| {
+    let (upgraded, (fetched, failed)) = under_requests(&client, &onion, |_| {
         let upgraded = replace(lab, &nodes[first].service);
         upgraded.map(|_| publisher_of(&nodes, 9))
     });
     upgraded.unwrap_or_else(|error| panic!("{error}\n{}", nodes[first].service.log()));
-    let given_up = logged.count(GIVEN_UP);
-    println!(
-        "an upgrade: {fetched} requests, {failed:?} failed, {given_up} given up by the client"
-    );
-    assert!(failed.len() <= given_up, "{failed:?}\n{}", nodes[first].service.log());
+    assert!(fetched > 0 && failed.is_empty(), "{failed:?}\n{}", nodes[first].service.log());
 
     // One that was not upgraded: the new process is no child of ours.
     let mut last = nodes.remove((first + 1) % nodes.len());

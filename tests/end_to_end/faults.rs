@@ -10,7 +10,6 @@ use nix::sys::signal::Signal;
 use rustbalance_lab::client::{fresh_user, random_file};
 use rustbalance_lab::{backend, wait_until};
 
-use crate::losses::fetch_with_older_descriptor;
 use crate::service::{Service, Spec, echo, sum_of_instances};
 
 #[test]
@@ -238,7 +237,7 @@ fn a_higher_counter_on_the_hsdirs_is_learnt_and_exceeded() {
         are_above(&third, ahead + 1).then_some(())
     });
     exceeded.unwrap_or_else(|error| panic!("{error}: {:?}\n{}", revisions(&third), third.log()));
-    fetch_with_older_descriptor(&third.onion, "/page");
+    crate::lab().1.fetch_fresh(&third.onion, 80, "/page").expect("its points are back");
 }
 
 #[test]
@@ -260,5 +259,5 @@ fn a_restart_keeps_the_address_and_the_guard_and_counts_on() {
     let second = Service::start_in(lab, &spec, first.take_dir());
     assert_eq!(second.onion, onion);
     assert!(revision(&second) > before, "a counter never goes back");
-    fetch_with_older_descriptor(&onion, "/page");
+    crate::lab().1.fetch_fresh(&onion, 80, "/page").expect("its points are back");
 }

@@ -36,17 +36,3 @@ pub fn loses_no_request(service: &Service, change: impl FnOnce()) {
     let served = fetched.count - failed;
     assert!(served >= REQUESTS_MIN, "only {served} requests were served; the client says:\n{said}");
 }
-
-/// Fetches a page of a service whose points have all gone since the client of all tests read its
-/// descriptor: its process was killed and has started again, or has been replaced. Some HSDir may
-/// have the older descriptor, whose relays have to know that the points are gone.
-pub fn fetch_with_older_descriptor(onion: &str, path: &str) {
-    let (lab, client) = crate::lab();
-    let _stirring = client.stirring(lab.relays()).expect("tor answers");
-    let before = said(lab).len();
-    let page = client.fetch_fresh(onion, 80, path).or_else(|error| {
-        let is_given_up = said(lab)[before..].contains(GIVEN_UP);
-        if is_given_up { client.fetch_fresh(onion, 80, path) } else { Err(error) }
-    });
-    page.unwrap_or_else(|error| panic!("a client with an older descriptor: {error:#}"));
-}

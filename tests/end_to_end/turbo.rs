@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::daemon::{directory, process};
 use crate::instances::{data_threads, order, serves_with, turbo};
-use crate::losses::{fetch_with_older_descriptor, loses_no_request};
+use crate::losses::loses_no_request;
 use crate::recovery::Fetched;
 use crate::service::{Service, Spec, ctor_table, echo, held};
 
@@ -80,7 +80,7 @@ fn the_operators_choice_outlives_the_process_and_ends_with_a_change_of_the_file(
     let service = Service::start_in(lab, &spec, dir);
     serves_with(&service, 2);
     assert_eq!(chosen_by(&service.status()), "operator");
-    fetch_with_older_descriptor(&service.onion, "/");
+    crate::lab().1.fetch_fresh(&service.onion, 80, "/").expect("its points are back");
 
     // SIGHUP with the same [turbo] changes nothing; with another one, that holds.
     service.signal(nix::sys::signal::Signal::SIGHUP);

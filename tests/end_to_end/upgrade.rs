@@ -6,7 +6,7 @@ use rustbalance_lab::measure::has_ended;
 use rustbalance_lab::wait_until;
 
 use crate::service::{Service, Spec};
-use crate::upgrading::{process, serving, upgrade, upgrade_under_requests};
+use crate::upgrading::{process, serving, under_requests, upgrade, upgrade_under_requests};
 
 #[test]
 fn an_upgrade_loses_no_request() {
@@ -24,35 +24,38 @@ fn begin_upgrade(service: &Service, old: u64) -> u64 {
     .unwrap_or_else(|error| panic!("{error}\n{}", service.log()))
 }
 
-/// Proves that the old process goes on, and takes orders, whether the new one dies before it has
-/// taken over anything or ends after it has put its own admin socket in the old one's place.
+/// Proves that the old process goes on, takes commands and loses no client, whether the new one
+/// dies as it starts, or dies or ends after it has taken the admin socket and has published.
 #[test]
-fn a_new_process_that_dies_leaves_the_old_one_serving() {
+fn a_new_process_that_dies_costs_no_client() {
     let (lab, client) = crate::lab();
-    let log = "[log]\nlevel = \"warn,rustbalance=debug\"".to_owned();
-    let top_lines = "drain_s = 3".to_owned();
-    let service = Service::start(lab, &Spec { top_lines, turbo_lines: log, ..Spec::default() });
+    let unready = tempfile::NamedTempFile::new().expect("a temporary file can be made");
+    let fault = Some(format!("unready:{}", unready.path().display()));
+    let service = Service::start(lab, &Spec { fault, ..Spec::default() });
     let old = serving(&service).expect("it answers");
-    for (times, signal) in [(1, Signal::SIGKILL), (2, Signal::SIGTERM)] {
-        let new = begin_upgrade(&service, old);
-        let stage = || match signal {
-            Signal::SIGKILL => {
-                (service.log().matches("a new process starts").count() == times).then_some(())
-            }
-            _ => (serving(&service) == Some(new)).then_some(()),
-        };
-        wait_until("the new process is so far", 120, stage)
+    let ends = [
+        ("a new process starts", Signal::SIGKILL),
+        ("\nready\n", Signal::SIGKILL),
+        ("\nready\n", Signal::SIGTERM),
+    ];
+    let ((), (fetched, failed)) = under_requests(client, &service.onion, |_| {
+        for (stage, signal) in ends {
+            let before = service.log().len();
+            let has_logged = |text| service.log()[before..].contains(text);
+            let new = begin_upgrade(&service, old);
+            wait_until(stage, 120, || has_logged(stage).then_some(()))
+                .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+            kill(process(new), signal).expect("it runs");
+            wait_until("the old process goes on", 60, || {
+                let is_reaped = kill(process(new), None).is_err();
+                let goes_on = has_logged("this process continues") && is_reaped;
+                (goes_on && serving(&service) == Some(old)).then_some(())
+            })
             .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
-        let _ = kill(process(new), signal);
-        wait_until("the old process goes on", 60, || {
-            let goes_on = service.log().matches("this process continues").count() == times;
-            (goes_on && serving(&service) == Some(old)).then_some(())
-        })
-        .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
-    }
-    // The new process may have published its own introduction points, which are gone.
-    wait_until("it serves", 60, || client.fetch_fresh(&service.onion, 80, "/").ok())
-        .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+        }
+    });
+    assert!(fetched > 0 && failed.is_empty(), "{failed:?}\n{}", service.log());
+    drop(unready);
     upgrade(lab, &service).unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
     let last = serving(&service).expect("it answers");
     let _ = kill(process(last), Signal::SIGTERM);

@@ -293,7 +293,8 @@ fn ten_upgrades_over_three_nodes_lose_no_request() {
     let (nodes, _kept) = cluster(&lab, 3, Keys::Copied);
     publisher_of(&nodes, 9);
     let onion = nodes[0].service.onion.clone();
-    let done = loses_no_request(&lab, "cluster-upgrades", &onion, || {
+    let client = lab.client("cluster-upgrades").expect("a client starts");
+    let (done, (_, failed)) = under_requests(&client, &onion, |_| {
         (0..UPGRADES).try_for_each(|upgrade| {
             replace(&lab, &nodes[upgrade % nodes.len()].service)?;
             publisher_of(&nodes, 9);
@@ -302,6 +303,7 @@ fn ten_upgrades_over_three_nodes_lose_no_request() {
     });
     let logs = || nodes.iter().map(|node| node.service.log()).collect::<String>();
     done.unwrap_or_else(|error| panic!("{error}\n{}", logs()));
+    assert!(failed.is_empty(), "{failed:?}\n{}", logs());
 }
 
 /// Proves that a node which is upgraded while it is named stays named, in the same epoch. It is out
