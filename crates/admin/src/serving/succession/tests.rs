@@ -184,5 +184,5 @@ fn an_older_process_offers_nothing_of_its_guards() {
         stands_by: true,
     };
     let answer: super::Reply = serde_json::from_str(old).expect("it is understood");
-    assert_eq!(answer, super::Reply::Offered(offered));
+    assert_eq!(answer, super::Reply::Offered { terms: offered, links: false });
 }

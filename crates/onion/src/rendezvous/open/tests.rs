@@ -178,7 +178,7 @@ fn native_circuits_are_bounded_by_the_cores_share_of_the_memory() {
     assert_eq!([0, 1_200_000_000, u64::MAX].map(most), [8192, 100_000, 250_000]);
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn a_circuit_is_not_idle_before_its_last_cells_are_acknowledged() {
     let list = OpenCircuits::default();
     let places = [enter(&list, 1, now_ms(), 0)];
