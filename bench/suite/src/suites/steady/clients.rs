@@ -31,7 +31,8 @@ pub struct Settings<'a> {
 impl Settings<'_> {
     /// Starts a client, with the private line `key` if the service is private.
     pub fn start(&self, lab: &Lab, name: &str, key: Option<&str>) -> Result<Client> {
-        let mut torrc = IMPATIENT.to_owned();
+        // With the default of 32, the users of one process would wait for each other.
+        let mut torrc = format!("{IMPATIENT}MaxClientCircuitsPending 1024\n");
         if let Some(relay) = self.avoided {
             torrc += &format!("ExcludeNodes {}\n", relay.fingerprint);
         }
