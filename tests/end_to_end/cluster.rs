@@ -230,6 +230,9 @@ fn a_node_without_a_backend_has_another_one_serve_its_clients() {
         "{enough} clients were handed to the other node; requests took {local:?} before, then \
          {by_it:?} by way of this node and {without:?} by way of the other one"
     );
+    // Turbo does not wait for descriptors that another node publishes.
+    let other = nodes.iter().find(|node| !node.publishes()).expect("only one node publishes");
+    crate::instances::order(&other.service, &["set", "2"]);
 }
 
 /// Introductions that have come to a node.

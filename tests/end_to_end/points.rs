@@ -48,7 +48,7 @@ fn restart(service: &mut Service, signal: Signal, spec: &Spec) {
 
 /// After `event`, a C tor client that may fetch no descriptor is served, and no relay refuses its
 /// introduction. The client drops its descriptor when a time period begins; then all is repeated.
-fn keeps_its_descriptor(service: &mut Service, mut event: impl FnMut(&mut Service)) {
+pub fn keeps_its_descriptor(service: &mut Service, mut event: impl FnMut(&mut Service)) {
     let logged = LoggedClient::start(&crate::lab().0, &format!("holds{}", service.pid()), "");
     let client = logged.client.clone().with_timeout(Duration::from_secs(30));
     let ask = |command: &str| client.control().expect("tor answers").command(command);
@@ -80,6 +80,21 @@ fn a_descriptor_stays_good_after_a_crash_and_after_a_restart_with_fewer_instance
     keeps_its_descriptor(&mut service, |service| restart(service, Signal::SIGTERM, &spec(1)));
     assert!(stored_points(&service).is_superset(&first));
     assert_eq!(count(&service, "unnamed_introductions_total"), 0);
+}
+
+/// For two minutes this client avoids every point that the service had.
+#[test]
+fn a_client_whose_points_have_all_failed_in_a_gap_finds_a_new_one() {
+    let (lab, client) = crate::lab();
+    let mut service = Service::start(lab, &spec(1));
+    let onion = service.onion.clone();
+    let fetch = || client.fetch_fresh(&onion, 80, "/");
+    fetch().expect("the service is ready");
+    service.signal(Signal::SIGTERM);
+    service.wait(30);
+    fetch().expect_err("the service has stopped");
+    let service = Service::start_in(lab, &spec(1), service.take_dir());
+    wait(&service, "the client is served", || fetch().is_ok());
 }
 
 /// The reload makes one point of each instance linger, and the upgrade moves those too.

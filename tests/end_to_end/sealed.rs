@@ -10,7 +10,7 @@ use rustbalance_lab::measure::has_ended;
 use rustbalance_lab::{Client, wait_until};
 
 use crate::clients::{self, PRIVATE, wait_until_cut};
-use crate::points::stored_points;
+use crate::points::{keeps_its_descriptor, stored_points};
 use crate::service::{Service, Spec, echo, reaches, state_dir};
 use crate::upgrading::{process, serving, upgrade};
 
@@ -179,6 +179,24 @@ fn a_start_without_the_passphrase_publishes_what_was_stored_or_waits() {
     assert!(!state.with_file_name("sealed.key").exists() && !stored.exists());
     assert!(stored_points(&service).is_empty());
     assert!(!service.log().contains(PASSPHRASE));
+}
+
+#[test]
+fn stored_points_come_back_when_the_key_is_unlocked() {
+    let (lab, _) = crate::lab();
+    let mut service = Service::start_in(lab, &spec("file:passphrase", 0), place());
+    keeps_its_descriptor(&mut service, |service| {
+        service.signal(Signal::SIGKILL);
+        service.wait(30);
+        *service = Service::start_closed(lab, &spec("wait", 0), service.take_dir());
+        wait_until("the locked service has new points", 60, || {
+            let status = service.try_status()?;
+            (status["services"][0]["instances"][0]["intro_points"] == 3).then_some(())
+        })
+        .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+        assert_eq!(vault(service, Some(PASSPHRASE), &["unlock"]).0, 0);
+        service.wait_until_ready();
+    });
 }
 
 /// The private form cannot publish without the key, so the public form has to turn private.

@@ -9,6 +9,7 @@ pub mod testing;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use rustbalance_onion::config::RemoteConfig;
@@ -216,12 +217,18 @@ pub(crate) fn daemon_config(number: u16) -> ExternalConfig {
 pub struct ServiceRegistry {
     now: watch::Sender<Vec<Arc<ServiceShared>>>,
     common: Common,
+    /// Whether no old process of an upgrade needs the stored points any more.
+    owns_points: AtomicBool,
 }
 
 impl ServiceRegistry {
     /// No service yet; each that comes is made with this.
     pub fn new(common: Common) -> ServiceRegistry {
-        ServiceRegistry { now: watch::channel(Vec::new()).0, common }
+        ServiceRegistry {
+            now: watch::channel(Vec::new()).0,
+            common,
+            owns_points: AtomicBool::new(false),
+        }
     }
 
     /// What services are made with.
@@ -314,6 +321,7 @@ impl ServiceRegistry {
     /// End the points of removed services, and erase the stored points of every address that is not
     /// served. The process must hold the state directory. Blocks.
     pub fn erase_unused_points(&self) {
+        self.owns_points.store(true, Ordering::Relaxed);
         let served: Vec<String> = self.served().iter().map(|form| form.onion.clone()).collect();
         let mut erased = Ok(());
         for removed in self.all().iter().filter(|form| !served.contains(&form.onion)) {
@@ -322,6 +330,13 @@ impl ServiceRegistry {
         let unused = rustbalance_onion::erase_unused_points(&self.common.state_dir, &served);
         if let Err(error) = erased.and(unused) {
             tracing::warn!("cannot erase the introduction points of a removed service: {error}");
+        }
+    }
+
+    /// Repeat [`Self::erase_unused_points`] after a reload, unless its first call is still to come.
+    pub fn erase_removed_points(&self) {
+        if self.owns_points.load(Ordering::Relaxed) {
+            self.erase_unused_points();
         }
     }
 

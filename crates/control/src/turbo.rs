@@ -326,13 +326,14 @@ impl Turbo {
 }
 
 /// Whether clients of a service find an instance's points. If the descriptors are full, an unlisted
-/// instance counts too: it gets clients through the other instances' points.
+/// instance counts too: it gets clients through the other instances' points. Another node that
+/// publishes learns of points at once, and its descriptors are unknown here.
 fn is_found(service: &ServiceShared, instance: usize) -> bool {
     let most = usize::from(service.service.settings.intro_points_max);
     let is_found = |one: &DescriptorStatus| one.names(instance) || one.is_full(most);
     let publisher = service.publisher.borrow();
     let descriptors = &publisher.descriptors;
-    !descriptors.is_empty() && descriptors.iter().all(is_found)
+    publisher.by_another || !descriptors.is_empty() && descriptors.iter().all(is_found)
 }
 
 /// Whether the descriptors without this instance are where clients ask, or it has taken too long.

@@ -284,7 +284,7 @@ fn change_services(
         gone.tell(RunCommand::Drain);
     }
     registry.add(come);
-    registry.erase_unused_points();
+    registry.erase_removed_points();
     changes.removed.dedup();
     Ok(changes)
 }
@@ -409,6 +409,20 @@ mod tests {
         let forms: Vec<_> = forms.iter().filter(|one| one.name() == "a").collect();
         assert_eq!(forms.len(), 2);
         assert_eq!(forms[1].plane.status()[0].state, BackendState::Maintenance);
+    }
+
+    #[test]
+    fn a_reload_erases_stored_points_only_after_the_take_over() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let at = directory.path();
+        let process = process(at);
+        let unused = process.registry.common().state_dir.join("points/unused");
+        for has_taken_over in [false, true] {
+            std::fs::create_dir_all(&unused).expect("there is room");
+            process.set_services(vec![options(at, "a", "a", 3)]).expect("the process serves");
+            assert_eq!(unused.exists(), !has_taken_over);
+            process.registry.erase_unused_points();
+        }
     }
 
     /// A listener of the service `a`.

@@ -175,7 +175,8 @@ impl FormPoints {
 
     /// Follow an instance's role. A replaced instance may still be published again.
     pub(crate) fn follow_role(&self, instance: u16, role: Role) {
-        if !self.is_in_charge() {
+        // Also while the form has yielded: the upgrade may fail.
+        if self.store.active_form.load(Ordering::Acquire) != self.form {
             return;
         }
         for point in self.all().iter().filter(|point| point.place().instance == instance) {

@@ -77,7 +77,7 @@ impl KnownPoint {
     /// Whether the point may be established in this slot, or with `None` to linger.
     pub(crate) fn is_wanted_in(&self, slot: Option<u8>) -> bool {
         let state = self.state();
-        !state.has_ended && state.place.slot == slot
+        !state.has_ended && !state.is_replaced && state.place.slot == slot
     }
 
     /// Record the point's circuit, on that circuit's `core`.

@@ -370,6 +370,18 @@ fn an_old_process_that_goes_on_follows_what_the_new_one_has_done() {
 }
 
 #[test]
+fn a_point_that_hydra_closes_during_a_failed_upgrade_stays_closed() {
+    let (machine, _root) = machine();
+    let old = machine.start();
+    old.publish(1);
+    let new = machine.take_over(&old);
+    old.service.set_roles(&[(old.service.local_instances()[0].clone(), Role::Closed)]);
+    drop(new);
+    old.service.publish_right.give_back(Reason::HandedOver);
+    assert!(old.poll() && old.claim_all().is_empty() && machine.files().is_empty());
+}
+
+#[test]
 fn the_forms_of_a_reload_share_their_points() {
     let (machine, _root) = machine();
     let old = machine.start();
