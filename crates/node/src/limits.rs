@@ -15,7 +15,7 @@ pub const DRAIN_QUIET_MS: u64 = 3_000;
 /// and less than a client's acknowledgement releases (31 cells and more).
 pub const DRAIN_QUIET_BYTES: u64 = 8 * 600;
 
-/// With `drain_serves_new`: the time for the last clients once the points have closed. A restart is
+/// With `drain_serves_new`: the time for the last clients once no more are taken. A restart is
 /// without service for so long, and a rendezvous with its first answer takes three round trips.
 pub(crate) const DRAIN_LAST_CLIENTS_MS: u64 = 2_000;
 

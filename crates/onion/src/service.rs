@@ -106,6 +106,14 @@ impl Service {
             || self.referrals.waiting() + queued > 0
     }
 
+    /// Take no further client, but leave the points open.
+    #[doc(hidden)]
+    pub fn drop_introductions(&self) {
+        for local in self.table.local_instances().iter() {
+            local.drops_introductions.store(true, std::sync::atomic::Ordering::Relaxed);
+        }
+    }
+
     /// Whether a stream that ended at least `ago` still has cells that are not acknowledged.
     #[doc(hidden)]
     pub fn is_delivering(&self, ago: std::time::Duration) -> bool {

@@ -2,11 +2,11 @@
 //!
 //! ```text
 //!   SIGTERM -----------------------------------------------------> Drain, for drain_s --> end
-//!   SIGTERM with drain_serves_new --> Stopping, for drain_s -----> Drain, for 2 s ------> end
+//!   SIGTERM with drain_serves_new --> Stopping, for drain_s -----> last clients, 2 s ---> end
 //!   an upgrade ---------------------> HandedOver, for drain_s ---> Drain, for drain_s --> end
 //! ```
 //!
-//! New clients are served until `Drain`. Each step ends early once it has nothing to wait for.
+//! The last step takes no new client. Each step ends early once it has nothing to wait for.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -47,16 +47,37 @@ impl ControlCore {
             self.progress.send_modify(|progress| progress.handed_over = true);
             self.serve_until(RunCommand::Drain, self.points_move()).await;
         }
-        self.command.send_modify(|command| *command = (*command).max(RunCommand::Drain));
-        let longest = match command {
-            RunCommand::Stopping => Duration::from_millis(limits::DRAIN_LAST_CLIENTS_MS),
-            _ => self.drain,
-        };
-        let _ = timeout(longest.min(self.drain), self.clients_leave()).await;
+        if command == RunCommand::Stopping {
+            self.turn_new_clients_away();
+            let longest = Duration::from_millis(limits::DRAIN_LAST_CLIENTS_MS);
+            let _ = timeout(longest.min(self.drain), self.clients_leave()).await;
+            self.close_points();
+        } else {
+            self.close_points();
+            let _ = timeout(self.drain, self.clients_leave()).await;
+        }
         if self.has_daemons() {
             // After the last stream, a daemon still has cells in its circuits' queues.
             sleep(QUIET).await;
         }
+    }
+
+    /// C tor's client repeats an introduction that gets no rendezvous, and then finds the next
+    /// process. A closed point it avoids for two minutes, which is right only beside other nodes.
+    fn turn_new_clients_away(&self) {
+        match self.components.cluster.status() {
+            Some(_) => self.close_points(),
+            None => self
+                .components
+                .registry
+                .all()
+                .iter()
+                .for_each(|form| form.service.drop_introductions()),
+        }
+    }
+
+    fn close_points(&self) {
+        self.command.send_modify(|command| *command = (*command).max(RunCommand::Drain));
     }
 
     /// Wait until a step is `done` or the `next` command has come, for at most `drain_s`.

@@ -15,6 +15,7 @@
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use rustbalance_tor::stack::CircuitPool;
@@ -86,6 +87,9 @@ pub(crate) async fn run(
 ) {
     let (instance, directory) = (local.number(), pool.directory().as_ref());
     let accept = |from: usize, one: &Introduction| {
+        if local.drops_introductions.load(Ordering::Relaxed) {
+            return Ok(());
+        }
         accept(acceptor, from, directory, pool.allows_local_addrs(), one, Instant::now())
     };
     let Some(pow) = acceptor.pow else {

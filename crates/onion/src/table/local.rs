@@ -29,6 +29,8 @@ pub struct LocalInstance {
     alive: AtomicBool,
     /// Whether the instance has points that are not closed yet. Written by its core.
     keeps_points: AtomicBool,
+    /// Whether introductions are dropped unread. Written by the control core.
+    pub(crate) drops_introductions: AtomicBool,
     /// Why the others take over its share of the points, if they do. For the control core.
     pub(super) given_up: Mutex<Option<&'static str>>,
     /// Whether descriptors publish its points. Written by the control core.
@@ -46,6 +48,7 @@ impl LocalInstance {
             points: Mutex::default(),
             alive: AtomicBool::new(false),
             keeps_points: AtomicBool::new(false),
+            drops_introductions: AtomicBool::new(false),
             given_up: Mutex::default(),
             role: watch::channel(role).0,
             circuits: OpenCircuits::default(),
