@@ -127,6 +127,23 @@ impl CircuitPool {
         circuit.establish(relay, session_id, dos, introduced).await
     }
 
+    /// [`Self::establish_point_as`] in single onion mode. A released name.
+    ///
+    /// # Errors
+    /// [`CircuitError`]; the circuit is closed then.
+    #[doc(hidden)]
+    pub async fn establish_direct_point(
+        &self,
+        purpose: Purpose,
+        relay: &OwnedCircTarget,
+        session_id: &ed25519::Keypair,
+        dos: Option<DosParams>,
+        introduced: impl FnMut(Introduce2) + Send + 'static,
+    ) -> Result<PointCircuit, CircuitError> {
+        let circuit = self.build_point_circuit(purpose, true, relay).await?;
+        circuit.establish(relay, session_id, dos, introduced).await
+    }
+
     /// Build a circuit for a point at `relay`, in the turn of `purpose`. One that `is_direct`, in
     /// single onion mode, has one hop; or three where no such circuit can be built.
     ///
