@@ -107,10 +107,11 @@ mod tests {
             }
             let rule = measured(&[]).into_iter().find(|rule| rule.0 == name.trim_matches('`'));
             let suite = format!("`{}`", rule.expect("each bound has a rule").1);
-            let run = runs.iter().find(|run| run[0].contains(&suite));
-            let run = run.unwrap_or_else(|| panic!("{PAGE} names no run of {suite}"));
-            let link = run[0].split_once("](../").expect("the suite links to its report").1;
-            let report = text(link.trim_end_matches(')'));
+            let reports = runs.iter().filter(|run| run[0].contains(&suite)).map(|run| {
+                let link = run[0].split_once("](../").expect("the suite links to its report").1;
+                text(link.trim_end_matches(')'))
+            });
+            let reports: String = reports.collect();
             let at_most: f64 = at_most.parse().expect("a bound is a number");
             let (figure, holds) = match figure.split_once(", ") {
                 Some((figure, "**missed**")) => (figure, "**NO**"),
@@ -118,7 +119,7 @@ mod tests {
                 None => (figure, "yes"),
             };
             let reported = format!("| {name} | {figure} | {at_most:.2} | {holds} |");
-            assert!(report.contains(&reported), "the run of {suite} does not say {reported}");
+            assert!(reports.contains(&reported), "no run of {suite} says {reported}");
         }
     }
 

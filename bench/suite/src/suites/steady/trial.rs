@@ -77,13 +77,11 @@ pub fn run(lab: &Lab, plan: &Plan<'_>) -> Result<Vec<(String, Result<Values>)>> 
     let freezes = plan.events().contains(&Event::Freeze);
     let vanguard = freezes.then(|| choose_vanguard(lab, &machines, &*service)).transpose()?;
     let settings = Settings { avoided: vanguard, logs: logs.as_deref() };
-    let exempt = lab.among_relays()?;
     let numbers = 0..if plan.is_smoke { 1 } else { CLIENT_PROCESSES };
-    let clients =
-        numbers.map(|number| settings.start(&exempt, &number.to_string(), key.as_deref()));
+    let clients = numbers.map(|number| settings.start(lab, &number.to_string(), key.as_deref()));
     let clients = clients.collect::<Result<Vec<_>>>()?;
     let removed =
-        removed_key.map(|key| settings.start(&exempt, REMOVED_CLIENT, Some(&key))).transpose()?;
+        removed_key.map(|key| settings.start(lab, REMOVED_CLIENT, Some(&key))).transpose()?;
     let far = (plan.case == Case::Crash).then(|| Machine::new(lab)).transpose()?;
     let holder = far.as_ref().map(|far| settings.start(&far.lab, "far", None)).transpose()?;
     for client in clients.iter().chain(&removed) {
