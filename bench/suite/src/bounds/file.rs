@@ -109,7 +109,7 @@ mod tests {
             let suite = format!("`{}`", rule.expect("each bound has a rule").1);
             let reports = runs.iter().filter(|run| run[0].contains(&suite)).map(|run| {
                 let link = run[0].split_once("](../").expect("the suite links to its report").1;
-                text(link.trim_end_matches(')'))
+                text(link.split_once(')').expect("a link ends with a parenthesis").0)
             });
             let reports: String = reports.collect();
             let at_most: f64 = at_most.parse().expect("a bound is a number");
