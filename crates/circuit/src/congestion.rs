@@ -35,6 +35,8 @@ pub(crate) struct Window {
     queued: u32,
     /// Cells that were sent and are not acknowledged.
     in_flight: u32,
+    /// Cells that were acknowledged since the first; wraps.
+    pub(crate) acknowledged: u32,
     /// The tags of the SENDMEs to come, each with the time at which its cell was sent.
     expected: VecDeque<(Tag, Instant)>,
     /// Cells that were received since our last SENDME.
@@ -56,6 +58,7 @@ impl Window {
             increment: parameters.vegas.map_or(FIXED_INCREMENT, |vegas| vegas.sendme_inc.max(1)),
             queued: 0,
             in_flight: 0,
+            acknowledged: 0,
             expected: VecDeque::new(),
             received: 0,
             owed: VecDeque::new(),
@@ -134,6 +137,7 @@ impl Window {
             self.pacer.set_rate(vegas.window(), vegas.least_round_trip_us());
         }
         self.in_flight -= self.increment;
+        self.acknowledged = self.acknowledged.wrapping_add(self.increment);
         Ok(())
     }
 

@@ -1,5 +1,23 @@
 //! What an engine tells its caller, and the keys by which both name links, circuits and streams.
 
+/// How far the cells that a circuit sends to its client have come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Delivery {
+    /// Cells that the client has acknowledged since the first; wraps.
+    pub acknowledged_cells: u32,
+    /// Cells that wait for the link or for a SENDME. The last ones, which are too few for a SENDME,
+    /// do not count.
+    pub unacknowledged_cells: usize,
+}
+
+impl Delivery {
+    /// Whether all cells that were unacknowledged `earlier` have arrived.
+    pub fn has_caught_up_with(self, earlier: Delivery) -> bool {
+        let acknowledged = self.acknowledged_cells.wrapping_sub(earlier.acknowledged_cells);
+        self.unacknowledged_cells == 0 || acknowledged as usize >= earlier.unacknowledged_cells
+    }
+}
+
 /// A link of one engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LinkKey(pub(crate) Key);

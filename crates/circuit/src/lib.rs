@@ -31,5 +31,5 @@ pub mod speed;
 mod stream;
 
 pub use self::engine::{Backlog, BuildError, Engine, Hop, Rendezvous};
-pub use self::event::{CircuitKey, CloseCause, Event, LinkKey, StreamError, StreamKey};
+pub use self::event::{CircuitKey, CloseCause, Delivery, Event, LinkKey, StreamError, StreamKey};
 pub use self::parameters::{Parameters, VegasParameters};

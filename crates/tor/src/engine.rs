@@ -25,8 +25,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustbalance_circuit::BuildError;
-pub use rustbalance_circuit::CloseCause;
 pub use rustbalance_circuit::handshake::{Introduced, IntroductionKeys};
+pub use rustbalance_circuit::{CloseCause, Delivery};
 
 pub use self::circuit::{NativeCircuit, NativeStream};
 pub(crate) use self::guard_choice::NO_GUARD;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{Engine, Timer, client, wait_for_pacing};
 use crate::circuit::Slot;
-use crate::event::{CircuitKey, CloseCause, StreamError, StreamKey};
+use crate::event::{CircuitKey, CloseCause, Delivery, StreamError, StreamKey};
 use crate::message::{DATA_BYTES_MAX, Message, command, reason};
 use crate::stream::{Allowance, Stream};
 use crate::{copy, limits};
@@ -15,11 +15,13 @@ use crate::{copy, limits};
 const ENDED_HERE: StreamError = StreamError::Closed(CloseCause::Local);
 
 impl Engine {
-    /// Returns how many cells of a circuit wait for the link or for a SENDME; 0 once it has closed.
-    /// The last cells, which are too few for a SENDME, do not count.
-    pub fn unacknowledged_cells(&self, key: CircuitKey) -> usize {
+    /// Returns how far the cells of a circuit have come; the default once it has closed.
+    pub fn delivery(&self, key: CircuitKey) -> Delivery {
         let client = self.circuits.get(key.0).and_then(|circuit| circuit.client.as_ref());
-        client.map_or(0, |client| client.queued_cells() + client.window.unacknowledged())
+        client.map_or_else(Delivery::default, |client| Delivery {
+            acknowledged_cells: client.window.acknowledged,
+            unacknowledged_cells: client.queued_cells() + client.window.unacknowledged(),
+        })
     }
 
     /// Tell the client that its stream is open. A stream that the client has ended meanwhile is

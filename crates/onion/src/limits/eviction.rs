@@ -33,10 +33,10 @@ pub const CIRCUIT_UNUSED_MS_MIN: u64 = RENDEZVOUS_FIRST_STREAM_SECONDS * 1000;
 /// full of circuits, closes it earlier.
 pub const CIRCUIT_ENDED_MS: u64 = 5_000;
 
-/// How often a circuit whose last stream has ended checks for the client's acknowledgements.
+/// How often a circuit on which a stream has ended checks for the client's acknowledgements.
 pub(crate) const DELIVERY_POLL_MS: u64 = 250;
 
-/// After so long such a circuit counts as idle, whatever its client has acknowledged.
+/// After so long the stream counts as delivered, whatever its client has acknowledged.
 pub(crate) const DELIVERY_MS_MAX: u64 = 120_000;
 
 /// While memory is short a circuit without a stream closes after a time between these, drawn at

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use rand::RngExt as _;
 use rustbalance_runtime::time;
+use rustbalance_tor::engine::Delivery;
 use rustbalance_types::overload::{ClosedFor, Shortage};
 use tokio::sync::{Notify, Semaphore};
 
@@ -101,7 +102,9 @@ pub(crate) struct OpenCircuit {
     opened_ms: u64,
     /// When a stream last began or ended; 0 while there was none.
     used_ms: AtomicU64,
-    /// When its last stream ended, while cells of that stream are not acknowledged; else 0.
+    /// Whether a stream has ended that [`Self::deliver`] does not wait for yet.
+    has_stream_ended: AtomicBool,
+    /// While cells of ended streams are not acknowledged, a time no later than those ends; else 0.
     delivering_since_ms: AtomicU64,
     /// How long it may be without a stream while something is short.
     idle_ms_max: u64,
@@ -177,9 +180,9 @@ impl OpenCircuit {
         flow
     }
 
-    /// A stream has ended. If it was the last, the circuit counts as one with a stream for as long
-    /// as cells are `unacknowledged`: relays drop queued cells when a circuit closes.
-    pub(crate) async fn deliver(&self, unacknowledged: impl Fn() -> usize) {
+    /// A stream has ended. The circuit counts as one with a stream until the `delivery` has caught
+    /// up with that end, whatever its other streams send: relays drop queued cells with a circuit.
+    pub(crate) async fn deliver(&self, delivery: impl Fn() -> Delivery) {
         /// Ends the delivery also when the task is dropped with its core.
         struct Delivering<'a>(&'a AtomicU64);
         impl Drop for Delivering<'_> {
@@ -187,18 +190,27 @@ impl OpenCircuit {
                 self.0.store(0, Ordering::Relaxed);
             }
         }
+        self.has_stream_ended.store(true, Ordering::Relaxed);
         // The task of an earlier stream may still be here, and goes on for this one.
-        if self.streams() > 0 || self.delivering_since_ms.swap(now_ms(), Ordering::Relaxed) != 0 {
+        if self.delivering_since_ms().is_some() || delivery().unacknowledged_cells == 0 {
             return;
         }
         let _delivering = Delivering(&self.delivering_since_ms);
         let flow = self.open_flow();
-        let mut cells = unacknowledged();
-        while cells > 0 && self.streams() == 0 && self.idle_ms(now_ms()) < limits::DELIVERY_MS_MAX {
-            flow.note_outward(None);
-            time::sleep(Duration::from_millis(limits::DELIVERY_POLL_MS)).await;
-            let before = std::mem::replace(&mut cells, unacknowledged());
-            flow.note_outward(Some(before.abs_diff(cells)));
+        let mut round_ms = now_ms();
+        while self.has_stream_ended.swap(false, Ordering::Relaxed) {
+            self.delivering_since_ms.store(round_ms, Ordering::Relaxed);
+            round_ms = now_ms();
+            let at_end = delivery();
+            let mut current = at_end;
+            while !current.has_caught_up_with(at_end)
+                && now_ms() < round_ms + limits::DELIVERY_MS_MAX
+            {
+                flow.note_outward(None);
+                time::sleep(Duration::from_millis(limits::DELIVERY_POLL_MS)).await;
+                let before = std::mem::replace(&mut current, delivery());
+                flow.note_outward(Some(usize::from(before != current)));
+            }
         }
         self.note_used(now_ms());
     }
@@ -355,6 +367,7 @@ impl OpenCircuits {
             streams_max,
             opened_ms,
             used_ms: AtomicU64::new(0),
+            has_stream_ended: AtomicBool::new(false),
             delivering_since_ms: AtomicU64::new(0),
             idle_ms_max: rand::rng().random_range(bounds),
             flows: Mutex::default(),

@@ -173,7 +173,7 @@ impl Session {
             }
             open.note_used(now_ms());
             drop(held);
-            open.deliver(|| tunnel.unacknowledged_cells()).await;
+            open.deliver(|| tunnel.delivery()).await;
         });
     }
 }

@@ -194,9 +194,9 @@ impl NativeCircuit {
         Some(NativeStream { circuit: Arc::clone(self), key, port, is_ended: false })
     }
 
-    /// Returns how many cells wait for the link or for the client's SENDME.
-    pub fn unacknowledged_cells(&self) -> usize {
-        self.driver.with(|state| state.engine.unacknowledged_cells(self.key))
+    /// Returns how far the cells for the client have come.
+    pub fn delivery(&self) -> super::Delivery {
+        self.driver.with(|state| state.engine.delivery(self.key))
     }
 
     /// Wait until the circuit has closed. The future does not keep it open.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use futures::StreamExt as _;
 use futures::io::{AsyncRead, AsyncWrite};
 use futures::stream::BoxStream;
-use rustbalance_tor::engine::{NativeCircuit, NativeStream};
+use rustbalance_tor::engine::{Delivery, NativeCircuit, NativeStream};
 use rustbalance_tor::load::CountedCircuit;
 use rustbalance_types::stream::EndReason;
 use tor_cell::relaycell::msg::{Connected, End, EndReason as WireReason};
@@ -73,11 +73,11 @@ impl ClientCircuit {
         }
     }
 
-    /// Returns how many cells are known to be on their way to the client. arti does not tell.
-    pub(super) fn unacknowledged_cells(&self) -> usize {
+    /// Returns how far the cells for the client have come. arti does not tell.
+    pub(super) fn delivery(&self) -> Delivery {
         match self {
-            ClientCircuit::Native(circuit) => circuit.unacknowledged_cells(),
-            ClientCircuit::Arti(_) => 0,
+            ClientCircuit::Native(circuit) => circuit.delivery(),
+            ClientCircuit::Arti(_) => Delivery::default(),
         }
     }
 
