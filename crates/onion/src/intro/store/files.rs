@@ -47,6 +47,8 @@ pub(crate) struct PointFiles {
     /// Whether the files were read since this process took the state directory. Locked keys delay
     /// that.
     pub(super) is_read: bool,
+    /// The digest of the clients for which this process has last written the records.
+    pub(super) clients: Option<[u8; 32]>,
     /// The files of known points, each with the record that this process has written, if it has.
     pub(super) written: BTreeMap<PathBuf, Option<(PointPlace, RecordTerms)>>,
 }
@@ -82,6 +84,7 @@ impl PointFiles {
             boot: boot.finalize().into(),
             is_owner: Arc::default(),
             is_read: false,
+            clients: None,
             written: BTreeMap::new(),
         }
     }

@@ -300,6 +300,22 @@ fn no_point_comes_back_that_a_removed_client_may_know() {
 }
 
 #[test]
+fn a_client_that_is_added_while_the_keys_are_locked_leaves_no_point_for_after_its_removal() {
+    let (public, _root) = machine();
+    let machine = TestMachine { is_private: true, ..public };
+    let process = machine.start();
+    process.publish(1);
+    process.keys.send_replace(machine.locked().keys);
+    process.poll();
+    assert_eq!(machine.files().len(), 1);
+    process.service.add_client("bob", generate().0).expect("the name is new");
+    process.poll();
+    drop(process);
+    std::fs::remove_file(machine.state_dir.join("clients/bob.auth")).expect("bob has a file");
+    assert_eq!(machine.inherited(), 0);
+}
+
+#[test]
 fn locked_keys_delay_reading_and_writing() {
     let (machine, _root) = machine();
     machine.start().publish(1);

@@ -103,8 +103,11 @@ impl PointWriter {
         points.retain(|point| point.is_inheritable());
         files.erase_but(&points)?;
         if is_locked {
-            return Ok(());
+            // No record can name a client that was added since, so its removal would go unseen.
+            let is_outdated = files.clients.is_some_and(|recorded| recorded != clients);
+            return if is_outdated { files.erase_all() } else { Ok(()) };
         }
+        files.clients = Some(clients);
         let all: Vec<_> = points.iter().map(|point| files.write(point, &keys, clients)).collect();
         all.into_iter().collect()
     }
