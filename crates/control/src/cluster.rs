@@ -488,11 +488,12 @@ impl LocalNode {
     async fn attend(&self, service: &ServiceShared) {
         let mut stage = self.membership.stage();
         let (mut peers, mut grace) = (PeerNodes::new(), self.grace.clone());
-        if service.service.has_inheritable_points() {
-            grace.note_published();
-        }
         let mut logged = None;
         loop {
+            // Each time: a node that starts with locked keys reads its points later.
+            if service.service.has_inheritable_points() {
+                grace.note_published();
+            }
             let node = self.membership.node().ok();
             let tenure = node.as_ref().map(|node| node.tenure());
             self.set_permit(service);
