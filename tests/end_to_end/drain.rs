@@ -8,6 +8,7 @@ use rustbalance_lab::client::fresh_user;
 use rustbalance_lab::measure::has_ended;
 use rustbalance_lab::{backend, wait_until};
 
+use crate::clients;
 use crate::service::{Service, Spec, echo, echoes, reaches};
 use crate::upgrading::process;
 
@@ -28,6 +29,31 @@ fn new_clients_are_served_until_the_streams_from_before_the_signal_have_ended() 
     assert!(echoes(&mut early, 1000) && echoes(&mut late, 1000));
     drop(early);
     assert!(service.wait(60).success(), "the late stream does not keep it");
+}
+
+#[test]
+fn a_stopping_process_takes_changes_of_its_clients_and_ends_after_drain_s() {
+    let (lab, _) = crate::lab();
+    let spec = Spec {
+        backends: vec![echo()],
+        top_lines: "drain_s = 20\ndrain_serves_new = true".to_owned(),
+        service_lines: clients::PRIVATE.to_owned(),
+        ..Spec::default()
+    };
+    let mut service = Service::start(lab, &spec);
+    let line = clients::run(&service, &["client", "add", "alice"]);
+    let (alice, _keys) = clients::client(lab, "stopping", &line);
+    let open = || {
+        alice.control().ok()?.fetch_descriptor(&service.onion).ok()?;
+        alice.stream(&service.onion, 80, &fresh_user()).ok()
+    };
+    let _idle = wait_until("the client is served", 120, open).expect("the client has a key");
+    service.signal(Signal::SIGTERM);
+    let drains = || (service.service_status()["state"] == "draining").then_some(());
+    wait_until("it drains", 30, drains).expect("it has got the signal");
+    clients::run(&service, &["client", "remove", "alice"]);
+    assert_eq!(service.service_status()["clients"]["count"], 0);
+    assert!(service.wait(60).success(), "an idle stream keeps it for drain_s only");
 }
 
 #[test]

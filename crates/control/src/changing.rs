@@ -73,8 +73,20 @@ impl Changing {
     /// # Errors
     /// When the process is ending or handing over.
     pub fn begin(&self) -> Result<MutexGuard<'_, ()>, ChangeError> {
+        self.begin_up_to(RunCommand::Serve)
+    }
+
+    /// As [`Self::begin`], to change a service's clients. A stopping process still takes new ones.
+    ///
+    /// # Errors
+    /// When the process takes no new client any more, or is handing over.
+    pub fn begin_for_clients(&self) -> Result<MutexGuard<'_, ()>, ChangeError> {
+        self.begin_up_to(RunCommand::Stopping)
+    }
+
+    fn begin_up_to(&self, last: RunCommand) -> Result<MutexGuard<'_, ()>, ChangeError> {
         let guard = self.lock();
-        if *self.command.borrow() != RunCommand::Serve {
+        if *self.command.borrow() > last {
             return Err(ChangeError::Ending);
         }
         if self.handing_over.load(Ordering::Relaxed) {

@@ -220,7 +220,8 @@ impl StatusSource for AdminHandler {
         let work = on_own_thread({
             let registry = Arc::clone(&registry);
             move || {
-                let _one_at_a_time = changing.begin().map_err(|error| refused(&error))?;
+                let _one_at_a_time =
+                    changing.begin_for_clients().map_err(|error| refused(&error))?;
                 clients::command(&registry, &command)
             }
         });
