@@ -56,9 +56,10 @@ pub fn can_pass_guards() -> bool {
     holds_for_guards(LinkConnection::can_pass)
 }
 
-/// Whether the other process uses every link to a guard: none has opened since the offer.
+/// Whether the other process uses every link to a guard: none has opened since the offer, and none
+/// is opening.
 pub fn shares_all_guards() -> bool {
-    holds_for_guards(|connection| connection.is_guest() || connection.has_guest())
+    !is_dialling() && holds_for_guards(|connection| connection.is_guest() || connection.has_guest())
 }
 
 /// Offer each verified link that can pass, and then send an empty message.
