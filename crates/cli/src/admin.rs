@@ -10,19 +10,15 @@ use rustbalance_admin::http::token::{
 use rustbalance_config::{Config, DASHBOARD_SERVICE, Overrides};
 use rustbalance_vault::MasterKey;
 
-use crate::args::{
-    AdminArgs, AdminSubcommand, EXIT_CONFIG, EXIT_FAILED, TokenArgs, full_configuration,
-};
+use crate::args::{AdminArgs, AdminSubcommand, EXIT_FAILED, TokenArgs, full_configuration};
+use crate::target::{TargetError, locate};
 
 /// Run the command.
 pub fn run(args: &AdminArgs) -> ExitCode {
     let AdminSubcommand::Token(args) = &args.command;
     let config = match config(args) {
         Ok(config) => config,
-        Err(error) => {
-            eprintln!("{error}");
-            return ExitCode::from(EXIT_CONFIG);
-        }
+        Err(error) => return error.report(),
     };
     match token(args, &config) {
         Ok(text) => {
@@ -37,16 +33,17 @@ pub fn run(args: &AdminArgs) -> ExitCode {
     }
 }
 
-fn config(args: &TokenArgs) -> Result<Config, String> {
+fn config(args: &TokenArgs) -> Result<Config, TargetError> {
     let config = full_configuration(args.config.as_deref(), args.onionbalance.as_deref());
     let config = config.unwrap_or_else(|| Ok(Config::from_backends(&[], true).into()));
     let overrides = Overrides { state_dir: args.state_dir.clone(), ..Overrides::default() };
     let config = config.and_then(|full| full.config.with_overrides(&overrides));
-    let config = config.map_err(|error| error.to_string())?;
+    let config = config.map_err(TargetError::of_configuration)?;
     match args.state_dir {
         Some(_) => Ok(config),
-        None => crate::target::locate(config)
-            .map_err(|error| format!("rustbalance: {error}; give its directory with --state-dir")),
+        None => {
+            locate(config).map_err(|error| error.advising("give its directory with --state-dir"))
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use rustbalance_admin::client::{self, AskError};
 use rustbalance_admin::status::EventStatus;
 
-use crate::args::{EXIT_CONFIG, EXIT_FAILED, EventsArgs};
+use crate::args::{EXIT_FAILED, EventsArgs};
 use crate::limits;
 use crate::target::socket;
 
@@ -16,10 +16,7 @@ use crate::target::socket;
 pub fn run(args: &EventsArgs) -> ExitCode {
     let socket = match socket(&args.target) {
         Ok(socket) => socket,
-        Err(error) => {
-            eprintln!("{error}");
-            return ExitCode::from(EXIT_CONFIG);
-        }
+        Err(error) => return error.report(),
     };
     let mut printed = Printed::default();
     let mut events = match next(&socket, &mut printed) {

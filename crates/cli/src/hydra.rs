@@ -11,9 +11,7 @@ use rustbalance_admin::status::{
     HydraMode, HydraState, HydraStatus, InstanceRole, InstanceStatus, ProcessStatus, ServiceStatus,
 };
 
-use crate::args::{
-    EXIT_CONFIG, EXIT_FAILED, EXIT_USAGE, HydraArgs, HydraSubcommand, SwapArgs, Target,
-};
+use crate::args::{EXIT_FAILED, EXIT_USAGE, HydraArgs, HydraSubcommand, SwapArgs, Target};
 use crate::limits;
 use crate::status::{json, row, show, table};
 use crate::target::socket;
@@ -85,10 +83,7 @@ fn role(role: InstanceRole) -> &'static str {
 fn swap(args: &SwapArgs) -> ExitCode {
     let socket = match socket(&args.target) {
         Ok(socket) => socket,
-        Err(error) => {
-            eprintln!("{error}");
-            return ExitCode::from(EXIT_CONFIG);
-        }
+        Err(error) => return error.report(),
     };
     let (code, text) = match replace(&socket, args) {
         Ok(text) => {

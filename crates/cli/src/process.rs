@@ -40,12 +40,12 @@ pub fn prepare() {
 
 /// Start the program that lies at our path now, with the same arguments, to take over from this
 /// process: with the sockets that were passed to this one, and with the sealed keys that are open.
-/// `ended` gets its exit status.
+/// Returns whether `ended` will get its exit status.
 pub fn start_successor(
     running: &Running,
     sockets: &PassedSockets,
     ended: mpsc::Sender<ExitStatus>,
-) {
+) -> bool {
     let mut arguments = std::env::args_os();
     let program = arguments.next().unwrap_or_else(|| "rustbalance".into());
     let mut command = Command::new(&program);
@@ -59,7 +59,8 @@ pub fn start_successor(
     let mut child = match started {
         Ok(child) => child,
         Err(error) => {
-            return tracing::error!("cannot start {}: {error}{NOT_STARTED}", program.display());
+            tracing::error!("cannot start {}: {error}{NOT_STARTED}", program.display());
+            return false;
         }
     };
     // It outlives this process, unless it fails.
@@ -69,9 +70,9 @@ pub fn start_successor(
             let _ = ended.blocking_send(status);
         }
     });
-    if let Err(error) = waiting {
-        tracing::warn!("no thread waits for the new process: {error}");
-    }
+    waiting
+        .inspect_err(|error| tracing::warn!("no thread waits for the new process: {error}"))
+        .is_ok()
 }
 
 /// Whether an event is one of [`start_successor`] about a failure. All releases use these words.

@@ -17,6 +17,7 @@ use rustbalance_types::redact::REDACTED;
 
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, RunArgs};
 use crate::logging::{self, STDOUT, is_journal, tell, warn};
+use crate::process::start_successor;
 use crate::procfs::ProcessId;
 use crate::signals::{BlockedSignals, SignalCommand, Signals};
 use crate::systemd::{Notifier, feed_watchdog, hung_bound, is_supervised};
@@ -164,6 +165,7 @@ async fn follow(
     let mut watchdog = std::pin::pin!(feed_watchdog(running));
     let mut hung = std::pin::pin!(running.hung_cores(hung_bound()));
     let mut ends = 0;
+    let mut successors = 0_usize;
     loop {
         let now = progress.borrow_and_update().clone();
         printer.tell(&now);
@@ -182,8 +184,10 @@ async fn follow(
             hung = &mut hung => end_hung(&hung),
             Some(status) = successor_ends.recv() => {
                 systemd.forget_status();
-                // The main process was our child: systemd notices its end only with ours.
-                if now.handed_over && is_supervised() {
+                successors -= 1;
+                // The main process was our child: systemd notices its end only with ours. While a
+                // child runs, the one that has ended was a second one, and was refused.
+                if successors == 0 && now.handed_over && is_supervised() {
                     if ExitStatus::success(&status) { running.drain() } else { running.stop() }
                 }
             }
@@ -199,7 +203,8 @@ async fn follow(
                     // The next upgrade is the successor's.
                     SignalCommand::Upgrade if now.handed_over => continue,
                     SignalCommand::Upgrade => {
-                        crate::process::start_successor(running, sockets, successor_ended.clone());
+                        let ended = successor_ended.clone();
+                        successors += usize::from(start_successor(running, sockets, ended));
                         continue;
                     }
                 }

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use rustbalance_admin::client::{self, AskError};
 use rustbalance_admin::status::{ClusterStatus, FullStatus, ProcessStatus, ServiceStatus};
 
-use crate::args::{EXIT_CONFIG, EXIT_FAILED, StatusArgs, Target};
+use crate::args::{EXIT_FAILED, StatusArgs, Target};
 use crate::limits;
 use crate::target::socket;
 
@@ -60,10 +60,7 @@ pub(crate) fn show_and_judge<T>(
 ) -> ExitCode {
     let socket = match socket(target) {
         Ok(socket) => socket,
-        Err(error) => {
-            eprintln!("{error}");
-            return ExitCode::from(EXIT_CONFIG);
-        }
+        Err(error) => return error.report(),
     };
     let answer = match ask(&socket) {
         Ok(answer) => answer,

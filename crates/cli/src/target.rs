@@ -6,26 +6,57 @@
 //! processes, where any user could pose as the service and receive a passphrase.
 
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 
 use rustbalance_admin::client::{self, AskError};
 use rustbalance_config::place::default_state_dir;
 use rustbalance_config::{Config, Overrides};
 
-use crate::args::{Target, full_configuration};
+use crate::args::{EXIT_CONFIG, EXIT_FAILED, Target, full_configuration};
 use crate::procfs::ProcessId;
 
+/// Why a command has no process to act on.
+#[derive(Debug)]
+pub(crate) struct TargetError {
+    text: String,
+    exit_code: u8,
+}
+
+impl TargetError {
+    pub(crate) fn of_configuration(error: impl std::fmt::Display) -> TargetError {
+        TargetError { text: error.to_string(), exit_code: EXIT_CONFIG }
+    }
+
+    /// Makes the whole message, which ends with `advice`.
+    pub(crate) fn advising(self, advice: &str) -> TargetError {
+        TargetError { text: format!("rustbalance: {self}; {advice}"), ..self }
+    }
+
+    /// Prints the error, and returns the command's exit code.
+    pub(crate) fn report(self) -> ExitCode {
+        eprintln!("{self}");
+        ExitCode::from(self.exit_code)
+    }
+}
+
+impl std::fmt::Display for TargetError {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str(&self.text)
+    }
+}
+
 /// Returns the admin socket of the process that `target` names.
-pub(crate) fn socket(target: &Target) -> Result<PathBuf, String> {
+pub(crate) fn socket(target: &Target) -> Result<PathBuf, TargetError> {
     if let Some(socket) = &target.socket {
         return Ok(socket.clone());
     }
     let config = match full_configuration(target.config.as_deref(), target.onionbalance.as_deref())
     {
-        Some(loaded) => loaded.map_err(|error| error.to_string())?.config,
+        Some(loaded) => loaded.map_err(TargetError::of_configuration)?.config,
         None => Config::from_backends(&[], true),
     };
-    let refused = |error| format!("rustbalance: {error}; name the process with --socket");
-    Ok(locate(config).map_err(refused)?.admin_socket())
+    let located = locate(config).map_err(|error| error.advising("name the process with --socket"));
+    Ok(located?.admin_socket())
 }
 
 /// Returns `config` with the state directory of the process that runs it, or unchanged if no
@@ -33,7 +64,7 @@ pub(crate) fn socket(target: &Target) -> Result<PathBuf, String> {
 ///
 /// # Errors
 /// As [`refuse_other_process`].
-pub(crate) fn locate(config: Config) -> Result<Config, String> {
+pub(crate) fn locate(config: Config) -> Result<Config, TargetError> {
     let Some(file) = file_with_default_socket(&config) else { return Ok(config) };
     let is_running =
         |config: &Config| runs(&config.admin_socket(), file).is_ok_and(|same| same == Some(true));
@@ -49,7 +80,7 @@ pub(crate) fn locate(config: Config) -> Result<Config, String> {
 
 /// Fails if only the default state directory leads from `config` to a process, and that process
 /// runs another configuration.
-pub(crate) fn refuse_other_process(config: &Config) -> Result<(), String> {
+pub(crate) fn refuse_other_process(config: &Config) -> Result<(), TargetError> {
     let file = file_with_default_socket(config).filter(|file| !names_its_socket(config, file));
     let Some(file) = file else { return Ok(()) };
     let socket = config.admin_socket();
@@ -58,10 +89,13 @@ pub(crate) fn refuse_other_process(config: &Config) -> Result<(), String> {
         // The command meets these errors too, and reports them.
         Ok(Some(true) | None)
         | Err(AskError::NotListening { .. } | AskError::NotAllowed { .. }) => Ok(()),
-        Ok(Some(false)) => {
-            Err(format!("the process on {path} runs another configuration than {file_name}"))
-        }
-        Err(error) => Err(format!("cannot check that the process runs {file_name}: {error}")),
+        Ok(Some(false)) => Err(TargetError::of_configuration(format!(
+            "the process on {path} runs another configuration than {file_name}"
+        ))),
+        Err(error) => Err(TargetError {
+            text: format!("cannot check that the process runs {file_name}: {error}"),
+            exit_code: EXIT_FAILED,
+        }),
     }
 }
 

@@ -32,7 +32,7 @@ use self::palette::Palette;
 use self::poller::StatusPoller;
 use self::screen::Screen;
 use self::view::{Task, TopEvent, View};
-use crate::args::{EXIT_CONFIG, EXIT_FAILED, TopArgs};
+use crate::args::{EXIT_FAILED, TopArgs};
 use crate::limits;
 use crate::target::socket;
 
@@ -49,10 +49,7 @@ const COLUMNS: u16 = 120;
 pub fn run(args: &TopArgs) -> ExitCode {
     let socket = match socket(&args.target) {
         Ok(socket) => socket,
-        Err(error) => {
-            eprintln!("{error}");
-            return ExitCode::from(EXIT_CONFIG);
-        }
+        Err(error) => return error.report(),
     };
     let every = Duration::from_secs(args.every);
     let palette = Palette::of(|name| std::env::var(name).ok());

@@ -10,7 +10,7 @@ use rustbalance_admin::TurboCommand;
 use rustbalance_admin::client::{self, AskError};
 use rustbalance_admin::status::{ChosenBy, TurboStatus};
 
-use crate::args::{EXIT_CONFIG, EXIT_FAILED, Target, TurboArgs, TurboChange, TurboSubcommand};
+use crate::args::{EXIT_FAILED, Target, TurboArgs, TurboChange, TurboSubcommand};
 use crate::limits;
 use crate::status::{json, show};
 use crate::target::socket;
@@ -86,10 +86,7 @@ fn reached(turbo: &TurboStatus) -> String {
 fn send(command: TurboCommand, change: &TurboChange) -> ExitCode {
     let socket = match socket(&change.target) {
         Ok(socket) => socket,
-        Err(error) => {
-            eprintln!("{error}");
-            return ExitCode::from(EXIT_CONFIG);
-        }
+        Err(error) => return error.report(),
     };
     let answered = match client::order_turbo(&socket, command) {
         Ok(answered) => answered,

@@ -24,7 +24,7 @@ use serde_json::Value;
 
 pub(crate) use self::reports::ReportSender;
 use self::reports::{ReportReceiver, UpgradeReport};
-use crate::args::{EXIT_CONFIG, EXIT_FAILED, UpgradeArgs};
+use crate::args::{EXIT_FAILED, UpgradeArgs};
 use crate::procfs::ProcessId;
 use crate::{limits, logging, process, target};
 
@@ -50,10 +50,7 @@ pub(crate) fn run(args: &UpgradeArgs) -> ExitCode {
             Ok(socket) => ProcessId::listening_on(&socket)
                 .map_err(|error| anyhow!("{}", client::explain(&socket, Duration::ZERO, error)))
                 .and_then(|old| Upgrade::start(old, Some(socket))),
-            Err(error) => {
-                eprintln!("{error}");
-                return ExitCode::from(EXIT_CONFIG);
-            }
+            Err(error) => return error.report(),
         },
     };
     match upgrade.and_then(|upgrade| upgrade.follow(args.timeout)) {
