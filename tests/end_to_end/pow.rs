@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use rustbalance_lab::client::fresh_user;
 use rustbalance_lab::wait_until;
 use serde_json::Value;
+use support::renewal::{RENEWAL, wait_for_renewal};
 
 use crate::arti_client::ArtiClient;
 use crate::introducer::{Introducer, Meeting};
@@ -17,10 +18,10 @@ use crate::service::{Service, Spec, echo, reaches};
 const REQUESTS: u64 = 10;
 
 /// The flood is of 30 introductions a second at most.
-const PACE: Duration = Duration::from_millis(200);
+pub const PACE: Duration = Duration::from_millis(200);
 
 /// The table, for a queue that so many leave in a second.
-fn table(rate: u32) -> String {
+pub fn table(rate: u32) -> String {
     format!("[service.pow]\nenabled = true\nqueue_rate = {rate}\nqueue_burst = {rate}\n")
 }
 
@@ -30,7 +31,7 @@ fn pow(service: &Service, field: &str) -> u64 {
 }
 
 /// Wait until such a number is as wanted.
-fn wait_for(service: &Service, field: &str, is_so: impl Fn(u64) -> bool) {
+pub fn wait_for(service: &Service, field: &str, is_so: impl Fn(u64) -> bool) {
     wait_until(field, 200, || is_so(pow(service, field)).then_some(()))
         .unwrap_or_else(|error| panic!("{error}: {:#}\n{}", service.status(), service.log()));
 }
@@ -72,7 +73,7 @@ fn clients_that_solve_the_puzzle_are_served_in_a_flood_and_a_solution_works_once
     assert_eq!((pow(&service, "verified_total"), pow(&service, "invalid_total")), (1, 0));
 
     let (tor, arti) = (lab.client_with("pow", "").expect("it starts"), ArtiClient::start(lab));
-    let flood = Introducer::start(lab, client, onion, Meeting::Nowhere(nowhere), PACE);
+    let flood = Introducer::following(lab, client, onion, Meeting::Nowhere(nowhere), PACE);
     wait_for(&service, "queue", |queue| queue > 5);
     let (begun, before) = (Instant::now(), revisions(&service));
     wait_for(&service, "suggested_effort", |effort| effort > 0);
@@ -81,6 +82,7 @@ fn clients_that_solve_the_puzzle_are_served_in_a_flood_and_a_solution_works_once
         revisions(&service).into_iter().all(is_new).then_some(())
     })
     .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    wait_for_renewal(&service, 1);
     println!("HSDirs have the effort {:?} after the queue began", begun.elapsed());
     // Both have no descriptor yet. A lab may lose a request of each.
     assert!(served("C tor", || reaches(&tor, onion)) >= REQUESTS - 1, "{}", service.log());
@@ -94,23 +96,24 @@ fn clients_that_solve_the_puzzle_are_served_in_a_flood_and_a_solution_works_once
     drop(flood);
     wait_for(&service, "suggested_effort", |effort| effort == 0);
     let relays = service.service_status()["roulette"]["relays_today"].as_u64();
-    assert!(relays > relays_before, "the points were replaced: {relays:?}");
-    assert_eq!(service.log().matches("so that clients fetch the puzzle").count(), 1);
+    assert_eq!(relays, relays_before, "the points were renewed at their relays");
+    assert_eq!(service.log().matches(RENEWAL).count(), 1);
 }
 
 #[test]
 fn nodes_share_the_seed_and_the_effort_that_a_flood_raises_at_one_of_them() {
     let (lab, client) = crate::lab();
-    // Only the first node gets a queue.
-    let rates = std::cell::Cell::new(1);
-    let more = |_| Spec { turbo_lines: table(rates.replace(1000)), ..Spec::default() };
+    // Only the second node gets a queue. The founder publishes, and tells it what HSDirs have.
+    let rates = std::cell::Cell::new(1000);
+    let more = |_| Spec { turbo_lines: table(rates.replace(1)), ..Spec::default() };
     let (nodes, _key) = cluster_by(lab, &[Vec::new(), Vec::new()], Keys::Copied, &more);
     publisher_of(&nodes, 6);
     let silent = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
     let nowhere = Meeting::Nowhere(silent.local_addr().expect("it is bound"));
     let onion = &nodes[0].service.onion;
-    let _flood = Introducer::start(lab, client, onion, nowhere, PACE);
+    let _flood = Introducer::following(lab, client, onion, nowhere, PACE);
     nodes.iter().for_each(|node| wait_for(&node.service, "suggested_effort", |effort| effort > 0));
+    wait_for_renewal(&nodes[1].service, 1);
     let tor = lab.client_with("pow-nodes", "").expect("it starts");
     agreed(&nodes, "each node has verified a solution", || {
         // The client may have fetched a descriptor before the effort was in it.

@@ -8,9 +8,12 @@ use nix::sys::signal::{Signal, kill};
 use rustbalance_lab::client::fresh_user;
 use rustbalance_lab::measure::has_ended;
 use rustbalance_lab::{Client, wait_until};
+use support::renewal::{RENEWAL, wait_for_renewal};
 
 use crate::clients::{self, PRIVATE, wait_until_cut};
+use crate::introducer::{Introducer, Meeting};
 use crate::points::{keeps_its_descriptor, stored_points};
+use crate::pow;
 use crate::service::{Service, Spec, echo, reaches, state_dir};
 use crate::upgrading::{process, serving, upgrade};
 
@@ -93,6 +96,34 @@ fn end(service: Service) -> tempfile::TempDir {
     kill(process(running), Signal::SIGTERM).expect("it runs");
     wait_until("it ends", 30, || has_ended(running).then_some(())).expect("it drains");
     { service }.take_dir()
+}
+
+#[test]
+fn a_flood_while_the_key_is_locked_closes_no_point_until_hsdirs_have_its_successor() {
+    let (lab, client) = crate::lab();
+    let mut spec = Spec { backends: vec![echo()], ..spec("file:passphrase", 0) };
+    spec.service_lines += &format!("\n{}", pow::table(2));
+    let service = Service::start_in(lab, &spec, place());
+    let holder = lab.client("locked-flood").expect("a client starts");
+    assert!(reaches(&holder, &service.onion), "{}", service.log());
+    assert_eq!(vault(&service, None, &["lock", "--all"]).0, 0);
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
+    let nowhere = Meeting::Nowhere(silent.local_addr().expect("it is bound"));
+    let flood = Introducer::start(lab, client, &service.onion, nowhere, pow::PACE);
+    pow::wait_for(&service, "expired_total", |expired| expired > 0);
+    drop(flood);
+    pow::wait_for(&service, "queue", |queue| queue == 0);
+    assert!(
+        reaches(&holder, &service.onion) && !service.log().contains(RENEWAL),
+        "{}",
+        service.log()
+    );
+
+    assert_eq!(vault(&service, Some(PASSPHRASE), &["unlock"]).0, 0);
+    let _flood = Introducer::following(lab, client, &service.onion, nowhere, pow::PACE);
+    wait_for_renewal(&service, 1);
+    let is_served = || reaches(&holder, &service.onion).then_some(());
+    wait_until("the holder is served", 120, is_served).expect("it has fetched the puzzle");
 }
 
 #[test]

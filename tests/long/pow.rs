@@ -1,13 +1,14 @@
 //! Proof of work with the real timers: beside a C tor service with its defence on, for the
 //! service's own visits, and together with Hydra.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-use nix::sys::signal::Signal;
+use rustbalance_lab::client::IMPATIENT;
 use rustbalance_lab::{Client, Lab, OnionServiceSpec, Size, wait_until};
 use support::arti_client::ArtiClient;
 use support::introducer::{Introducer, Meeting};
+use support::renewal::{RENEWAL, wait_for_renewal};
 use support::service::{Service, Spec, echo, reaches};
 
 /// Each flood is of 20 introductions a second at most.
@@ -16,8 +17,6 @@ const PACE: Duration = Duration::from_millis(300);
 const REQUESTS: usize = 20;
 /// C tor computes its effort 300 s after its start, and then publishes it.
 const C_TOR_REACTS: Duration = Duration::from_secs(325);
-/// What the log says when all points are replaced.
-const RENEWAL: &str = "so that clients fetch the puzzle";
 
 /// A lab, a client, and a rendezvous point that never answers.
 struct Site {
@@ -33,10 +32,13 @@ impl Site {
         Site { lab, client, silent: TcpListener::bind("127.0.0.1:0").expect("loopback has ports") }
     }
 
-    /// Flood the points of the descriptor that HSDirs have now.
+    /// Flood the points of the latest descriptor.
     fn flood(&self, onion: &str) -> Introducer {
-        let nowhere: SocketAddr = self.silent.local_addr().expect("it is bound");
-        Introducer::start(&self.lab, &self.client, onion, Meeting::Nowhere(nowhere), PACE)
+        Introducer::following(&self.lab, &self.client, onion, self.nowhere(), PACE)
+    }
+
+    fn nowhere(&self) -> Meeting {
+        Meeting::Nowhere(self.silent.local_addr().expect("it is bound"))
     }
 }
 
@@ -89,12 +91,9 @@ fn honest_clients_and_our_own_visits_are_served_in_a_flood_beside_c_tor() {
         .expect("it serves");
     wait_for_time(reacts_at - Duration::from_secs(70));
     let _of_peer = site.flood(&peer);
-    let first = site.flood(&ours.onion);
+    let _of_ours = site.flood(&ours.onion);
     wait_for(&ours, "the effort rises", |status| status["pow"]["suggested_effort"] != 0);
     wait_for_time(reacts_at.max(Instant::now() + Duration::from_secs(25)));
-    // The attacker follows to the new points.
-    let _of_ours = site.flood(&ours.onion);
-    drop(first);
 
     let tor = site.lab.client("honest").expect("a client starts");
     let (tor, arti) = (tor.with_timeout(Duration::from_secs(30)), ArtiClient::start(&site.lab));
@@ -118,24 +117,29 @@ fn honest_clients_and_our_own_visits_are_served_in_a_flood_beside_c_tor() {
     assert!(verified() > before, "{:#}", ours.service_status());
 }
 
-/// Prints the CPU of each process for an introduction with a solution; the times decide nothing.
+/// Prints the CPU of each process for an unpaid introduction; the times decide nothing.
 #[test]
-fn every_solution_of_a_flood_is_verified_and_the_cost_is_printed_beside_c_tor() {
-    const INTRODUCTIONS: usize = 200;
+fn an_unpaid_flood_is_refused_and_the_cost_is_printed_beside_c_tor() {
+    const INTRODUCTIONS: usize = 400;
     let site = Site::new();
-    // One rendezvous a second: nearly all of the cost is that of receiving and verifying.
+    // One rendezvous a second: nearly all of the cost is that of receiving and refusing.
     let extra = "HiddenServicePoWDefensesEnabled 1\nHiddenServicePoWQueueRate 1\n\
                  HiddenServicePoWQueueBurst 1";
     let peer =
         OnionServiceSpec { ports: vec![(80, echo())], vanguards_lite: true, extra: extra.into() };
     let peers = [(); 2].map(|()| site.lab.onion_service(&peer).expect("C tor starts"));
     let service_lines = "[service.pow]\nenabled = true\nqueue_rate = 1\nqueue_burst = 1\n".into();
-    let spec = Spec { service_lines, vanguards: Some("lite"), ..spec("") };
-    let meeting = Meeting::Solved(site.silent.local_addr().expect("it is bound"));
-    let cost = |onion: &str, pid: u32| {
-        wait_until("it is published", 200, || reaches(&site.client, onion).then_some(()))
+    let ours =
+        Service::start(&site.lab, &Spec { service_lines, vanguards: Some("lite"), ..spec("") });
+    let flood = site.flood(&ours.onion);
+    wait_for_renewal(&ours, 1);
+    drop(flood);
+    for peer in &peers {
+        wait_until("it is published", 200, || reaches(&site.client, &peer.hostname).then_some(()))
             .expect("it serves");
-        let flood = Introducer::start(&site.lab, &site.client, onion, meeting, PACE);
+    }
+    let cost = |onion: &str, pid: u32| {
+        let flood = Introducer::start(&site.lab, &site.client, onion, site.nowhere(), PACE / 10);
         let at_least = |count| {
             let sent = wait_until("introductions", 120, || {
                 Some(flood.sent()).filter(|&sent| sent >= count)
@@ -143,46 +147,79 @@ fn every_solution_of_a_flood_is_verified_and_the_cost_is_printed_beside_c_tor() 
             let sent = sent.unwrap_or_else(|error| panic!("{error}: {}", flood.failure()));
             (sent, support::cpu_time(pid))
         };
-        let (first, before) = at_least(10);
+        let (first, before) = at_least(50);
         let (last, after) = at_least(first + INTRODUCTIONS);
-        (last as u64, (after - before).as_micros() / (last - first) as u128)
+        (after - before).as_micros() / (last - first) as u128
     };
-    for _ in 0..3 {
-        // A new one in each round: a flood that lasts has the points replaced.
-        let ours = Service::start(&site.lab, &spec);
-        let (sent, our_cost) = cost(&ours.onion, ours.pid());
-        wait_for(&ours, "all are verified", |status| {
-            status["pow"]["verified_total"].as_u64() >= Some(sent)
+    for round in 1..=3 {
+        let our_cost = cost(&ours.onion, ours.pid());
+        let [first, second] = peers.each_ref().map(|peer| cost(&peer.hostname, peer.pid));
+        println!("RustBalance {our_cost} us, C tor {first} us, a second C tor {second} us");
+        wait_for(&ours, "nine in ten are refused", |status| {
+            let count = |name: &str| status["pow"][name].as_u64().expect("a count") as usize;
+            count("expired_total") + count("trimmed_total") >= round * INTRODUCTIONS * 9 / 10
         });
-        assert_eq!(ours.service_status()["pow"]["invalid_total"], 0);
-        drop(ours);
-        let [one, other] = peers.each_ref().map(|peer| cost(&peer.hostname, peer.pid).1);
-        println!("RustBalance {our_cost} us, C tor {one} us, a second C tor {other} us");
     }
+}
+
+/// Prints when the client is served; the times decide nothing.
+#[test]
+fn a_returning_client_is_moved_to_the_puzzle_in_each_flood_and_an_upgrade_keeps_the_effort() {
+    let site = Site::new();
+    let service_lines = "[service.pow]\nenabled = true\nqueue_rate = 2\n".into();
+    let ours = Service::start(&site.lab, &Spec { service_lines, ..spec("") });
+    let pow = |name: &str| ours.service_status()["pow"][name].as_u64().expect("a number");
+    let relays = || ours.service_status()["roulette"]["relays_today"].clone();
+    let relays_before = relays();
+    for round in 1..=2 {
+        wait_for(&ours, "no puzzle is needed", |status| status["pow"]["suggested_effort"] == 0);
+        wait_for_time(Instant::now() + Duration::from_secs(10));
+        let holder =
+            site.lab.client_with(&format!("holder-{round}"), IMPATIENT).expect("it starts");
+        assert!(reaches(&holder, &ours.onion), "{}", ours.log());
+        let verified = pow("verified_total");
+        let flood =
+            Introducer::following(&site.lab, &site.client, &ours.onion, site.nowhere(), 2 * PACE);
+        wait_until("the flood begins", 120, || (flood.sent() > 0).then_some(())).expect("it does");
+        let begun = Instant::now();
+        wait_until("the client has solved a puzzle", 200, || {
+            (reaches(&holder, &ours.onion) && pow("verified_total") > verified).then_some(())
+        })
+        .unwrap_or_else(|error| panic!("{error}\n{}", ours.log()));
+        println!("flood {round}: served with the puzzle after {:.1?}", begun.elapsed());
+        assert_eq!(served("the holder", || reaches(&holder, &ours.onion)), REQUESTS);
+        assert_eq!((ours.log().matches(RENEWAL).count(), &relays()), (round, &relays_before));
+    }
+    support::upgrading::upgrade(&site.lab, &ours).expect("the upgrade succeeds");
+    assert_eq!(pow("suggested_effort"), 8);
 }
 
 #[test]
 fn one_flood_causes_one_decision_whichever_defence_is_first() {
     let site = Site::new();
-    let in_mode = |mode| spec(&format!("[hydra]\nstandby = 1\nmode = {mode:?}\nrate_floor = 1"));
-    let [swaps, renews] = ["auto", "manual"].map(|mode| Service::start(&site.lab, &in_mode(mode)));
-    for service in [&swaps, &renews] {
+    // Hydra needs `hold_s` to see a flood, and proof of work a queue that outlasts its burst.
+    let start = |hold_s: u32, burst: u32| {
+        let hydra =
+            format!("[hydra]\nstandby = 1\nmode = \"auto\"\nrate_floor = 1\nhold_s = {hold_s}");
+        let service_lines =
+            format!("[service.pow]\nenabled = true\nqueue_rate = 5\nqueue_burst = {burst}\n");
+        Service::start(&site.lab, &Spec { service_lines, ..spec(&hydra) })
+    };
+    let services = [start(1, 100), start(5, 5)];
+    for service in &services {
         wait_for(service, "the standby has its points", |status| {
             let mut instances = status["instances"].as_array().into_iter().flatten();
             instances.all(|one| one["intro_points"] == 3)
         });
     }
-    let _floods = [&swaps, &renews].map(|service| site.flood(&service.onion));
-    wait_for(&renews, "all points are being replaced", |_| renews.log().contains(RENEWAL));
-    renews.configure(&site.lab, &in_mode("auto"));
-    renews.signal(Signal::SIGHUP);
-    wait_for(&renews, "Hydra may swap, and sees the flood", |status| {
-        status["hydra"]["mode"] == "auto" && status["hydra"]["state"] == "attack"
-    });
-    wait_for(&swaps, "one of the defences decides", |status| {
-        status["hydra"]["swaps_total"] != 0 || swaps.log().contains(RENEWAL)
-    });
-    for service in [&swaps, &renews] {
+    let flood = |service: &Service| {
+        Introducer::start(&site.lab, &site.client, &service.onion, site.nowhere(), PACE)
+    };
+    let _floods = services.each_ref().map(flood);
+    for service in &services {
+        wait_for(service, "one of the defences decides", |status| {
+            status["hydra"]["swaps_total"] != 0 || service.log().contains(RENEWAL)
+        });
         wait_for(service, "the flood is over", |status| {
             status["pow"]["suggested_effort"] == 0 && status["hydra"]["state"] == "calm"
         });

@@ -12,6 +12,13 @@ fn speed_reports_checked_bytes_from_one_thread_up_to_all_cpus() {
     assert!(report["vector_backend"].is_string(), "{report}");
     assert_eq!(report["left_out"][0], "TLS");
     let usable = report["quota_cpus"].as_f64().map(f64::ceil).or(report["cpus"].as_f64());
+    let introductions = report["introductions"].as_array().expect("a list");
+    assert_eq!(introductions[introductions.len() - 1]["threads"].as_f64(), usable);
+    for run in introductions {
+        let [refusals, clients] =
+            ["refusals_per_s", "clients_per_s"].map(|name| run[name].as_f64());
+        assert!(refusals > Some(0.0) && clients > Some(0.0), "{run}");
+    }
     for relays in [5, 1] {
         let runs = report["runs"].as_array().expect("a list").iter();
         let runs: Vec<&Value> = runs.filter(|run| run["relays"] == relays).collect();
@@ -33,7 +40,9 @@ fn speed_reports_checked_bytes_from_one_thread_up_to_all_cpus() {
 fn speed_says_what_its_figures_leave_out() {
     let said = Place::new().rustbalance(&["speed"]);
     assert_eq!(said.code, 0, "{}", said.err);
-    for words in ["Vector back end: ", "Gbit/s", "Left out: TLS, the kernel, backends"] {
+    for words in
+        ["Vector back end: ", "Gbit/s", "refusals/s", "Left out: TLS, the kernel, backends"]
+    {
         assert!(said.out.contains(words), "{}", said.out);
     }
 }

@@ -47,12 +47,19 @@ pub enum Meeting {
     Nowhere(SocketAddr),
     /// As `Nowhere`. Every introduction has the same solution of the descriptor's puzzle.
     Replayed(SocketAddr),
-    /// As `Nowhere`. Every introduction has a solution of its own.
-    Solved(SocketAddr),
     /// As `Nowhere`. Every introduction is the same message, to one introduction point.
     Repeated(SocketAddr),
     /// None: the introductions cannot be decrypted. All of them go to one introduction point.
     Nonsense,
+}
+
+/// The introduction points that are used.
+enum Targets {
+    /// Those of the descriptor at the start.
+    First,
+    /// Those of the descriptor that this client has fetched last.
+    Latest(Client),
+    Known(Vec<IntroPointDesc>),
 }
 
 /// Introductions that go on until this is dropped, and with it the circuits.
@@ -69,6 +76,8 @@ pub struct Introducer {
 
 /// So many introductions are on their way at a time.
 const AT_ONCE: usize = 6;
+/// Between two fetches of [`Targets::Latest`]. The lab's clients ask an HSDir once in 5 s.
+const FETCH_INTERVAL: Duration = Duration::from_secs(3);
 /// Longest time for one of them.
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -81,7 +90,18 @@ impl Introducer {
         meeting: Meeting,
         pace: Duration,
     ) -> Introducer {
-        Introducer::begin(lab, client, onion, (meeting, Vec::new()), pace)
+        Introducer::begin(lab, client, onion, (meeting, Targets::First), pace)
+    }
+
+    /// As [`Introducer::start`], always at the points of the latest descriptor.
+    pub fn following(
+        lab: &Lab,
+        client: &Client,
+        onion: &str,
+        meeting: Meeting,
+        pace: Duration,
+    ) -> Introducer {
+        Introducer::begin(lab, client, onion, (meeting, Targets::Latest(client.clone())), pace)
     }
 
     /// As [`Introducer::start`], at the first of these points, which the descriptor need not name.
@@ -93,16 +113,15 @@ impl Introducer {
         points: Vec<IntroPointDesc>,
         pace: Duration,
     ) -> Introducer {
-        Introducer::begin(lab, client, onion, (Meeting::Nonsense, points), pace)
+        Introducer::begin(lab, client, onion, (Meeting::Nonsense, Targets::Known(points)), pace)
     }
 
-    /// See [`Introducer::start`]; `what` has the points too, where they are not those of the
-    /// descriptor.
+    /// See [`Introducer::start`].
     fn begin(
         lab: &Lab,
         client: &Client,
         onion: &str,
-        what: (Meeting, Vec<IntroPointDesc>),
+        what: (Meeting, Targets),
         pace: Duration,
     ) -> Introducer {
         let mut control = client.control().expect("tor answers");
@@ -149,13 +168,11 @@ struct Tools {
     /// Circuits.
     pool: CircuitPool,
     /// The service's points.
-    points: Vec<IntroPointDesc>,
+    points: Mutex<Vec<IntroPointDesc>>,
     /// What makes the handshake this service's.
     subcredential: Subcredential,
     /// The rendezvous point to name.
     meeting: Meeting,
-    /// The descriptor's puzzle, where introductions have solutions.
-    puzzle: Option<Instance>,
     /// The solution of [`Meeting::Replayed`].
     replayed: Option<ProofOfWork>,
     /// The message of [`Meeting::Repeated`].
@@ -167,7 +184,7 @@ async fn run(
     tables: &str,
     files: &std::path::Path,
     (onion, descriptor): (&str, &str),
-    (meeting, known): (Meeting, Vec<IntroPointDesc>),
+    (meeting, targets): (Meeting, Targets),
     pace: Duration,
     (over, sent, failed): Shared,
 ) {
@@ -185,18 +202,17 @@ async fn run(
     say("it has a directory");
     let netdir = pool.directory().netdir(Timeliness::Timely).expect("it was bootstrapped");
     let (named, blinded, subcredential) = read(onion, descriptor, &netdir);
-    let points = if known.is_empty() { named } else { known };
+    let points =
+        Mutex::new(if let Targets::Known(known) = &targets { known.clone() } else { named });
     drop(netdir);
     say("it has read the descriptor");
-    let puzzle = matches!(meeting, Meeting::Replayed(_) | Meeting::Solved(_)).then(|| {
+    let replayed = matches!(meeting, Meeting::Replayed(_)).then(|| {
         let read = HsDesc::parse_decrypt_validate(descriptor, &blinded, &subcredential, None);
         let read = read.expect("it was read").dangerously_assume_timely();
         let [PowParams::V1(params)] = read.pow_params() else { panic!("it has one puzzle") };
-        Instance::new(blinded, params.seed().clone().dangerously_assume_timely())
+        solve(Instance::new(blinded, params.seed().clone().dangerously_assume_timely()))
     });
-    let replayed = puzzle.clone().filter(|_| matches!(meeting, Meeting::Replayed(_))).map(solve);
-    let tools =
-        Tools { pool, points, subcredential, meeting, puzzle, replayed, repeated: OnceLock::new() };
+    let tools = Tools { pool, points, subcredential, meeting, replayed, repeated: OnceLock::new() };
     let worker = || async {
         let mut kept = Vec::new();
         while !over.load(Ordering::Relaxed) {
@@ -212,7 +228,26 @@ async fn run(
             turn.await;
         }
     };
-    futures::future::join_all((0..AT_ONCE).map(|_| worker())).await;
+    let following = async {
+        while let Targets::Latest(client) = &targets
+            && !over.load(Ordering::Relaxed)
+        {
+            runtime::sleep(FETCH_INTERVAL).await;
+            follow(&tools, client, onion).await;
+        }
+    };
+    futures::future::join(futures::future::join_all((0..AT_ONCE).map(|_| worker())), following)
+        .await;
+}
+
+/// Take the points of the descriptor that `client` fetches now, if it gets one.
+async fn follow(tools: &Tools, client: &Client, onion: &str) -> Option<()> {
+    let fetching = (client.clone(), onion.to_owned());
+    let fetch = move || fetching.0.control()?.fetch_descriptor(&fetching.1);
+    let descriptor = runtime::blocking::spawn(fetch).await.ok()?.ok()?.ok()? + "\n";
+    let netdir = tools.pool.directory().netdir(Timeliness::Timely).ok()?;
+    *tools.points.lock().expect("no panic") = read(onion, &descriptor, &netdir).0;
+    Some(())
 }
 
 /// The points of a service, its blinded key and subcredential, from the descriptor of a period.
@@ -238,9 +273,9 @@ fn read(
     of_period.expect("it is a descriptor of a live period, or of one beside")
 }
 
-/// A solution at the least effort.
+/// A solution at the least effort that is verified on arrival.
 fn solve(puzzle: Instance) -> ProofOfWork {
-    let solved = SolverInput::new(puzzle, 1.into()).solve(&mut rand::rng()).run();
+    let solved = SolverInput::new(puzzle, 8.into()).solve(&mut rand::rng()).run();
     let solved = solved.expect("the solver runs");
     let (nonce, bytes) = (solved.nonce().clone(), solved.proof_to_bytes());
     ProofOfWork::V1(ProofOfWorkV1::new(nonce, solved.effort(), solved.seed_head(), bytes))
@@ -283,10 +318,7 @@ async fn introduce(tools: &Tools) -> Result<Option<ClientOnionServiceDataTunnel>
             arrivals.recv().await.ok_or("no RENDEZVOUS_ESTABLISHED")?;
             (Some((tunnel, arrivals)), specs, key)
         }
-        Meeting::Nowhere(address)
-        | Meeting::Replayed(address)
-        | Meeting::Solved(address)
-        | Meeting::Repeated(address) => {
+        Meeting::Nowhere(address) | Meeting::Replayed(address) | Meeting::Repeated(address) => {
             let (specs, key) = nowhere(address);
             (None, specs, key)
         }
@@ -297,9 +329,10 @@ async fn introduce(tools: &Tools) -> Result<Option<ClientOnionServiceDataTunnel>
     };
     let makes_sense = !matches!(tools.meeting, Meeting::Nonsense);
     let repeats = matches!(tools.meeting, Meeting::Repeated(_));
+    let points = tools.points.lock().expect("no panic").clone();
     let point = match makes_sense && !repeats {
-        true => tools.points.choose(&mut rand::rng()),
-        false => tools.points.first(),
+        true => points.choose(&mut rand::rng()),
+        false => points.first(),
     };
     let point = point.expect("there is one");
     let target = netdir
@@ -310,7 +343,7 @@ async fn introduce(tools: &Tools) -> Result<Option<ClientOnionServiceDataTunnel>
     // Without the service's own value nothing of it can be read.
     let subcredential =
         if makes_sense { tools.subcredential } else { Subcredential::from([0; 32]) };
-    let proof = tools.replayed.clone().or_else(|| tools.puzzle.clone().map(solve));
+    let proof = tools.replayed.clone();
     let message = introduce1(point, subcredential, (cookie, specs, key), proof);
     let message = if repeats { tools.repeated.get_or_init(|| message).clone() } else { message };
     let (handler, mut arrivals) = Arrivals::new();

@@ -19,6 +19,7 @@ pub mod over;
 pub mod program;
 pub mod python;
 pub mod recovery;
+pub mod renewal;
 pub mod running;
 pub mod service;
 pub mod spellings;
@@ -29,10 +30,12 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// The binary that is tested. cargo puts it one directory above the test programs.
+/// The binary that is tested: the one that `RUSTBALANCE_TEST_BINARY` names, or the one that cargo
+/// has put one directory above the test programs.
 pub fn binary() -> &'static str {
     static BINARY: OnceLock<String> = OnceLock::new();
-    BINARY.get_or_init(|| profile_dir().join("rustbalance").display().to_string())
+    let built = |_| profile_dir().join("rustbalance").display().to_string();
+    BINARY.get_or_init(|| std::env::var("RUSTBALANCE_TEST_BINARY").unwrap_or_else(built))
 }
 
 /// The CPU time that a process has had, finer than the ticks of `/proc/PID/stat`.

@@ -13,10 +13,13 @@ mod far_side;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use rand::SeedableRng as _;
+use rand::rngs::StdRng;
 
-use self::far_side::FarCircuit;
+use self::far_side::{FarCircuit, HANDSHAKE_AT};
 use crate::cell::{self, COMMAND_AT, Cell};
 pub use crate::crypto::Backend;
+use crate::handshake::{self, Handshake, HandshakeKind, RelayKeys};
 use crate::{Engine, Event, LinkKey, StreamKey};
 
 /// Circuits that send at a time, each with one stream.
@@ -92,6 +95,27 @@ pub fn measure(
             return Ok(total);
         }
     }
+}
+
+/// Makes the handshakes of a circuit with so many `relays`; returns the time of the service's side.
+pub fn handshakes(backend: Backend, relays: u8) -> Option<Duration> {
+    // No key leaves this thread, so the seed need not be secret.
+    let rng = &mut StdRng::seed_from_u64(0);
+    let onion_secret = [1; 32];
+    let ntor_key = handshake::public_key(&onion_secret);
+    let keys = RelayKeys { ed_identity: [0; 32], rsa_identity: [0; 20], ntor_key };
+    let mut time = Duration::ZERO;
+    for _ in 0..relays {
+        let mut request = Vec::new();
+        let begun = Instant::now();
+        let handshake = Handshake::begin(HandshakeKind::Ntor, &keys, rng, &mut request).ok()?;
+        time += begun.elapsed();
+        let (reply, _) = handshake::answer_ntor(&onion_secret, &[2; 32], &request[HANDSHAKE_AT..])?;
+        let begun = Instant::now();
+        handshake.finish(backend, &reply, 0).ok()?;
+        time += begun.elapsed();
+    }
+    Some(time)
 }
 
 impl Workload {

@@ -1,5 +1,5 @@
-//! `rustbalance speed`: runs the circuit engine in memory on 1, 2, 4 ... all usable CPUs, in the
-//! order in which data cores get them. Opens no socket and writes no file.
+//! `rustbalance speed`: runs the circuit engine and introductions in memory on 1, 2, 4 ... all
+//! usable CPUs, in the order in which data cores get them. Opens no socket and writes no file.
 
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -9,12 +9,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, anyhow};
 use rustbalance_circuit::speed::{self, Backend, Throughput};
 use rustbalance_host::cpus::{available_topology, quota_cpus};
+use rustbalance_onion::speed::{IntroductionCount, MeasuredService};
 use rustbalance_runtime::pinning;
 use serde::Serialize;
 
 use crate::args::EXIT_FAILED;
 
-/// The time of all measurements together.
+/// The time of all measurements of bytes together, and that of all of introductions.
 const ALL_TIME: Duration = Duration::from_secs(4);
 
 /// Relays of a circuit: with full vanguards, and in single onion mode.
@@ -35,6 +36,18 @@ struct SpeedReport {
     quota_cpus: Option<f64>,
     runs: Vec<SpeedRun>,
     left_out: [&'static str; 5],
+    introductions: Vec<IntroductionRun>,
+}
+
+/// Each rate is the sum of each thread's count by its time in the service.
+#[derive(Debug, Serialize)]
+struct IntroductionRun {
+    /// Threads that ran at once, as instances of one service.
+    threads: usize,
+    /// Unpaid introductions that a full queue has refused.
+    refusals_per_s: f64,
+    /// Clients that were accepted and answered, with the handshakes of full vanguards.
+    clients_per_s: f64,
 }
 
 #[derive(Debug, Serialize)]
@@ -71,13 +84,16 @@ fn report() -> anyhow::Result<SpeedReport> {
     let usable = quota_cpus.map_or(cpus.len(), |quota| quota.ceil() as usize);
     let counts = thread_counts(usable, topology.physical_cores());
     let time = ALL_TIME.div_f64((RELAYS.len() * counts.len()) as f64);
+    let cpus_of = |threads: usize| -> Vec<Option<usize>> {
+        // As the service does, under a quota.
+        let cpu = |thread: usize| cpus.get(thread).copied().filter(|_| quota_cpus.is_none());
+        (0..threads).map(cpu).collect()
+    };
     let mut runs = Vec::new();
     for relays in RELAYS {
         let mut of_one = None;
         for &threads in &counts {
-            // As the service does, under a quota.
-            let cpu = |thread: usize| cpus.get(thread).copied().filter(|_| quota_cpus.is_none());
-            let all = measure(backend, relays, (0..threads).map(cpu), time)?;
+            let all = measure_bytes(backend, relays, &cpus_of(threads), time)?;
             let rate = |one: &Throughput| one.bytes as f64 * 8e-9 / one.engine_time.as_secs_f64();
             let gbit_per_s: f64 = all.iter().map(rate).sum();
             let speedup = gbit_per_s / *of_one.get_or_insert(gbit_per_s);
@@ -85,7 +101,10 @@ fn report() -> anyhow::Result<SpeedReport> {
             runs.push(SpeedRun { relays, threads, bytes, gbit_per_s, speedup });
         }
     }
+    let introductions =
+        counts.iter().map(|threads| measure_introductions(backend, &cpus_of(*threads), time));
     Ok(SpeedReport {
+        introductions: introductions.collect::<anyhow::Result<_>>()?,
         vector_backend: backend.name(),
         cpus: cpus.len(),
         physical_cores: topology.physical_cores(),
@@ -102,27 +121,64 @@ fn thread_counts(usable: usize, physical_cores: usize) -> Vec<usize> {
     (1..=usable.max(1)).filter(is_shown).collect()
 }
 
-/// Run an engine on each of these CPUs at once; `None` leaves a thread to the scheduler.
-fn measure(
+/// Run an engine on each of these CPUs at once.
+fn measure_bytes(
     backend: Backend,
     relays: u8,
-    cpus: impl Iterator<Item = Option<usize>>,
+    cpus: &[Option<usize>],
     time: Duration,
 ) -> anyhow::Result<Vec<Throughput>> {
     let begun = Instant::now();
     // In the first fifth the threads start and build their circuits.
     let (from, until) = (begun + time / 5, begun + time);
-    let work = move |cpu: Option<usize>| -> anyhow::Result<Throughput> {
-        if let Some(Err(error)) = cpu.map(pinning::pin_current_thread) {
+    on_each(cpus, |_| {
+        speed::measure(backend, relays, from, until).context("the circuit engine failed")
+    })
+}
+
+/// Refuse a flood on all these CPUs at once, and then serve new clients, each for this `time`.
+fn measure_introductions(
+    backend: Backend,
+    cpus: &[Option<usize>],
+    time: Duration,
+) -> anyhow::Result<IntroductionRun> {
+    let threads = u16::try_from(cpus.len()).context("there are too many CPUs")?;
+    let rate = |all: Vec<IntroductionCount>| -> f64 {
+        all.iter().map(|thread| thread.count as f64 / thread.time.as_secs_f64()).sum()
+    };
+    let service = MeasuredService::flooded(threads)?;
+    let until = Instant::now() + time;
+    let refusals_per_s = rate(on_each(cpus, |thread| Ok(service.refuse(thread, until)?))?);
+    let service = MeasuredService::unlimited(threads);
+    let until = Instant::now() + time;
+    let build_circuit = || speed::handshakes(backend, RELAYS[0]);
+    let clients_per_s =
+        rate(on_each(cpus, |thread| Ok(service.serve(thread, until, build_circuit)?))?);
+    Ok(IntroductionRun { threads: cpus.len(), refusals_per_s, clients_per_s })
+}
+
+/// Run `work` with the number of each of these CPUs at once; `None` leaves a thread to the
+/// scheduler.
+fn on_each<T: Send>(
+    cpus: &[Option<usize>],
+    work: impl Fn(usize) -> anyhow::Result<T> + Sync,
+) -> anyhow::Result<Vec<T>> {
+    let pinned = &|thread: usize| {
+        if let Some(Err(error)) = cpus[thread].map(pinning::pin_current_thread) {
             eprintln!("rustbalance: warning: {error}; the thread runs unpinned");
         }
-        speed::measure(backend, relays, from, until).context("the circuit engine failed")
+        work(thread)
     };
-    let spawn = |cpu| std::thread::Builder::new().spawn(move || work(cpu));
-    let threads: Vec<_> =
-        cpus.map(spawn).collect::<Result<_, _>>().context("cannot start a thread")?;
-    let joined = threads.into_iter().map(std::thread::JoinHandle::join);
-    joined.map(|result| result.map_err(|_| anyhow!("the circuit engine panicked"))?).collect()
+    std::thread::scope(|scope| {
+        let spawn =
+            |thread| std::thread::Builder::new().spawn_scoped(scope, move || pinned(thread));
+        let threads: Vec<_> = (0..cpus.len())
+            .map(spawn)
+            .collect::<Result<_, _>>()
+            .context("cannot start a thread")?;
+        let joined = threads.into_iter().map(std::thread::ScopedJoinHandle::join);
+        joined.map(|result| result.map_err(|_| anyhow!("a measurement panicked"))?).collect()
+    })
 }
 
 fn table(report: &SpeedReport) -> String {
@@ -150,6 +206,14 @@ fn table(report: &SpeedReport) -> String {
          threads decrypted and compared every byte; their time is not counted.\n\
          Left out: {}.\nA service is slower than these figures.",
         report.left_out.join(", ")
+    );
+    text.push_str("\nIntroductions, with proof of work\nthreads  refusals/s  new clients/s\n");
+    for IntroductionRun { threads, refusals_per_s, clients_per_s } in &report.introductions {
+        let _ = writeln!(text, "{threads:>7}{refusals_per_s:>12.0}{clients_per_s:>15.0}");
+    }
+    text.push_str(
+        "\nThe threads share one service's queue, cookies and dispatcher. A refusal is of an\n\
+         unpaid introduction; a client has the handshakes of five relays. Links are left out.\n",
     );
     text
 }

@@ -70,6 +70,10 @@ pub const CLUSTER_LINK_IDLE_SECONDS_MAX: u64 = 10;
 pub const CLUSTER_REPORT_MS: u64 = 500;
 /// What a member serves, as it tells the others: addresses and introduction points.
 pub const CLUSTER_SERVES_BYTES_MAX: usize = 1 << 20;
+
+/// Names of accepted points that a member reports for a service: more than the descriptors of all
+/// live periods hold. A longer list is ignored.
+pub(crate) const CLUSTER_ACCEPTED_POINTS_MAX: usize = 1024;
 /// A member that was silent for so long is not drawn.
 pub const CLUSTER_SILENCE_MS: u64 = 1500;
 /// The introduction points of a member that was silent for so long leave the descriptor.

@@ -32,6 +32,7 @@ use crate::limits::{
 use crate::link::{ClusterId, Identity, LinkError};
 use crate::pace::Pace;
 use crate::protections::ServiceProtections;
+use crate::protocol::AcceptedPointNames;
 use crate::protocol::{
     Answer, Arrival, Committed, MemberList, Met, Report, Request, Served, Welcome,
 };
@@ -203,6 +204,8 @@ pub struct Member {
     served: Arc<watch::Sender<BTreeMap<MemberId, Serves>>>,
     /// The protections of each member, this one too. Written before the points in `served`.
     protections: Arc<Mutex<BTreeMap<MemberId, Arc<ServiceProtections>>>>,
+    /// The points that HSDirs have accepted from each member, this one too.
+    accepted_points: Arc<Mutex<BTreeMap<MemberId, Arc<AcceptedPointNames>>>>,
     tokens: Arc<Mutex<BTreeMap<MemberId, MemberToken>>>,
     /// Aborts the task that answers other machines.
     endpoint: Arc<Mutex<Option<AbortHandle>>>,
@@ -237,6 +240,7 @@ impl Member {
             reached,
             served,
             protections: Arc::default(),
+            accepted_points: Arc::default(),
             tokens: Arc::default(),
             endpoint,
             clients,
@@ -443,11 +447,33 @@ impl Member {
 
     /// Record a member's protections; returns whether they have changed.
     pub(crate) fn note_protections(&self, id: MemberId, protections: ServiceProtections) -> bool {
+        self.note_of_member(&self.protections, id, protections)
+    }
+
+    /// The accepted points that this member or another one has reported last. A member of an
+    /// earlier release reports no address.
+    #[doc(hidden)]
+    pub fn accepted_points(&self, id: MemberId) -> Arc<AcceptedPointNames> {
+        lock(&self.accepted_points).get(&id).cloned().unwrap_or_default()
+    }
+
+    /// Record a member's accepted points; returns whether they have changed.
+    pub(crate) fn note_accepted_points(&self, id: MemberId, names: AcceptedPointNames) -> bool {
+        self.note_of_member(&self.accepted_points, id, names)
+    }
+
+    /// Set a member's entry, and drop those of removed members; returns whether it has changed.
+    fn note_of_member<T: Default + PartialEq>(
+        &self,
+        all: &Mutex<BTreeMap<MemberId, Arc<T>>>,
+        id: MemberId,
+        value: T,
+    ) -> bool {
         let state = self.log.current();
-        let mut all = lock(&self.protections);
+        let mut all = lock(all);
         all.retain(|id, _| !state.has_removed(*id));
-        let protections = Arc::new(protections);
-        all.insert(id, Arc::clone(&protections)).unwrap_or_default() != protections
+        let value = Arc::new(value);
+        all.insert(id, Arc::clone(&value)).unwrap_or_default() != value
     }
 
     pub(crate) fn line(&self, id: MemberId, peer: Peer) -> MemberClient {

@@ -95,13 +95,26 @@ impl Served {
     }
 }
 
-/// [`Served`] as it is sent. Earlier releases neither send nor read the protections.
+/// By onion address: short names of the points in a member's own descriptors at the HSDirs.
+#[doc(hidden)]
+pub type AcceptedPointNames = std::collections::BTreeMap<String, Vec<u32>>;
+
+/// [`Served`] as it is sent. Earlier releases neither send nor read the other fields.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ServedWith {
     #[serde(flatten)]
     pub(crate) served: Served,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) protections: Option<Protections>,
+    /// Empty unless the sender publishes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) accepted_points: Option<Vec<u32>>,
+}
+
+impl ServedWith {
+    pub(crate) fn accepted_points_len(&self) -> usize {
+        self.accepted_points.as_ref().map_or(0, Vec::len)
+    }
 }
 
 /// What a machine asks a member. [`crate::access`] says who may send each request.

@@ -47,6 +47,8 @@ pub struct ConfigExtension {
 pub struct ServiceExtension {
     /// The file that gets the onion address.
     pub hostname_file: Option<PathBuf>,
+    /// Whether `[service.pow] queue_rate` is `"auto"`. The settings have the default rate then.
+    pub is_queue_rate_auto: bool,
 }
 
 /// A service with all of its keys, from which the declarations in [`crate::keys`] show values.

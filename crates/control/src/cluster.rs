@@ -262,6 +262,10 @@ impl Cluster {
                 };
                 node.note_protections(services.iter().map(own).collect());
                 local_node.remember_protections(&node);
+                let accepted = |service: &Arc<ServiceShared>| {
+                    (service.onion.clone(), service.service.accepted_points())
+                };
+                node.note_accepted_points(services.iter().map(accepted).collect());
                 node.note_serves(
                     services.iter().map(|one| served(one, hydra, bytes_max)).collect(),
                 );

@@ -346,7 +346,9 @@ impl ServiceWatch {
             announced_at: service.peer_state.announced_at(),
             left: match publisher.by_another {
                 true if service.peer_state.has_left() => Left::Half,
-                // The publishing node learns of changes at once; its descriptors are unknown here.
+                true if service.service.have_hsdirs_dropped(local) => Left::Half,
+                true if service.peer_state.has_receipts() => Left::Not,
+                // An earlier release learns of changes at once; its descriptors are unknown here.
                 true => Left::Unknown,
                 false => left(&publisher.descriptors, local.number()),
             },

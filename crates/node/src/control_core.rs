@@ -166,8 +166,30 @@ impl ControlCore {
     fn spawn_tasks_without_tor(&self) {
         self.watch_backends();
         self.watch_deadlines();
+        self.watch_extension();
+    }
+
+    /// Apply the keys that a service's settings cannot carry, whenever services or keys change.
+    fn watch_extension(&self) {
         let Components { hostname_files, registry, extension, .. } = self.components.clone();
-        runtime::spawn(async move { hostname_files.follow(&registry, &extension).await });
+        runtime::spawn(async move {
+            let mut services = registry.subscribe();
+            let mut keys = extension.subscribe();
+            loop {
+                let current = keys.borrow_and_update().clone();
+                hostname_files.write_all(&registry, &current);
+                for service in registry.all() {
+                    if let Some(pow) = &service.service.pow {
+                        pow.set_rate_auto(current.service(service.name()).is_queue_rate_auto);
+                    }
+                }
+                // Neither channel closes: this task holds the senders.
+                tokio::select! {
+                    _ = services.changed() => {}
+                    _ = keys.changed() => {}
+                }
+            }
+        });
     }
 
     /// Run health checks and name look-ups for each service's backends, from the service's arrival.

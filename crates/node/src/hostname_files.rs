@@ -11,7 +11,6 @@ use rustbalance_config::full::ConfigExtension;
 use rustbalance_control::command::RunCommand;
 use rustbalance_control::registry::ServiceRegistry;
 use rustbalance_types::{bounded_file, whole_file};
-use tokio::sync::watch;
 
 use crate::limits::HOSTNAME_FILE_BYTES_MAX;
 
@@ -23,31 +22,13 @@ pub(crate) struct HostnameFiles {
 }
 
 impl HostnameFiles {
-    /// Keep the files current. Does not end.
-    pub(crate) async fn follow(
-        &self,
-        registry: &ServiceRegistry,
-        extension: &watch::Sender<ConfigExtension>,
-    ) {
-        let mut services = registry.subscribe();
-        let mut keys = extension.subscribe();
-        loop {
-            let now = keys.borrow_and_update().clone();
-            self.write_all(registry, &now);
-            // Neither channel closes: the caller has lent the senders.
-            tokio::select! {
-                _ = services.changed() => {}
-                _ = keys.changed() => {}
-            }
-        }
-    }
-
     /// Why the file of this service does not have its address.
     pub(crate) fn error(&self, service: &str) -> Option<String> {
         self.errors.lock().unwrap_or_else(PoisonError::into_inner).get(service).cloned()
     }
 
-    fn write_all(&self, registry: &ServiceRegistry, extension: &ConfigExtension) {
+    /// Make the files current.
+    pub(crate) fn write_all(&self, registry: &ServiceRegistry, extension: &ConfigExtension) {
         let forms = registry.all();
         let serving = forms.iter().filter(|form| form.command() == RunCommand::Serve);
         // Of two forms with one name, the later one stays.

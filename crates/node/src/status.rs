@@ -44,6 +44,7 @@ pub(crate) fn full_status(components: &Components) -> FullStatus {
     status.extension.config_file = components.config_file.get().cloned();
     for (service, shared) in status.extension.services.iter_mut().zip(&served) {
         service.hostname_file_error = components.hostname_files.error(shared.name());
+        service.pow_queue_rate = shared.service.pow.as_ref().map(|pow| pow.queue_rate());
     }
     status
 }

@@ -23,7 +23,7 @@ use self::author::{AuthoredDescriptor, REVISION_DEFAULT};
 use crate::external::foreign::{Foreign, ForeignKeys};
 use crate::external::managed::ManagedReader;
 use crate::external::point_text;
-use crate::intro::accept::read_plaintext;
+use crate::intro::accept;
 use crate::intro::pow::PowDefence;
 use crate::limits::{INTRO_POINTS_MAX, LINK_SPECIFIERS_MAX};
 use crate::publish::descriptor::{
@@ -32,6 +32,7 @@ use crate::publish::descriptor::{
 use crate::publish::hsdir::{self, Held};
 use crate::publish::period::PeriodKeys;
 use crate::rendezvous::referral;
+use crate::rendezvous::session::ClientHandshake;
 
 /// The bytes by which a proof of work names the service's seed.
 const SEED_HEAD: [u8; 4] = *b"seed";
@@ -68,20 +69,26 @@ static SERVICE: LazyLock<FuzzedService> = LazyLock::new(|| {
 /// The plaintext of an INTRODUCE2, at a service with proof of work and at a lenient one.
 pub fn introduction(data: &[u8]) -> bool {
     let FuzzedService { pow, netdir, provider, .. } = &*SERVICE;
-    let strict = read_plaintext(data, Some(pow), provider, false);
-    let Ok(lenient) = read_plaintext(data, None, provider, true) else {
-        assert!(strict.is_err(), "only the stricter service accepts the message");
-        return false;
+    let read = |plaintext: &[u8]| {
+        let client = ClientHandshake::from_parts(&[], &[]);
+        accept::read_request(&accept::parse(plaintext).ok()?, client, Instant::now()).ok()
     };
-    let padded = read_plaintext(&[data, &[0; 64]].concat(), None, provider, true);
-    for wish in [&lenient, &padded.expect("padding changes nothing")].into_iter().chain(&strict) {
-        assert_eq!(<[u8; 20]>::from(wish.cookie), data[..20]);
-        assert_eq!(wish.effort, 0, "an effort counts without a solved puzzle");
-        assert_eq!(wish.congestion_control, lenient.congestion_control);
-        assert_eq!(wish.point.specifiers, lenient.point.specifiers);
-        assert_ne!(*wish.point.ntor_key.as_bytes(), [0; 32]);
+    if let Ok(payload) = accept::parse(data) {
+        _ = pow.admit(&payload);
+        assert_eq!(pow.status().verified_total, 0, "an effort counts without a solved puzzle");
     }
-    let Ok(wish) = strict else { return false };
+    let Some(wish) = read(data) else { return false };
+    let padded = read(&[data, &[0; 64]].concat()).expect("padding changes nothing");
+    assert_eq!([wish.cookie, padded.cookie].map(<[u8; 20]>::from), [&data[..20]; 2]);
+    assert_eq!(wish.congestion_control, padded.congestion_control);
+    assert_eq!(wish.point.specifiers, padded.point.specifiers);
+    let [strict, lenient] =
+        [false, true].map(|allows| accept::check_point(&wish.point, provider, allows).is_ok());
+    assert!(lenient || !strict, "only the stricter service accepts the message");
+    assert!(!lenient || *wish.point.ntor_key.as_bytes() != [0; 32]);
+    if !strict {
+        return false;
+    }
     let target =
         netdir.circ_target_from_verbatim_linkspecs(&wish.point.specifiers, &wish.point.ntor_key);
     let target = target.expect("a circuit can end at an accepted point");

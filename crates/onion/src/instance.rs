@@ -43,7 +43,10 @@ impl Instance {
     /// another; clients whose introduction arrived before that are still served. Dropping the
     /// future closes the points as well; client circuits go on in tasks of their own.
     pub async fn run(self, serve: impl ServeStream, leaving: impl Future<Output = ()>) {
-        let introductions = Backlog::new(&self.local.counters);
+        let introductions = match self.service.pow {
+            Some(_) => Backlog::holding(limits::POW_BACKLOG_MAX, &self.local.counters),
+            None => Backlog::new(&self.local.counters),
+        };
         // After a restart of the core: what the run before had is gone.
         self.local.set_keeps_points(false);
         self.local.set_alive(true);

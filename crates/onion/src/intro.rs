@@ -10,9 +10,9 @@
 //! |---|---|
 //! | the message is no replay | [`replay`] |
 //! | the MAC holds and the message decrypts (hs-ntor) | `subcredentials`, the point's keys |
-//! | the proof of work is right and new, if that is on | `pow` |
-//! | the extensions and the rendezvous point are usable | the directory |
-//! | the rendezvous cookie is new | [`replay`]; with proof of work, on leaving its queue |
+//! | a proof of work is right and new | `pow`; the client then waits for its turn |
+//! | the rendezvous point is usable | the directory |
+//! | the rendezvous cookie and the message are new, and are remembered | [`replay`] |
 
 pub mod accept;
 pub(crate) mod backlog;

@@ -40,6 +40,7 @@ pub mod limits;
 pub mod publish;
 pub mod rendezvous;
 pub mod service;
+pub mod speed;
 pub mod status;
 pub mod table;
 

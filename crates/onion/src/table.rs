@@ -9,6 +9,7 @@
 //!
 //! Each change that clients could notice wakes the publisher.
 
+mod accepted;
 mod cluster_terms;
 mod entry;
 mod essential;
@@ -28,6 +29,8 @@ use tokio::sync::{Notify, watch};
 use tor_netdir::params::NetParameters;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
+use self::accepted::AcceptedPoints;
+pub(crate) use self::accepted::short_name;
 pub use self::cluster_terms::ClusterTerms;
 pub use self::entry::{InstanceEntry, Stage};
 pub use self::externals::OwnPoints;
@@ -70,6 +73,7 @@ pub struct InstanceTable {
     /// Changed once, before any core runs the form, if the address has an older form.
     pub(crate) form_points: Mutex<FormPoints>,
     unpublished: UnpublishedKeys,
+    accepted: AcceptedPoints,
     relays: DailyRelays,
     pub(crate) wear: WearTurns,
     /// When an instance was last replaced by a standby.
@@ -101,6 +105,7 @@ impl InstanceTable {
             established_total: AtomicU64::new(0),
             form_points: Mutex::new(FormPoints::new(settings.intro_points_per_instance)),
             unpublished: UnpublishedKeys::default(),
+            accepted: AcceptedPoints::default(),
             relays: DailyRelays::default(),
             wear: WearTurns::default(),
             swapped_at: Mutex::default(),

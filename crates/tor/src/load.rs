@@ -174,6 +174,10 @@ impl Load {
         self.turns().is_slow(Instant::now())
     }
 
+    pub(crate) fn client_turns_free(&self) -> usize {
+        self.turns().client_turns_free(Instant::now())
+    }
+
     pub(crate) fn note_built(&self) {
         self.turns().back_off.note_built(Instant::now());
     }
@@ -386,7 +390,7 @@ mod tests {
         let patience = Duration::from_millis(limits::REFUSED_WAIT_MS_MAX);
         let long_ago = Instant::now().checked_sub(patience).expect("the machine runs for longer");
         for _ in 0..limits::REFUSED_MAX {
-            assert!(!load.is_refused());
+            assert!(!load.is_refused() && load.client_turns_free() == usize::MAX);
             load.client_turn(long_ago).await.expect("circuits are not rationed");
             let error = load.build(fail(ProtocolError::CircRefused("no"))).await;
             assert!(matches!(error, Err(CircuitLaunchError::Circuit(_))));
@@ -394,8 +398,10 @@ mod tests {
         assert!(load.is_refused());
         assert!(matches!(load.client_turn(long_ago).await, Err(CircuitLaunchError::Braked)));
         load.turn(Purpose::Rendezvous).await.expect("the first waits for nothing");
+        assert_eq!(load.client_turns_free(), 1);
         let mut waiting = pin!(load.turn(Purpose::Rendezvous));
         assert!(poll!(&mut waiting).is_pending());
+        assert_eq!(load.client_turns_free(), 0);
         // A point has its turn before it.
         load.turn(Purpose::Point).await.expect("it waits for one pause");
         assert!(!matches!(poll!(&mut waiting), std::task::Poll::Ready(Ok(()))), "it came first");

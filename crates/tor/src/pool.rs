@@ -75,6 +75,12 @@ impl CircuitPool {
         self.load.client_turn(arrived).await
     }
 
+    /// Returns for how many further clients [`Self::client_turn`] has a turn soon.
+    #[doc(hidden)]
+    pub fn client_turns_free(&self) -> usize {
+        self.load.client_turns_free()
+    }
+
     /// Ask for a circuit whose turn has come; see [`Self::launch`] for the box.
     ///
     /// # Errors

@@ -176,6 +176,16 @@ impl Turns {
         self.pace.is_some() || self.back_off.is_on(now)
     }
 
+    /// Returns for how many further clients there is a turn soon. While circuits are rationed that
+    /// is one at most, since this row knows no effort of proof of work.
+    pub(crate) fn client_turns_free(&self, now: Instant) -> usize {
+        let mut clients = self.waiting[Purpose::Rendezvous as usize].iter();
+        match self.is_slow(now) {
+            true => usize::from(clients.all(|waiting| waiting.grant.is_closed())),
+            false => usize::MAX,
+        }
+    }
+
     /// Whether a point or an upload waits.
     pub(crate) fn is_behind(&self) -> bool {
         let [points, uploads, ..] = &self.waiting;

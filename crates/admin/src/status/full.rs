@@ -44,6 +44,8 @@ pub struct StatusExtension {
 pub struct ServiceStatusExtension {
     /// Why the file of the key `hostname_file` does not have the service's address.
     pub hostname_file_error: Option<String>,
+    /// The clients a second that may leave the queue of proof of work now, if that is on.
+    pub pow_queue_rate: Option<u32>,
 }
 
 impl From<ProcessStatus> for FullStatus {

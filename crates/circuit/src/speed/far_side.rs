@@ -19,7 +19,7 @@ const VEGAS: VegasParameters = VegasParameters::PUBLIC_NETWORK;
 /// The client's only stream.
 const STREAM: u16 = 1;
 /// Bytes of `htype | hlen`, before a handshake's data.
-const HANDSHAKE_AT: usize = 4;
+pub(super) const HANDSHAKE_AT: usize = 4;
 
 /// The far side of a circuit.
 pub(super) struct FarCircuit {

@@ -21,9 +21,10 @@ use crate::clock;
 use crate::command::{Command, MemberId, Name32, Outcome, Rejection, Written};
 use crate::keys::{Keeper, KeyRequest, NotGiven, Sealed, hand_out};
 use crate::limits::{
-    CLUSTER_ADDRESSES_MAX, CLUSTER_COMMAND_BYTES_MAX, CLUSTER_FRAME_BYTES_MAX,
-    CLUSTER_LINK_IDLE_SECONDS_MAX, CLUSTER_LINKS_MAX, CLUSTER_SERVES_BYTES_MAX, CLUSTER_SILENCE_MS,
-    CLUSTER_STRANGERS_MAX, CLUSTER_TEXT_BYTES_MAX, REFERRALS_AT_ONCE, SERVICES_MAX,
+    CLUSTER_ACCEPTED_POINTS_MAX, CLUSTER_ADDRESSES_MAX, CLUSTER_COMMAND_BYTES_MAX,
+    CLUSTER_FRAME_BYTES_MAX, CLUSTER_LINK_IDLE_SECONDS_MAX, CLUSTER_LINKS_MAX,
+    CLUSTER_SERVES_BYTES_MAX, CLUSTER_SILENCE_MS, CLUSTER_STRANGERS_MAX, CLUSTER_TEXT_BYTES_MAX,
+    REFERRALS_AT_ONCE, SERVICES_MAX,
 };
 use crate::link::{Link, LinkError, Route};
 use crate::protocol::{
@@ -348,6 +349,14 @@ impl Member {
             .take(SERVICES_MAX)
             .filter_map(|service| Some((service.served.onion.clone(), service.protections?)));
         self.note_protections(id, protections.collect());
+        let accepted = services
+            .iter()
+            .take(SERVICES_MAX)
+            .filter(|service| service.accepted_points_len() <= CLUSTER_ACCEPTED_POINTS_MAX)
+            .filter_map(|service| {
+                Some((service.served.onion.clone(), service.accepted_points.clone()?))
+            });
+        self.note_accepted_points(id, accepted.collect());
         let served = services.into_iter().map(|service| service.served).collect();
         let state = self.log.current();
         self.served.send_modify(|all| {

@@ -77,8 +77,10 @@ impl Member {
     /// The request that tells what this member serves, and under which protections.
     fn serves_request(&self, serves: &Serves) -> Request {
         let own = self.protections(self.id());
+        let accepted = self.accepted_points(self.id());
         let with_protections = |served: &Served| ServedWith {
             protections: own.get(&served.onion).copied(),
+            accepted_points: accepted.get(&served.onion).cloned(),
             served: served.clone(),
         };
         Request::Serves(serves.iter().map(with_protections).collect())

@@ -14,9 +14,13 @@ impl Node {
     /// point is reported without its protections.
     pub fn note_protections(&self, protections: ServiceProtections) {
         if self.member.note_protections(self.member.id(), protections) {
-            // The protections are sent with each new list of services.
-            self.serves.send_modify(|serves| *serves = Arc::new(serves.to_vec()));
+            self.resend_serves();
         }
+    }
+
+    /// Have the list of services sent again, with the protections and the accepted points.
+    pub(super) fn resend_serves(&self) {
+        self.serves.send_modify(|serves| *serves = Arc::new(serves.to_vec()));
     }
 
     /// Take out of `able` the members whose descriptors might lack a protection that some member

@@ -115,6 +115,14 @@ impl Node {
         self.sisters().into_values().chain([self.serves()]).any(|all| all.iter().any(says_so))
     }
 
+    /// Say which points HSDirs have accepted from this member.
+    #[doc(hidden)]
+    pub fn note_accepted_points(&self, names: crate::protocol::AcceptedPointNames) {
+        if self.member.note_accepted_points(self.member.id(), names) {
+            self.resend_serves();
+        }
+    }
+
     /// Whether the next selection waits for HSDirs to accept the last one, which it does for
     /// [`HYDRA_UPLOADS_SECONDS_MAX`] at most.
     fn is_switching(&self) -> bool {

@@ -284,7 +284,10 @@ fn requests_are_those_of_the_release() {
     for (name, request) in [
         ("request/propose", Request::Propose(written(&Command::Renew { token: 9 }))),
         ("request/lives", Request::Lives),
-        ("request/serves", Request::Serves(vec![ServedWith { served, protections: None }])),
+        (
+            "request/serves",
+            Request::Serves(vec![ServedWith { served, protections: None, accepted_points: None }]),
+        ),
         ("request/meet", Request::Meet),
         ("request/join", Request::Join(arrival)),
         ("request/ready", Request::Ready { id: 2, peer: peer(2), passed_on: true }),

@@ -4,14 +4,31 @@ use rustbalance_onion::config::PowSettings;
 
 use super::check::Checker;
 use crate::keys::{RawConfig, RawService};
-use crate::limits::{POW_QUEUE_BURST_SECONDS, POW_QUEUE_RATE_MAX};
+use crate::kinds::Scalar;
+use crate::limits::{POW_QUEUE_BURST_SECONDS, POW_QUEUE_RATE_DEFAULT, POW_QUEUE_RATE_MAX};
 
 pub(super) fn check_pow(raw: &RawService, checker: &mut Checker<'_>) -> PowSettings {
-    let queue_rate = checker.within(raw.pow.queue_rate(), 1..=POW_QUEUE_RATE_MAX);
+    let typed = raw.pow.queue_rate().at;
+    let queue_rate = match &typed.value {
+        Scalar::Integer(rate) => {
+            checker.number(Some(&typed.with(*rate)), 1..=POW_QUEUE_RATE_MAX, POW_QUEUE_RATE_DEFAULT)
+        }
+        Scalar::Text(text) => {
+            if !is_rate_auto(raw) {
+                let fix = format!("write \"auto\" or a number from 1 to {POW_QUEUE_RATE_MAX}");
+                checker.problems.push(typed.problem(format!("{text:?} is not a number"), fix));
+            }
+            POW_QUEUE_RATE_DEFAULT
+        }
+    };
     let bursts = queue_rate..=POW_QUEUE_RATE_MAX * POW_QUEUE_BURST_SECONDS;
     let default = queue_rate * POW_QUEUE_BURST_SECONDS;
     let queue_burst = checker.number(raw.pow.queue_burst.as_ref(), bursts, default);
     PowSettings { enabled: raw.pow.enabled().value(), queue_rate, queue_burst }
+}
+
+pub(super) fn is_rate_auto(raw: &RawService) -> bool {
+    matches!(raw.pow.queue_rate().value(), Scalar::Text(text) if text == "auto")
 }
 
 /// Refuse proof of work where an instance could not verify it.

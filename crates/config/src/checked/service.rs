@@ -93,7 +93,10 @@ pub(super) fn check_service(raw: &RawService, checker: &mut Checker<'_>) -> Opti
         pow: super::pow::check_pow(raw, checker),
         ..ServiceSettings::new(&name)
     };
-    let extension = ServiceExtension { hostname_file: check_hostname_file(raw, checker) };
+    let extension = ServiceExtension {
+        hostname_file: check_hostname_file(raw, checker),
+        is_queue_rate_auto: super::pow::is_rate_auto(raw),
+    };
     checker.extension.set_service(&name, extension);
     let ports = check_ports(raw, checker)?;
     Some(Service {

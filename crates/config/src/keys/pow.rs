@@ -1,7 +1,8 @@
 //! Proof of work of one service: `[service.pow]`.
 
+use crate::explain::Shown;
 use crate::full::FullService;
-use crate::kinds::{Number, Switch};
+use crate::kinds::{Number, NumberOrAuto, Switch};
 use crate::limits::POW_QUEUE_RATE_DEFAULT;
 use crate::schema::{number, switch, table, unset};
 
@@ -13,9 +14,13 @@ table! {
         enabled: Switch = switch(false), Reload, |service| service.settings.pow.enabled;
 
         /// Introductions a second that leave the queue for a rendezvous, on all cores of this
-        /// machine together, 1 to 1000000. The effort rises when more come.
-        queue_rate: Number = number(POW_QUEUE_RATE_DEFAULT as u64), Reload,
-            |service| service.settings.pow.queue_rate;
+        /// machine together, 1 to 1000000. The effort rises when more come. `"auto"` follows what
+        /// guards and cores complete, from 250 to 1000, with at most 250 that have not paid.
+        queue_rate: NumberOrAuto = number(POW_QUEUE_RATE_DEFAULT as u64), Reload,
+            |service| match service.extension.is_queue_rate_auto {
+                true => Shown::from("auto"),
+                false => Shown::from(service.settings.pow.queue_rate),
+            };
 
         /// Introductions that leave the queue at once after a quiet time, at least the rate.
         queue_burst: Number = unset("ten seconds' worth", "2500"), Reload,

@@ -18,6 +18,18 @@ fn it_is_off_by_default_and_the_burst_follows_the_rate() {
 }
 
 #[test]
+fn the_automatic_rate_is_carried_printed_and_refused_by_a_released_entry_point() {
+    let text = with("queue_rate = \"auto\"");
+    let file = std::path::Path::new("/etc/rustbalance.toml");
+    let full = crate::FullConfig::from_text(&text, file).expect("the value is right");
+    assert!(full.extension.service(&full.services[0].settings.name).is_queue_rate_auto);
+    assert!(crate::explain::explain_full(&full).contains("queue_rate = \"auto\""));
+    let refused = crate::Config::from_text(&text, file).expect_err("`Config` has no such value");
+    assert_eq!(refused.problems()[0].key, "service[0].pow.queue_rate");
+    problem(&with("queue_rate = \"fast\""), 6, "service[0].pow.queue_rate");
+}
+
+#[test]
 #[cfg(feature = "pow")]
 fn it_is_refused_beside_instances_that_know_only_their_own_seeds() {
     let onion = "25njqamcweflpvkl73j4szahhihoc4xt3ktcgjnpaingr5yhkenl5sid.onion";

@@ -28,6 +28,20 @@ pub(super) struct PeerNode {
     told: Serves,
 }
 
+/// Tell a service which points HSDirs have accepted from the other nodes.
+fn follow_accepted_points(
+    service: &ServiceShared,
+    node: Option<&Node>,
+    peers: &BTreeMap<MemberId, Serves>,
+) {
+    let serves = |all: &Serves| all.iter().any(|served| served.onion == service.onion);
+    let reported = |id: &MemberId| node?.member().accepted_points(*id).get(&service.onion).cloned();
+    let lists: Vec<_> =
+        peers.iter().filter(|(_, all)| serves(all)).map(|(id, _)| reported(id)).collect();
+    service.peer_state.note_receipts(lists.iter().all(Option::is_some));
+    service.service.set_accepted_points_of_peers(lists.into_iter().flatten().flatten().collect());
+}
+
 impl LocalNode {
     /// Update a service's external instances and terms from what the other nodes report. Returns
     /// how the nodes differ in their protections, if they do.
@@ -57,6 +71,7 @@ impl LocalNode {
         if let Some(pow) = &service.service.pow {
             pow.set_others_effort(effort);
         }
+        follow_accepted_points(service, node, &peers);
         let comparison = self.compare(service, node, &peers);
         let terms = protections::terms(&service.service, &comparison, effort);
         service.service.set_cluster_terms(terms);

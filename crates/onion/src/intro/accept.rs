@@ -1,6 +1,9 @@
 //! Verifies an introduction: refuses replays, checks the MAC and decrypts, checks the proof of work
 //! and the rendezvous point, and hands the request to a core.
 //!
+//! Only a message whose rendezvous begins is remembered, and wears its point out. The point's relay
+//! can send a refused message again, and the service then serves it once at most.
+//!
 //! Runs on the core whose point received the message. It costs about a twentieth of what serving
 //! the rendezvous costs (proposal 327: 0.26 ms against 5.3 ms in C tor), so only the rendezvous is
 //! balanced over cores, and over the nodes of a cluster where this one cannot serve it
@@ -22,12 +25,12 @@ use rustbalance_tor::stack::CircuitPool;
 use rustbalance_types::counters::InstanceCounters;
 use tor_bytes::Reader;
 use tor_cell::relaycell::hs::intro_payload::{IntroduceHandshakePayload, OnionKey};
-use tor_hscrypto::RendCookie;
 use tor_netdir::{NetDirProvider, Timeliness};
 
 use super::backlog::Backlog;
-use super::point::Introduction;
+use super::point::{Introduction, PointKeys};
 use super::pow::PowDefence;
+use super::replay::MessageMac;
 use super::subcredentials::Subcredentials;
 use crate::rendezvous::dispatch::Dispatcher;
 use crate::rendezvous::session::ClientHandshake;
@@ -70,12 +73,17 @@ pub(crate) enum IntroductionError {
     Panicked,
 }
 
-/// What the plaintext of an acceptable INTRODUCE2 asks for.
-pub(crate) struct IntroPayload {
-    pub(crate) point: Box<RendezvousPoint>,
-    pub(crate) cookie: RendCookie,
-    pub(crate) congestion_control: bool,
-    pub(crate) effort: u32,
+/// Refuses a rendezvous point at which no circuit can end.
+pub(crate) type PointCheck<'a> =
+    &'a (dyn Fn(&RendezvousPoint) -> Result<(), IntroductionError> + Sync);
+
+/// A client whose INTRODUCE2 has decrypted, and whose rendezvous has not begun.
+pub(crate) struct DecryptedClient {
+    /// The number of the instance through whose point the message came.
+    pub(crate) instance: usize,
+    pub(crate) request: RendezvousRequest,
+    keys: Arc<PointKeys>,
+    mac: MessageMac,
 }
 
 /// Decrypt what arrives through one core's points, for as long as the future is polled.
@@ -85,20 +93,29 @@ pub(crate) async fn run(
     pool: &CircuitPool,
     introductions: &Arc<Backlog>,
 ) {
-    let (instance, directory) = (local.number(), pool.directory().as_ref());
-    let accept = |from: usize, one: &Introduction| {
+    let check = |point: &RendezvousPoint| {
+        check_point(point, pool.directory().as_ref(), pool.allows_local_addrs())
+    };
+    let accept = |from: usize, introduction: &Introduction| {
         if local.drops_introductions.load(Ordering::Relaxed) {
             return Ok(());
         }
-        accept(acceptor, from, directory, pool.allows_local_addrs(), one, Instant::now())
+        accept(acceptor, from, &check, introduction, Instant::now())
     };
+    let instance = local.number();
     let Some(pow) = acceptor.pow else {
-        return take_all(introductions, &local.counters, |one| accept(instance, one)).await;
+        let accept = |introduction: &Introduction| accept(instance, introduction);
+        return take_all(introductions, &local.counters, accept).await;
     };
-    let decrypting = pow.backlogs.take_all(instance, introductions, |from, counters, one| {
-        count_failure(counters, || accept(from, one));
-    });
-    tokio::join!(decrypting, pow.serve(acceptor.dispatcher));
+    let decrypting =
+        pow.backlogs.take_all(instance, introductions, |from, counters, introduction| {
+            count_failure(counters, || accept(from, introduction));
+        });
+    let guard_turns = || match acceptor.dispatcher.is_single_onion {
+        true => usize::MAX,
+        false => pool.client_turns_free(),
+    };
+    tokio::join!(decrypting, pow.serve(acceptor.dispatcher, &check, guard_turns));
 }
 
 async fn take_all(
@@ -115,7 +132,7 @@ async fn take_all(
 }
 
 /// Accept one introduction, and count a failure or a panic.
-fn count_failure(
+pub(crate) fn count_failure(
     counters: &InstanceCounters,
     accept: impl FnOnce() -> Result<(), IntroductionError>,
 ) {
@@ -151,8 +168,7 @@ fn count(error: &IntroductionError, counters: &InstanceCounters) {
 pub(crate) fn accept(
     IntroAcceptor { subcredentials, pow, dispatcher }: IntroAcceptor<'_>,
     instance: usize,
-    directory: &dyn NetDirProvider,
-    allows_local_addrs: bool,
+    check: PointCheck<'_>,
     introduction: &Introduction,
     now: Instant,
 ) -> Result<(), IntroductionError> {
@@ -161,61 +177,94 @@ pub(crate) fn accept(
     if !dispatcher.referrals.is_open() && dispatcher.overload.refuses() {
         return Err(E::NoMemory);
     }
-    let has_memory = !dispatcher.overload.is_short();
-    let body = message.encrypted_body();
-    if keys.seen.contains(body) {
+    if pow.is_none() && !dispatcher.has_room() {
+        return Err(E::Overloaded);
+    }
+    let mac = *message.encrypted_body().last_chunk().ok_or(E::Invalid)?;
+    if keys.seen.contains(&mac) {
         return Err(E::Replay);
     }
-    let (client, plaintext) =
+    let (handshake, plaintext) =
         ClientHandshake::receive(keys, &subcredentials.get(), message).ok_or(E::Invalid)?;
-    if !keys.seen.insert(body) {
-        return Err(E::Replay);
+    let payload = parse(&plaintext)?;
+    let client = || {
+        let request = read_request(&payload, handshake, *arrived)?;
+        Ok(DecryptedClient { instance, request, keys: Arc::clone(keys), mac })
+    };
+    match pow {
+        Some(pow) => {
+            if let Some(place) = pow.admit(&payload)? {
+                pow.enqueue(client()?, place);
+            }
+            Ok(())
+        }
+        None if client()?.begin(dispatcher, check, now)? => Ok(()),
+        // `refuses` counts the refusal.
+        None if dispatcher.overload.refuses() => Err(E::NoMemory),
+        None => Err(E::Overloaded),
     }
-    // Counted after decryption: messages that do not decrypt cost their sender nothing, so they
-    // must not wear the point out.
-    keys.count_introduction();
-    let IntroPayload { point, cookie, congestion_control, effort } =
-        read_plaintext(&plaintext, pow, directory, allows_local_addrs)?;
-    let request =
-        RendezvousRequest { point, client, cookie, congestion_control, received: *arrived };
-    if let Some(pow) = pow {
-        pow.enqueue(instance, request, effort);
-        return Ok(());
-    }
-    if !dispatcher.cookies.insert(cookie.into(), now) {
-        return Err(E::CookieSeen);
-    }
-    if dispatcher.place(instance, request, has_memory) {
-        return Ok(());
-    }
-    dispatcher.cookies.forget(&cookie.into());
-    // `refuses` counts the refusal.
-    Err(if !has_memory && dispatcher.overload.refuses() { E::NoMemory } else { E::Overloaded })
 }
 
-/// Read a decrypted INTRODUCE2, and verify its proof of work if the service has that defence.
-pub(crate) fn read_plaintext(
-    plaintext: &[u8],
-    pow: Option<&PowDefence>,
-    directory: &dyn NetDirProvider,
-    allows_local_addrs: bool,
-) -> Result<IntroPayload, IntroductionError> {
-    use IntroductionError as E;
-    // Bytes may be left over: the payload is padded.
-    let payload: IntroduceHandshakePayload =
-        Reader::from_slice(plaintext).extract().map_err(|_| E::Invalid)?;
-    let effort = pow.map_or(Ok(0), |pow| pow.verify(&payload))?;
+impl DecryptedClient {
+    /// Remember the message and its cookie, and hand the request to a core or another node. Returns
+    /// whether one has taken it.
+    ///
+    /// # Errors
+    /// The message or the cookie came before, or the rendezvous point is unusable.
+    pub(crate) fn begin(
+        self,
+        dispatcher: &Dispatcher,
+        check: PointCheck<'_>,
+        now: Instant,
+    ) -> Result<bool, IntroductionError> {
+        let DecryptedClient { instance, request, keys, mac } = self;
+        check(&request.point)?;
+        let cookie = request.cookie.into();
+        if !dispatcher.cookies.insert(cookie, now) {
+            return Err(IntroductionError::CookieSeen);
+        }
+        if !keys.seen.insert(&mac) {
+            dispatcher.cookies.forget(&cookie);
+            return Err(IntroductionError::Replay);
+        }
+        keys.count_introduction();
+        let is_placed = dispatcher.place(instance, request, !dispatcher.overload.is_short());
+        if !is_placed {
+            dispatcher.cookies.forget(&cookie);
+        }
+        Ok(is_placed)
+    }
+}
+
+/// Parse a decrypted INTRODUCE2. Bytes may be left over: the payload is padded.
+pub(crate) fn parse(plaintext: &[u8]) -> Result<IntroduceHandshakePayload, IntroductionError> {
+    Reader::from_slice(plaintext).extract().map_err(|_| IntroductionError::Invalid)
+}
+
+/// Returns the rendezvous that a payload asks for.
+pub(crate) fn read_request(
+    payload: &IntroduceHandshakePayload,
+    client: ClientHandshake,
+    received: Instant,
+) -> Result<RendezvousRequest, IntroductionError> {
     let OnionKey::NtorOnionKey(ntor_key) = payload.onion_key() else {
-        return Err(E::Unsupported);
+        return Err(IntroductionError::Unsupported);
     };
-    let congestion_control = negotiated(&payload)?;
-    let netdir = directory.netdir(Timeliness::Timely).map_err(|_| E::NoDirectory)?;
+    let congestion_control = negotiated(payload)?;
     let specifiers = payload.link_specifiers().to_vec();
     let point = Box::new(RendezvousPoint { specifiers, ntor_key: *ntor_key });
-    if !point.is_usable(&netdir, allows_local_addrs) {
-        return Err(E::BadTarget);
-    }
-    Ok(IntroPayload { point, cookie: *payload.cookie(), congestion_control, effort })
+    Ok(RendezvousRequest { point, client, cookie: *payload.cookie(), congestion_control, received })
+}
+
+/// The [`PointCheck`] by a directory.
+pub(crate) fn check_point(
+    point: &RendezvousPoint,
+    directory: &dyn NetDirProvider,
+    allows_local_addrs: bool,
+) -> Result<(), IntroductionError> {
+    let netdir =
+        directory.netdir(Timeliness::Timely).map_err(|_| IntroductionError::NoDirectory)?;
+    point.is_usable(&netdir, allows_local_addrs).then_some(()).ok_or(IntroductionError::BadTarget)
 }
 
 /// Whether the client asks for congestion control; any other request is refused.

@@ -26,16 +26,21 @@ use crate::limits;
 pub(crate) struct Backlog {
     /// The oldest first.
     waiting: Mutex<VecDeque<Introduction>>,
+    waiting_max: usize,
     added: Notify,
     counters: Arc<InstanceCounters>,
 }
 
 impl Backlog {
     pub(crate) fn new(counters: &Arc<InstanceCounters>) -> Arc<Backlog> {
+        Backlog::holding(limits::INTRODUCTIONS_WAITING_MAX, counters)
+    }
+
+    pub(crate) fn holding(waiting_max: usize, counters: &Arc<InstanceCounters>) -> Arc<Backlog> {
         // After a restart of the core: the backlog of the run before is gone.
         counters.set_introductions_waiting(0);
         let counters = Arc::clone(counters);
-        Arc::new(Backlog { waiting: Mutex::default(), added: Notify::new(), counters })
+        Arc::new(Backlog { waiting: Mutex::default(), waiting_max, added: Notify::new(), counters })
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<Introduction>> {
@@ -45,7 +50,7 @@ impl Backlog {
     /// Add an introduction that has just arrived. Waits for nothing.
     pub(crate) fn add(&self, introduction: Introduction) {
         let mut waiting = self.lock();
-        if waiting.len() >= limits::INTRODUCTIONS_WAITING_MAX {
+        if waiting.len() >= self.waiting_max {
             waiting.pop_front();
             self.counters.note_queue_full();
         }

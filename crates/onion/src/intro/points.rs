@@ -15,7 +15,8 @@
 //!
 //! A point is also replaced when its relay has left the consensus, as in C tor.
 //!
-//! Roulette may retire the published points: these linger for its grace only.
+//! Roulette may retire the published points: these linger for its grace only. A flood may supersede
+//! them: each slot then keeps its relay and its lifetime, and takes new keys.
 //!
 //! A slot begins with the point that the `store` has for it, if there is one.
 //!
@@ -51,7 +52,7 @@ use super::reservations::RelayReservations;
 use super::store::{FormPhase, FormPoints, KnownPoint, PointClaim, PointPlace};
 use crate::config::{IntroDos, ServiceSettings};
 use crate::limits;
-use crate::table::{InstanceTable, LocalInstance};
+use crate::table::{InstanceTable, LocalInstance, short_name};
 
 /// What the slots of one instance share; all on one core.
 pub(crate) struct Points {
@@ -163,9 +164,13 @@ impl Points {
         };
         let (point, relay) = match established.await {
             Ok(established) => established,
+            Err(PointEvent::Spent) => {
+                self.withdraw(slot);
+                return (PointEvent::Spent, self.successor(slot, chosen, drop));
+            }
             Err(event) => {
                 self.withdraw(slot);
-                return (event, (event != PointEvent::Spent).then_some(chosen));
+                return (event, Some(chosen));
             }
         };
         let up_since = Instant::now();
@@ -183,8 +188,8 @@ impl Points {
                 // The node may be selected again before the slot has another point.
                 self.shown.announce(slot.into(), None);
             }
-            self.linger(chosen.claim, point);
-            return (PointEvent::Spent, None);
+            let linger = |claim| self.linger(claim, point);
+            return (PointEvent::Spent, self.successor(slot, chosen, linger));
         }
         if self.store.phase() == FormPhase::Yielded {
             return (PointEvent::Yielded, Some(chosen));
@@ -198,7 +203,7 @@ impl Points {
         tokio::select! {
             () = self.table.wear.due(&claim.keys) => {}
             () = runtime::sleep_until(claim.place().ends) => {}
-            () = self.store.until(|| claim.place().slot.is_none()) => {}
+            () = self.store.until(|| claim.place().slot.is_none() || claim.is_superseded()) => {}
             () = relays::unlisted(self.pool.directory().as_ref(), relay) => {
                 tracing::debug!("the relay of an introduction point has left the consensus");
             }
@@ -207,6 +212,23 @@ impl Points {
             }
         }
         self.store.until(|| self.store.phase() != FormPhase::Yielded).await;
+    }
+
+    /// Give a `spent` point to `release`. Returns new keys at its relay if it was superseded.
+    fn successor(
+        &self,
+        slot: u8,
+        spent: SlotPoint,
+        release: impl FnOnce(PointClaim),
+    ) -> Option<SlotPoint> {
+        let SlotPoint { claim, _reserved, relay } = spent;
+        let place = claim.place();
+        let keeps_relay = claim.is_superseded() && place.slot == Some(slot);
+        let successor = keeps_relay.then(|| {
+            self.store.add(KnownPoint::new(PointKeys::generate(), claim.relay.clone(), place))
+        });
+        release(claim);
+        Some(SlotPoint { claim: successor?, _reserved, relay })
     }
 
     /// Keep a point open for clients that have an older descriptor.
@@ -257,10 +279,13 @@ impl Points {
         loop {
             let poll = Duration::from_millis(limits::POINTS_LINGERING_POLL_MS);
             let _ = runtime::timeout(poll, changes.changed()).await;
-            while self.lingering.has_useless(Instant::now()) {
+            let mut most = 0;
+            while let useless @ 1.. = self.lingering.useless(Instant::now()) {
+                most = most.max(useless as u64);
+                let gap_ms = (limits::POINTS_USELESS_CLOSE_MS_MAX / most)
+                    .clamp(2 * limits::POINT_CLOSE_GAP_MS, limits::POINT_LEAVE_GAP_MS_MAX);
                 // At random, since other instances close theirs at the same time.
-                let gap_ms = limits::POINT_LEAVE_GAP_MS_MAX / 2..=limits::POINT_LEAVE_GAP_MS_MAX;
-                let gap = Duration::from_millis(rand::rng().random_range(gap_ms));
+                let gap = Duration::from_millis(rand::rng().random_range(gap_ms / 2..=gap_ms));
                 runtime::sleep(gap).await;
                 self.lingering.close_one_useless(Instant::now());
             }
@@ -282,10 +307,14 @@ impl Points {
         Some(SlotPoint { claim: self.store.add(point), _reserved: reserved, relay: None })
     }
 
-    /// Take a slot's point out of the descriptor, unless it was replaced and still answers.
+    /// Take a slot's point out of the descriptor, unless it was replaced and still answers. A
+    /// superseded one would keep all others from closing.
     fn withdraw(&self, slot: u8) {
         let now = Instant::now();
-        self.shown.withdraw(slot.into(), |name| self.lingering.answers(name, now));
+        self.shown.withdraw(slot.into(), |name| {
+            self.lingering.answers(name, now)
+                && !self.store.superseded().contains(&short_name(name))
+        });
     }
 }
 

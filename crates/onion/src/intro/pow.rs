@@ -1,7 +1,7 @@
 //! Proof of work (hspow-spec): under a flood, clients that have solved a puzzle are served first.
 //!
 //! ```text
-//!   any data core:  decrypt --> verify, note the nonce --> queue by effort --rate--> a core
+//!   any data core:  decrypt --> verify, note the nonce --> queue by effort --turn--> a core
 //!                                  ^            |               |
 //!                            seeds |     nonces |          load |
 //!                                  |            v               v
@@ -14,22 +14,26 @@
 //! | nonces, queue | every core | every core, control core |
 //! | efforts | control core | every core |
 //!
-//! A solution for a seed that this process does not know counts as effort 0: a node without
-//! credentials, or with a wrong clock, still serves. Omitting the solution gains the same.
+//! A solution below the suggested effort is verified only at its turn, so its forgery costs no more
+//! than a missing one. A solution for a seed that this process does not know counts as effort 0: a
+//! node without credentials, or with a wrong clock, still serves.
 
 mod backlogs;
 mod control;
 mod effort;
+mod flood;
 mod nonces;
 mod queue;
+mod rate;
 mod renewal;
 mod seeds;
+mod stored_effort;
 #[cfg_attr(not(feature = "pow"), path = "pow/no_v1.rs")]
 mod v1;
 
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -40,29 +44,46 @@ use tor_cell::relaycell::hs::intro_payload::IntroduceHandshakePayload;
 
 use self::backlogs::SharedBacklogs;
 pub(crate) use self::control::PowControl;
-use self::nonces::{NonceKey, NonceState};
-use self::queue::EffortQueue;
+use self::nonces::NonceKey;
+use self::queue::{Priority, SharedEffortQueue};
 use self::seeds::LiveSeed;
 pub(crate) use self::seeds::Puzzle;
+use self::v1::ClaimedProof;
 pub(crate) use self::v1::sign_with;
-use super::accept::IntroductionError;
+use super::accept::{DecryptedClient, IntroductionError, PointCheck, count_failure};
 use crate::config::PowSettings;
 use crate::limits::{
-    POW_EFFORT_MAX, POW_HANDED_MAX, POW_RENEWAL_CLOSING_SECONDS, POW_RENEWAL_GRACE_SECONDS,
-    POW_RETRY_MS,
+    POW_EFFORT_MAX, POW_HANDED_MAX, POW_QUEUE_TURNS_MAX, POW_RENEWAL_CLOSING_SECONDS, POW_RETRY_MS,
 };
-use crate::rendezvous::RendezvousRequest;
 use crate::rendezvous::dispatch::Dispatcher;
 use crate::status::PowStatus;
 use crate::table::LocalInstance;
 
-/// A client in the queue, with the number of the instance through whose point it came.
-type QueuedClient = (usize, RendezvousRequest);
+/// A client's claim of work, with the seed that it names.
+struct SolutionClaim {
+    seed: Arc<LiveSeed>,
+    proof: ClaimedProof,
+}
+
+/// A client's place in the queue.
+pub(crate) struct QueuePlace {
+    priority: Priority,
+    /// The solution, if it is verified at the client's turn.
+    unverified: Option<SolutionClaim>,
+}
+
+/// A client in the queue.
+struct QueuedClient {
+    client: DecryptedClient,
+    unverified: Option<SolutionClaim>,
+}
 
 /// What the cores of a service with proof of work share.
 pub struct PowDefence {
     seeds: RwLock<Vec<Arc<LiveSeed>>>,
-    queue: Mutex<EffortQueue<QueuedClient>>,
+    queue: SharedEffortQueue<QueuedClient>,
+    /// Whether the rate follows the completed rendezvous. Written and read by the control core.
+    is_rate_auto: AtomicBool,
     queued: Notify,
     /// The introductions that wait for their decryption, on every core.
     pub(crate) backlogs: SharedBacklogs,
@@ -78,8 +99,8 @@ pub struct PowDefence {
     replayed: AtomicU64,
     /// Clients that left the queue, and that no core or node took.
     dropped: AtomicU64,
-    /// When the points were last replaced for a flood.
-    renewed_at: Mutex<Option<Instant>>,
+    /// When points that a renewal has superseded were last seen open.
+    renewing_at: Mutex<Option<Instant>>,
 }
 
 impl fmt::Debug for PowDefence {
@@ -94,7 +115,8 @@ impl PowDefence {
         let PowSettings { enabled, queue_rate, queue_burst } = settings;
         enabled.then(|| PowDefence {
             seeds: RwLock::default(),
-            queue: Mutex::new(EffortQueue::new(queue_rate, queue_burst, Instant::now())),
+            queue: SharedEffortQueue::new(queue_rate, queue_burst, Instant::now()),
+            is_rate_auto: AtomicBool::new(false),
             queued: Notify::new(),
             backlogs: SharedBacklogs::default(),
             own_effort: AtomicU32::new(0),
@@ -104,7 +126,7 @@ impl PowDefence {
             invalid: AtomicU64::new(0),
             replayed: AtomicU64::new(0),
             dropped: AtomicU64::new(0),
-            renewed_at: Mutex::default(),
+            renewing_at: Mutex::default(),
         })
     }
 
@@ -121,101 +143,92 @@ impl PowDefence {
         Some(PowDefence { seeds: RwLock::new(vec![Arc::new(seed)]), ..defence })
     }
 
-    /// The effort that a client has proved. Its nonce is noted only after the verification, so that
-    /// wrong solutions fill no memory.
+    /// Returns the place of a client in the queue; `None` if the queue is full of better ones.
+    /// That refusal does not take the queue's lock.
     ///
     /// # Errors
-    /// The solution is wrong, or came before.
-    pub(crate) fn verify(
+    /// A solution of the suggested effort is wrong, or came before.
+    pub(crate) fn admit(
         &self,
         payload: &IntroduceHandshakePayload,
-    ) -> Result<u32, IntroductionError> {
-        let Some(proof) = v1::proof(payload) else { return Ok(0) };
-        let effort = proof.effort().min(POW_EFFORT_MAX);
-        let Some(key) = NonceKey::new(proof.nonce(), effort) else { return Ok(0) };
-        let seeds = self.seeds.read().unwrap_or_else(PoisonError::into_inner);
-        let seed = seeds.iter().find(|seed| seed.head == proof.head()).cloned();
-        drop(seeds);
-        let Some(seed) = seed else {
-            self.invalid.fetch_add(1, Relaxed);
-            return Ok(0);
-        };
-        let mut state = seed.nonces().state(key);
-        if state == NonceState::New {
-            if !seed.verifier.accepts(&proof) {
-                self.invalid.fetch_add(1, Relaxed);
-                return Err(IntroductionError::WrongSolution);
-            }
-            // Another core may have verified the same solution meanwhile.
-            state = seed.nonces().spend(key);
+    ) -> Result<Option<QueuePlace>, IntroductionError> {
+        let proof = v1::proof(payload).filter(|proof| proof.effort() > 0);
+        let mut unverified = proof.and_then(|proof| self.with_its_seed(proof));
+        let claimed = unverified.as_ref().map_or(0, |claim| claim.proof.effort());
+        let priority = Priority::of_claim(claimed, self.suggested_effort());
+        if self.queue.refuses(priority, 1) {
+            return Ok(None);
         }
-        match state {
-            NonceState::New => {
-                self.verified.fetch_add(1, Relaxed);
-                Ok(effort)
-            }
-            NonceState::Spent => {
-                self.replayed.fetch_add(1, Relaxed);
-                Err(IntroductionError::Replay)
-            }
-            NonceState::Forgotten => Ok(0),
+        if let Some(claim) = unverified.take_if(|_| priority.is_paid()) {
+            self.verify(&claim)?;
         }
+        Ok(Some(QueuePlace { priority, unverified }))
     }
 
-    /// Whether all points are being replaced because of a flood, and the old ones may be open.
-    pub fn is_renewing_points(&self, now: Instant) -> bool {
-        let time = Duration::from_secs(POW_RENEWAL_GRACE_SECONDS + POW_RENEWAL_CLOSING_SECONDS);
-        self.renewed_at().is_some_and(|at| now < at + time)
-    }
-
-    fn renewed_at(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.renewed_at.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Queue a client that came through a point of the instance `from`.
-    pub(crate) fn enqueue(&self, from: usize, request: RendezvousRequest, effort: u32) {
-        let (arrived, suggested) = (request.received, self.suggested_effort());
-        self.queue().push((from, request), effort, suggested, arrived);
+    /// Queue a client that [`Self::admit`] has let in.
+    pub(crate) fn enqueue(&self, client: DecryptedClient, place: QueuePlace) {
+        let QueuePlace { priority, unverified } = place;
+        let arrived = client.request.received;
+        self.queue.with(|queue| queue.push(QueuedClient { client, unverified }, priority, arrived));
         self.queued.notify_one();
     }
 
     /// Hand queued clients to the cores, for as long as the future is polled. Every instance runs
-    /// this.
-    pub(crate) async fn serve(&self, dispatcher: &Dispatcher) {
+    /// this. `guard_turns` tells for how many clients the guards have a turn now.
+    pub(crate) async fn serve(
+        &self,
+        dispatcher: &Dispatcher,
+        check: PointCheck<'_>,
+        guard_turns: impl Fn() -> usize,
+    ) {
         loop {
-            match self.hand_out(dispatcher, Instant::now()) {
-                Some(next) => runtime::sleep_until(next).await,
+            match self.hand_out(dispatcher, check, guard_turns(), Instant::now()) {
+                // A client that pays may have its turn sooner.
+                Some(next) => tokio::select! {
+                    () = runtime::sleep_until(next) => {}
+                    () = self.queued.notified() => {}
+                },
                 None => self.queued.notified().await,
             }
         }
     }
 
-    /// Hand out as many clients as the rate and the cores allow; returns when to go on, if clients
-    /// still wait.
-    pub(crate) fn hand_out(&self, dispatcher: &Dispatcher, now: Instant) -> Option<Instant> {
-        // The cookie is noted only now: a client may try again with it, and with a higher effort.
-        let is_first = |(from, request): &QueuedClient| {
-            if dispatcher.may_be_shut_out(request.received, now) {
-                self.dropped.fetch_add(1, Relaxed);
-                return false;
-            }
-            let is_first = dispatcher.cookies.insert(request.cookie.into(), now);
-            if !is_first && let Some(local) = dispatcher.table.local_instance(*from) {
-                local.counters.note_replay_refused();
-            }
-            is_first
-        };
-        while has_capacity(dispatcher) {
-            let next = self.queue().pop(now, is_first);
-            let Some((from, request)) = next else { break };
-            let cookie = request.cookie.into();
-            if !dispatcher.place(from, request, !dispatcher.overload.is_short()) {
-                dispatcher.cookies.forget(&cookie);
-                self.dropped.fetch_add(1, Relaxed);
-            }
+    /// Hand out as many clients as the rate and the cores allow, and `clients_max` at most; returns
+    /// when to go on, if clients still wait. The others stay here, where their efforts count.
+    pub(crate) fn hand_out(
+        &self,
+        dispatcher: &Dispatcher,
+        check: PointCheck<'_>,
+        clients_max: usize,
+        now: Instant,
+    ) -> Option<Instant> {
+        for _ in (0..clients_max.min(POW_QUEUE_TURNS_MAX)).take_while(|_| has_capacity(dispatcher))
+        {
+            let Some((queued, priority)) = self.queue.with(|queue| queue.pop(now)) else { break };
+            let local = dispatcher.table.local_instance(queued.client.instance);
+            let counters = local.map(|local| Arc::clone(&local.counters)).unwrap_or_default();
+            count_failure(&counters, || self.begin(dispatcher, check, queued, priority, now));
         }
         let soonest = now + Duration::from_millis(POW_RETRY_MS);
-        self.queue().next_turn(now).map(|turn| turn.max(soonest))
+        self.queue.with(|queue| queue.next_turn(now)).map(|turn| turn.max(soonest))
+    }
+
+    /// Whether the points are being renewed because of a flood, and the old ones may be open.
+    pub fn is_renewing_points(&self, now: Instant) -> bool {
+        let closing = Duration::from_secs(POW_RENEWAL_CLOSING_SECONDS);
+        self.renewing_at().is_some_and(|at| now < at + closing)
+    }
+
+    /// Let the rate follow what guards and cores complete, or go back to the configured one.
+    #[doc(hidden)]
+    pub fn set_rate_auto(&self, is_auto: bool) {
+        self.is_rate_auto.store(is_auto, Relaxed);
+    }
+
+    /// The clients a second that may leave the queue now.
+    #[doc(hidden)]
+    pub fn queue_rate(&self) -> u32 {
+        self.queue.with(|queue| queue.rate())
     }
 
     /// The effort that descriptors suggest: the highest that a node asks for.
@@ -234,29 +247,78 @@ impl PowDefence {
     }
 
     pub(crate) fn waiting(&self) -> usize {
-        self.queue().waiting()
+        self.queue.with(|queue| queue.waiting())
     }
 
     /// What status shows.
     pub fn status(&self) -> PowStatus {
         let time = |seconds| rfc3339(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds));
-        let queue = self.queue();
-        PowStatus {
+        let seed_until = Some(self.seed_until.load(Relaxed)).filter(|at| *at > 0).map(time);
+        self.queue.with(|queue| PowStatus {
             enabled: true,
             suggested_effort: self.suggested_effort(),
             queue: queue.waiting() as u64,
             verified_total: self.verified.load(Relaxed),
             invalid_total: self.invalid.load(Relaxed),
             replayed_total: self.replayed.load(Relaxed),
-            trimmed_total: queue.trimmed_total,
+            trimmed_total: queue.trimmed_total(),
             expired_total: queue.expired_total,
             dropped_total: self.dropped.load(Relaxed),
-            seed_until: Some(self.seed_until.load(Relaxed)).filter(|at| *at > 0).map(time),
-        }
+            seed_until,
+        })
     }
 
-    fn queue(&self) -> MutexGuard<'_, EffortQueue<QueuedClient>> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Returns `None` for a seed that this process does not know.
+    fn with_its_seed(&self, proof: ClaimedProof) -> Option<SolutionClaim> {
+        let seeds = self.seeds.read().unwrap_or_else(PoisonError::into_inner);
+        let Some(seed) = seeds.iter().find(|seed| seed.head == proof.head()) else {
+            self.invalid.fetch_add(1, Relaxed);
+            return None;
+        };
+        Some(SolutionClaim { seed: Arc::clone(seed), proof })
+    }
+
+    /// Returns the effort that a client has proved. Its nonce is noted only after the verification,
+    /// so wrong solutions fill no memory and take no lock.
+    fn verify(&self, claim: &SolutionClaim) -> Result<u32, IntroductionError> {
+        let SolutionClaim { seed, proof } = claim;
+        if !seed.verifier.accepts(proof) {
+            self.invalid.fetch_add(1, Relaxed);
+            return Err(IntroductionError::WrongSolution);
+        }
+        let effort = proof.effort().min(POW_EFFORT_MAX);
+        if !seed.nonces().spend(NonceKey::new(proof.nonce(), effort)) {
+            self.replayed.fetch_add(1, Relaxed);
+            return Err(IntroductionError::Replay);
+        }
+        self.verified.fetch_add(1, Relaxed);
+        Ok(effort)
+    }
+
+    /// Begin the rendezvous of a client at its turn. A failure uses the turn up, which bounds the
+    /// verifications of cheap forgeries.
+    fn begin(
+        &self,
+        dispatcher: &Dispatcher,
+        check: PointCheck<'_>,
+        QueuedClient { client, unverified }: QueuedClient,
+        priority: Priority,
+        now: Instant,
+    ) -> Result<(), IntroductionError> {
+        if !priority.is_paid() {
+            let proved = unverified.map_or(Ok(0), |claim| self.verify(&claim));
+            self.queue.with(|queue| queue.note_unpaid(*proved.as_ref().unwrap_or(&0)));
+            proved?;
+        }
+        let is_shut_out = dispatcher.may_be_shut_out(client.request.received, now);
+        if is_shut_out || !client.begin(dispatcher, check, now)? {
+            self.dropped.fetch_add(1, Relaxed);
+        }
+        Ok(())
+    }
+
+    fn renewing_at(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.renewing_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

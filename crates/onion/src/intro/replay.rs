@@ -28,7 +28,9 @@ use crate::limits;
 /// Length of the MAC that ends an INTRODUCE2 (rend-spec-v3, section 3.2.1).
 const MAC_BYTES: usize = 32;
 
-/// The MACs of the INTRODUCE2 that one introduction point has accepted.
+pub(crate) type MessageMac = [u8; MAC_BYTES];
+
+/// The MACs of the INTRODUCE2 that one introduction point has served.
 ///
 /// The MAC covers the whole message under a key that only the client and we know: two messages
 /// that decrypt have the same MAC only when they are the same message.
@@ -59,7 +61,8 @@ impl SeenMessages {
         self.tag(encrypted_body).is_some_and(|tag| self.lock().tags.contains(&tag))
     }
 
-    /// Remember a message that decrypted. `false` when it was seen before or cannot be kept.
+    /// Remember a message whose rendezvous begins. `false` when it was seen before or cannot be
+    /// kept.
     ///
     /// If the log cannot be written, the point goes on without its file. If the file cannot be
     /// invalidated either, the point accepts nothing more.

@@ -4,7 +4,7 @@
 //! ```text
 //!   slots of every form --add, claim, end--> PointStore <--read, write--> points/*/  (`files`)
 //!                                               ^
-//!   Hydra, Turbo, Roulette, revocations --end---'      the publisher runs the `writer`
+//!   Hydra, Turbo, floods, revocations --end-----'      the publisher runs the `writer`
 //! ```
 //!
 //! A point is *inheritable* from its first descriptor until it ends. Only such a point has a file,
@@ -33,6 +33,7 @@ pub(crate) use self::files::{PointFiles, points_directory};
 pub(crate) use self::known_point::{KnownPoint, PointClaim, PointPlace};
 pub(crate) use self::writer::PointWriter;
 use crate::limits;
+use crate::table::short_name;
 
 /// What a form may do with published points.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -106,6 +107,13 @@ impl FormPoints {
         }
     }
 
+    /// Make this form the active one, as its publisher does.
+    #[cfg(all(test, feature = "pow"))]
+    pub(crate) fn activate(&self) {
+        self.store.active_form.store(self.form, Ordering::Release);
+        self.store.is_owner.store(true, Ordering::Relaxed);
+    }
+
     /// Leave the points to the old process of an upgrade, if that process has any; or take them.
     pub(crate) fn set_deferred(&self, is_deferred: bool) {
         let has_any = self.all().iter().any(|point| point.state().is_of_old_process);
@@ -169,6 +177,30 @@ impl FormPoints {
         for point in self.all().iter().filter(|point| point.keys.is_published()) {
             point.state().has_ended = true;
             point.keys.end_by(grace_ends);
+        }
+        self.note_change();
+    }
+
+    /// Have all published points get successors at their relays. They answer until
+    /// [`Self::end_superseded`].
+    pub(crate) fn supersede(&self) {
+        for point in self.all().iter().filter(|point| point.is_inheritable()) {
+            point.state().is_superseded = true;
+        }
+        self.note_change();
+    }
+
+    /// Returns the short names of the superseded points that have not ended.
+    pub(crate) fn superseded(&self) -> Vec<u32> {
+        let points = self.all().into_iter();
+        let open = points.filter(|point| point.is_superseded() && point.is_inheritable());
+        open.map(|point| short_name(&point.keys.session_id())).collect()
+    }
+
+    pub(crate) fn end_superseded(&self, now: Instant) {
+        for point in self.all().iter().filter(|point| point.is_superseded()) {
+            point.state().has_ended = true;
+            point.keys.end_by(now);
         }
         self.note_change();
     }

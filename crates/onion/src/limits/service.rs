@@ -13,8 +13,8 @@ pub const INTRO_POINTS_DEFAULT: u8 = 16;
 /// descriptor.
 pub const DESCRIPTOR_BYTES_GOOD_MAX: usize = 30_000;
 
-/// INTRODUCE2 that one introduction point takes at least and at most before it is replaced; the
-/// limit of each point is drawn at random between them (C tor:
+/// Served INTRODUCE2 that one introduction point takes at least and at most before it is replaced;
+/// the limit of each point is drawn at random between them (C tor:
 /// `INTRO_POINT_MIN_LIFETIME_INTRODUCTIONS`, `..MAX..`).
 pub const INTRODUCTIONS_PER_POINT_MIN: u32 = 16_384;
 /// The upper end of the range that begins at [`INTRODUCTIONS_PER_POINT_MIN`].
@@ -70,6 +70,13 @@ pub const POINT_BACKOFF_MS_MAX: u64 = 60_000;
 /// When the service leaves, its points close this far apart: longer than a relay needs to write
 /// one cell.
 pub const POINT_CLOSE_GAP_MS: u64 = 30;
+
+/// The lingering points of an instance that are of no use close within about this time: a client
+/// fetches a new descriptor only when all points of its own have closed.
+pub(crate) const POINTS_USELESS_CLOSE_MS_MAX: u64 = 3_000;
+
+/// A defence against floods waits this long for all HSDirs that clients ask, and then for half.
+pub(crate) const ACCEPTED_BY_ALL_SECONDS_MAX: u64 = 5;
 
 /// Rendezvous that wait for a core; one more is refused.
 pub const RENDEZVOUS_WAITING_MAX: usize = 512;

@@ -240,6 +240,7 @@ impl Publisher {
         actions.extend(self.take_questions(view, now, rng));
         actions.extend(self.watch_alone(view, now, rng));
         self.tell(view, now);
+        self.report_accepted(instant);
         actions
     }
 
@@ -306,6 +307,7 @@ impl Publisher {
                 Urgency::Soon
             }
             () if have_clients_changed || have_protections_changed => Urgency::Access,
+            () if self.asks_for_work() => Urgency::Access,
             () => Urgency::Turn,
         };
         self.periods.want(urgency, now);

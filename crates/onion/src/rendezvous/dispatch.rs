@@ -17,7 +17,7 @@ use super::referral::{Referrals, Taken, read, write};
 use super::request::RendezvousRequest;
 use crate::config::ServiceSettings;
 use crate::intro::replay::SeenCookies;
-use crate::limits::{REFERRAL_AGE_MS_MAX, REFERRALS_AT_ONCE};
+use crate::limits::{REFERRAL_AGE_MS_MAX, REFERRALS_AT_ONCE, RENDEZVOUS_WAITING_MAX};
 use crate::table::{InstanceTable, LocalInstance};
 
 /// Puts the rendezvous requests of one service into the queues of its instances.
@@ -29,7 +29,7 @@ pub(crate) struct Dispatcher {
     pub(crate) referrals: Referrals,
     /// Whether memory is short, for every service of the process.
     pub(crate) overload: Arc<Overload>,
-    is_single_onion: bool,
+    pub(crate) is_single_onion: bool,
     /// Circuits that an instance builds at a time.
     building_max: usize,
     /// Whether the address has client authorization. Written when its clients change.
@@ -83,6 +83,14 @@ impl Dispatcher {
     /// points have ended since it `arrived`.
     pub(crate) fn may_be_shut_out(&self, arrived: Instant, now: Instant) -> bool {
         self.is_private.load(Ordering::Relaxed) && self.table.has_grace_ended_in(arrived, now)
+    }
+
+    /// Whether [`Self::place`] may find a queue for one more client.
+    pub(crate) fn has_room(&self) -> bool {
+        let has_room = |local: &Arc<LocalInstance>| {
+            local.has_room() && local.rendezvous_waiting() < RENDEZVOUS_WAITING_MAX
+        };
+        self.referrals.is_open() || self.table.local_instances().iter().any(has_room)
     }
 
     /// Have a client served that came through the point of `from`: by a core, or by another node

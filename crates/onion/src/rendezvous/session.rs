@@ -23,8 +23,9 @@ use rustbalance_types::stream::{CircuitId, ClientStream, EndReason, IncomingStre
 use tokio::sync::Semaphore;
 
 use self::carrier::{AcceptedStream, BegunStream, BegunStreams, ClientCircuit};
+pub(crate) use self::meeting::client::{introduce2, parsed};
 #[cfg(test)]
-pub(crate) use self::meeting::tests::{handshake, introduce2, parsed};
+pub(crate) use self::meeting::tests::handshake;
 pub(crate) use self::meeting::{
     ANSWER_BYTES, ClientHandshake, HOP_KEY_BYTES, MeetingError, RendezvousCircuit,
 };

@@ -59,6 +59,8 @@ struct Known {
     has_left: bool,
     /// The log index of the selection in this node's own descriptors at the HSDirs.
     accepted: Option<u64>,
+    /// Whether all other nodes report the points that HSDirs have accepted from them.
+    has_receipts: bool,
     /// The cluster's decision for this node.
     turn: NodeTurn,
     /// When a swap last replaced this node.
@@ -134,6 +136,16 @@ impl PeerState {
     /// Whether half of the HSDirs that clients ask have descriptors without this node.
     pub fn has_left(&self) -> bool {
         self.lock().has_left
+    }
+
+    /// Record whether all other nodes report their accepted points, as no earlier release does.
+    pub fn note_receipts(&self, has_receipts: bool) {
+        self.lock().has_receipts = has_receipts;
+    }
+
+    /// Whether all other nodes report their accepted points.
+    pub fn has_receipts(&self) -> bool {
+        self.lock().has_receipts
     }
 
     /// When a round of descriptors was announced last.

@@ -38,7 +38,7 @@ pub struct SeenLocalInstance {
 pub enum Left {
     /// None, for some period.
     Not,
-    /// Another machine publishes.
+    /// Another machine publishes, and may be of a release that does not tell.
     Unknown,
     /// One or more.
     Some,

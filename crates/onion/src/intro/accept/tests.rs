@@ -15,10 +15,10 @@ use tor_netdir::NetDir;
 use tor_netdir::testnet::construct_netdir;
 use tor_netdir::testprovider::TestNetDirProvider;
 
-use super::{Backlog, Introduction, IntroductionError, accept, count, take_all};
+use super::{Backlog, Introduction, IntroductionError, accept, check_point, count, take_all};
 use crate::intro::point::PointKeys;
-use crate::rendezvous::RendezvousRequest;
 use crate::rendezvous::session::{introduce2, parsed};
+use crate::rendezvous::{RendezvousPoint, RendezvousRequest};
 use crate::service::tests::service;
 use crate::{Service, limits};
 
@@ -103,7 +103,12 @@ impl Served {
     fn accept_through(&self, point: &Arc<PointKeys>, body: &[u8]) -> Result<(), IntroductionError> {
         let message = parsed(body).expect("it is well-formed");
         let introduction = Introduction { keys: Arc::clone(point), message, arrived: self.now };
-        accept(self.service.acceptor(), 0, &self.directory, false, &introduction, self.now)
+        self.accept_introduction(&introduction)
+    }
+
+    fn accept_introduction(&self, introduction: &Introduction) -> Result<(), IntroductionError> {
+        let check = |point: &RendezvousPoint| check_point(point, &self.directory, false);
+        accept(self.service.acceptor(), 0, &check, introduction, self.now)
     }
 
     /// The next request that waits for the core.
@@ -204,12 +209,11 @@ fn nothing_that_was_altered_is_accepted_or_remembered() {
 }
 
 #[test]
-fn what_decrypts_and_makes_no_sense_is_refused_and_wears_the_point_out() {
+fn what_decrypts_and_makes_no_sense_is_refused_and_wears_nothing() {
     use IntroductionError as E;
-    let served = Served::new(4);
+    let served = Served::new(1);
     let rubbish = served.message_of(&[0xff; 400]);
     assert!(matches!(served.accept(&rubbish), Err(E::Invalid)));
-    assert!(matches!(served.accept(&rubbish), Err(E::Replay)), "it decrypts");
     let subprotocols: SubprotocolRequest = [tor_protover::named::FLOWCTRL_CC].into_iter().collect();
     let wants = served.payload(1, served.specifiers(), vec![subprotocols.into()]);
     assert!(matches!(served.accept(&served.message_of(&wants)), Err(E::Unsupported)));
@@ -243,11 +247,14 @@ fn while_memory_is_short_a_message_is_not_even_decrypted() {
 
 #[test]
 fn a_client_that_no_core_can_take_may_come_again_with_its_cookie() {
-    let served = Served::new(10);
+    let served = Served::new(1);
+    let message = served.message(1);
     served.service.local_instances()[0].set_alive(false);
-    assert!(matches!(served.accept(&served.message(1)), Err(IntroductionError::Overloaded)));
+    assert!(matches!(served.accept(&message), Err(IntroductionError::Overloaded)));
+    assert!(!served.is_worn_out());
     served.service.local_instances()[0].set_alive(true);
-    assert!(served.accept(&served.message(1)).is_ok());
+    assert!(served.accept(&message).is_ok());
+    assert!(matches!(served.accept(&message), Err(IntroductionError::Replay)));
 }
 
 #[test]
@@ -263,7 +270,7 @@ fn a_panic_costs_one_introduction() {
     let accept = |one: &Introduction| {
         accepted.set(accepted.get() + 1);
         assert_ne!(accepted.get(), 2, "a fault");
-        accept(served.service.acceptor(), 0, &served.directory, false, one, served.now)
+        served.accept_introduction(one)
     };
     let driver = rustbalance_runtime::Driver::new().expect("a driver can be made");
     driver.block_on(async {

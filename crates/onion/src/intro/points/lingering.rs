@@ -65,9 +65,9 @@ impl<C> LingeringPoints<C> {
         self.lock().retain(|point| !(self.is_closed)(&point.circuit));
     }
 
-    /// Whether there is a point that no client can use any more.
-    pub(super) fn has_useless(&self, now: Instant) -> bool {
-        self.lock().iter().any(|point| !self.is_of_use(point, now))
+    /// Returns the number of points that no client can use any more.
+    pub(super) fn useless(&self, now: Instant) -> usize {
+        self.lock().iter().filter(|point| !self.is_of_use(point, now)).count()
     }
 
     /// Close the oldest of these points, if there is one.
@@ -150,9 +150,9 @@ mod tests {
             [false, false, true]
         );
         points.close_one_useless(now);
-        assert!(points.has_useless(now));
+        assert_eq!(points.useless(now), 1);
         points.close_one_useless(now);
-        assert!(!points.has_useless(now));
+        assert_eq!(points.useless(now), 0);
         assert_eq!([&closed, &full, &other].map(is_held), [false, false, true]);
     }
 
@@ -164,7 +164,7 @@ mod tests {
         retired.iter().for_each(|(_, keys)| keys.end_by(end));
         let (_circuit, later) = replace(&points, now);
         retired.iter().for_each(|(_, keys)| keys.end_by(end + Duration::from_secs(60)));
-        assert!(!points.has_useless(end - Duration::from_millis(1)));
+        assert_eq!(points.useless(end - Duration::from_millis(1)), 0);
         assert!(retired.iter().all(|(_, keys)| !points.answers(&keys.session_id(), end)));
         assert!(points.answers(&later.session_id(), end));
     }

@@ -1,5 +1,5 @@
-//! The control core's part of proof of work: seeds, their files, and the effort. The publisher owns
-//! it, and tells it the time.
+//! The control core's part of proof of work: seeds and their files, and once in a while the
+//! [`FloodControl`]. The publisher owns it, and tells it the time.
 
 use std::fs::DirBuilder;
 use std::io;
@@ -10,14 +10,16 @@ use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
 use rustbalance_types::repeats::Repeats;
-use rustbalance_types::timers::shortened;
 use tor_hscrypto::pk::HsBlindId;
 
+use super::PowDefence;
+use super::flood::FloodControl;
 use super::nonces::NonceFile;
-use super::renewal::{FloodSigns, PointRenewal};
 use super::seeds::{LiveSeed, Puzzle, SlotSeed};
-use super::{PowDefence, effort};
-use crate::limits::{POW_FALL_SECONDS, POW_SYNC_MS, POW_UPDATE_SECONDS};
+use super::stored_effort::StoredEffort;
+use crate::Service;
+use crate::intro::store::FormPhase;
+use crate::limits::POW_SYNC_MS;
 use crate::publish::period::PeriodKeys;
 
 /// Keeps the seeds and the effort of one service. Writes the last nonces when it is dropped.
@@ -30,15 +32,12 @@ pub(crate) struct PowControl {
     current: Vec<(HsBlindId, SlotSeed)>,
     /// When the next poll is due; `None` before the first.
     poll_at: Option<Instant>,
-    updated_at: Option<Instant>,
-    /// When there was last a reason to set it.
-    set_at: Option<Instant>,
+    /// Begins with the first poll.
+    flood: Option<FloodControl>,
+    /// The effort as it was last read or written.
+    stored: StoredEffort,
     /// Files that could not be used, for the log.
     failures: Repeats,
-    /// When the points are replaced for a flood.
-    renewal: PointRenewal,
-    /// Whether introductions waited long when the effort was last computed.
-    is_congested: bool,
 }
 
 impl PowControl {
@@ -50,11 +49,9 @@ impl PowControl {
             seeds: Vec::new(),
             current: Vec::new(),
             poll_at: None,
-            updated_at: None,
-            set_at: None,
+            flood: None,
+            stored: StoredEffort::default(),
             failures: Repeats::new(),
-            renewal: PointRenewal::default(),
-            is_congested: false,
         }
     }
 
@@ -63,7 +60,15 @@ impl PowControl {
     }
 
     /// Exchange nonces with the files, drop old seeds and compute the effort, each if it is due.
-    pub(crate) fn poll(&mut self, pow: &PowDefence, now: Instant, now_seconds: u64) {
+    /// Points are renewed only while the service `has_all_keys` of its live periods.
+    pub(crate) fn poll(
+        &mut self,
+        service: &Service,
+        has_all_keys: bool,
+        now: Instant,
+        now_seconds: u64,
+    ) {
+        let Some(pow) = &service.pow else { return };
         if self.poll_at.is_some_and(|at| now < at) {
             return;
         }
@@ -78,26 +83,20 @@ impl PowControl {
             }
         }
         self.exchange(now);
-        self.update_effort(pow, now);
+        let flood = self.flood.get_or_insert_with(|| {
+            self.stored = StoredEffort::read(&self.directory, now_seconds);
+            FloodControl::resume(pow, self.stored, now)
+        });
+        let is_active = service.form_points().phase() == FormPhase::Active;
+        flood.poll(service, pow, is_active && has_all_keys, now);
+        let current = flood.to_stored(pow, now_seconds);
+        if is_active {
+            self.store(current, now);
+        }
         // The instance that waited for the queue's next turn may have ended.
         if pow.waiting() > 0 {
             pow.queued.notify_one();
         }
-    }
-
-    /// Whether to replace the points now, if Hydra has last `swapped_at` that time.
-    pub(crate) fn begins_renewal(
-        &mut self,
-        pow: &PowDefence,
-        swapped_at: Option<Instant>,
-        now: Instant,
-    ) -> bool {
-        let (effort, is_congested) = (pow.suggested_effort(), self.is_congested);
-        let is_due = self.renewal.is_due(FloodSigns { effort, is_congested, swapped_at }, now);
-        if is_due {
-            *pow.renewed_at() = Some(now);
-        }
-        is_due
     }
 
     /// What the descriptors of each of the live periods shall say; `None` for a period without
@@ -184,31 +183,17 @@ impl PowControl {
         Ok(())
     }
 
-    fn update_effort(&mut self, pow: &PowDefence, now: Instant) {
-        let since =
-            |at: &mut Option<Instant>| now.saturating_duration_since(*at.get_or_insert(now));
-        if since(&mut self.updated_at) < Duration::from_secs(POW_UPDATE_SECONDS) {
-            return;
-        }
-        self.updated_at = Some(now);
-        let fall = shortened(Duration::from_secs(POW_FALL_SECONDS));
-        let may_fall = since(&mut self.set_at) >= fall;
-        let (own, load) = (pow.own_effort(), pow.queue().take_load(now));
-        self.is_congested = load.is_congested;
-        let Some(effort) = effort::next(own, pow.suggested_effort(), load, may_fall) else {
-            return;
-        };
-        self.set_at = Some(now);
-        pow.own_effort.store(effort, Relaxed);
-        let service = &self.name;
-        match (own, effort) {
-            (0, 1..) => {
-                tracing::warn!(service, "introductions are backing up: clients must solve a puzzle")
-            }
-            (1.., 0) => {
-                tracing::info!(service, "the backlog of introductions is gone: no puzzle is needed")
-            }
-            _ => {}
+    /// Keep the effort for the next form or process.
+    fn store(&mut self, current: StoredEffort, now: Instant) {
+        if std::mem::replace(&mut self.stored, current) != current
+            && let Err(error) = current.write(&self.directory)
+            && let Some(more) = self.failures.say_at(now)
+        {
+            tracing::warn!(
+                service = self.name,
+                "cannot keep the effort in {}: {error}; after a restart it begins at 0{more}",
+                self.directory.display()
+            );
         }
     }
 }

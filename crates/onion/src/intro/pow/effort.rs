@@ -1,107 +1,242 @@
-//! The suggested effort, as a pure function of what the queue has seen.
+//! The effort that this process asks for, by the load of its queue. Takes the time as an argument,
+//! so that a test can drive it.
 //!
-//! | the queue | clients that paid the suggested effort | the effort |
-//! |---|---|---|
-//! | is congested | are more than were served | rises to what they paid for each served one |
-//! | is congested | are half of those served, or more | stays |
-//! | is congested | are fewer | halves, but not to 0: the flood goes on |
-//! | is not | use half of the rate, or more | falls by a fifth, down to 0 |
-//! | is not | use less | halves, down to 0 |
+//! | clients that wait long | the effort |
+//! |---|---|
+//! | have paid, and more pay than are served | rises to 1.5 times their work for each served one |
+//! | are unpaid | is at least 8, and stays above the effort that fills the unpaid turns |
+//! | none | may fall to 0 |
 //!
-//! As in proposal 362, only clients that pay raise an effort above the lowest: an attacker has to
+//! As in proposal 362, only verified solutions raise an effort above the lowest: an attacker has to
 //! fill the whole rate at the current effort to make it dearer for the others.
+//!
+//! A fall that a flood then outbids costs a renewal of the points, and a flood that pays grows as
+//! the effort falls. So the effort falls only as far as the recent peak of paying clients leaves
+//! room, and each flood that returns doubles the time before the first fall.
 
-use crate::limits::{POW_EFFORT_MAX, POW_EFFORT_MIN};
+use std::time::{Duration, Instant};
 
-/// What the queue has seen between two updates.
+use rustbalance_types::timers::shortened;
+
+use crate::limits::{
+    POW_EFFORT_CHEAP_MAX, POW_EFFORT_MAX, POW_EFFORT_MIN, POW_FALL_BUSY_SECONDS, POW_FALL_SECONDS,
+    POW_FLOOD_MEMORY_SECONDS, POW_HOLD_CHEAP_SECONDS, POW_HOLD_PAID_FACTOR, POW_HOLD_SECONDS_MAX,
+    POW_PAYING_PERCENT_MAX,
+};
+
+/// The load of the queue between two updates.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct QueueLoad {
-    /// Clients that came with the suggested effort or more.
+    pub(super) lasted: Duration,
+    /// Clients that came with a verified solution of the suggested effort or more.
     pub(super) paying: u64,
     /// The sum of their efforts.
     pub(super) paid: u64,
-    /// Clients that left the queue for a rendezvous.
+    /// Clients that left the queue at their turn.
     pub(super) served: u64,
     /// Clients that the rate would have let leave.
     pub(super) allowed: u64,
-    /// Whether clients wait long at the end of this time.
-    pub(super) is_congested: bool,
+    /// The lowest effort that an unpaid client proved at its turn.
+    pub(super) unpaid_effort_min: Option<u32>,
+    /// The highest effort, verified or claimed, with which a client waits long at the end.
+    pub(super) outbid: Option<u32>,
+    /// The same of verified solutions.
+    pub(super) outbid_paid: Option<u32>,
 }
 
-/// The effort that a process asks for from now on, if there is a reason to set it. It has asked for
-/// `own` so far, and descriptors name `suggested`, which another node may have asked for.
-pub(super) fn next(own: u32, suggested: u32, load: QueueLoad, may_fall: bool) -> Option<u32> {
-    let QueueLoad { paying, paid, served, allowed, is_congested } = load;
-    if is_congested && paying > served {
-        // A step is worth an upload, and a few dear solutions do not decide it.
-        let least = (suggested + suggested / 4).max(POW_EFFORT_MIN);
-        let price = u32::try_from(paid / served.max(1)).unwrap_or(u32::MAX);
-        return Some(price.clamp(least, 4 * least).min(POW_EFFORT_MAX));
+/// The effort of one process, and the times of its changes.
+#[derive(Debug)]
+pub(super) struct EffortControl {
+    own: u32,
+    /// When the effort last changed, or was last needed.
+    set_at: Instant,
+    /// The time from a rise to the first fall, for an unpaid flood.
+    hold: Duration,
+    /// When the effort last fell, unless it has risen since.
+    fell_at: Option<Instant>,
+    /// The highest share of the rate that paying clients have used since `peak_since`.
+    peak_percent: u64,
+    peak_since: Instant,
+}
+
+impl EffortControl {
+    pub(super) fn new(own: u32, now: Instant) -> EffortControl {
+        let hold = fall_interval();
+        EffortControl { own, set_at: now, hold, fell_at: None, peak_percent: 0, peak_since: now }
     }
-    if is_congested && 2 * paying >= served {
-        return Some(suggested);
+
+    /// Returns the effort from now on. Descriptors name `suggested`, which another node may have
+    /// asked for.
+    pub(super) fn update(&mut self, suggested: u32, load: QueueLoad, now: Instant) -> u32 {
+        let needed = needed(suggested, load);
+        if needed > self.own
+            && let Some(fell_at) = self.fell_at.take()
+        {
+            let is_back = now < fell_at + Duration::from_secs(POW_FLOOD_MEMORY_SECONDS);
+            self.hold = if is_back { (2 * self.hold).min(hold_max()) } else { fall_interval() };
+        }
+        self.peak_percent = self.peak_percent.max(100 * load.paying / load.allowed.max(1));
+        if needed >= self.own {
+            self.own = needed;
+            self.set_at = now;
+        } else if now < self.peak_since + self.time_to_fall() {
+            return self.own;
+        } else if let Some(lower) = self.lowered(now) {
+            self.own = lower.max(needed);
+            self.set_at = now;
+            self.fell_at = Some(now);
+        }
+        self.peak_percent = 0;
+        self.peak_since = now;
+        self.own
     }
-    let lowest = if is_congested { suggested.min(POW_EFFORT_MIN) } else { 0 };
-    // Half the effort would double a flood that pays, and the queue would be congested again.
-    let lower = if 2 * paying >= allowed { own * 4 / 5 } else { own / 2 };
-    may_fall.then_some(if lower < POW_EFFORT_MIN { lowest } else { lower })
+
+    fn time_to_fall(&self) -> Duration {
+        let has_returned = self.hold > fall_interval();
+        match self.own {
+            _ if self.fell_at.is_some() => fall_interval(),
+            ..=POW_EFFORT_MIN => self.hold,
+            ..=POW_EFFORT_CHEAP_MAX if has_returned => {
+                shortened(Duration::from_secs(POW_HOLD_CHEAP_SECONDS))
+            }
+            _ => (POW_HOLD_PAID_FACTOR * self.hold).min(hold_max()),
+        }
+    }
+
+    /// Returns the effort after a fall, unless paying clients leave no room for one.
+    fn lowered(&self, now: Instant) -> Option<u32> {
+        let is_overdue = now >= self.set_at + shortened(Duration::from_secs(POW_FALL_BUSY_SECONDS));
+        let percent = match 100 * self.peak_percent / POW_PAYING_PERCENT_MAX {
+            _ if self.own == POW_EFFORT_MIN => 0,
+            // A smaller step is not worth an upload.
+            percent @ ..=85 => percent.max(50) as u32,
+            // The paying clients may be honest ones, whose number does not depend on the effort.
+            _ if is_overdue => 85,
+            _ => return None,
+        };
+        let lower = self.own * percent / 100;
+        Some(if lower < POW_EFFORT_MIN { 0 } else { lower })
+    }
+}
+
+fn hold_max() -> Duration {
+    shortened(Duration::from_secs(POW_HOLD_SECONDS_MAX))
+}
+
+fn fall_interval() -> Duration {
+    shortened(Duration::from_secs(POW_FALL_SECONDS))
+}
+
+/// Returns the least effort with which a client gets ahead of those that wait.
+fn needed(suggested: u32, load: QueueLoad) -> u32 {
+    let above = |effort: u32| effort + effort / 4 + 1;
+    // If no client is served, as without a guard, no effort helps.
+    let is_overbought = load.served > 0 && load.paying > load.served;
+    let needed = match load.outbid_paid.filter(|outbid| *outbid >= suggested && is_overbought) {
+        _ if load.outbid.is_none() => return 0,
+        Some(outbid) => {
+            // A flood has to fill no burst. It has to fill a fifth of the rate also while guards
+            // ration circuits, or a little work would bring the highest effort.
+            let price = load.paid / load.served.clamp(load.allowed / 5, load.allowed).max(1);
+            u32::try_from(price + price / 2).unwrap_or(u32::MAX).max(above(outbid))
+        }
+        None => load.unpaid_effort_min.map_or(suggested, above).min(suggested),
+    };
+    needed.clamp(POW_EFFORT_MIN, POW_EFFORT_MAX)
 }
 
 #[cfg(test)]
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::next;
-    use crate::intro::pow::queue::EffortQueue;
-    use crate::limits::{POW_EFFORT_MAX, POW_EFFORT_MIN, POW_FALL_SECONDS, POW_UPDATE_SECONDS};
+    use super::{EffortControl, QueueLoad, needed};
+    use crate::intro::pow::queue::{Priority, SharedEffortQueue};
+    use crate::limits::{POW_EFFORT_MAX, POW_EFFORT_MIN, POW_UPDATE_SECONDS};
 
-    /// A queue of 20 a second with two honest clients a second, for so many seconds. `flood` says,
-    /// by second and suggested effort, how many others come and with which effort. Returns the
-    /// effort in each second, and how many honest clients were served.
-    fn simulate(seconds: u64, flood: impl Fn(u64, u32) -> (u32, u32)) -> (Vec<u32>, u64) {
+    /// Returns the effort in each of so many seconds, at a queue of 20 a second. `flood` says, by
+    /// second and suggested effort, how many clients come and with which effort.
+    fn efforts(seconds: u64, flood: impl Fn(u64, u32) -> (u32, u32)) -> Vec<u32> {
         let start = Instant::now();
-        let mut queue = EffortQueue::new(20, 20, start);
-        let (mut effort, mut set_at, mut efforts, mut honest) = (0, 0, Vec::new(), 0);
-        for second in 0..seconds {
+        let queue = SharedEffortQueue::new(20, 20, start);
+        let mut control = EffortControl::new(0, start);
+        let mut effort = 0;
+        let second = |second| {
             let now = start + Duration::from_secs(second);
             let (count, paid) = flood(second, effort);
-            (0..count).for_each(|_| queue.push(false, paid, effort, now));
-            (0..2).for_each(|_| queue.push(true, effort, effort, now));
-            honest += std::iter::from_fn(|| queue.pop(now, |_| true)).map(u64::from).sum::<u64>();
-            let may_fall = second - set_at >= POW_FALL_SECONDS;
-            if second % POW_UPDATE_SECONDS == 0
-                && let Some(new) = next(effort, effort, queue.take_load(now), may_fall)
-            {
-                (effort, set_at) = (new, second);
-            }
-            efforts.push(effort);
-        }
-        (efforts, honest)
+            queue.with(|queue| {
+                (0..count).for_each(|_| queue.push((), Priority::of_claim(paid, effort), now));
+                while let Some(((), priority)) = queue.pop(now) {
+                    if !priority.is_paid() {
+                        queue.note_unpaid(paid);
+                    }
+                }
+                if second % POW_UPDATE_SECONDS == 0 {
+                    effort = control.update(effort, queue.take_load(effort, now), now);
+                }
+            });
+            effort
+        };
+        (1..=seconds).map(second).collect()
     }
 
     #[test]
     fn a_flood_that_pays_nothing_gets_the_lowest_effort_for_as_long_as_it_lasts() {
-        let (efforts, honest) = simulate(900, |second, _| (if second < 600 { 200 } else { 0 }, 0));
-        assert!(efforts[10..600].iter().all(|effort| *effort == POW_EFFORT_MIN), "{efforts:?}");
+        let efforts = efforts(900, |second, _| (if second < 600 { 100 } else { 0 }, 0));
+        assert!(efforts[5..600].iter().all(|effort| *effort == POW_EFFORT_MIN), "{efforts:?}");
         assert_eq!(efforts[700], 0);
-        assert!(honest >= 2 * (900 - 11), "{honest}");
     }
 
     #[test]
-    fn a_flood_that_pays_is_outbid_and_the_effort_falls_after_it() {
-        // The attacker can spend 20,000 a second, and 200 introductions.
-        let (efforts, honest) = simulate(1800, |second, effort| match second {
-            0..900 => ((20_000 / effort.max(1)).min(200), effort),
+    fn the_effort_never_falls_to_that_of_a_flood_that_goes_on() {
+        let efforts = efforts(1200, |_, _| (100, 100));
+        assert!(efforts[5..].iter().all(|effort| *effort > 100), "{efforts:?}");
+        assert_eq!(efforts[1199], 126);
+    }
+
+    #[test]
+    fn a_flood_that_follows_the_effort_is_outbid_and_the_effort_falls_after_it() {
+        // The attacker can spend 20,000 a second, and send 100 introductions.
+        let efforts = efforts(2100, |second, effort| match second {
+            0..900 => ((20_000 / effort.max(1)).min(100), effort),
             _ => (0, 0),
         });
-        assert!(efforts[60..900].iter().all(|one| (500..=4000).contains(one)), "{efforts:?}");
-        assert_eq!(efforts[1799], 0);
-        assert!(honest * 100 >= 2 * 1800 * 95, "{honest}");
+        assert!(
+            efforts[30..900].iter().all(|effort| (1001..=2000).contains(effort)),
+            "{efforts:?}"
+        );
+        assert_eq!(efforts[2099], 0);
+    }
+
+    #[test]
+    fn a_flood_that_pays_once_and_then_nothing_keeps_no_high_effort() {
+        let efforts = efforts(1200, |second, _| (100, if second < 10 { 1000 } else { 0 }));
+        assert!(efforts[9] > 1000 && efforts[1199] == POW_EFFORT_MIN, "{efforts:?}");
+    }
+
+    #[test]
+    fn a_flood_that_returns_finds_the_effort_still_up_after_some_times() {
+        let efforts = efforts(3600, |second, _| (if second % 300 < 20 { 100 } else { 0 }, 0));
+        assert_eq!(efforts[290], 0);
+        assert!(efforts[1200..].iter().all(|effort| *effort == POW_EFFORT_MIN), "{efforts:?}");
+    }
+
+    #[test]
+    fn rationed_circuits_do_not_multiply_the_effort_and_an_outage_leaves_it() {
+        let outbid = Some(100);
+        let load = QueueLoad {
+            paying: 20,
+            paid: 2000,
+            allowed: 500,
+            outbid,
+            outbid_paid: outbid,
+            ..QueueLoad::default()
+        };
+        assert_eq!([2, 0].map(|served| needed(100, QueueLoad { served, ..load })), [126, 100]);
     }
 
     #[test]
     fn the_effort_stays_0_below_the_rate_and_is_bounded_above_it() {
-        assert!(simulate(300, |_, _| (17, 9000)).0.iter().all(|effort| *effort == 0));
-        assert_eq!(simulate(300, |_, effort| (200, effort)).0[299], POW_EFFORT_MAX);
+        assert!(efforts(300, |_, _| (19, 9000)).iter().all(|effort| *effort == 0));
+        assert_eq!(efforts(300, |_, effort| (100, effort))[299], POW_EFFORT_MAX);
     }
 }

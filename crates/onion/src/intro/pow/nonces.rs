@@ -1,13 +1,15 @@
 //! The nonces of one seed whose solutions were accepted, in memory and in a file.
 //!
-//! Nonces are kept by the class of their effort, its binary logarithm. A full memory forgets the
-//! lowest class, whose solutions count as effort 0 from then on. So a replay never gets a place in
-//! the queue, and cheap solutions cannot push dear ones out.
+//! The first nonces are kept exactly, and more in a Bloom filter of fixed size. Neither forgets, so
+//! a replay never gets a place in the queue. The filter takes a few new nonces for spent ones,
+//! whose clients try again with another.
 //!
-//! The file is a row of records of 8 bytes, big-endian: 60 bits of the nonce, and the class. Each
-//! process of the service appends to it and reads what the others have appended.
+//! The file is a row of records of 8 bytes, big-endian: 60 bits of the nonce, and the binary
+//! logarithm of the effort. Each process of the service appends to it and reads what the others
+//! have appended.
 
 use std::collections::HashSet;
+use std::hash::{BuildHasher as _, RandomState};
 use std::io::{self, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
@@ -15,83 +17,80 @@ use std::path::PathBuf;
 use rustbalance_types::no_follow;
 
 use super::seeds::LiveSeed;
-
-/// Classes that four bits can name.
-const CLASSES: usize = 16;
+use crate::limits::{POW_NONCE_FILTER_WORDS, POW_NONCES_EXACT_MAX};
 
 const RECORD_BYTES: usize = 8;
 
 /// Bytes that are read, and taken in under the lock, at a time.
 const CHUNK_BYTES: usize = 1024 * RECORD_BYTES;
 
-/// What is remembered of a solution. Clients draw nonces at random, so a client that makes two
-/// keys equal refuses only its own solution.
+/// Bits that a nonce sets in its word of the filter.
+const FILTER_BITS: u32 = 6;
+
+/// The part of a solution that is remembered. Clients draw nonces at random, so a client that makes
+/// two keys equal refuses only its own solution.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct NonceKey(u64);
 
 impl NonceKey {
-    /// Of a solution; `None` for effort 0, which proves nothing.
-    pub(super) fn new(nonce: [u8; 16], effort: u32) -> Option<NonceKey> {
-        let class = u64::from(effort.checked_ilog2()?).min(CLASSES as u64 - 1);
+    pub(super) fn new(nonce: [u8; 16], effort: u32) -> NonceKey {
+        let class = u64::from(effort.max(1).ilog2()).min(15);
         // Solvers count up from the first byte.
         let nonce = u128::from_le_bytes(nonce);
-        Some(NonceKey(((nonce as u64 ^ (nonce >> 64) as u64) << 4) | class))
-    }
-
-    fn class(self) -> usize {
-        (self.0 % CLASSES as u64) as usize
+        NonceKey(((nonce as u64 ^ (nonce >> 64) as u64) << 4) | class)
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum NonceState {
-    New,
-    Spent,
-    Forgotten,
-}
-
+/// The nonces of a seed. Both forms hash with std's random key, so an attacker cannot choose
+/// buckets or bits.
+#[derive(Default)]
 pub(super) struct SpentNonces {
-    /// By class. std's random key keeps an attacker from choosing buckets.
-    classes: [HashSet<NonceKey>; CLASSES],
-    /// Classes below this one are forgotten.
-    lowest: usize,
-    max: usize,
-    unwritten: Vec<u8>,
+    /// Empty once there is a filter.
+    exact: HashSet<NonceKey>,
+    filter: Option<NonceFilter>,
+    pub(super) unwritten: Vec<u8>,
+}
+
+/// A Bloom filter with all bits of a key in one word.
+struct NonceFilter {
+    words: Vec<u64>,
+    hasher: RandomState,
 }
 
 impl SpentNonces {
-    pub(super) fn new(max: usize) -> SpentNonces {
-        SpentNonces { classes: Default::default(), lowest: 0, max, unwritten: Vec::new() }
-    }
-
-    pub(super) fn state(&self, key: NonceKey) -> NonceState {
-        match () {
-            () if key.class() < self.lowest => NonceState::Forgotten,
-            () if self.classes[key.class()].contains(&key) => NonceState::Spent,
-            () => NonceState::New,
-        }
-    }
-
-    /// Remember the nonce of a right solution, for the file too; returns what was known before.
-    pub(super) fn spend(&mut self, key: NonceKey) -> NonceState {
-        let before = self.remember(key);
-        if before == NonceState::New {
+    /// Remember the nonce of a right solution, for the file too; returns whether it is new.
+    pub(super) fn spend(&mut self, key: NonceKey) -> bool {
+        let is_new = self.remember(key);
+        if is_new {
             self.unwritten.extend(key.0.to_be_bytes());
         }
-        before
+        is_new
     }
 
-    /// Remember a nonce; returns what was known before.
-    fn remember(&mut self, key: NonceKey) -> NonceState {
-        let before = self.state(key);
-        if before == NonceState::New {
-            self.classes[key.class()].insert(key);
-            while self.classes.iter().map(HashSet::len).sum::<usize>() > self.max {
-                self.classes[self.lowest] = HashSet::new();
-                self.lowest += 1;
+    fn remember(&mut self, key: NonceKey) -> bool {
+        if self.exact.len() >= POW_NONCES_EXACT_MAX {
+            let words = vec![0; POW_NONCE_FILTER_WORDS];
+            let filter = self.filter.insert(NonceFilter { words, hasher: RandomState::new() });
+            for known in std::mem::take(&mut self.exact) {
+                filter.insert(known);
             }
         }
-        before
+        match &mut self.filter {
+            Some(filter) => filter.insert(key),
+            None => self.exact.insert(key),
+        }
+    }
+}
+
+impl NonceFilter {
+    /// Returns whether the key was surely missing.
+    fn insert(&mut self, key: NonceKey) -> bool {
+        let hash = self.hasher.hash_one(key);
+        let bits = (0..FILTER_BITS).fold(0, |bits, index| bits | 1 << ((hash >> (6 * index)) % 64));
+        let word = &mut self.words[(hash >> (6 * FILTER_BITS)) as usize % POW_NONCE_FILTER_WORDS];
+        let is_new = *word & bits != bits;
+        *word |= bits;
+        is_new
     }
 }
 
@@ -153,18 +152,17 @@ impl NonceFile {
 
 #[cfg(test)]
 mod tests {
-    use super::NonceState::{Forgotten, New, Spent};
     use super::{NonceKey, SpentNonces};
+    use crate::limits::{POW_QUEUE_RATE_DEFAULT, POW_SEED_OVERLAP_SECONDS, POW_SEED_SECONDS};
 
     #[test]
-    fn a_full_memory_forgets_the_lowest_efforts_and_never_calls_a_replay_new() {
-        let key = |nonce: u128, effort| NonceKey::new(nonce.to_le_bytes(), effort).expect("not 0");
-        let mut nonces = SpentNonces::new(4);
-        assert_eq!([key(1, 500), key(1, 500)].map(|key| nonces.spend(key)), [New, Spent]);
-        (2..6).for_each(|nonce| assert_eq!(nonces.spend(key(nonce, 3)), New));
-        let asked = [key(2, 3), key(9, 1), key(9, 4), key(1, 500)];
-        assert_eq!(asked.map(|key| nonces.state(key)), [Forgotten, Forgotten, New, Spent]);
-        (10..20).for_each(|nonce| _ = nonces.spend(key(nonce, u32::MAX)));
-        assert_eq!(nonces.state(key(10, u32::MAX)), Forgotten);
+    fn a_whole_seed_at_the_default_rate_refuses_hardly_a_new_nonce_and_every_replay() {
+        let key = |nonce: u64| NonceKey::new(u128::from(nonce).to_le_bytes(), 8);
+        let count =
+            u64::from(POW_QUEUE_RATE_DEFAULT) * (POW_SEED_SECONDS + POW_SEED_OVERLAP_SECONDS);
+        let mut nonces = SpentNonces::default();
+        let refused = (0..count).filter(|nonce| !nonces.spend(key(*nonce))).count();
+        assert!(refused < 180, "{refused} of {count}: more than 1 in 10,000");
+        assert!((0..count).step_by(7).all(|nonce| !nonces.spend(key(nonce))));
     }
 }

@@ -1,161 +1,336 @@
-//! The queue of decrypted introductions: the highest effort leaves first, of equal efforts the
-//! oldest, at a bounded rate. Takes the time as an argument, so that a test can drive it.
+//! The queue of decrypted introductions. Takes the time as an argument, so that a test can drive
+//! it.
+//!
+//! The highest [`Priority`] leaves first, at a bounded rate. Of equal ones the oldest leaves, or
+//! the newest if the oldest has waited so long that its client is about to give up. *Unpaid*
+//! clients, whose solution is missing or below the suggested effort, have a rate of their own,
+//! which a flood lowers.
+//!
+//! A full queue publishes its lowest priority in an atomic, by which cores refuse a flood without
+//! the lock.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU32, AtomicU64};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::effort::QueueLoad;
-use crate::limits::{POW_CONGESTED_MS, POW_QUEUE_MAX, POW_WAIT_MS_MAX};
+use super::rate::TokenBucket;
+use crate::limits::{
+    INTRODUCTIONS_IN_ORDER_MS, POW_CONGESTED_MS, POW_EFFORT_MAX, POW_EFFORT_MIN, POW_QUEUE_MAX,
+    POW_QUEUE_MIN, POW_UNPAID_RATE_DIVISOR, POW_WAIT_MS_MAX,
+};
 
-/// Clients by effort.
+/// A client's place in the order: each solution that is verified on arrival is ahead of each claim
+/// that is verified at its turn, so a forgery evicts no client that has paid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Priority(u32);
+
+impl Priority {
+    /// Without a solution.
+    #[cfg(test)]
+    pub(super) const NONE: Priority = Priority(0);
+    const PAID: u32 = 1 << 16;
+
+    /// Returns the priority of a solution that claims this effort, if the claim is true.
+    pub(super) fn of_claim(effort: u32, suggested: u32) -> Priority {
+        let effort = effort.min(POW_EFFORT_MAX);
+        let is_paid = effort >= suggested.max(POW_EFFORT_MIN);
+        Priority(if is_paid { Self::PAID | effort } else { effort })
+    }
+
+    /// Whether the solution has to be verified before the client is queued.
+    pub(super) fn is_paid(self) -> bool {
+        self.0 >= Self::PAID
+    }
+
+    fn effort(self) -> u32 {
+        self.0 % Self::PAID
+    }
+}
+
+const _: () = assert!(POW_EFFORT_MAX < Priority::PAID);
+
+/// An [`EffortQueue`] for all cores.
+pub(super) struct SharedEffortQueue<T> {
+    queue: Mutex<EffortQueue<T>>,
+    /// The lowest priority that gets a place. Written under the lock.
+    admitted: AtomicU32,
+    /// Clients that were refused by that value.
+    refused_total: AtomicU64,
+}
+
+impl<T> SharedEffortQueue<T> {
+    /// An empty queue that `rate` clients leave in a second, and `burst` at once.
+    pub(super) fn new(rate: u32, burst: u32, now: Instant) -> SharedEffortQueue<T> {
+        let queue = Mutex::new(EffortQueue::new(rate, burst, now));
+        SharedEffortQueue { queue, admitted: AtomicU32::new(0), refused_total: AtomicU64::new(0) }
+    }
+
+    /// Whether the queue is full of clients with this priority or more. Takes no lock, and counts
+    /// so many `clients` as refused.
+    pub(super) fn refuses(&self, priority: Priority, clients: u64) -> bool {
+        let refuses = priority.0 < self.admitted.load(Relaxed);
+        if refuses {
+            self.refused_total.fetch_add(clients, Relaxed);
+        }
+        refuses
+    }
+
+    /// Runs `work` under the lock.
+    pub(super) fn with<R>(&self, work: impl FnOnce(&mut EffortQueue<T>) -> R) -> R {
+        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        queue.refused_total = self.refused_total.load(Relaxed);
+        let result = work(&mut queue);
+        self.admitted.store(queue.lowest_if_full().map_or(0, |lowest| lowest.0 + 1), Relaxed);
+        result
+    }
+}
+
+/// Clients by priority.
 pub(super) struct EffortQueue<T> {
-    /// The clients by effort and serial number; the last one is next.
-    by_effort: BTreeMap<(u32, Reverse<u64>), (T, Instant)>,
-    /// Their efforts by arrival and serial number.
-    by_age: BTreeMap<(Instant, u64), u32>,
+    /// The clients with their arrivals, by priority and serial number.
+    by_priority: BTreeMap<(Priority, u64), (T, Instant)>,
+    /// Their priorities by arrival and serial number.
+    by_age: BTreeMap<(Instant, u64), Priority>,
+    /// Also the number of clients that were queued.
     serial: u64,
-    /// The time that one client takes of the rate.
-    interval: Duration,
-    /// How far `paid_until` may be ahead: the burst.
-    tolerance: Duration,
-    /// Until when the rate is used up by the clients that have left.
-    paid_until: Instant,
-    /// What happened since [`Self::take_load`].
+    rate: u32,
+    burst: u32,
+    turns: TokenBucket,
+    /// The rate of unpaid clients without a flood: the rate with which the queue began.
+    unpaid_rate: u32,
+    unpaid_turns: TokenBucket,
+    /// Whether descriptors named an effort at the last [`Self::take_load`].
+    asks_for_work: bool,
+    /// The load since [`Self::take_load`].
     load: QueueLoad,
-    /// When that was called last.
-    load_since: Instant,
-    /// Clients that were dropped because the queue was full.
-    pub(super) trimmed_total: u64,
+    /// The time of that call, and the clients that had come until then.
+    load_since: (Instant, u64),
+    /// A copy of the [`SharedEffortQueue`]'s count.
+    refused_total: u64,
+    evicted_total: u64,
     /// Clients that were dropped because they had waited too long.
     pub(super) expired_total: u64,
 }
 
 impl<T> EffortQueue<T> {
-    /// An empty queue that `rate` clients leave in a second, and `burst` at once.
-    pub(super) fn new(rate: u32, burst: u32, now: Instant) -> EffortQueue<T> {
-        let interval = Duration::from_secs(1) / rate.max(1);
+    fn new(rate: u32, burst: u32, now: Instant) -> EffortQueue<T> {
         EffortQueue {
-            by_effort: BTreeMap::new(),
+            by_priority: BTreeMap::new(),
             by_age: BTreeMap::new(),
             serial: 0,
-            interval,
-            tolerance: interval * burst.saturating_sub(1),
-            paid_until: now,
+            rate,
+            burst,
+            turns: TokenBucket::new(rate, burst, now),
+            unpaid_rate: rate,
+            unpaid_turns: TokenBucket::new(rate, burst, now),
+            asks_for_work: false,
             load: QueueLoad::default(),
-            load_since: now,
-            trimmed_total: 0,
+            load_since: (now, 0),
+            refused_total: 0,
+            evicted_total: 0,
             expired_total: 0,
         }
     }
 
-    /// Add a client while descriptors name the effort `suggested`. A full queue drops the newest of
-    /// the lowest effort.
-    pub(super) fn push(&mut self, client: T, effort: u32, suggested: u32, arrived: Instant) {
-        if effort >= suggested {
+    /// Add a client. A full queue drops the oldest of the lowest priority.
+    pub(super) fn push(&mut self, client: T, priority: Priority, arrived: Instant) {
+        if priority.is_paid() {
             self.load.paying += 1;
-            self.load.paid += u64::from(effort);
+            self.load.paid += u64::from(priority.effort());
         }
         self.serial += 1;
-        self.by_effort.insert((effort, Reverse(self.serial)), (client, arrived));
-        self.by_age.insert((arrived, self.serial), effort);
-        if self.by_effort.len() > POW_QUEUE_MAX
-            && let Some(((_, Reverse(serial)), (_, arrived))) = self.by_effort.pop_first()
+        self.by_priority.insert((priority, self.serial), (client, arrived));
+        self.by_age.insert((arrived, self.serial), priority);
+        if self.waiting() > self.capacity()
+            && let Some(((_, serial), (_, arrived))) = self.by_priority.pop_first()
         {
             self.by_age.remove(&(arrived, serial));
-            self.trimmed_total += 1;
+            self.evicted_total += 1;
+        }
+        // A flood that returns shall not get the whole rate until the next update.
+        if self.waiting() == self.capacity() {
+            self.limit_unpaid(true, arrived);
         }
     }
 
-    /// The next client, if the rate allows one. Clients that are not `wanted` are dropped on the
-    /// way, and use none of the rate.
-    pub(super) fn pop(&mut self, now: Instant, wanted: impl Fn(&T) -> bool) -> Option<T> {
+    /// Returns the next client, if the rate allows one.
+    pub(super) fn pop(&mut self, now: Instant) -> Option<(T, Priority)> {
         if self.next_turn(now)? > now {
             return None;
         }
-        loop {
-            let ((_, Reverse(serial)), (client, arrived)) = self.by_effort.pop_last()?;
-            self.by_age.remove(&(arrived, serial));
-            if wanted(&client) {
-                self.paid_until = self.paid_until.max(now) + self.interval;
-                self.load.served += 1;
-                return Some(client);
-            }
+        let (&newest, _) = self.by_priority.last_key_value()?;
+        let (&oldest, (_, arrived)) = self.by_priority.range((newest.0, 0)..).next()?;
+        let is_behind = has_waited(*arrived, INTRODUCTIONS_IN_ORDER_MS, now);
+        let (priority, serial) = if is_behind { newest } else { oldest };
+        let (client, arrived) = self.by_priority.remove(&(priority, serial))?;
+        self.by_age.remove(&(arrived, serial));
+        self.turns.take(now);
+        if !priority.is_paid() {
+            self.unpaid_turns.take(now);
         }
+        self.load.served += 1;
+        Some((client, priority))
     }
 
-    /// When the rate allows the next client; `None` when none waits.
+    /// Record the effort that an unpaid client has proved at its turn.
+    pub(super) fn note_unpaid(&mut self, effort: u32) {
+        let lowest = &mut self.load.unpaid_effort_min;
+        *lowest = Some(lowest.map_or(effort, |lowest| lowest.min(effort)));
+    }
+
+    /// Returns when the rate allows the next client; `None` if none waits.
     pub(super) fn next_turn(&mut self, now: Instant) -> Option<Instant> {
-        while let Some((serial, effort)) = self.take_expired(now) {
-            self.by_effort.remove(&(effort, Reverse(serial)));
+        while let Some(oldest) = self.by_age.first_entry()
+            && has_waited(oldest.key().0, POW_WAIT_MS_MAX, now)
+        {
+            let ((_, serial), priority) = oldest.remove_entry();
+            self.by_priority.remove(&(priority, serial));
             self.expired_total += 1;
         }
-        let ahead = self.paid_until.saturating_duration_since(now);
-        (!self.by_effort.is_empty()).then(|| now + ahead.saturating_sub(self.tolerance))
+        let ((highest, _), _) = self.by_priority.last_key_value()?;
+        let turn = self.turns.next_turn(now);
+        Some(if highest.is_paid() { turn } else { turn.max(self.unpaid_turns.next_turn(now)) })
     }
 
-    /// What happened since the last call.
-    pub(super) fn take_load(&mut self, now: Instant) -> QueueLoad {
-        let is_congested = self.oldest_wait(now) > Duration::from_millis(POW_CONGESTED_MS)
-            || self.waiting() == POW_QUEUE_MAX;
-        let lasted = now.saturating_duration_since(std::mem::replace(&mut self.load_since, now));
-        let allowed = lasted.div_duration_f64(self.interval) as u64;
-        QueueLoad { allowed, is_congested, ..std::mem::take(&mut self.load) }
+    /// Returns the load since the last call, and sets the rate of unpaid clients by that load.
+    /// Descriptors name the effort `suggested`.
+    pub(super) fn take_load(&mut self, suggested: u32, now: Instant) -> QueueLoad {
+        let arrivals = self.serial + self.refused_total;
+        let (since, earlier) = std::mem::replace(&mut self.load_since, (now, arrivals));
+        let lasted = now.saturating_duration_since(since);
+        let turns = |rate: u32| (lasted.as_secs_f64() * f64::from(rate)) as u64;
+        let mut load = std::mem::take(&mut self.load);
+        self.asks_for_work = suggested > 0;
+        self.limit_unpaid(arrivals - earlier - load.paying > turns(self.unpaid_rate), now);
+        let late =
+            self.by_age.iter().take_while(|((at, _), _)| has_waited(*at, POW_CONGESTED_MS, now));
+        for priority in late.map(|(_, priority)| *priority).chain(self.lowest_if_full()) {
+            let effort = Some(priority.effort());
+            load.outbid = load.outbid.max(effort);
+            load.outbid_paid = load.outbid_paid.max(effort.filter(|_| priority.is_paid()));
+        }
+        QueueLoad { lasted, allowed: turns(self.rate), ..load }
+    }
+
+    pub(super) fn rate(&self) -> u32 {
+        self.rate
+    }
+
+    /// Change the rate of all clients together. That of unpaid clients stays.
+    pub(super) fn set_rate(&mut self, rate: u32, now: Instant) {
+        self.rate = rate;
+        self.turns.set(rate, self.burst, now);
     }
 
     pub(super) fn waiting(&self) -> usize {
-        self.by_effort.len()
+        self.by_priority.len()
     }
 
-    /// Serial number and effort of the oldest client, if it has waited too long.
-    fn take_expired(&mut self, now: Instant) -> Option<(u64, u32)> {
-        if self.oldest_wait(now) <= Duration::from_millis(POW_WAIT_MS_MAX) {
-            return None;
+    /// Clients that were refused or dropped because the queue was full.
+    pub(super) fn trimmed_total(&self) -> u64 {
+        self.refused_total + self.evicted_total
+    }
+
+    /// Set the rate of unpaid clients. While a puzzle is published they have no burst to speak of.
+    fn limit_unpaid(&mut self, is_flooded: bool, now: Instant) {
+        let share = self.unpaid_rate.div_ceil(POW_UNPAID_RATE_DIVISOR);
+        match (self.asks_for_work, is_flooded) {
+            (false, _) => self.unpaid_turns.set(self.unpaid_rate, self.burst, now),
+            (true, false) => self.unpaid_turns.set(self.unpaid_rate, share, now),
+            (true, true) => self.unpaid_turns.set(share, share, now),
         }
-        self.by_age.pop_first().map(|((_, serial), effort)| (serial, effort))
     }
 
-    fn oldest_wait(&self, now: Instant) -> Duration {
-        let oldest = self.by_age.first_key_value();
-        oldest.map_or(Duration::ZERO, |((arrived, _), _)| now.saturating_duration_since(*arrived))
+    /// As many clients as get a turn before they expire: more would only pass through the lock.
+    fn capacity(&self) -> usize {
+        let turns = u64::from(self.rate) * POW_WAIT_MS_MAX / 1000;
+        usize::try_from(turns).unwrap_or(usize::MAX).clamp(POW_QUEUE_MIN, POW_QUEUE_MAX)
     }
+
+    fn lowest_if_full(&self) -> Option<Priority> {
+        let ((lowest, _), _) = self.by_priority.first_key_value()?;
+        (self.waiting() >= self.capacity()).then_some(*lowest)
+    }
+}
+
+fn has_waited(arrived: Instant, ms: u64, now: Instant) -> bool {
+    now.saturating_duration_since(arrived) > Duration::from_millis(ms)
 }
 
 #[cfg(test)]
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::{EffortQueue, POW_QUEUE_MAX, POW_WAIT_MS_MAX};
+    use super::{POW_QUEUE_MIN, POW_WAIT_MS_MAX, Priority, SharedEffortQueue};
 
-    #[test]
-    fn the_highest_effort_leaves_first_then_the_oldest_and_none_faster_than_the_rate() {
-        let start = Instant::now();
-        let mut queue = EffortQueue::new(2, 3, start);
-        for (client, effort) in [0, 8, 0, 100, 8, 0].into_iter().enumerate() {
-            queue.push(client, effort, 0, start);
-        }
-        let mut at = |ms| {
-            let now = start + Duration::from_millis(ms);
-            std::iter::from_fn(|| queue.pop(now, |client| *client != 4)).collect::<Vec<_>>()
-        };
-        assert_eq!(at(0), [3, 1, 0], "the client that is not wanted uses none of the burst");
-        assert!(at(499).is_empty());
-        assert_eq!(at(500), [2]);
-        assert_eq!(queue.next_turn(start), Some(start + Duration::from_secs(1)));
+    fn drain<T>(queue: &SharedEffortQueue<T>, now: Instant) -> Vec<T> {
+        std::iter::from_fn(|| queue.with(|queue| Some(queue.pop(now)?.0))).collect()
     }
 
     #[test]
-    fn a_full_queue_drops_the_lowest_effort_and_time_drops_the_oldest_of_any() {
+    fn the_highest_effort_leaves_first_and_the_oldest_unless_its_client_is_about_to_leave() {
         let start = Instant::now();
-        let mut queue = EffortQueue::new(1, 1, start);
-        queue.push("old", 900, 0, start);
+        let queue = SharedEffortQueue::new(2, 3, start);
+        for (client, effort) in [0, 8, 0, 100, 8, 0, 0].into_iter().enumerate() {
+            queue.with(|queue| queue.push(client, Priority::of_claim(effort, 0), start));
+        }
+        let at = |ms| drain(&queue, start + Duration::from_millis(ms));
+        assert_eq!(at(0), [3, 1, 4]);
+        assert!(at(499).is_empty());
+        assert_eq!(at(500), [0]);
+        assert_eq!(at(2001), [6, 5, 2]);
+    }
+
+    #[test]
+    fn a_full_queue_refuses_without_its_lock_and_no_claim_evicts_a_verified_solution() {
+        let start = Instant::now();
+        let queue = SharedEffortQueue::new(1, 1, start);
+        let paid = Priority::of_claim(8, 8);
+        queue.with(|queue| (0..POW_QUEUE_MIN).for_each(|_| queue.push("flood", paid, start)));
         let soon = start + Duration::from_secs(1);
-        (0..POW_QUEUE_MAX).for_each(|_| queue.push("flood", 0, 0, soon));
-        queue.push("honest", 8, 0, soon);
-        assert_eq!((queue.waiting(), queue.trimmed_total), (POW_QUEUE_MAX, 2));
-        let late = start + Duration::from_millis(POW_WAIT_MS_MAX + 1);
-        assert_eq!((queue.pop(late, |_| true), queue.expired_total), (Some("honest"), 1));
-        assert_eq!(queue.next_turn(late + Duration::from_secs(1)), None);
-        assert!(queue.by_age.is_empty());
+        queue.with(|locked| {
+            let claims = [0, 8, 499].map(|effort| Priority::of_claim(effort, 500));
+            assert!(claims.iter().chain([&paid]).all(|priority| queue.refuses(*priority, 1)));
+            assert!(!queue.refuses(Priority::of_claim(500, 500), 1));
+            locked.push("honest", Priority::of_claim(500, 500), soon);
+        });
+        let counts = queue.with(|queue| (queue.waiting(), queue.trimmed_total()));
+        assert_eq!(counts, (POW_QUEUE_MIN, 5));
+        assert_eq!(drain(&queue, start + Duration::from_millis(POW_WAIT_MS_MAX + 1)), ["honest"]);
+        let counts = queue.with(|queue| (queue.by_age.len(), queue.expired_total));
+        assert_eq!(counts, (0, POW_QUEUE_MIN as u64 - 1));
+        assert!(!queue.refuses(Priority::NONE, 1));
+    }
+
+    /// Returns how many clients of each kind are served in the last of some seconds, with a rate of
+    /// 100 that is then set to `rate`.
+    fn served(rate: u32, suggested: u32, paying: usize, unpaid: usize) -> [usize; 2] {
+        let start = Instant::now();
+        let queue = SharedEffortQueue::new(100, 100, start);
+        queue.with(|queue| queue.set_rate(rate, start));
+        let mut served = Vec::new();
+        for tenth in 1..=50 {
+            let now = start + Duration::from_millis(100 * tenth);
+            queue.with(|queue| {
+                (0..paying / 10).for_each(|_| queue.push(true, Priority::of_claim(8, 8), now));
+                (0..unpaid / 10).for_each(|_| queue.push(false, Priority::NONE, now));
+            });
+            served.extend(drain(&queue, now).into_iter().filter(|_| tenth > 40));
+            if tenth % 10 == 0 {
+                queue.with(|queue| queue.take_load(suggested, now));
+            }
+        }
+        [true, false].map(|kind| served.iter().filter(|paid| **paid == kind).count())
+    }
+
+    #[test]
+    fn unpaid_clients_get_a_fifth_of_the_rate_in_a_flood_and_never_more_than_the_first_rate() {
+        assert_eq!(served(100, 8, 50, 500), [50, 20]);
+        assert_eq!(served(100, 8, 10, 80), [10, 80], "they are no flood");
+        assert_eq!(served(100, 0, 0, 500), [0, 100], "no puzzle is published");
+        assert_eq!(served(1000, 0, 600, 500), [600, 100]);
     }
 }

@@ -16,7 +16,7 @@ use tor_hscrypto::pk::HsBlindId;
 
 use super::nonces::SpentNonces;
 use super::v1::SeedVerifier;
-use crate::limits::{POW_EFFORT_MAX, POW_NONCES_MAX, POW_SEED_OVERLAP_SECONDS, POW_SEED_SECONDS};
+use crate::limits::{POW_EFFORT_MAX, POW_SEED_OVERLAP_SECONDS, POW_SEED_SECONDS};
 use crate::publish::period::PeriodKeys;
 
 /// What the line `pow-params` of a descriptor says.
@@ -94,7 +94,7 @@ impl LiveSeed {
             head: slot.head(),
             until_seconds: slot.ends_seconds + POW_SEED_SECONDS,
             verifier: SeedVerifier::new(blinded, slot.seed),
-            nonces: Mutex::new(SpentNonces::new(POW_NONCES_MAX)),
+            nonces: Mutex::default(),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Real puzzles, from the descriptor to a core's queue.
 
 mod released;
+mod simulation;
 
 use std::cell::RefCell;
 use std::path::Path;
@@ -22,15 +23,16 @@ use tor_netdir::testprovider::TestNetDirProvider;
 use tor_netdoc::doc::hsdesc::pow::PowParams;
 
 use super::backlogs::SharedBacklogs;
-use super::{PowControl, PowDefence, Puzzle};
+use super::{PowControl, PowDefence, Puzzle, v1};
 use crate::config::PowSettings;
-use crate::intro::accept::{IntroductionError, accept};
+use crate::intro::accept::{IntroductionError, accept, check_point};
 use crate::intro::backlog::Backlog;
 use crate::intro::point::{Introduction, PointKeys};
-use crate::limits::{POW_BATCH, POW_SEED_OVERLAP_SECONDS, POW_SEED_SECONDS};
+use crate::limits::{POW_BATCH, POW_QUEUE_MIN, POW_SEED_OVERLAP_SECONDS, POW_SEED_SECONDS};
 use crate::publish::descriptor::tests::{keys, point};
 use crate::publish::descriptor::{Offer, build};
 use crate::publish::period::PeriodKeys;
+use crate::rendezvous::RendezvousPoint;
 use crate::rendezvous::session::{introduce2, parsed};
 use crate::{Service, ServiceSettings};
 
@@ -84,7 +86,7 @@ impl<'a> PowProcess<'a> {
     fn poll(&mut self, seconds: u64) -> Puzzle {
         self.now += Duration::from_secs(1);
         let pow = self.service.pow.as_ref().expect("it is on");
-        self.control.poll(pow, self.now, seconds);
+        self.control.poll(&self.service, true, self.now, seconds);
         let puzzles = self.control.puzzles(pow, [self.period].into_iter(), self.now, seconds);
         puzzles[0].expect("the period has credentials")
     }
@@ -116,18 +118,29 @@ impl<'a> PowProcess<'a> {
 
     /// That introduction comes.
     fn accept(&self, cookie: u8, proof: Option<&ProofOfWorkV1>) -> Result<(), IntroductionError> {
-        let introduction = self.introduction(cookie, proof);
-        accept(self.service.acceptor(), 0, &self.directory, false, &introduction, self.now)
+        self.accept_introduction(&self.introduction(cookie, proof))
+    }
+
+    fn accept_introduction(&self, introduction: &Introduction) -> Result<(), IntroductionError> {
+        let check = |_: &RendezvousPoint| unreachable!("a rendezvous point is checked at its turn");
+        accept(self.service.acceptor(), 0, &check, introduction, self.now)
     }
 
     /// The effort that a solution counts as; `None` when it is refused.
     fn effort(&self, proof: &ProofOfWorkV1) -> Option<u32> {
-        self.pow().verify(&self.payload(0, Some(proof))).ok()
+        let claimed = v1::proof(&self.payload(0, Some(proof))).expect("the payload has a solution");
+        self.pow().with_its_seed(claimed).map_or(Some(0), |claim| self.pow().verify(&claim).ok())
     }
 
     /// The cookies of the clients that the core gets now, in their order.
     fn served(&self) -> Vec<u8> {
-        self.pow().hand_out(&self.service.dispatcher, self.now);
+        self.served_of(usize::MAX)
+    }
+
+    /// The same while the guards have so many turns.
+    fn served_of(&self, guard_turns: usize) -> Vec<u8> {
+        let check = |point: &RendezvousPoint| check_point(point, &self.directory, false);
+        self.pow().hand_out(&self.service.dispatcher, &check, guard_turns, self.now);
         let locals = self.service.local_instances();
         let requests = std::iter::from_fn(|| locals[0].rendezvous.try_recv());
         requests.map(|request| <[u8; 20]>::from(request.cookie)[0]).collect()
@@ -169,9 +182,9 @@ fn clients_are_served_by_effort_and_wrong_or_replayed_solutions_are_refused() {
     let (period, state) = (keys(), state());
     let mut process = PowProcess::new(&period, state.path());
     let puzzle = process.poll(START);
-    let [low, high, retry] = [1, 4, 2].map(|effort| process.solve(&puzzle, effort));
+    let [low, high, retry] = [8, 12, 10].map(|effort| process.solve(&puzzle, effort));
     // A wrong solution does not use up the nonce of the right one.
-    for claim in [5, u32::MAX] {
+    for claim in [13, u32::MAX] {
         let wrong = process.accept(9, Some(&claiming(&high, claim)));
         assert!(matches!(wrong, Err(IntroductionError::WrongSolution)));
     }
@@ -247,33 +260,71 @@ fn an_idle_core_decrypts_for_one_that_is_behind() {
     assert_eq!((taken.take(), flooded.waiting()), (vec![0; POW_BATCH], 2 * POW_BATCH));
 }
 
-/// Prints what an introduction costs; the times decide nothing.
 #[test]
-fn a_hundred_solutions_are_verified_and_their_cost_is_printed() {
+fn a_cheap_solution_is_verified_at_its_turn_and_only_then() {
     let (period, state) = (keys(), state());
     let mut process = PowProcess::new(&period, state.path());
     let puzzle = process.poll(START);
-    let proofs: Vec<ProofOfWorkV1> = (0..100).map(|_| process.solve(&puzzle, 1)).collect();
-    let median = |mut times: Vec<Duration>| {
-        times.sort_unstable();
-        times[times.len() / 2]
+    let [cheap, paid] = [2, 8].map(|effort| process.solve(&puzzle, effort));
+    let forged = claiming(&cheap, 7);
+    for (cookie, proof) in [(1, None), (2, Some(&forged)), (3, Some(&cheap)), (4, Some(&cheap))] {
+        process.accept(cookie, proof).expect("it is queued");
+    }
+    process.accept(5, Some(&paid)).expect("it is queued");
+    let counts = || {
+        let status = process.pow().status();
+        (status.verified_total, status.invalid_total, status.replayed_total)
     };
-    let whole = |proof: Option<&ProofOfWorkV1>| {
-        let one = process.introduction(1, proof);
-        let begun = Instant::now();
-        accept(process.service.acceptor(), 0, &process.directory, false, &one, begun)
-            .expect("it is right");
-        begun.elapsed()
-    };
-    let refusal = |proof: &ProofOfWorkV1| {
-        let payload = process.payload(1, Some(&claiming(proof, u32::MAX)));
-        let begun = Instant::now();
-        assert!(process.pow().verify(&payload).is_err());
-        begun.elapsed()
-    };
-    let with = median(proofs.iter().map(Some).map(whole).collect());
-    let without = median(proofs.iter().map(|_| whole(None)).collect());
-    let refused = median(proofs.iter().map(refusal).collect());
-    println!("with a solution {with:?}, without {without:?}, a false effort {refused:?}");
-    assert_eq!(process.pow().status().verified_total, 100);
+    assert_eq!(counts(), (1, 0, 0));
+    assert_eq!(process.served(), [5, 3, 1]);
+    assert_eq!(counts(), (2, 1, 1));
+}
+
+#[test]
+fn while_guards_ration_circuits_clients_wait_here_by_effort() {
+    let (period, state) = (keys(), state());
+    let mut process = PowProcess::new(&period, state.path());
+    let puzzle = process.poll(START);
+    (1..4).for_each(|cookie| process.accept(cookie, None).expect("it is queued"));
+    assert_eq!([0, 1].map(|turns| process.served_of(turns)), [vec![], vec![1]]);
+    process.accept(9, Some(&process.solve(&puzzle, 8))).expect("it is queued");
+    assert_eq!(process.served_of(1), [9]);
+}
+
+#[test]
+fn a_refused_message_wears_nothing_and_is_served_once_however_often_it_comes_again() {
+    let (period, state) = (keys(), state());
+    let mut process = PowProcess::new(&period, state.path());
+    let message = process.introduction(1, None);
+    let unworn = message.keys.introductions_left();
+    for _ in 0..POW_QUEUE_MIN + 5 {
+        process.accept_introduction(&message).expect("it is queued or refused");
+    }
+    assert_eq!(
+        (process.pow().status().trimmed_total, message.keys.introductions_left()),
+        (5, unworn)
+    );
+    let unknown = ProofOfWorkV1::new([0; 16].into(), 9999.into(), [0; 4].into(), [0; 16]);
+    assert!(matches!(process.pow().admit(&process.payload(2, Some(&unknown))), Ok(None)));
+    assert_eq!(process.served(), [1]);
+    // As after a failed rendezvous.
+    process.service.dispatcher.cookies.forget(&[1; 20]);
+    process.now += Duration::from_secs(1);
+    assert!(process.served().is_empty() && process.pow().waiting() < POW_QUEUE_MIN - 10);
+    assert!(matches!(process.accept_introduction(&message), Err(IntroductionError::Replay)));
+    assert_eq!(message.keys.introductions_left(), unworn - 1);
+}
+
+#[test]
+fn the_next_process_begins_with_the_effort_unless_that_is_old() {
+    let (period, state) = (keys(), state());
+    let mut flooded = PowProcess::new(&period, state.path());
+    flooded.service.form_points().activate();
+    (0..20).for_each(|cookie| flooded.accept(cookie, None).expect("it is queued"));
+    let efforts = [(); 3].map(|()| flooded.poll(START).effort);
+    assert_eq!(efforts, [0, 0, 8]);
+    let next = |seconds| PowProcess::new(&period, state.path()).poll(seconds).effort;
+    assert_eq!([next(START + 60), next(START + 3600)], [8, 0]);
+    std::fs::write(state.path().join("pow-main/effort.json"), "{\"effort\":").expect("it is ours");
+    assert_eq!(next(START), 0);
 }

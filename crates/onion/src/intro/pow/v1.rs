@@ -16,9 +16,9 @@ use tor_netdoc::doc::hsdesc::pow::v1::PowParamsV1;
 use super::Puzzle;
 
 /// What a client sends as its solution.
-pub(super) struct ClaimedProof<'a>(&'a ProofOfWorkV1);
+pub(super) struct ClaimedProof(ProofOfWorkV1);
 
-impl ClaimedProof<'_> {
+impl ClaimedProof {
     pub(super) fn effort(&self) -> u32 {
         self.0.effort().into()
     }
@@ -34,9 +34,9 @@ impl ClaimedProof<'_> {
 }
 
 /// The solution in an introduction, if it has one of this scheme.
-pub(super) fn proof(payload: &IntroduceHandshakePayload) -> Option<ClaimedProof<'_>> {
+pub(super) fn proof(payload: &IntroduceHandshakePayload) -> Option<ClaimedProof> {
     match payload.proof_of_work_extension()? {
-        ProofOfWork::V1(proof) => Some(ClaimedProof(proof)),
+        ProofOfWork::V1(proof) => Some(ClaimedProof(proof.clone())),
         _ => None,
     }
 }
@@ -53,7 +53,7 @@ impl SeedVerifier {
     }
 
     /// Whether the solution is right. The effort, one BLAKE2b, is checked before Equi-X.
-    pub(super) fn accepts(&self, ClaimedProof(proof): &ClaimedProof<'_>) -> bool {
+    pub(super) fn accepts(&self, ClaimedProof(proof): &ClaimedProof) -> bool {
         let (nonce, head) = (proof.nonce().clone(), proof.seed_head());
         Solution::try_from_bytes(nonce, proof.effort(), head, proof.solution())
             .is_ok_and(|solution| self.0.check(&solution).is_ok())

@@ -37,6 +37,8 @@ pub(super) struct KnownPointState {
     pub(super) has_ended: bool,
     /// Whether Hydra has replaced the point's instance, and is about to close the point.
     pub(super) is_replaced: bool,
+    /// Whether a flood has the point make room for new keys at the same relay.
+    pub(super) is_superseded: bool,
     /// Whether another process had the point when its file was read.
     pub(super) is_of_old_process: bool,
     /// The forms that have a claim.
@@ -63,6 +65,7 @@ impl KnownPoint {
             place,
             has_ended: false,
             is_replaced: false,
+            is_superseded: false,
             is_of_old_process: false,
             claims: Vec::new(),
             circuit: None,
@@ -72,6 +75,10 @@ impl KnownPoint {
 
     pub(crate) fn place(&self) -> PointPlace {
         self.state().place
+    }
+
+    pub(crate) fn is_superseded(&self) -> bool {
+        self.state().is_superseded
     }
 
     /// Whether the point may be established in this slot, or with `None` to linger.

@@ -34,7 +34,7 @@ impl Live {
         self.times.want(urgency, now);
     }
 
-    fn can_publish(&self) -> bool {
+    pub(super) fn can_publish(&self) -> bool {
         self.period.keys.credentials.is_ok()
     }
 

@@ -96,7 +96,7 @@ impl Pacing {
 
     /// A round is wanted because the effort or the authorized clients have changed: it begins after
     /// the debounce, or when the next token for these comes.
-    pub(super) fn want_for_access(&mut self, now: Instant) {
+    pub(crate) fn want_for_access(&mut self, now: Instant) {
         self.want_from(RoundAllowance::Access, now);
     }
 

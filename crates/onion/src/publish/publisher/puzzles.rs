@@ -1,13 +1,10 @@
 //! The publisher's part in proof of work: each period's descriptors name the current seed and
 //! effort, also where only other nodes of the cluster have proof of work.
 
-use std::time::Duration;
-
 use super::Publisher;
 use super::outside::Now;
 use super::timetable::Urgency;
 use crate::intro::pow::Puzzle;
-use crate::limits::POW_RENEWAL_GRACE_SECONDS;
 
 impl Publisher {
     /// Give each live period its puzzle, and want a round where that has changed.
@@ -28,16 +25,17 @@ impl Publisher {
         }
     }
 
+    /// Whether descriptors ask for work. Other points may then be those of a renewal, on any node.
+    pub(super) fn asks_for_work(&self) -> bool {
+        let mut puzzles = self.periods.live.iter().filter_map(|live| live.period.keys.puzzle);
+        puzzles.any(|puzzle| puzzle.effort > 0)
+    }
+
     /// The puzzle of each live period; `None` if the service has no proof of work on this node.
     fn own_puzzles(&mut self, now: Now) -> Option<Vec<Option<Puzzle>>> {
         let pow = self.service.pow.as_ref()?;
-        self.pow.poll(pow, now.instant, now.seconds());
-        if self.pow.begins_renewal(pow, self.service.table.swapped_at(), now.instant) {
-            let service = &self.service.settings.name;
-            tracing::info!(service, "new introduction points, so that clients fetch the puzzle");
-            self.service
-                .retire_points(now.instant + Duration::from_secs(POW_RENEWAL_GRACE_SECONDS));
-        }
+        let has_all_keys = self.periods.lacks().is_none();
+        self.pow.poll(&self.service, has_all_keys, now.instant, now.seconds());
         let periods = self.periods.live.iter().map(|live| &live.period.keys);
         Some(self.pow.puzzles(pow, periods, now.instant, now.seconds()))
     }

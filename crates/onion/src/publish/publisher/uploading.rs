@@ -2,7 +2,7 @@
 //! end.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use rand::CryptoRng;
 use tor_hscrypto::pk::HsBlindId;
@@ -13,10 +13,12 @@ use super::announcing::Announcing;
 use super::live::SuspectHsDir;
 use super::outside::{NetworkView, Now, PublisherAction};
 use super::round::{Round, RoundError, UploadDone, UploadEnd, next_revision};
-use crate::limits::DESCRIPTOR_BYTES_GOOD_MAX;
+use crate::limits::{ACCEPTED_BY_ALL_SECONDS_MAX, DESCRIPTOR_BYTES_GOOD_MAX};
 use crate::publish::descriptor::{self, DescriptorError};
 use crate::publish::hsdir::HeldDescriptor;
 use crate::publish::spread::{Board, spread};
+use crate::status::DescriptorStatus;
+use crate::table::short_name;
 
 impl Publisher {
     pub(super) fn begin_rounds(&mut self, view: &NetworkView, now: Now, rng: &mut dyn CryptoRng) {
@@ -165,6 +167,30 @@ impl Publisher {
         if let Some(SuspectHsDir { period, relay }) = self.periods.note_done(done, now, rng) {
             self.verifier.note_suspect(period, relay, now.instant, rng);
         }
+    }
+
+    /// Report the points that clients find, once all HSDirs that clients ask have each period's
+    /// descriptor. Half of them are enough after [`ACCEPTED_BY_ALL_SECONDS_MAX`].
+    pub(super) fn report_accepted(&self, now: Instant) {
+        let status = self.status.borrow();
+        let patience = Duration::from_secs(ACCEPTED_BY_ALL_SECONDS_MAX);
+        let is_half_enough = self.periods.rounds().all(|round| now >= round.began_at() + patience);
+        let is_accepted = |descriptor: &DescriptorStatus| {
+            descriptor.is_with_clients() || is_half_enough && descriptor.is_accepted()
+        };
+        let mut names = Vec::new();
+        let mut able = self.periods.live.iter().filter(|live| live.can_publish());
+        if self.obstacle.is_none()
+            && !status.by_another
+            && able.all(|live| live.round.is_some())
+            && status.descriptors.iter().all(is_accepted)
+        {
+            let points = self.periods.rounds().flat_map(Round::points);
+            names.extend(points.map(|point| short_name(point.ipt_sid_key())));
+            names.sort_unstable();
+            names.dedup();
+        }
+        self.service.set_accepted_points(names);
     }
 
     /// An HSDir has not taken a descriptor, and holds this one: the next counter will be higher.

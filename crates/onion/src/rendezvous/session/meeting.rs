@@ -10,6 +10,8 @@
 //!
 //! See rend-spec-v3, sections 3.3 and 4.
 
+pub(super) mod client;
+
 use std::sync::Arc;
 
 use futures::StreamExt as _;

@@ -1,0 +1,140 @@
+//! Applies the decisions on a flood to a service: its effort, its automatic rate, and the renewal
+//! of its points. On the control core.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+
+use super::PowDefence;
+use super::effort::{EffortControl, QueueLoad};
+use super::rate::{self, Completions};
+use super::renewal::{FloodSigns, PointRenewal};
+use super::stored_effort::StoredEffort;
+use crate::Service;
+use crate::limits::POW_UPDATE_SECONDS;
+
+/// The state of these decisions.
+pub(super) struct FloodControl {
+    effort: EffortControl,
+    renewal: PointRenewal,
+    updated_at: Instant,
+    /// The cores' totals of completed and of lost rendezvous at that time.
+    completed_total: u64,
+    lost_total: u64,
+}
+
+impl FloodControl {
+    /// Goes on from the effort of an earlier form or process.
+    pub(super) fn resume(pow: &PowDefence, stored: StoredEffort, now: Instant) -> FloodControl {
+        pow.own_effort.store(stored.effort, Relaxed);
+        FloodControl {
+            effort: EffortControl::new(stored.effort, now),
+            renewal: PointRenewal::new(stored.held_effort_min),
+            updated_at: now,
+            completed_total: 0,
+            lost_total: 0,
+        }
+    }
+
+    /// Returns the state for the next form or process.
+    pub(super) fn to_stored(&self, pow: &PowDefence, now_seconds: u64) -> StoredEffort {
+        // Until superseded points have closed, their descriptors are of use.
+        let is_renewing = pow.is_renewing_points(self.updated_at);
+        let held_effort_min = if is_renewing { 0 } else { self.renewal.held_effort_min };
+        match pow.own_effort() {
+            0 => StoredEffort::default(),
+            effort => StoredEffort { effort, held_effort_min, minute: now_seconds / 60 },
+        }
+    }
+
+    /// Close superseded points if HSDirs have their successors, and decide anew if that is due.
+    pub(super) fn poll(
+        &mut self,
+        service: &Service,
+        pow: &PowDefence,
+        may_change_points: bool,
+        now: Instant,
+    ) {
+        let points = service.form_points();
+        let superseded = points.superseded();
+        if !superseded.is_empty() {
+            *pow.renewing_at() = Some(now);
+            if may_change_points && service.have_hsdirs_replaced(&superseded) {
+                let service = &service.settings.name;
+                tracing::info!(
+                    service,
+                    "HSDirs have the renewed introduction points: the old ones close"
+                );
+                points.end_superseded(now);
+            }
+        }
+        if now < self.updated_at + Duration::from_secs(POW_UPDATE_SECONDS) {
+            return;
+        }
+        self.updated_at = now;
+        let load = pow.queue.with(|queue| queue.take_load(pow.suggested_effort(), now));
+        self.update_rate(service, pow, load, now);
+        self.update_effort(service, pow, load, now);
+        let signs = FloodSigns {
+            suggested: pow.suggested_effort(),
+            outbid: load.outbid,
+            can_renew: may_change_points && superseded.is_empty() && service.is_accepted(),
+            swapped_at: service.swapped_at(),
+        };
+        if self.renewal.is_due(signs, now) {
+            let service = &service.settings.name;
+            tracing::info!(
+                service,
+                "renewing introduction points, so that clients fetch the puzzle"
+            );
+            *pow.renewing_at() = Some(now);
+            points.supersede();
+        }
+    }
+
+    fn update_rate(&mut self, service: &Service, pow: &PowDefence, load: QueueLoad, now: Instant) {
+        let mut totals = Completions::default();
+        for counters in service.local_instances().iter().map(|local| &local.counters) {
+            totals.completed += counters.rendezvous_total();
+            totals.lost +=
+                counters.rendezvous_braked_total() + counters.rendezvous_given_up_total();
+            totals.building += counters.rendezvous_building();
+        }
+        // An instance that ends takes its counts along.
+        let growth =
+            |last: &mut u64, total: u64| total.saturating_sub(std::mem::replace(last, total));
+        let completions = Completions {
+            lasted: load.lasted,
+            begun: load.served,
+            completed: growth(&mut self.completed_total, totals.completed),
+            lost: growth(&mut self.lost_total, totals.lost),
+            building: totals.building,
+        };
+        pow.queue.with(|queue| {
+            let rate = match pow.is_rate_auto.load(Relaxed) {
+                true => rate::next_auto(queue.rate(), completions),
+                false => service.settings.pow.queue_rate,
+            };
+            queue.set_rate(rate, now);
+        });
+    }
+
+    fn update_effort(
+        &mut self,
+        service: &Service,
+        pow: &PowDefence,
+        load: QueueLoad,
+        now: Instant,
+    ) {
+        let effort = self.effort.update(pow.suggested_effort(), load, now);
+        let service = &service.settings.name;
+        match (pow.own_effort.swap(effort, Relaxed), effort) {
+            (0, 1..) => {
+                tracing::warn!(service, "introductions are backing up: clients must solve a puzzle")
+            }
+            (1.., 0) => {
+                tracing::info!(service, "the backlog of introductions is gone: no puzzle is needed")
+            }
+            _ => {}
+        }
+    }
+}

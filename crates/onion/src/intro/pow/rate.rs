@@ -1,0 +1,137 @@
+//! The rate at which clients leave the queue: its token bucket, and the value of `"auto"`. Takes
+//! the time as an argument, so that a test can drive it.
+
+use std::time::{Duration, Instant};
+
+use crate::limits::{POW_AUTO_BUILD_SECONDS_MAX, POW_AUTO_RATE_MAX, POW_AUTO_RATE_MIN};
+
+/// So many turns a second, and a burst of them after a quiet time.
+pub(super) struct TokenBucket {
+    /// The time that one turn takes of the rate.
+    interval: Duration,
+    /// How far `used_until` may be ahead: the burst.
+    tolerance: Duration,
+    /// The turns so far have used the rate up to this time.
+    used_until: Instant,
+}
+
+impl TokenBucket {
+    pub(super) fn new(rate: u32, burst: u32, now: Instant) -> TokenBucket {
+        let interval = Duration::from_secs(1) / rate.max(1);
+        TokenBucket { interval, tolerance: interval * burst.saturating_sub(1), used_until: now }
+    }
+
+    /// Change rate and burst. The turns that are left stay, as far as the new burst holds them.
+    pub(super) fn set(&mut self, rate: u32, burst: u32, now: Instant) {
+        let mut new = TokenBucket::new(rate, burst, now);
+        if (new.interval, new.tolerance) != (self.interval, self.tolerance) {
+            let used = self.used_until.saturating_duration_since(now);
+            let left = (self.tolerance + self.interval).saturating_sub(used);
+            let turns_left = left.div_duration_f64(self.interval);
+            new.used_until += new.interval.mul_f64((f64::from(burst) - turns_left).max(0.0));
+            *self = new;
+        }
+    }
+
+    /// Returns the time of the next turn, which is `now` at the earliest.
+    pub(super) fn next_turn(&self, now: Instant) -> Instant {
+        now + self.used_until.saturating_duration_since(now).saturating_sub(self.tolerance)
+    }
+
+    pub(super) fn take(&mut self, now: Instant) {
+        self.used_until = self.used_until.max(now) + self.interval;
+    }
+}
+
+/// The rendezvous of all cores between two updates.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Completions {
+    pub(super) lasted: Duration,
+    /// Clients that left the queue.
+    pub(super) begun: u64,
+    /// Clients whose circuit was built.
+    pub(super) completed: u64,
+    /// Clients that got no turn at a guard, or lost their slot on a core.
+    pub(super) lost: u64,
+    /// Circuits that are being built at the end.
+    pub(super) building: u64,
+}
+
+/// Returns the next value of `queue_rate = "auto"`: the rate of completions if guards or cores are
+/// behind, and a quarter more than `rate` if they keep up with all of it.
+pub(super) fn next_auto(rate: u32, completions: Completions) -> u32 {
+    let Completions { lasted, begun, completed, lost, building } = completions;
+    let per_second = |count: u64| count as f64 / lasted.as_secs_f64();
+    // By Little's law, a circuit takes `building / completed` seconds.
+    let keeping_up = per_second(completed).max(POW_AUTO_RATE_MIN.into());
+    let is_slow = building as f64 > keeping_up * POW_AUTO_BUILD_SECONDS_MAX as f64;
+    let next = if is_slow || 10 * lost > completed {
+        rate.min(per_second(completed) as u32)
+    } else if per_second(begun) >= 0.8 * f64::from(rate) {
+        rate + rate / 4
+    } else {
+        rate
+    };
+    next.clamp(POW_AUTO_RATE_MIN, POW_AUTO_RATE_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use super::{Completions, POW_AUTO_RATE_MAX, POW_AUTO_RATE_MIN, TokenBucket, next_auto};
+
+    /// Returns the rate after each of 100 updates, and the longest queue at guards that complete
+    /// `capacity` circuits a second, while clients come at the rate of `demand`.
+    fn rates(capacity: u64, demand: u64) -> (Vec<u32>, u64) {
+        let mut rate = 250;
+        let mut building = 0;
+        let mut building_max = 0;
+        let update = |_| {
+            let begun = 2 * demand.min(rate.into());
+            let completed = (building + begun).min(2 * capacity);
+            building = building + begun - completed;
+            building_max = building_max.max(building);
+            let lasted = Duration::from_secs(2);
+            rate = next_auto(rate, Completions { lasted, begun, completed, lost: 0, building });
+            rate
+        };
+        ((0..100).map(update).collect(), building_max)
+    }
+
+    #[test]
+    fn the_automatic_rate_follows_the_guards_between_its_bounds() {
+        assert_eq!(rates(5000, 20_000).0[99], POW_AUTO_RATE_MAX);
+        assert_eq!(rates(5000, 10).0[99], 250, "a rate that is not used does not rise");
+        assert_eq!(rates(20, 20_000).0[99], POW_AUTO_RATE_MIN);
+        for capacity in [400, 700] {
+            let (rates, building_max) = rates(capacity, 20_000);
+            let mean = rates[20..].iter().map(|rate| u64::from(*rate)).sum::<u64>() / 80;
+            assert!(mean.abs_diff(capacity) <= capacity / 20, "{rates:?}");
+            assert!(building_max <= 5 * capacity, "{building_max} of {capacity}");
+        }
+    }
+
+    #[test]
+    fn clients_that_guards_or_cores_lose_lower_the_automatic_rate() {
+        let lasted = Duration::from_secs(2);
+        let completions =
+            Completions { lasted, begun: 1600, completed: 800, lost: 800, building: 0 };
+        assert_eq!(next_auto(800, completions), 400);
+    }
+
+    #[test]
+    fn a_change_of_the_rate_neither_refills_a_bucket_nor_leaves_a_debt() {
+        let now = Instant::now();
+        let turns = |bucket: &mut TokenBucket| {
+            std::iter::from_fn(|| (bucket.next_turn(now) == now).then(|| bucket.take(now))).count()
+        };
+        let mut bucket = TokenBucket::new(100, 1000, now);
+        bucket.set(10, 10, now);
+        assert_eq!(turns(&mut bucket), 10);
+        bucket.set(100, 1000, now);
+        assert_eq!(turns(&mut bucket), 0);
+        bucket.set(10, 10, now);
+        assert_eq!(bucket.next_turn(now), now + Duration::from_millis(100));
+    }
+}

@@ -1,0 +1,42 @@
+//! The effort of a service in a file, from which the next form or process begins.
+
+use std::io;
+use std::path::Path;
+
+use rustbalance_types::file_version;
+use serde::{Deserialize, Serialize};
+
+use crate::limits::{POW_EFFORT_MAX, POW_STORED_SECONDS_MAX};
+
+const FILE_NAME: &str = "effort.json";
+
+/// The content of the file, which exists only while the effort is above 0.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct StoredEffort {
+    pub(super) effort: u32,
+    /// The lowest effort that a client may hold for the present points.
+    pub(super) held_effort_min: u32,
+    /// The time of writing, in minutes since the epoch.
+    pub(super) minute: u64,
+}
+
+impl StoredEffort {
+    /// Reads the file in `directory`. Effort 0 stands for a missing, damaged or old one.
+    pub(super) fn read(directory: &Path, now_seconds: u64) -> StoredEffort {
+        let text = file_version::read(&directory.join(FILE_NAME)).unwrap_or_default();
+        let holds = |stored: &StoredEffort| {
+            stored.effort <= POW_EFFORT_MAX
+                && stored.minute.abs_diff(now_seconds / 60) <= POW_STORED_SECONDS_MAX / 60
+        };
+        serde_json::from_slice(&text).ok().filter(holds).unwrap_or_default()
+    }
+
+    /// Writes the file, or removes it for effort 0.
+    pub(super) fn write(&self, directory: &Path) -> io::Result<()> {
+        let path = directory.join(FILE_NAME);
+        match self.effort {
+            0 => file_version::remove(&path),
+            _ => file_version::replace(&path, &serde_json::to_vec(self)?),
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! The honest clients of the simulation: two visits a second, of which seven in ten are by one of
+//! 500 returning clients. One client in five is arti, the others are C tor.
+//!
+//! A client keeps its descriptor until the seed expires, or until each point has refused it. For
+//! each attempt it solves a puzzle, and waits 4 s at its rendezvous point. C tor then tries again
+//! with the same effort, and arti with a higher one. A client leaves after 60 s.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use rand::RngExt as _;
+use rand::rngs::StdRng;
+
+use super::STEPS_PER_SECOND;
+use super::service::{Sender, SimulatedDescriptor, SimulatedRequest, SimulatedService};
+use crate::limits::POW_EFFORT_MAX;
+
+const VISITS_PER_SECOND: f64 = 2.0;
+const RETURNING: usize = 500;
+/// The mean time of a solver for each unit of effort.
+const SOLVING: Duration = Duration::from_millis(5);
+const AT_RENDEZVOUS: Duration = Duration::from_secs(4);
+/// The time of the service's circuit to the rendezvous point.
+const BUILDING: Duration = Duration::from_secs(1);
+const PATIENCE: Duration = Duration::from_secs(60);
+/// C tor asks each of six HSDirs once in 15 minutes, unless a connection succeeds.
+const FETCHES_MAX: u32 = 6;
+
+/// Names one introduction of a visit.
+#[derive(Clone, Copy)]
+pub(super) struct VisitAttempt {
+    visit: u64,
+    number: u32,
+}
+
+#[derive(Clone, Copy)]
+enum NextStep {
+    Choose,
+    Send {
+        point: usize,
+        effort: u32,
+    },
+    /// The client leaves its rendezvous point.
+    Retry,
+}
+
+struct Visit {
+    /// The number of a returning client.
+    client: Option<usize>,
+    is_arti: bool,
+    began: Instant,
+    descriptor: Option<Rc<SimulatedDescriptor>>,
+    /// The descriptor's points that have not refused.
+    usable: Vec<usize>,
+    fetches: u32,
+    attempts: u32,
+    /// Attempts with this descriptor that got no rendezvous.
+    timeouts: u32,
+    next: (Instant, NextStep),
+}
+
+pub(super) struct Population {
+    /// The descriptor of each returning client.
+    held: Vec<Option<Rc<SimulatedDescriptor>>>,
+    visits: BTreeMap<u64, Visit>,
+    visits_total: u64,
+    counted_from: Instant,
+    /// The time that each counted visit took; more than [`PATIENCE`] for one that has left.
+    pub(super) waits: Vec<Duration>,
+}
+
+impl Population {
+    pub(super) fn new(counted_from: Instant) -> Population {
+        let held = vec![None; RETURNING];
+        Population {
+            held,
+            visits: BTreeMap::new(),
+            visits_total: 0,
+            counted_from,
+            waits: Vec::new(),
+        }
+    }
+
+    pub(super) fn step(&mut self, service: &mut SimulatedService, now: Instant, rng: &mut StdRng) {
+        if rng.random_bool(VISITS_PER_SECOND / STEPS_PER_SECOND as f64) {
+            self.begin_visit(now, rng);
+        }
+        while let Some((&oldest, visit)) = self.visits.first_key_value()
+            && now >= visit.began + PATIENCE
+        {
+            self.end_visit(oldest, now);
+        }
+        for (number, visit) in self.visits.iter_mut().filter(|(_, visit)| visit.next.0 <= now) {
+            visit.next = visit.step(*number, service, now, rng);
+        }
+    }
+
+    /// The service begins the rendezvous of an attempt, whose client may have given it up.
+    pub(super) fn note_turn(&mut self, attempt: VisitAttempt, now: Instant) {
+        let is_awaited = |visit: &Visit| {
+            visit.attempts == attempt.number
+                && matches!(visit.next, (leaves, NextStep::Retry) if now + BUILDING <= leaves)
+        };
+        if self.visits.get(&attempt.visit).is_some_and(is_awaited) {
+            self.end_visit(attempt.visit, now + BUILDING);
+        }
+    }
+
+    fn begin_visit(&mut self, now: Instant, rng: &mut StdRng) {
+        let client = rng.random_bool(0.7).then(|| rng.random_range(0..RETURNING));
+        let descriptor = client.and_then(|client| self.held[client].clone());
+        let descriptor = descriptor.filter(|descriptor| now < descriptor.seed_expires);
+        let visit = Visit {
+            client,
+            is_arti: client.map_or_else(|| rng.random_bool(0.2), |client| client % 5 == 0),
+            began: now,
+            usable: (0..descriptor.as_ref().map_or(0, |held| held.points.len())).collect(),
+            descriptor,
+            fetches: 0,
+            attempts: 0,
+            timeouts: 0,
+            next: (now, NextStep::Choose),
+        };
+        self.visits_total += 1;
+        self.visits.insert(self.visits_total, visit);
+    }
+
+    fn end_visit(&mut self, number: u64, at: Instant) {
+        let visit = self.visits.remove(&number).expect("the visit is under way");
+        if visit.began >= self.counted_from {
+            self.waits.push(at - visit.began);
+        }
+        if let Some(client) = visit.client {
+            self.held[client] = visit.descriptor;
+        }
+    }
+}
+
+impl Visit {
+    /// Takes the step that is due, and returns the next.
+    fn step(
+        &mut self,
+        visit: u64,
+        service: &mut SimulatedService,
+        now: Instant,
+        rng: &mut StdRng,
+    ) -> (Instant, NextStep) {
+        let round_trip = Duration::from_millis(rng.random_range(300..=1500));
+        let held = self.descriptor.clone().filter(|_| !self.usable.is_empty());
+        let Some(descriptor) = held else {
+            if self.fetches == FETCHES_MAX {
+                return (now + PATIENCE, NextStep::Choose);
+            }
+            self.fetches += 1;
+            self.timeouts = 0;
+            self.usable = (0..service.descriptor().points.len()).collect();
+            self.descriptor = Some(Rc::clone(service.descriptor()));
+            return (now + 2 * round_trip, NextStep::Choose);
+        };
+        match self.next.1 {
+            NextStep::Choose => {
+                let point = self.usable[rng.random_range(0..self.usable.len())];
+                let effort = self.effort(descriptor.effort);
+                // The number of tries of a solver is exponentially distributed.
+                let solving = (SOLVING * effort).mul_f64(-rng.random_range(1e-9..1.0_f64).ln());
+                (now + solving + round_trip, NextStep::Send { point, effort })
+            }
+            NextStep::Send { point, .. }
+                if !SimulatedService::is_open(&descriptor.points[point], now) =>
+            {
+                self.usable.retain(|usable| *usable != point);
+                (now, NextStep::Choose)
+            }
+            NextStep::Send { point, effort } => {
+                self.attempts += 1;
+                let sender = Sender::Honest(VisitAttempt { visit, number: self.attempts });
+                let point = Arc::clone(&descriptor.points[point]);
+                service.introduce(SimulatedRequest { sender, point, effort, is_solved: true }, now);
+                (now + AT_RENDEZVOUS, NextStep::Retry)
+            }
+            NextStep::Retry => {
+                self.timeouts += 1;
+                (now, NextStep::Choose)
+            }
+        }
+    }
+
+    fn effort(&self, suggested: u32) -> u32 {
+        let raise =
+            |effort: u32, _| if effort < 1000 { (2 * effort).max(8) } else { effort * 3 / 2 };
+        let raises = if self.is_arti { self.timeouts } else { 0 };
+        (0..raises).fold(suggested, raise).min(POW_EFFORT_MAX)
+    }
+}

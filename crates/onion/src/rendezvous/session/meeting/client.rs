@@ -1,0 +1,48 @@
+//! The client's side of an introduction, for `speed` and for tests.
+
+use tor_bytes::Reader;
+use tor_cell::relaycell::hs::AuthKeyType;
+use tor_cell::relaycell::msg::{Body as _, Introduce1, Introduce2};
+use tor_hscrypto::Subcredential;
+use tor_proto::client::circuit::handshake::hs_ntor::{HsNtorClientState, HsNtorServiceInfo};
+
+use crate::intro::point::PointKeys;
+
+/// A client that has the point from a descriptor of the period with this subcredential.
+pub(super) fn client(point: &PointKeys, subcredential: Subcredential) -> HsNtorClientState {
+    let key = point.ntor.public().clone();
+    let service = HsNtorServiceInfo::new(key, point.session_id(), subcredential);
+    HsNtorClientState::new(&mut rand::rng(), service)
+}
+
+/// The body of the INTRODUCE2 with which the point's relay passes on what this client sends (its
+/// INTRODUCE1; rend-spec-v3, section 3.2.1).
+pub(super) fn passed_on(
+    client: &HsNtorClientState,
+    point: &PointKeys,
+    plaintext: &[u8],
+) -> Vec<u8> {
+    let encoded = |encrypted: Vec<u8>| {
+        let session = point.session_id().as_bytes().to_vec();
+        let message = Introduce1::new(AuthKeyType::ED25519_SHA3_256, session, encrypted);
+        let mut bytes = Vec::new();
+        message.encode_onto(&mut bytes).expect("an INTRODUCE1 has no field that can be too long");
+        bytes
+    };
+    let header = encoded(Vec::new());
+    encoded(client.client_send_intro(&header, plaintext).expect("a point's key has no small order"))
+}
+
+/// A message with this body, if it can be parsed.
+pub(crate) fn parsed(body: &[u8]) -> Option<Introduce2> {
+    Introduce2::decode_from_reader(&mut Reader::from_slice(body)).ok()
+}
+
+/// The body of an INTRODUCE2 from a new client, with this plaintext, through this point.
+pub(crate) fn introduce2(
+    point: &PointKeys,
+    subcredential: Subcredential,
+    plaintext: &[u8],
+) -> Vec<u8> {
+    passed_on(&client(point, subcredential), point, plaintext)
+}

@@ -1,0 +1,108 @@
+//! The points that clients find at the HSDirs. A defence against floods closes no point before
+//! HSDirs have descriptors without it.
+//!
+//! The publisher reports its own descriptors, and the cluster those of the node that publishes.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use tor_hscrypto::pk::HsIntroPtSessionIdKey;
+use tor_netdoc::doc::hsdesc::IntroPointDesc;
+
+use super::{InstanceTable, LocalInstance};
+
+/// The first four bytes of a point's key. Two equal ones only keep a point open for longer.
+pub(crate) fn short_name(key: &HsIntroPtSessionIdKey) -> u32 {
+    let [a, b, c, d, ..] = *key.as_bytes();
+    u32::from_be_bytes([a, b, c, d])
+}
+
+/// The short names of the points in the latest descriptors, once HSDirs have taken those. A list is
+/// empty during an upload, and while its node does not publish. For the control core alone.
+#[derive(Debug, Default)]
+pub(super) struct AcceptedPoints(Mutex<AcceptedLists>);
+
+#[derive(Debug, Default)]
+struct AcceptedLists {
+    own: Vec<u32>,
+    of_peers: Vec<u32>,
+}
+
+impl AcceptedPoints {
+    fn lock(&self) -> MutexGuard<'_, AcceptedLists> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl InstanceTable {
+    pub(crate) fn set_accepted_points(&self, names: Vec<u32>) {
+        self.accepted.lock().own = names;
+    }
+
+    /// Returns the list of this process's publisher, for the other nodes.
+    #[doc(hidden)]
+    pub fn accepted_points(&self) -> Vec<u32> {
+        self.accepted.lock().own.clone()
+    }
+
+    /// Set the list that the other nodes report.
+    #[doc(hidden)]
+    pub fn set_accepted_points_of_peers(&self, names: Vec<u32>) {
+        self.accepted.lock().of_peers = names;
+    }
+
+    /// Whether HSDirs have the latest descriptors, and their publisher can build further ones.
+    pub(crate) fn is_accepted(&self) -> bool {
+        let lists = self.accepted.lock();
+        !lists.own.is_empty() || !lists.of_peers.is_empty()
+    }
+
+    /// Whether HSDirs have descriptors without the points of this instance.
+    #[doc(hidden)]
+    pub fn have_hsdirs_dropped(&self, local: &LocalInstance) -> bool {
+        self.have_hsdirs_replaced(&short_names(&local.points()))
+    }
+
+    /// Whether HSDirs have descriptors without the points of these `names`. A list without any
+    /// point of a node that has a share is too old to tell.
+    pub(crate) fn have_hsdirs_replaced(&self, names: &[u32]) -> bool {
+        let mut shares = self.instance_points();
+        shares.retain(|own| own.share > 0 && self.local_instance(own.instance).is_some());
+        let current: Vec<u32> = shares.iter().flat_map(|own| short_names(&own.points)).collect();
+        let is_accepted = self.is_accepted();
+        let lists = self.accepted.lock();
+        let is_listed = |name: &u32| lists.own.contains(name) || lists.of_peers.contains(name);
+        is_accepted
+            && !names.iter().any(is_listed)
+            && (current.iter().any(is_listed) || shares.is_empty())
+    }
+}
+
+fn short_names(points: &[IntroPointDesc]) -> Vec<u32> {
+    points.iter().map(|point| short_name(point.ipt_sid_key())).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::short_name;
+    use crate::publish::descriptor::tests::point;
+    use crate::service::tests::service;
+
+    #[test]
+    fn points_are_replaced_only_when_hsdirs_list_a_successor_and_none_of_them() {
+        let service = service(1);
+        let points = [0, 1, 2].map(point);
+        let [old, new, foreign] = points.each_ref().map(|point| short_name(point.ipt_sid_key()));
+        service.set_points(&service.local_instances()[0], vec![points[1].clone()]);
+        let is_replaced = |listed: &[u32]| {
+            service.set_accepted_points_of_peers(listed.to_vec());
+            service.have_hsdirs_replaced(&[old])
+        };
+        let lists: [&[u32]; 5] = [&[], &[old], &[old, new], &[foreign], &[new, foreign]];
+        assert_eq!(lists.map(is_replaced), [false, false, false, false, true]);
+        service.set_named_here(false);
+        assert_eq!(lists.map(is_replaced), [false, false, false, true, true]);
+        service.set_named_here(true);
+        service.set_given_up(&service.local_instances()[0], Some("overloaded"));
+        assert_eq!(lists.map(is_replaced), [false, false, false, true, true]);
+    }
+}
