@@ -11,16 +11,22 @@ use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use digest::Digest as _;
 use tor_checkable::Timebound as _;
 use tor_hscrypto::pk::{HsId, HsIdKey};
+use tor_hscrypto::pow::v1::Instance;
 use tor_hscrypto::time::TimePeriod;
 use tor_llcrypto::d::{Sha1, Sha256};
 use tor_llcrypto::pk::rsa::{KeyPair, RsaIdentity};
 use tor_netdoc::doc::hsdesc::HsDesc;
+use tor_netdoc::doc::hsdesc::pow::PowParams;
 use tor_proto::client::circuit::handshake::hs_ntor::HsNtorServiceInfo;
 
 use crate::certificates::Identity;
+use crate::flood::Puzzle;
 use crate::handshake::ONION_KEY;
 
 const HOUR: Duration = Duration::from_secs(3600);
+/// The voting interval. Time periods begin twelve of them after the epoch (rend-spec, "Time
+/// periods").
+const FRESH_HOURS: u32 = 3;
 /// Where the blinded key is in the certificate of a descriptor's signing key.
 const BLINDED_KEY_AT: usize = 44;
 
@@ -33,6 +39,8 @@ pub struct Relay {
 /// An introduction point of a descriptor.
 pub struct Point {
     pub auth_key: [u8; 32],
+    pub ntor_key: [u8; 32],
+    pub subcredential: [u8; 32],
     pub service: HsNtorServiceInfo,
 }
 
@@ -47,6 +55,7 @@ pub struct Directory {
     microdescriptors: HashMap<String, String>,
     /// The last that was uploaded for each blinded key, in base64.
     descriptors: HashMap<String, String>,
+    pub uploads: u64,
 }
 
 impl Directory {
@@ -57,7 +66,8 @@ impl Directory {
         let (authority, signer) = (fingerprint(&identity), fingerprint(&signing));
         let hours = SystemTime::UNIX_EPOCH.elapsed()?.as_secs() / HOUR.as_secs();
         let valid_after = SystemTime::UNIX_EPOCH + HOUR * u32::try_from(hours)?;
-        let [after, fresh, until] = [0, 3, 9].map(|hours| date(valid_after + HOUR * hours));
+        let [after, fresh, until] =
+            [0, FRESH_HOURS, 3 * FRESH_HOURS].map(|hours| date(valid_after + HOUR * hours));
         let [previous, current] = [1, 2].map(|byte| STANDARD.encode([byte; 32]));
         let mut consensus = format!(
             "network-status-version 3 microdesc\nvote-status consensus\nconsensus-method 35\n\
@@ -80,6 +90,7 @@ impl Directory {
             consensus,
             microdescriptors,
             descriptors: HashMap::new(),
+            uploads: 0,
         })
     }
 
@@ -115,10 +126,10 @@ impl Directory {
         Some(answer.into_bytes())
     }
 
-    /// The introduction points that a service has published for the consensus's time period.
-    pub fn points(&self, onion: &str) -> Result<Vec<Point>> {
+    /// The points and the puzzle that a service has published for the consensus's time period.
+    pub fn descriptor(&self, onion: &str) -> Result<(Vec<Point>, Option<Puzzle>)> {
         let id: HsId = onion.parse().context("this is no onion address")?;
-        let period = TimePeriod::new(24 * HOUR, self.valid_after, 12 * HOUR)?;
+        let period = TimePeriod::new(24 * HOUR, self.valid_after, 12 * FRESH_HOURS * HOUR)?;
         let (blinded, subcredential) = HsIdKey::try_from(id)?.compute_blinded_key(period)?;
         let text = self.descriptors.get(&STANDARD_NO_PAD.encode(blinded.as_bytes()));
         let text = text.context("the service has uploaded no descriptor")?;
@@ -128,10 +139,18 @@ impl Directory {
             let (ntor_key, auth_key) = (point.svc_ntor_key().clone(), point.ipt_sid_key().clone());
             Point {
                 auth_key: auth_key.to_bytes(),
+                ntor_key: *ntor_key.as_bytes(),
+                subcredential: *subcredential.as_ref(),
                 service: HsNtorServiceInfo::new(ntor_key, auth_key, subcredential),
             }
         });
-        Ok(points.collect())
+        let puzzle = descriptor.pow_params().iter().find_map(|params| {
+            let PowParams::V1(params) = params else { return None };
+            let seed = params.seed().clone().dangerously_assume_timely();
+            let effort = params.suggested_effort().into();
+            Some(Puzzle { instance: Instance::new(blinded.id(), seed), effort })
+        });
+        Ok((points.collect(), puzzle))
     }
 
     fn document(&mut self, path: &str, body: &str) -> Option<String> {
@@ -148,6 +167,7 @@ impl Directory {
             let certificate = STANDARD.decode(certificate).ok()?;
             let blinded = certificate.get(BLINDED_KEY_AT..BLINDED_KEY_AT + 32)?;
             self.descriptors.insert(STANDARD_NO_PAD.encode(blinded), body.to_owned());
+            self.uploads += 1;
             Some(String::new())
         } else {
             self.descriptors.get(path.strip_prefix("/tor/hs/3/")?).cloned()

@@ -8,6 +8,7 @@ mod backend;
 mod certificates;
 mod cgo;
 mod directory;
+mod flood;
 mod floor;
 mod handshake;
 mod layer;
@@ -27,7 +28,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use self::backend::Content;
-use self::network::Network;
+use self::network::{FloodPlan, Network};
 use self::user::{Request, SlowPath};
 
 /// With more relays a service's requests for microdescriptors would need SENDMEs.
@@ -51,6 +52,10 @@ enum Command {
     Leave { keep: usize },
     /// Measure the floor of a byte's cost.
     Floor { ms: u64 },
+    /// Introductions that no user waits for, at a set rate.
+    Flood(FloodPlan),
+    /// Measure one X25519 agreement.
+    Agreement { ms: u64 },
 }
 
 fn main() -> ExitCode {
@@ -120,6 +125,11 @@ fn run(network: &mut Network, line: &str) -> Result<Value> {
         }
         Command::Upload { first, users, bytes } => {
             started = network.upload(range(first, users), bytes)?;
+        }
+        Command::Flood(plan) => answer = network.flood(&plan)?,
+        Command::Agreement { ms } => {
+            let time = flood::agreement_time(Duration::from_millis(ms));
+            return Ok(json!({ "us": time.as_secs_f64() * 1e6 }));
         }
         Command::Leave { keep } => network.leave(keep),
         Command::Floor { ms } => return floor::measure(Duration::from_millis(ms)),

@@ -3,6 +3,7 @@
 //! A turn reads several links. Cells for relays are handled one by one, and those for users in one
 //! batch, so that the digests of several circuits share the vector registers.
 
+mod flood;
 mod load;
 
 use std::collections::{BTreeSet, HashMap, VecDeque};
@@ -16,6 +17,7 @@ use mio::{Events, Interest, Poll, Token, Waker};
 use rustbalance_circuit::cell::{self, BODY_AT, CELL_BYTES, COMMAND_AT, Cell, command};
 use slab::Slab;
 
+pub use self::flood::FloodPlan;
 use crate::backend::Content;
 use crate::certificates::{Identity, Tls};
 use crate::directory::{Directory, Relay};

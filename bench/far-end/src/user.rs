@@ -20,6 +20,7 @@ use tor_proto::client::circuit::handshake::hs_ntor::HsNtorClientState;
 use self::upload::{Burst, Window};
 use crate::backend::Content;
 use crate::directory::{Point, Relay};
+use crate::flood::COOKIE_PREFIX;
 use crate::handshake::{ONION_KEY, SENDME_CELLS, mirrored};
 use crate::layer::{self, Layer};
 
@@ -110,20 +111,35 @@ struct Transfer {
 }
 
 impl Introduction {
-    /// Names `relay` as the rendezvous point.
-    pub fn new(point: &Point, relay: &Relay) -> Result<Introduction> {
-        let header = [&[0; 20][..], &[2, 0, 32], &point.auth_key, &[0]].concat();
+    /// Names `relay` as the rendezvous point. `solution` is the extension of proof of work.
+    pub fn new(point: &Point, relay: &Relay, solution: Option<&[u8]>) -> Result<Introduction> {
+        let header = introduction_header(point);
         let cookie: [u8; 20] = rand::random();
-        let (ip, port) = (relay.address.ip().octets(), relay.address.port().to_be_bytes());
-        let (rsa, ed25519) = (&relay.identity.rsa_id, &relay.identity.ed25519_id);
-        let specifiers = [&[3, 0, 6][..], &ip, &port, &[2, 20], rsa, &[3, 32], ed25519].concat();
-        let (extensions, key_header) = ([1, 1, 0], [1, 0, 32]);
-        let plaintext = [&cookie[..], &extensions, &key_header, &ONION_KEY, &specifiers].concat();
+        let plaintext = introduction_plaintext(&cookie, relay, solution);
         let state = HsNtorClientState::new(&mut rand::rng(), point.service.clone());
         let encrypted = state.client_send_intro(&header, &plaintext)?;
         let body = [header, encrypted].concat();
         Ok(Introduction { auth_key: point.auth_key, body, cookie, state })
     }
+}
+
+/// Returns the part of an INTRODUCE2 that is not encrypted.
+pub fn introduction_header(point: &Point) -> Vec<u8> {
+    [&[0; 20][..], &[2, 0, 32], &point.auth_key, &[0]].concat()
+}
+
+/// Returns the part that is encrypted, which asks for congestion control.
+pub fn introduction_plaintext(
+    cookie: &[u8; 20],
+    relay: &Relay,
+    solution: Option<&[u8]>,
+) -> Vec<u8> {
+    let (ip, port) = (relay.address.ip().octets(), relay.address.port().to_be_bytes());
+    let (rsa, ed25519) = (&relay.identity.rsa_id, &relay.identity.ed25519_id);
+    let specifiers = [&[3, 0, 6][..], &ip, &port, &[2, 20], rsa, &[3, 32], ed25519].concat();
+    let extensions =
+        [&[1 + u8::from(solution.is_some()), 1, 0], solution.unwrap_or_default()].concat();
+    [&cookie[..], &extensions, &[1, 0, 32], &ONION_KEY, &specifiers].concat()
 }
 
 impl Users {
@@ -174,7 +190,7 @@ impl Users {
     }
 
     pub fn has_given_up(&self, cookie: &[u8; 20]) -> bool {
-        self.given_up.contains(cookie)
+        cookie.starts_with(COOKIE_PREFIX) || self.given_up.contains(cookie)
     }
 
     /// RENDEZVOUS1 has come: the user takes the circuit and fetches a page. Returns its number.

@@ -162,6 +162,25 @@ fn introductions_keep_their_rate_whether_or_not_the_service_answers() {
     assert_eq!(joined["users"], 20, "{joined}");
 }
 
+#[test]
+fn a_flood_moves_to_new_keys_with_the_descriptor_and_paying_users_are_served_through_it() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let tables = "[service.pow]\nenabled = true\nqueue_rate = 5\n";
+    let (mut far, _service, onion) = start(dir.path(), &["40"], tables, Value::clone);
+    let mut flood = |kind: &str, paying: u32| {
+        far.ask(&json!({ "flood": {
+            "onion": onion, "per_second": 300, "seconds": 4, "kind": kind,
+            "paying_per_second": paying,
+        } }))
+    };
+    assert!((0..10).any(|_| flood("unpaid", 0)["effort"] == 8));
+    // A user that comes to a point as it closes is lost, so one of the floods may lose some.
+    let is_whole = |answer: Value| answer["bytes"] == 7000 && answer["offered"].as_u64() > Some(0);
+    for kind in ["unpaid", "forged"] {
+        assert!((0..5).any(|_| is_whole(flood(kind, 2))), "{kind}");
+    }
+}
+
 /// Starts a proxy to `backend` that inverts the byte at `offset` of each request; returns its
 /// address.
 fn damaging_proxy(backend: &Value, offset: u64) -> Value {

@@ -12,8 +12,8 @@ use crate::bench::{AGAIN, C_TOR, C_TORS};
 use crate::sample::{Sample, Summary, summary};
 use crate::subject::{Kind, OTHER};
 use crate::suites::{
-    builds, bytes, clients, dashboards, far, hydra, memory, moves, nodes, plane, rendezvous, start,
-    steady, users, wire,
+    builds, bytes, clients, dashboards, far, flood, hydra, memory, moves, nodes, plane, rendezvous,
+    start, steady, users, wire,
 };
 
 /// The file of bounds, from the root of the repository.
@@ -300,7 +300,8 @@ fn measured(samples: &[Sample]) -> Vec<(&'static str, &'static str, Option<f64>)
     let beside = rules_beside().into_iter();
     let beside = beside.map(|rule| (rule.name, rule.of.0, rule.measure(samples)));
     let steady = steady::figures::bounded(samples).map(|(name, value)| (name, steady::NAME, value));
-    rules.chain(beside).chain(steady).collect()
+    let flood = flood::far::bounded(samples).map(|(name, value)| (name, flood::NAME, value));
+    rules.chain(beside).chain(steady).chain(flood).collect()
 }
 
 /// The A/A difference of each figure of [`measured`]: the figure with only the first of two equal

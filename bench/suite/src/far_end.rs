@@ -33,6 +33,8 @@ pub struct Setup {
     pub mode: Mode,
     /// Whether the relays offer CGO.
     pub has_cgo: bool,
+    /// Whether the service has proof of work.
+    pub has_pow: bool,
     /// Parameters of the consensus, besides or in place of the public network's.
     pub parameters: &'static [(&'static str, i64)],
 }
@@ -72,7 +74,7 @@ pub fn program(site: &Site) -> Result<PathBuf> {
 impl Setup {
     /// One instance, and so many relays without CGO.
     pub const fn new(mode: Mode, relays: usize) -> Setup {
-        Setup { relays, instances: 1, mode, has_cgo: false, parameters: &[] }
+        Setup { relays, instances: 1, mode, has_cgo: false, has_pow: false, parameters: &[] }
     }
 
     /// Checks the users' circuits in an answer of the far end.
@@ -126,8 +128,9 @@ impl FarEnd {
         }
         let tables = format!(
             "[[service]]\nname = \"main\"\n[[service.port]]\nvirtual = {WEB}\nbackends = [{}]\n\
-             [turbo]\ninstances = {}\ncores = [{first}]\n{}{}",
+             {}[turbo]\ninstances = {}\ncores = [{first}]\n{}{}",
             network["backend"],
+            if setup.has_pow { "[service.pow]\nenabled = true\n" } else { "" },
             setup.instances,
             match setup.mode {
                 Mode::Full => "",
@@ -161,6 +164,24 @@ impl FarEnd {
         self.ask(&json!({ "offer": {
             "onion": subject.onion, "users": users, "relays": relays, "per_second": per_second,
         } }))
+    }
+
+    /// Floods the subject by this `plan`.
+    ///
+    /// # Errors
+    /// When a user that has met the subject fails.
+    pub fn flood(&self, subject: &Subject, mut plan: Value) -> Result<Value> {
+        plan["onion"] = json!(subject.onion);
+        self.ask(&json!({ "flood": plan }))
+    }
+
+    /// Returns the time of one X25519 agreement, in microseconds, measured now.
+    ///
+    /// # Errors
+    /// When the far end has ended.
+    pub fn agreement_us(&self) -> Result<f64> {
+        let answer = self.ask(&json!({ "agreement": { "ms": 400 } }))?;
+        answer["us"].as_f64().context("the far end names no time")
     }
 
     /// Returns the figures of a `command` that moves so many bytes in all.

@@ -100,7 +100,7 @@ enum Suite {
     Clients,
     /// Memory of many instances beside as many daemons
     Memory,
-    /// More introductions than can be served
+    /// More introductions than can be served: CPU for a refusal, and the clients beside a flood
     Flood,
     /// Start to first served request, and a restart under clients
     Start,
@@ -162,7 +162,7 @@ impl Suite {
             Suite::Rendezvous => rendezvous::steps(rounds),
             Suite::Clients => clients::steps(),
             Suite::Memory => memory::steps(level),
-            Suite::Flood => flood::steps(level),
+            Suite::Flood => flood::steps(level) + flood::far::steps(rounds),
             Suite::Start => start::steps(level),
             Suite::Scale => rounds,
             Suite::Far => far::steps(rounds),
@@ -317,7 +317,8 @@ fn run_suites(
             Suite::Builds => builds::run(bench, rounds, other_binary)?,
             Suite::Users => users::run(bench, other_binary)?,
             Suite::Steady => steady::run(bench, &arguments.steady, arguments.rounds)?,
-            Suite::Bytes | Suite::Rendezvous | Suite::Flood | Suite::Scale => {}
+            Suite::Flood => flood::far::run(bench, rounds)?,
+            Suite::Bytes | Suite::Rendezvous | Suite::Scale => {}
         }
     }
     let shared = [Suite::Bytes, Suite::Rendezvous, Suite::Scale, Suite::Flood];

@@ -28,7 +28,7 @@ const OFFERED_MAX: usize = 200_000;
 impl Network {
     /// So many new users meet the service at the first `relays` relays in turn, in a closed loop.
     pub fn join(&mut self, onion: &str, users: usize, relays: usize) -> Result<()> {
-        let points = self.directory.points(onion)?;
+        let (points, _) = self.directory.descriptor(onion)?;
         self.closed_loop(0..users, |network, number| {
             let introduction = network.prepare(&points, number, relays)?;
             network.introduce(introduction, Instant::now());
@@ -45,7 +45,7 @@ impl Network {
         per_second: NonZeroU32,
     ) -> Result<Value> {
         ensure!((1..=OFFERED_MAX).contains(&users), "offer 1 to {OFFERED_MAX} users");
-        let points = self.directory.points(onion)?;
+        let (points, _) = self.directory.descriptor(onion)?;
         // Before the clock starts: a client's key agreement costs more than a refusal.
         let prepared = (0..users).map(|number| self.prepare(&points, number, relays));
         let prepared = prepared.collect::<Result<Vec<_>>>()?;
@@ -58,16 +58,21 @@ impl Network {
         self.flush()?;
         self.turn_until(|network| network.links.iter().all(|(_, link)| link.is_flushed()))?;
         let seconds = started.elapsed().as_secs_f64();
+        Ok(json!({
+            "offered": offered,
+            "offered_per_second": f64::from(offered) / seconds,
+            "refused": self.settle()?,
+        }))
+    }
+
+    /// Turns until all transfers have ended; returns the number of users that were refused.
+    pub(super) fn settle(&mut self) -> Result<usize> {
         self.users.active_at = Instant::now();
         self.turn_until(|Network { users, .. }| {
             let (introduced, transfers) = users.waiting();
             transfers == 0 && (introduced == 0 || users.active_at.elapsed() >= REFUSED_AFTER)
         })?;
-        Ok(json!({
-            "offered": offered,
-            "offered_per_second": f64::from(offered) / seconds,
-            "refused": self.users.give_up(),
-        }))
+        Ok(self.users.give_up())
     }
 
     /// Each of these users makes the request, in a closed loop.
@@ -151,17 +156,25 @@ impl Network {
         ensure!((1..=self.listeners.len()).contains(&relays), "there are no {relays} relays");
         let open = points.iter().filter(|point| self.points.contains_key(&point.auth_key));
         let point = open.choose(&mut rand::rng()).context("no point is open")?;
-        Introduction::new(point, &self.directory.relays[number % relays])
+        Introduction::new(point, &self.directory.relays[number % relays], None)
     }
 
-    /// Sends an INTRODUCE2; `false` if the service has closed its point.
-    fn introduce(&mut self, introduction: Introduction, due: Instant) -> bool {
-        let Some(&(key, id)) = self.points.get(&introduction.auth_key) else { return false };
+    /// Sends a user's INTRODUCE2; `false` if the service has closed its point.
+    pub(super) fn introduce(&mut self, introduction: Introduction, due: Instant) -> bool {
+        let is_sent = self.send_introduction(&introduction.auth_key, &introduction.body);
+        if is_sent {
+            self.users.await_rendezvous(introduction, due);
+        }
+        is_sent
+    }
+
+    /// Sends an INTRODUCE2 through the point with this key; `false` if that has closed.
+    pub(super) fn send_introduction(&mut self, auth_key: &[u8; 32], body: &[u8]) -> bool {
+        let Some(&(key, id)) = self.points.get(auth_key) else { return false };
         let link = &mut self.links[key];
         let Some(Circuit::Relays(relays)) = link.circuits.get_mut(&id) else { return false };
-        relays.send(INTRODUCE2, 0, &introduction.body, &mut link.outgoing);
+        relays.send(INTRODUCE2, 0, body, &mut link.outgoing);
         self.unsent.insert(key);
-        self.users.await_rendezvous(introduction, due);
         true
     }
 }

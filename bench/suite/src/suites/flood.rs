@@ -1,5 +1,8 @@
-//! `flood`: far more introductions than a service can serve, from several clients, and how one
-//! honest client is served meanwhile. Bounded in count and time.
+//! `flood`: far more introductions than a service can serve, and how honest clients are served
+//! meanwhile. Here they come from several clients of the lab, and in [`far`] from the far end, at
+//! full size. Bounded in count and time.
+
+pub mod far;
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
