@@ -63,7 +63,12 @@ impl Network {
         );
         let puzzle = self.directory.descriptor(&plan.onion)?.1.context("there is no puzzle")?;
         let forged = (plan.kind == FloodKind::Forged).then(|| puzzle.forge()).transpose()?;
-        let solutions = (0..paying).map(|_| puzzle.solve()).collect::<Result<Vec<_>>>()?;
+        let mut solutions = Vec::new();
+        for _ in 0..paying {
+            solutions.push(puzzle.solve()?);
+            // The relays go on meanwhile, or the flood would begin with hundreds of late circuits.
+            self.turn(Some(Instant::now()))?;
+        }
         let mut targets = self.targets(&plan.onion, forged.as_deref())?;
         let mut download = plan.download;
         let (mut due_total, mut sent, mut introduced) = (0, 0_u64, 0);
