@@ -11,7 +11,7 @@ use support::introducer::{Introducer, Meeting};
 use support::renewal::{RENEWAL, wait_for_renewal};
 use support::service::{Service, Spec, echo, reaches};
 
-/// Each flood is of 20 introductions a second at most.
+/// A flood at this pace has 20 introductions a second at most.
 const PACE: Duration = Duration::from_millis(300);
 /// Requests of each kind of client to each service.
 const REQUESTS: usize = 20;
@@ -212,10 +212,13 @@ fn one_flood_causes_one_decision_whichever_defence_is_first() {
             instances.all(|one| one["intro_points"] == 3)
         });
     }
-    let flood = |service: &Service| {
-        Introducer::start(&site.lab, &site.client, &service.onion, site.nowhere(), PACE)
+    let flood = |service: &Service, meeting, pace| {
+        Introducer::start(&site.lab, &site.client, &service.onion, meeting, pace)
     };
-    let _floods = services.each_ref().map(flood);
+    let _unpaid = flood(&services[0], site.nowhere(), PACE);
+    // Invalid introductions are harm that Hydra sees before the burst is used up.
+    let _invalid = flood(&services[0], Meeting::Nonsense, PACE / 4);
+    let _unpaid_alone = flood(&services[1], site.nowhere(), PACE);
     for service in &services {
         wait_for(service, "one of the defences decides", |status| {
             status["hydra"]["swaps_total"] != 0 || service.log().contains(RENEWAL)
