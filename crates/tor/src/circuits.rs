@@ -21,6 +21,7 @@ use tor_netdir::{NetDir, Timeliness, VerbatimCircTargetDecodeError};
 
 pub use self::directory::{DirCircuit, RequestError};
 pub use self::point::{BuiltPointCircuit, PointCircuit};
+pub use crate::engine::point_paths::{PathSlot, PointPaths};
 use crate::load::CircuitLaunchError;
 use crate::stack::CircuitPool;
 

@@ -16,6 +16,7 @@ mod driver;
 mod guard_choice;
 mod path_bias;
 mod paths;
+pub(crate) mod point_paths;
 mod relays;
 mod stems;
 mod substitutes;

@@ -36,6 +36,7 @@ use std::time::{Duration, Instant};
 
 use rand::RngExt as _;
 use rustbalance_runtime as runtime;
+use rustbalance_tor::circuits::PointPaths;
 use rustbalance_tor::stack::CircuitPool;
 use tor_linkspec::OwnedCircTarget;
 use tor_netdir::Timeliness;
@@ -66,6 +67,7 @@ pub(crate) struct Points {
     /// Where INTRODUCE2 go for decryption.
     introductions: Arc<Backlog>,
     shown: ShownPoints,
+    paths: PointPaths,
     relays: Arc<Relays>,
     lingering: LingeringPoints<LingeringCircuit>,
     store: FormPoints,
@@ -110,6 +112,7 @@ impl Points {
             pool: pool.clone(),
             introductions: Arc::clone(introductions),
             shown: ShownPoints::new(table, local, slots),
+            paths: PointPaths::default(),
             relays: Relays::new(table, reservations),
             lingering: LingeringPoints::new(LingeringCircuit::is_gone, |gone| gone.claim.end()),
             store: table.form_points(),

@@ -20,7 +20,7 @@ use tor_llcrypto::pk::ed25519;
 use tor_netdir::NetDir;
 
 use self::native::NativePoint;
-use super::CircuitError;
+use super::{CircuitError, PathSlot, PointPaths};
 use crate::limits;
 use crate::load::CountedCircuit;
 use crate::stack::CircuitPool;
@@ -43,6 +43,14 @@ impl PointCircuit {
         match &self.0 {
             PointCarrier::Native(point) => !point.circuit.is_open(),
             PointCarrier::Arti { tunnel, .. } => tunnel.is_closed(),
+        }
+    }
+
+    /// Record its path as that of `slot`, in a form of the service that has not built it.
+    #[doc(hidden)]
+    pub fn record_path(&self, slot: PathSlot<'_>) {
+        if let PointCarrier::Native(point) = &self.0 {
+            slot.record(&point.path);
         }
     }
 
@@ -123,7 +131,8 @@ impl CircuitPool {
         dos: Option<DosParams>,
         introduced: impl FnMut(Introduce2) + Send + 'static,
     ) -> Result<PointCircuit, CircuitError> {
-        let circuit = self.build_point_circuit(purpose, false, relay).await?;
+        let alone = PointPaths::default();
+        let circuit = self.build_point_circuit(purpose, false, relay, alone.slot(None)).await?;
         circuit.establish(relay, session_id, dos, introduced).await
     }
 
@@ -140,7 +149,8 @@ impl CircuitPool {
         dos: Option<DosParams>,
         introduced: impl FnMut(Introduce2) + Send + 'static,
     ) -> Result<PointCircuit, CircuitError> {
-        let circuit = self.build_point_circuit(purpose, true, relay).await?;
+        let alone = PointPaths::default();
+        let circuit = self.build_point_circuit(purpose, true, relay, alone.slot(None)).await?;
         circuit.establish(relay, session_id, dos, introduced).await
     }
 
@@ -155,6 +165,7 @@ impl CircuitPool {
         purpose: Purpose,
         is_direct: bool,
         relay: &OwnedCircTarget,
+        slot: PathSlot<'_>,
     ) -> Result<BuiltPointCircuit, CircuitError> {
         let netdir = self.netdir()?;
         if is_direct {
@@ -166,7 +177,8 @@ impl CircuitPool {
         }
         self.turn(purpose).await?;
         let wait = Duration::from_millis(limits::POINT_BUILD_MS_MAX);
-        let circuit = runtime::timeout(wait, Box::pin(self.circuit_to_point(&netdir, relay))).await;
+        let circuit = Box::pin(self.circuit_to_point(&netdir, relay, slot));
+        let circuit = runtime::timeout(wait, circuit).await;
         circuit.map_err(|_| CircuitError::NoAnswer("circuit"))?.map(BuiltPointCircuit)
     }
 
@@ -174,9 +186,10 @@ impl CircuitPool {
         &self,
         netdir: &NetDir,
         relay: &OwnedCircTarget,
+        slot: PathSlot<'_>,
     ) -> Result<PointCarrier, CircuitError> {
         if let Some(engine) = &self.engine {
-            return NativePoint::build(engine, netdir, relay).await.map(PointCarrier::Native);
+            return NativePoint::build(engine, netdir, relay, slot).await.map(PointCarrier::Native);
         }
         let tunnel = self.circuits().get_or_launch_svc_intro(netdir, relay.clone());
         Ok(self.on_arti(self.build(Box::pin(tunnel)).await?))
@@ -194,7 +207,7 @@ impl CircuitPool {
         let mut circuit = engine.direct_circuit_to(netdir, relay).await?.ok()?;
         circuit.counted = Some(self.load.open_on(circuit.channel()));
         links.keep_alive(netdir, circuit.channel(), circuit.closed().map(drop))?;
-        Some(PointCarrier::Native(NativePoint { circuit: circuit.into() }))
+        Some(PointCarrier::Native(NativePoint { circuit: circuit.into(), path: [].into() }))
     }
 
     fn on_arti(&self, tunnel: ServiceOnionServiceIntroTunnel) -> PointCarrier {

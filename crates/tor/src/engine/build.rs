@@ -20,6 +20,7 @@ use tor_proto::channel::Channel;
 use super::driver::EngineDriver;
 use super::guard_choice::{GuardChoice, NO_GUARD, primary_guard};
 use super::paths::StemKind;
+use super::point_paths::{PathSlot, PointPath};
 use super::{NativeCircuit, NativeError, StackPaths, relays};
 use crate::direct::NoTimeouts;
 use crate::guards::GuardAccess;
@@ -50,7 +51,7 @@ impl Drop for HeldLink {
 /// A circuit up to the hop before its point.
 pub(super) struct Stem {
     pub(super) circuit: NativeCircuit,
-    pub(super) relays: Vec<Ed25519Identity>,
+    pub(super) relays: PointPath,
     /// The time from its CREATE2 to its last hop.
     pub(super) build_time: Duration,
 }
@@ -60,7 +61,7 @@ struct StemPlan {
     guard: OwnedChanTarget,
     /// Takes the verdict on a primary guard. The probe judges any other.
     monitor: Option<GuardMonitor>,
-    relays: Vec<Ed25519Identity>,
+    relays: PointPath,
     hops: Vec<Hop>,
     padding: (Duration, Duration),
 }
@@ -94,15 +95,16 @@ impl StemBuilder {
     }
 
     /// Build a stem; one that may lead to `point`, if that is known. A relay that has not
-    /// answered `late_after` counts as failing until it does.
+    /// answered `late_after` counts as failing until it does. Only the stem of an introduction
+    /// point has a `slot`.
     pub(super) async fn build(
         &self,
-        kind: StemKind,
+        slot: Option<PathSlot<'_>>,
         point: Option<&RelayIds>,
         late_after: Duration,
     ) -> Result<Stem, NativeError> {
         let access = self.paths.guards.access().await.ok_or(NativeError::Guard)?;
-        let plan = self.paths.guards.choosing(async { self.plan(access, kind, point) }).await?;
+        let plan = self.paths.guards.choosing(async { self.plan(access, slot, point) }).await?;
         let StemPlan { guard, mut monitor, relays, hops, padding } = plan;
         let link = Box::pin(self.link(&guard, monitor.as_mut(), padding)).await?;
         let circuit = NativeCircuit::create(&self.driver, link, &hops[0])?;
@@ -164,9 +166,10 @@ impl StemBuilder {
     fn plan(
         &self,
         access: GuardAccess,
-        kind: StemKind,
+        slot: Option<PathSlot<'_>>,
         point: Option<&RelayIds>,
     ) -> Result<StemPlan, NativeError> {
+        let kind = slot.map_or(StemKind::Rendezvous, |_| StemKind::Introduction);
         let StackPaths { directory, chooser, .. } = &*self.paths;
         let netdir = directory.netdir(Timeliness::Timely).map_err(|_| NO_GUARD)?;
         // With vanguards a client could otherwise find the guard by naming it as its point.
@@ -187,8 +190,11 @@ impl StemBuilder {
             return Err(NO_GUARD);
         };
         let guard = OwnedChanTarget::from_chan_target(&relay);
-        let stem = chooser.stem(&netdir, relay, kind, point, |relay| self.is_failing(relay))?;
+        let rank = |relay: &_| (self.is_failing(relay), slot.map(|slot| slot.uses_of(relay)));
+        let stem = chooser.stem(&netdir, relay, kind, point, rank)?;
         let relays = stem.iter().map(|relay| *relay.id()).collect();
+        // Before the first await: the other slots plan at the same time.
+        slot.inspect(|slot| slot.record(&relays));
         let hops = stem.iter().map(|relay| relays::hop(relay, netdir.params()));
         let hops = hops.collect::<Option<_>>().ok_or(NativeError::NoRelay("next hop"))?;
         Ok(StemPlan { guard, monitor, relays, hops, padding: self.paths.padding(netdir.params()) })

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use rand::RngExt as _;
-use rand::seq::{IndexedRandom as _, IteratorRandom as _};
+use rand::seq::{IteratorRandom as _, SliceRandom as _};
 use rustbalance_link::CoreRuntime;
 use tor_chanmgr::ChanMgr;
 use tor_circmgr::CircMgrConfig as _;
@@ -132,15 +132,15 @@ impl RelayChooser {
         self.mode != VanguardMode::Disabled && self.vanguards.sets().l2_vanguards.is_empty()
     }
 
-    /// A stem from this guard that [fits](Self::fits) the `point`, if that is known. A
-    /// vanguard that `is_failing` is chosen only where no other can be.
-    pub(super) fn stem<'a>(
+    /// A stem from this guard that [fits](Self::fits) the `point`, if that is known. Each
+    /// vanguard is drawn from those of the lowest `rank` that may be in its place.
+    pub(super) fn stem<'a, Rank: Ord>(
         &self,
         netdir: &'a Arc<NetDir>,
         guard: Relay<'a>,
         kind: StemKind,
         point: Option<&RelayIds>,
-        is_failing: impl Fn(&Ed25519Identity) -> bool,
+        rank: impl Fn(&Ed25519Identity) -> Rank,
     ) -> Result<Vec<Relay<'a>>, NativeError> {
         let sets = self.vanguards.sets();
         let (l2, l3) = (Some(&sets.l2_vanguards[..]), Some(&sets.l3_vanguards[..]));
@@ -161,11 +161,10 @@ impl RelayChooser {
                 None => self.middle(netdir, may_be).ok_or(NativeError::NoRelay("middle hop"))?,
                 Some(set) => {
                     let fit = self.layer(netdir, set).into_iter().filter(|relay| may_be(relay));
-                    let (failing, others): (Vec<_>, Vec<_>) =
-                        fit.partition(|relay| is_failing(relay.id()));
-                    let chosen = others.choose(&mut rand::rng());
-                    let chosen = chosen.or_else(|| failing.choose(&mut rand::rng()));
-                    chosen.ok_or(NativeError::NoRelay("vanguard"))?.clone()
+                    let mut fit: Vec<_> = fit.collect();
+                    fit.shuffle(&mut rand::rng());
+                    let chosen = fit.into_iter().min_by_key(|relay| rank(relay.id()));
+                    chosen.ok_or(NativeError::NoRelay("vanguard"))?
                 }
             };
             hops.push(hop);
@@ -276,6 +275,7 @@ mod tests {
     use tor_netdoc::types::relay_flags::RelayFlag;
 
     use super::{Ed25519Identity, RelayChooser, StoredVanguards, SubnetConfig, VanguardMode};
+    use crate::engine::point_paths::{PointPath, PointPaths};
 
     /// Relay number `n` of arti's test network has the identity `[n; 32]`.
     fn identity(number: u8) -> Ed25519Identity {
@@ -301,6 +301,37 @@ mod tests {
             hops.insert(stem[1].id().as_bytes()[0]);
         }
         hops
+    }
+
+    #[test]
+    fn the_points_of_an_instance_share_no_vanguard_also_after_replacements() {
+        let netdir = construct_custom_netdir(|_, _, _| {}).expect("arti makes its test network");
+        let netdir = Arc::new(netdir.unwrap_if_sufficient().expect("no microdescriptor lacks"));
+        let stored = |number: u8| {
+            let id = RelayIds::builder().ed_identity(identity(number)).build();
+            json!({ "id": id.expect("one identity suffices"), "when": SystemTime::now() })
+        };
+        let vanguards = StoredVanguards::default();
+        let second = [1, 2, 3, 4].map(stored);
+        let third = [5, 6, 7, 8, 9, 10].map(stored);
+        vanguards.note(&json!({ "l2_vanguards": second, "l3_vanguards": third }));
+        let chooser = RelayChooser::new(VanguardMode::Full, vanguards, SubnetConfig::default());
+        let paths = PointPaths::default();
+        // Replaced points linger, so every path stays alive.
+        let mut built: Vec<PointPath> = Vec::new();
+        for slot in [0, 1, 2].repeat(20) {
+            let slot = paths.slot(Some(slot));
+            let guard = netdir.by_id(&identity(20)).expect("the guard is listed");
+            let rank = |relay: &Ed25519Identity| slot.uses_of(relay);
+            let stem = chooser.stem(&netdir, guard, super::StemKind::Introduction, None, rank);
+            let path = stem.expect("there are relays")[1..].iter().map(|hop| *hop.id()).collect();
+            slot.record(&path);
+            built.push(path);
+            let published = built.iter().rev().take(3).flat_map(|path| path.iter());
+            assert_eq!(published.collect::<BTreeSet<_>>().len(), 2 * built.len().min(3));
+        }
+        let used: BTreeSet<_> = built.iter().flat_map(|path| path.iter()).collect();
+        assert_eq!(used.len(), 10, "every vanguard gets its share");
     }
 
     #[test]

@@ -23,7 +23,7 @@ use tor_netdir::{NetDir, Timeliness};
 
 use super::build::{Stem, StemBuilder, lock};
 use super::driver::EngineDriver;
-use super::paths::StemKind;
+use super::point_paths::{PathSlot, PointPath};
 use super::{NativeCircuit, NativeError, StackPaths, relays};
 use crate::limits;
 
@@ -182,7 +182,8 @@ impl CoreEngine {
         &self,
         netdir: &NetDir,
         relay: &impl CircTarget,
-    ) -> Result<NativeCircuit, NativeError> {
+        slot: PathSlot<'_>,
+    ) -> Result<(NativeCircuit, PointPath), NativeError> {
         let StemPool { builder, state } = &*self.0;
         let hop = relays::hop(relay, netdir.params()).ok_or(NativeError::NoRelay("point"))?;
         while builder.paths.chooser.lacks_vanguards() {
@@ -190,8 +191,9 @@ impl CoreEngine {
         }
         let late_after = lock(state).demand.late_after();
         let relay = RelayIds::from_relay_ids(relay);
-        let stem = builder.build(StemKind::Introduction, Some(&relay), late_after).await?;
-        self.complete(stem, &hop).await
+        let stem = builder.build(Some(slot), Some(&relay), late_after).await?;
+        let path = Arc::clone(&stem.relays);
+        Ok((self.complete(stem, &hop).await?, path))
     }
 
     /// Extend a stem to its last relay.
@@ -266,8 +268,7 @@ impl StemPool {
         let pool = Arc::clone(self);
         runtime::spawn(async move {
             let (number, point) = request.unzip();
-            let mut build =
-                pin!(pool.builder.build(StemKind::Rendezvous, point.as_ref(), late_after));
+            let mut build = pin!(pool.builder.build(None, point.as_ref(), late_after));
             let in_time = runtime::timeout(late_after, &mut build).await.ok();
             let was_late = in_time.is_none();
             let built = match in_time {

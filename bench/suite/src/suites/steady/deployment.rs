@@ -35,7 +35,7 @@ pub trait Deployment {
     /// Returns its address, with `.onion`.
     fn onion(&self) -> &str;
 
-    /// Returns the fingerprints of the first node's vanguards, the second hops first.
+    /// Returns the fingerprints of each node's vanguards, the second hops first.
     fn vanguards(&self) -> Result<Vec<String>>;
 
     /// Applies an event to a node's process, and returns when the node can take the next event.

@@ -117,15 +117,17 @@ impl Deployment for Nodes<'_> {
     }
 
     fn vanguards(&self) -> Result<Vec<String>> {
-        let lab = &self.nodes[0].machine.lab;
-        let stored = std::fs::read(lab.dir().join("state/arti/state/state/vanguards.json"))?;
-        let stored: Value = serde_json::from_slice(&stored)?;
-        let layer = |name| {
-            let listed = stored[name].to_string().to_uppercase();
-            let all = lab.relays().iter().map(|relay| relay.fingerprint.clone());
-            all.filter(move |fingerprint| listed.contains(fingerprint))
-        };
-        Ok(layer("l2_vanguards").chain(layer("l3_vanguards")).collect())
+        let mut vanguards = Vec::new();
+        for lab in self.nodes.iter().map(|node| &node.machine.lab) {
+            let stored = std::fs::read(lab.dir().join("state/arti/state/state/vanguards.json"))?;
+            let stored: Value = serde_json::from_slice(&stored)?;
+            for layer in ["l2_vanguards", "l3_vanguards"] {
+                let listed = stored[layer].to_string().to_uppercase();
+                let all = lab.relays().iter().map(|relay| relay.fingerprint.clone());
+                vanguards.extend(all.filter(|fingerprint| listed.contains(fingerprint)));
+            }
+        }
+        Ok(vanguards)
     }
 
     fn apply(&mut self, event: Event, node: usize) -> Result<Duration> {

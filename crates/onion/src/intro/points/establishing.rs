@@ -36,6 +36,7 @@ impl Points {
         if let Some(point) = claim.established_on(core).filter(|point| point.dos == self.dos) {
             self.wait_until_active(slot, claim, &point.description).await?;
             if !point.circuit.is_closed() {
+                point.circuit.record_path(self.paths.slot(slot));
                 point.deliver_to(&self.introductions);
                 self.store.note_change();
                 self.table.note_point_up();
@@ -50,7 +51,8 @@ impl Points {
             slot.is_some_and(|slot| self.table.is_essential(&self.local, slot.into()));
         let purpose = if is_essential { Purpose::Point } else { Purpose::Look };
         let description = point::describe(relay, &claim.keys).map_err(failed)?;
-        let built = self.pool.build_point_circuit(purpose, self.is_direct, relay).await;
+        let path = self.paths.slot(slot);
+        let built = self.pool.build_point_circuit(purpose, self.is_direct, relay, path).await;
         let built = built.map_err(|error| failed(error.into()))?;
         self.wait_until_active(slot, claim, &description).await?;
         let point = point::establish(built, relay, &claim.keys, self.dos, &self.introductions);

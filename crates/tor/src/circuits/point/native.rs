@@ -12,12 +12,15 @@ use tor_linkspec::OwnedCircTarget;
 use tor_netdir::NetDir;
 
 use crate::circuits::CircuitError;
+use crate::engine::point_paths::{PathSlot, PointPath};
 use crate::engine::{CoreEngine, NO_GUARD, NativeCircuit, NativeError};
 use crate::load::CircuitLaunchError;
 
 /// Closes the circuit when it is dropped, which ends the task.
 pub(super) struct NativePoint {
     pub(super) circuit: Arc<NativeCircuit>,
+    /// Empty for a circuit of one hop.
+    pub(super) path: PointPath,
 }
 
 impl NativePoint {
@@ -26,19 +29,22 @@ impl NativePoint {
         engine: &CoreEngine,
         netdir: &NetDir,
         relay: &OwnedCircTarget,
+        slot: PathSlot<'_>,
     ) -> Result<NativePoint, CircuitError> {
-        let built = engine.introduction_circuit_to(netdir, relay).await;
-        built.map(|circuit| NativePoint { circuit: circuit.into() }).map_err(|error| {
-            tracing::debug!("no circuit to an introduction point: {error}");
-            match error {
-                // The stem has failed, which says nothing about the point's relay.
-                NativeError::Guard
-                | NativeError::Stem(_)
-                | NO_GUARD
-                | NativeError::Build(BuildError::Closed) => CircuitLaunchError::Braked.into(),
-                _ => CircuitError::Closed("its last hop"),
-            }
-        })
+        let built = engine.introduction_circuit_to(netdir, relay, slot).await;
+        built.map(|(circuit, path)| NativePoint { circuit: circuit.into(), path }).map_err(
+            |error| {
+                tracing::debug!("no circuit to an introduction point: {error}");
+                match error {
+                    // The stem has failed, which says nothing about the point's relay.
+                    NativeError::Guard
+                    | NativeError::Stem(_)
+                    | NO_GUARD
+                    | NativeError::Build(BuildError::Closed) => CircuitLaunchError::Braked.into(),
+                    _ => CircuitError::Closed("its last hop"),
+                }
+            },
+        )
     }
 
     /// Send the ESTABLISH_INTRO that `encode` binds to this circuit, and wait for the consent.

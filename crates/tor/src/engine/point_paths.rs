@@ -1,0 +1,57 @@
+//! Keeps the circuits of one instance's introduction points on different vanguards.
+//!
+//! A relay that hangs stops every circuit through it, while the points behind it still acknowledge
+//! introductions. With independent draws from four second hops, all three points of one instance in
+//! sixteen would share one. The sets of vanguards and each vanguard's mean share stay the same.
+
+use std::sync::{Arc, Mutex, Weak};
+
+use tor_llcrypto::pk::ed25519::Ed25519Identity;
+
+use super::build::lock;
+
+/// The relays of a stem. A point's circuit holds them while it lives.
+pub(crate) type PointPath = Arc<[Ed25519Identity]>;
+
+/// A path with the slot of its point; a replaced point has none.
+type RecordedPath = (Option<u8>, Weak<[Ed25519Identity]>);
+
+/// The paths of one instance's points.
+#[derive(Default)]
+pub struct PointPaths(Mutex<Vec<RecordedPath>>);
+
+/// The place of one circuit among the paths of its instance.
+#[derive(Clone, Copy)]
+pub struct PathSlot<'a> {
+    paths: &'a PointPaths,
+    slot: Option<u8>,
+}
+
+impl PointPaths {
+    /// Returns the place of the point in `slot`, or with `None` of a point that lingers.
+    pub fn slot(&self, slot: Option<u8>) -> PathSlot<'_> {
+        PathSlot { paths: self, slot }
+    }
+}
+
+impl PathSlot<'_> {
+    /// Counts the paths through `relay`: those of the other slots, and all. Lower is better.
+    pub(super) fn uses_of(self, relay: &Ed25519Identity) -> (usize, usize) {
+        let paths = lock(&self.paths.0);
+        let through = paths
+            .iter()
+            .filter(|(_, path)| path.upgrade().is_some_and(|path| path.contains(relay)));
+        let other_slots = through.clone().filter(|(slot, _)| slot.is_some() && *slot != self.slot);
+        (other_slots.count(), through.count())
+    }
+
+    /// Records the path of the slot's circuit, in place of the slot's earlier one.
+    pub(crate) fn record(self, path: &PointPath) {
+        let mut paths = lock(&self.paths.0);
+        paths.retain(|(_, known)| known.upgrade().is_some_and(|known| !Arc::ptr_eq(&known, path)));
+        for (slot, _) in paths.iter_mut().filter(|(slot, _)| *slot == self.slot) {
+            *slot = None;
+        }
+        paths.push((self.slot, Arc::downgrade(path)));
+    }
+}
