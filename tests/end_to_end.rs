@@ -36,6 +36,8 @@ mod exhaustion;
 mod faults;
 #[path = "end_to_end/filter.rs"]
 mod filter;
+#[path = "end_to_end/front_ends.rs"]
+mod front_ends;
 #[path = "end_to_end/guards.rs"]
 mod guards;
 #[path = "end_to_end/hydra.rs"]

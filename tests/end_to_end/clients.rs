@@ -144,15 +144,29 @@ fn a_removed_client_is_shut_out_with_the_descriptor_that_it_holds() {
     assert_eq!(status()["clients"]["count"], 0);
 }
 
-/// Proves that commands to the new process act on the circuits of the old one, or are refused.
+/// Wait until a client of `front.sock` gets a circuit number that no first process reaches.
+fn wait_for_numbers_of_a_new_process(service: &Service) {
+    let is_apart = || {
+        let stream = UnixStream::connect(state_dir(service).with_file_name("front.sock")).ok()?;
+        let mut line = String::new();
+        BufReader::new(stream).read_line(&mut line).ok()?;
+        line.starts_with("PROXY TCP6 fc00:dead:beef:4dad::1000:").then_some(())
+    };
+    wait_until("circuit numbers begin anew, above 2^28", 60, is_apart)
+        .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+}
+
+/// Proves that commands to the new process act on the circuits of the old one, or are refused, and
+/// that the two number their circuits apart.
 #[test]
 fn a_ban_and_a_removal_reach_the_old_process_of_an_upgrade() {
     let (lab, _) = crate::lab();
+    let listen = "[[listen]]\naddress = \"unix:front.sock\"\nvirtual = 80";
     let spec = Spec {
         instances: 1,
         backends: vec![echo()],
         service_lines: PRIVATE.to_owned(),
-        port_lines: "proxy_protocol = \"v1\"".to_owned(),
+        port_lines: format!("proxy_protocol = \"tor\"\n{listen}"),
         // Longer than the test: the end of the old process cuts no stream.
         top_lines: "drain_s = 600".to_owned(),
         ..Spec::default()
@@ -176,6 +190,7 @@ fn a_ban_and_a_removal_reach_the_old_process_of_an_upgrade() {
         wait_until("a new process serves", 90, || serving(&service).filter(|pid| *pid != old))
             .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
     lab.keep(u32::try_from(new).expect("pids are small")).expect("the lab is writable");
+    wait_for_numbers_of_a_new_process(&service);
     let lock = || String::from_utf8(try_run(&service, &["vault", "lock"]).stderr).expect("text");
     assert!(lock().contains("an upgrade is under way"), "{}", lock());
     run(&service, &["circuit", "ban", &circuit]);

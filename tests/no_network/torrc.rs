@@ -116,12 +116,12 @@ fn every_line_of_a_service_has_its_key_and_its_comment_and_the_result_is_accepte
         dos_rate_per_second = 30
         dos_burst = 200
         port = [
-          { virtual = 22, proxy_protocol = "v1", backends = ["10.0.0.1:22"] },
-          { virtual = 23, proxy_protocol = "v1", backends = ["[::1]:23", "[::1]:2"] },
-          { virtual = 24, proxy_protocol = "v1", backends = [
+          { virtual = 22, proxy_protocol = "tor", backends = ["10.0.0.1:22"] },
+          { virtual = 23, proxy_protocol = "tor", backends = ["[::1]:23", "[::1]:2"] },
+          { virtual = 24, proxy_protocol = "tor", backends = [
               "unix:/run/a.sock", 'unix:"/run/a b.sock"'] },
-          { virtual = 25, proxy_protocol = "v1", backends = ["localhost:26"] },
-          { virtual = 80, proxy_protocol = "v1", backends = [
+          { virtual = 25, proxy_protocol = "tor", backends = ["localhost:26"] },
+          { virtual = 80, proxy_protocol = "tor", backends = [
               "127.0.0.1:80", { address = "127.0.0.1:8080", weight = 2 }] },
         ]"#;
     assert_eq!(assert_read_as_by_tor(&place, torrc), expected.parse().expect("it is TOML"));

@@ -34,7 +34,7 @@ mod single_onion;
 
 pub use self::cluster::{ClusterHydra, Roulette, RouletteLevel};
 pub use self::hydra::{Hydra, HydraMode};
-pub(crate) use self::port::{LANES, PROXY_PROTOCOLS};
+pub(crate) use self::port::{LANES, PROXY_PROTOCOLS, TOR_LINE};
 pub(crate) use self::service::{CLUSTERS_KEY, OVER_LIMIT};
 
 /// The name of a service that has none.

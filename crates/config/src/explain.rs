@@ -8,11 +8,11 @@ use std::fmt::Write;
 use std::path::Path;
 use std::time::Duration;
 
-use rustbalance_proxy::config::{BackendAddress, PortConfig, PortTarget};
+use rustbalance_proxy::config::{BackendAddress, PortConfig, PortTarget, ProxyProtocol};
 use rustbalance_types::redact::REDACTED;
 
 use crate::checked::{Config, Service};
-use crate::full::{FullConfig, FullService};
+use crate::full::{FullConfig, FullPort, FullService};
 use crate::keys::{
     RawAdmin, RawBackend, RawCheck, RawClients, RawCluster, RawClusterHydra, RawConfig, RawCtor,
     RawDefence, RawHydra, RawListen, RawLog, RawPort, RawPow, RawRemote, RawRoulette, RawService,
@@ -147,7 +147,9 @@ fn write_service(config: &FullConfig, service: &Service, out: &mut String) -> st
     write_table::<RawClients>(service, out)?;
     write_table::<RawPow>(service, out)?;
     for port in &service.ports {
-        write_table::<RawPort>(port, out)?;
+        let has_tor_line = port.proxy_protocol == Some(ProxyProtocol::V1)
+            && service.extension.tor_line_ports.contains(&port.virtual_first);
+        write_table::<RawPort>(&FullPort { port: port.clone(), has_tor_line }, out)?;
         match &port.check {
             Some(check) => write_table::<RawCheck>(check, out)?,
             None => writeln!(out, "# no [service.port.check]: streams alone tell who is down")?,

@@ -6,10 +6,11 @@
 //! instead. The entry points that return a `Config` refuse such a key; no list of keys is kept for
 //! that.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 
+use rustbalance_proxy::config::PortConfig;
 use toml::Value;
 
 use crate::checked::{Config, Overrides, Service, from_raw, read_file};
@@ -49,12 +50,21 @@ pub struct ServiceExtension {
     pub hostname_file: Option<PathBuf>,
     /// Whether `[service.pow] queue_rate` is `"auto"`. The settings have the default rate then.
     pub is_queue_rate_auto: bool,
+    /// The ports with `proxy_protocol = "tor"`, each by its first number. Their configuration has
+    /// version 1.
+    pub tor_line_ports: BTreeSet<u16>,
 }
 
 /// A service with all of its keys, from which the declarations in [`crate::keys`] show values.
 pub(crate) struct FullService {
     pub service: Service,
     pub extension: ServiceExtension,
+}
+
+/// A port with all of its keys, as [`FullService`] is a service.
+pub(crate) struct FullPort {
+    pub port: PortConfig,
+    pub has_tor_line: bool,
 }
 
 impl FullConfig {
@@ -113,6 +123,12 @@ impl ConfigExtension {
     /// The keys of the service with this name.
     pub fn service(&self, name: &str) -> ServiceExtension {
         self.services.get(name).cloned().unwrap_or_default()
+    }
+
+    /// [`ServiceExtension::tor_line_ports`], by the name of the service.
+    pub fn tor_line_ports(&self) -> BTreeMap<String, BTreeSet<u16>> {
+        let services = self.services.iter();
+        services.map(|(name, service)| (name.clone(), service.tor_line_ports.clone())).collect()
     }
 
     /// Set the keys of a service. Defaults are not stored, so that equal keys compare equal.
@@ -197,6 +213,14 @@ impl Deref for FullService {
     }
 }
 
+impl Deref for FullPort {
+    type Target = PortConfig;
+
+    fn deref(&self) -> &PortConfig {
+        &self.port
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::path::Path;
@@ -234,6 +258,22 @@ mod tests {
             assert!(error.to_string().contains("`FullConfig`"), "{error}");
         }
         assert!(with_files([None, None]).build().is_ok());
+    }
+
+    #[test]
+    fn tors_proxy_line_belongs_to_one_port_and_a_released_entry_point_refuses_it() {
+        let port = |number, header| {
+            PortBuilder::new(number).set("hello", true).set("proxy_protocol", header)
+        };
+        let service = ServiceBuilder::new("shop").port(port(80, "v1")).port(port(81, "tor"));
+        let builder = ConfigBuilder::new("/srv/state").service(service);
+        let full = builder.build_full().expect("the keys are right");
+        assert_eq!(full.extension.service("shop").tor_line_ports, [81].into());
+        let again = FullConfig::from_text(&explain_full(&full), Path::new("/etc/rustbalance.toml"));
+        assert_eq!(again.expect("what is printed can be read").extension, full.extension);
+        let error = builder.build().expect_err("`Config` has no such version");
+        let keys: Vec<&str> = error.problems().iter().map(|found| &*found.key).collect();
+        assert_eq!(keys, ["service[0].port[1].proxy_protocol"]);
     }
 
     #[test]

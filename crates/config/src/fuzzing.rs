@@ -6,7 +6,7 @@
 
 use std::path::Path;
 
-use crate::Config;
+use crate::FullConfig;
 use crate::import::torrc::import_text;
 
 /// No user can make a directory here, so the kernel ends each look-up before the input's part of
@@ -33,7 +33,7 @@ pub fn torrc(data: &[u8]) -> bool {
     let services = tables["service"].as_array().expect("services are an array of tables");
     let commands = text.lines().filter(|line| line.starts_with("#   rustbalance key import "));
     assert_eq!(commands.count(), services.len(), "{text}");
-    let config = Config::from_text(&text, &Path::new(NOWHERE).join("rustbalance.toml"));
+    let config = FullConfig::from_text(&text, &Path::new(NOWHERE).join("rustbalance.toml"));
     let config = config.unwrap_or_else(|error| panic!("the result is refused: {error}\n{text}"));
     assert_eq!(config.services.len(), services.len());
     true

@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 
 use rustbalance_vault::client_keys::{self, ClientFile, ClientFileError};
 
-use crate::{Config, ConfigError, Problem};
+use crate::{ConfigError, FullConfig, Problem};
 
 /// The directory in a `HiddenServiceDir` with a file for each client that tor serves.
 pub const AUTHORIZED_CLIENTS: &str = "authorized_clients";
@@ -50,7 +50,7 @@ pub fn check_result(
 ) -> Result<(), ConfigError> {
     // The default depends on the user who runs the service.
     let text = format!("state_dir = \"/var/lib/rustbalance\"\n{text}");
-    let Err(error) = Config::from_text(&text, file) else { return Ok(()) };
+    let Err(error) = FullConfig::from_text(&text, file) else { return Ok(()) };
     let problems = error.problems().iter().filter(|problem| !is_marked(problem)).map(|problem| {
         let reason = format!("`check` would refuse this key of the result: {}", problem.reason);
         Problem { line: None, reason, ..problem.clone() }

@@ -1,11 +1,13 @@
 //! Closes a client's circuit, or sets a verdict on it, by its id. Covers every service, and both
-//! circuits over Tor and those of listeners.
+//! circuits over Tor and those of listeners. [`circuit_number::id`] makes the id for a number from
+//! tor's PROXY line.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use rustbalance_proxy::config::Verdict;
 use rustbalance_proxy::listener::ClientListener;
+use rustbalance_types::circuit_number;
 use rustbalance_types::stream::CircuitId;
 
 use crate::limits;
@@ -18,6 +20,7 @@ pub fn close(
     listeners: &Listeners,
     circuit: CircuitId,
 ) -> impl Future<Output = bool> + Send + use<> {
+    let circuit = resolve(registry, circuit);
     let closed = registry.all().iter().any(|one| one.service.close_circuit(circuit));
     let told = listeners.all().iter().find_map(|listener| listener.close_circuit(circuit));
     async move {
@@ -37,6 +40,7 @@ pub fn set_verdict(
     verdict: Verdict,
     lifetime: Duration,
 ) -> usize {
+    let circuit = resolve(registry, circuit);
     let ours = circuit.instance < limits::LISTEN_INSTANCE_FIRST;
     let is_there = |one: &ServiceShared| !ours || one.service.has_circuit(circuit);
     let told = |one: &&Arc<ServiceShared>| {
@@ -67,4 +71,14 @@ pub fn set_verdict(
     let listeners = listeners.all();
     listeners.iter().filter(closes).for_each(|listener| drop(listener.close_circuit(circuit)));
     told
+}
+
+/// The circuit's own id, where `circuit` names it by its number.
+fn resolve(registry: &ServiceRegistry, circuit: CircuitId) -> CircuitId {
+    let number = circuit.serial;
+    if circuit != circuit_number::id(number) {
+        return circuit;
+    }
+    let own = registry.all().iter().find_map(|form| form.service.circuit_numbered(number));
+    own.or_else(|| circuit_number::listener_circuit(number)).unwrap_or(circuit)
 }

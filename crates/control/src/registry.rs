@@ -7,7 +7,7 @@
 #[cfg(any(test, feature = "fault-injection"))]
 pub mod testing;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -61,9 +61,17 @@ pub struct Common {
     pub handlers: Handlers,
     /// Backends that are onion services.
     pub visits: Arc<Visits>,
+    /// The ports with `proxy_protocol = "tor"`, by the name of their service. Written by the start
+    /// and by a reload, before they make or change a service.
+    pub tor_line_ports: watch::Sender<BTreeMap<String, BTreeSet<u16>>>,
 }
 
 impl Common {
+    /// The ports of this service that have `proxy_protocol = "tor"`.
+    pub fn tor_line_ports_of(&self, service: &str) -> BTreeSet<u16> {
+        self.tor_line_ports.borrow().get(service).cloned().unwrap_or_default()
+    }
+
     /// The backends that are not sockets.
     fn reach(&self) -> Reach {
         let onions: Arc<dyn OpenOnion> = Arc::clone(&self.visits) as _;
@@ -122,7 +130,8 @@ impl ServiceShared {
             // once nothing can fail any more.
             Some(older) => Arc::clone(&older.plane),
             None => {
-                let plane = Plane::with_reach(ports, common.reach());
+                let plane = Plane::with_reach(Vec::new(), common.reach());
+                plane.set_ports_with(ports, &common.tor_line_ports_of(&settings.name));
                 plane.set_circuit_limits(circuit_limits);
                 plane
             }

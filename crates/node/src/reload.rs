@@ -197,7 +197,12 @@ impl Running {
         if wanted.is_empty() && from_cluster.is_empty() {
             return Err(failed(&ChangeError::NoService));
         }
-        let mut changes = change_services(registry, wanted).map_err(|error| failed(&error))?;
+        let tor_line_ports = &registry.common().tor_line_ports;
+        let before = tor_line_ports.send_replace(config.extension.tor_line_ports());
+        let mut changes = change_services(registry, wanted).map_err(|error| {
+            tor_line_ports.send_replace(before);
+            failed(&error)
+        })?;
         self.components.cluster.follow(from_cluster);
         self.components.vault.follow(config);
         self.components.hydra.configure(config.hydra);
@@ -253,7 +258,8 @@ fn change_services(
         kept.push(onion);
         // All forms of an address share one plane, so new streams on an older form's circuits go to
         // the new backends.
-        let served = (options.ports.clone(), options.circuit_limits.clone());
+        let tor_line_ports = registry.common().tor_line_ports_of(&name);
+        let served = (options.ports.clone(), tor_line_ports, options.circuit_limits.clone());
         ports.extend(forms.last().map(|form| (Arc::clone(&form.plane), served)));
         let same = |form: &&Arc<ServiceShared>| form.service.settings == options.settings;
         match forms.last() {
@@ -273,8 +279,8 @@ fn change_services(
         service.set_keys(keys);
         registry.configure_clients(&service);
     }
-    for (plane, (ports, circuit_limits)) in ports {
-        plane.set_ports(ports);
+    for (plane, (ports, tor_line_ports, circuit_limits)) in ports {
+        plane.set_ports_with(ports, &tor_line_ports);
         plane.set_circuit_limits(circuit_limits);
     }
     for gone in all.iter().filter(|one| !kept.contains(&one.onion)) {

@@ -90,7 +90,7 @@ fn components(
     let changing = Arc::new(Changing::new(command.clone()));
     // Before the services, so that their standby instances are never published.
     let hydra = Arc::new(Hydra::new(options.hydra, &instances, &cores, &changing));
-    let registry = registry(state_dir, options, &instances)?;
+    let registry = registry(state_dir, options, &extension, &instances)?;
     let Common { overload, visits, .. } = registry.common().clone();
     let daemons = Arc::new(Daemons::new(options.daemons.clone(), state_dir.path(), &registry));
     let listeners =
@@ -156,6 +156,7 @@ fn cores(options: &Options, count: usize, stacks: u16) -> Cores {
 fn registry(
     state_dir: &StateDir,
     options: &mut Options,
+    extension: &ConfigExtension,
     instances: &Arc<Instances>,
 ) -> Result<Arc<ServiceRegistry>, StartError> {
     let common = Common {
@@ -165,6 +166,7 @@ fn registry(
         overload: Arc::default(),
         handlers: options.handlers.clone(),
         visits: Arc::default(),
+        tor_line_ports: watch::Sender::new(extension.tor_line_ports()),
         is_single_onion: options.arti.is_single_onion(),
     };
     if common.is_single_onion {

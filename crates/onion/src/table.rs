@@ -294,6 +294,14 @@ impl InstanceTable {
         local.is_some_and(|local| local.circuits.has(circuit.serial))
     }
 
+    /// The open client circuit with this number, on whichever instance.
+    #[doc(hidden)]
+    pub fn circuit_numbered(&self, number: u32) -> Option<CircuitId> {
+        let locals = self.local_instances();
+        let local = locals.iter().find(|local| local.circuits.has(number))?;
+        Some(CircuitId { instance: u16::try_from(local.number()).ok()?, serial: number })
+    }
+
     /// Close a client circuit, with the streams in it; `false` when it is not open.
     pub fn close_circuit(&self, circuit: CircuitId) -> bool {
         let local = self.local_instance(usize::from(circuit.instance));

@@ -58,6 +58,7 @@ mod select;
 pub mod status;
 mod stream;
 
+use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
@@ -114,8 +115,18 @@ impl Plane {
     }
 
     /// Serve these ports from now on. Streams that are open go on with the backends that they have;
-    /// a backend that stays keeps its counters.
+    /// a backend that stays keeps its counters, and a port that stays keeps C tor's form of the
+    /// PROXY line.
     pub fn set_ports(&self, ports: Vec<PortConfig>) {
+        let before = self.ports();
+        let kept = before.iter().filter(|port| port.has_tor_line);
+        self.set_ports_with(ports, &kept.map(|port| port.config.virtual_first).collect());
+    }
+
+    /// As [`Plane::set_ports`]. The ports that begin at one of `tor_line_ports` write version 1 of
+    /// the PROXY header as C tor does.
+    #[doc(hidden)]
+    pub fn set_ports_with(&self, ports: Vec<PortConfig>, tor_line_ports: &BTreeSet<u16>) {
         let mut place = self.ports.write().unwrap_or_else(PoisonError::into_inner);
         let port = |config: PortConfig| {
             let same: Vec<&Port> =
@@ -128,7 +139,8 @@ impl Plane {
                     None => Arc::new(Backend::new(address.clone(), &self.reach, self.apart)),
                 }
             };
-            Port::new(config, queue, backend)
+            let has_tor_line = tor_line_ports.contains(&config.virtual_first);
+            Port::new(config, has_tor_line, queue, backend)
         };
         let ports: Arc<[Port]> = ports.into_iter().map(port).collect();
         *place = ports;

@@ -17,11 +17,14 @@
 
 use std::sync::Arc;
 
+use rustbalance_types::circuit_number;
 use rustbalance_types::stream::CircuitId;
 
 use crate::backend::{Backend, BackendPlace};
 use crate::buffers::Buffer;
-use crate::config::{BackendAddress, BackendConfig, PortConfig, PortTarget, Verdict};
+use crate::config::{
+    BackendAddress, BackendConfig, PortConfig, PortTarget, ProxyProtocol, Verdict,
+};
 use crate::forward::Patience;
 use crate::proxy_protocol;
 use crate::queue::Queue;
@@ -44,6 +47,8 @@ pub(crate) struct PortBackend {
 #[derive(Debug)]
 pub(crate) struct Port {
     pub(crate) config: PortConfig,
+    /// Whether a header of version 1 is C tor's line, byte for byte.
+    pub(crate) has_tor_line: bool,
     /// The backends, in order; none for the built-in page.
     pub(crate) backends: Vec<PortBackend>,
     selector: Selector,
@@ -64,6 +69,7 @@ impl Port {
     /// A port whose backends come from `backend`.
     pub(crate) fn new(
         config: PortConfig,
+        has_tor_line: bool,
         queue: Arc<Queue>,
         backend: impl Fn(&BackendAddress) -> Arc<Backend>,
     ) -> Port {
@@ -82,7 +88,7 @@ impl Port {
             backends.iter().for_each(|one| one.backend.forget_checks());
         }
         let selector = Selector::new(config.balance, configs.iter().map(|one| one.weight));
-        Port { config, backends, selector, queue }
+        Port { config, has_tor_line, backends, selector, queue }
     }
 
     pub(crate) fn serves(&self, virtual_port: u16) -> bool {
@@ -172,6 +178,9 @@ impl Port {
         let version = self.config.proxy_protocol?;
         match self.backends[index].backend.address() {
             BackendAddress::Handler(_) => None,
+            _ if version == ProxyProtocol::V1 && self.has_tor_line => {
+                Some(Buffer::holding(&proxy_protocol::tor_line(circuit_number::of(circuit), port)))
+            }
             _ => Some(Buffer::holding(&proxy_protocol::header(version, circuit, port))),
         }
     }

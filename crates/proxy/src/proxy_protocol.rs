@@ -5,6 +5,7 @@
 //! is one for a circuit: `fc00:dead:beef:4dad:0:INSTANCE:HI:LO`, where `HI:LO` are the two halves
 //! of the circuit's number. C tor's `HiddenServiceExportCircuitID haproxy` writes
 //! `fc00:dead:beef:4dad::HI:LO`; here the instance tells the circuits of several instances apart.
+//! Scripts that take C tor's address apart as text need [`tor_line`] instead.
 //!
 //! Formats: HAProxy's `doc/proxy-protocol.txt`, sections 2.1 and 2.2.
 
@@ -13,6 +14,7 @@ pub(crate) mod read;
 use std::io::Write as _;
 use std::net::Ipv6Addr;
 
+use rustbalance_types::circuit_number;
 use rustbalance_types::stream::CircuitId;
 
 use crate::config::ProxyProtocol;
@@ -63,6 +65,18 @@ pub(crate) fn header(version: ProxyProtocol, circuit: CircuitId, virtual_port: u
     out
 }
 
+/// C tor's line for a stream of the circuit with this number, byte for byte.
+pub(crate) fn tor_line(number: u32, virtual_port: u16) -> Vec<u8> {
+    let [a, b, c, d, _, _, high, low] = circuit_number::id(number).address().segments();
+    let mut out = Vec::with_capacity(80);
+    // Writing to a vector does not fail.
+    let _ = write!(
+        out,
+        "PROXY TCP6 {a:x}:{b:x}:{c:x}:{d:x}::{high:x}:{low:x} ::1 {low} {virtual_port}\r\n"
+    );
+    out
+}
+
 /// The header of a connection on our own behalf: a health check.
 pub(crate) fn header_of_our_own(version: ProxyProtocol) -> Vec<u8> {
     match version {
@@ -75,7 +89,7 @@ pub(crate) fn header_of_our_own(version: ProxyProtocol) -> Vec<u8> {
 mod tests {
     use rustbalance_types::stream::CircuitId;
 
-    use super::{header, header_of_our_own};
+    use super::{header, header_of_our_own, tor_line};
     use crate::config::ProxyProtocol;
 
     #[test]
@@ -91,6 +105,12 @@ mod tests {
         assert_eq!(longest, expected);
         // Section 2.1: 107 bytes at most.
         assert!(longest.len() <= 107);
+    }
+
+    #[test]
+    fn tors_line_has_both_halves_of_the_number_also_where_one_is_0() {
+        assert_eq!(tor_line(666, 42), b"PROXY TCP6 fc00:dead:beef:4dad::0:29a ::1 666 42\r\n");
+        assert_eq!(tor_line(0x1_0000, 80), b"PROXY TCP6 fc00:dead:beef:4dad::1:0 ::1 0 80\r\n");
     }
 
     #[test]

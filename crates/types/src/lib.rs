@@ -2,7 +2,7 @@
 //!
 //! | for | modules |
 //! |---|---|
-//! | streams and instances | [`stream`], [`role`], [`stage`], [`name32`] |
+//! | streams and instances | [`stream`], [`circuit_number`], [`role`], [`stage`], [`name32`] |
 //! | counting and limiting | [`counters`], [`histogram`], [`overload`], [`allowance`], [`limits`] |
 //! | the log | [`log_book`], [`redact`], [`repeats`], [`lost_lines`] |
 //! | stored state | [`state_dir`], [`whole_file`], [`file_version`] |
@@ -11,6 +11,7 @@
 
 pub mod allowance;
 pub mod bounded_file;
+pub mod circuit_number;
 pub mod clock;
 pub mod counters;
 pub mod file_version;

@@ -39,6 +39,17 @@ pub const RELAY_BUFFER_BYTES: usize = 32 * 1024;
 /// circuits at listeners and those at instances never meet.
 pub const LISTEN_INSTANCE_FIRST: u16 = 1024;
 
+/// The largest number of a circuit: scripts that read tor's PROXY line compute with 32 signed bits.
+pub const CIRCUIT_NUMBER_MAX: u32 = (1 << 31) - 1;
+
+/// Distance between the circuit numbers of the two processes of an upgrade. The old process would
+/// need a day of a flood to open so many more circuits, and the eighth upgrade is the first to
+/// return near earlier numbers, which a front end may still have banned.
+pub(crate) const CIRCUIT_NUMBERS_APART: u32 = 1 << 28;
+
+/// Circuits of listeners whose numbers are remembered: about 50 bytes each.
+pub(crate) const LISTENER_NUMBERS_MAX: usize = 131_072;
+
 /// Time periods that are published for at the same time (rend-spec-v3, section 2.2.4).
 pub const PERIODS_LIVE_MAX: usize = 2;
 
@@ -76,3 +87,6 @@ pub const SHORT_PERCENT: u64 = 75;
 const _: () = assert!(POINT_LIFETIME_SECONDS_MIN < POINT_LIFETIME_SECONDS_MAX);
 const _: () = assert!(POINT_LINGER_SECONDS >= DESCRIPTOR_LIFETIME_MINUTES as u64 * 60);
 const _: () = assert!(RELAY_BUFFER_BYTES >= 498);
+// The largest number is also the mask of the counter.
+const _: () = assert!((CIRCUIT_NUMBER_MAX + 1).is_power_of_two());
+const _: () = assert!(CIRCUIT_NUMBERS_APART <= CIRCUIT_NUMBER_MAX / 2);

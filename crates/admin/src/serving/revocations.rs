@@ -24,8 +24,8 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::sys::socket::{MsgFlags, recv};
-use rustbalance_onion::rendezvous::session::next_serial;
 use rustbalance_onion::service::clients::ClientsUpdate;
+use rustbalance_types::circuit_number;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWrite};
@@ -75,7 +75,7 @@ pub(super) async fn converse(
     mut write: impl AsyncWrite + Unpin,
     source: &dyn StatusSource,
 ) -> io::Result<()> {
-    say(&mut write, &Greeting { next_serial: next_serial() }).await?;
+    say(&mut write, &Greeting { next_serial: circuit_number::next() }).await?;
     loop {
         let mut line = String::new();
         if (&mut read).take(limits::REVOCATION_BYTES_MAX).read_line(&mut line).await? == 0 {

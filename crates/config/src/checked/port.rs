@@ -183,9 +183,16 @@ fn check_backends(
 pub(crate) const LANES: [(&str, Verdict); 3] =
     [("normal", Verdict::Normal), ("preferred", Verdict::Preferred), ("banned", Verdict::Banned)];
 
+/// The word for C tor's form of version 1, which a released `PortConfig` cannot tell from `"v1"`.
+pub(crate) const TOR_LINE: &str = "tor";
+
 /// The header before a client's first byte.
-pub(crate) const PROXY_PROTOCOLS: [(&str, Option<ProxyProtocol>); 3] =
-    [("v1", Some(ProxyProtocol::V1)), ("v2", Some(ProxyProtocol::V2)), ("", None)];
+pub(crate) const PROXY_PROTOCOLS: [(&str, Option<ProxyProtocol>); 4] = [
+    ("v1", Some(ProxyProtocol::V1)),
+    ("v2", Some(ProxyProtocol::V2)),
+    (TOR_LINE, Some(ProxyProtocol::V1)),
+    ("", None),
+];
 
 fn check_backend(
     raw: &RawBackend,

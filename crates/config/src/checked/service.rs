@@ -93,12 +93,7 @@ pub(super) fn check_service(raw: &RawService, checker: &mut Checker<'_>) -> Opti
         pow: super::pow::check_pow(raw, checker),
         ..ServiceSettings::new(&name)
     };
-    let extension = ServiceExtension {
-        hostname_file: check_hostname_file(raw, checker),
-        is_queue_rate_auto: super::pow::is_rate_auto(raw),
-    };
-    checker.extension.set_service(&name, extension);
-    let ports = check_ports(raw, checker)?;
+    let ports = check_ports_and_extension(raw, &name, checker)?;
     Some(Service {
         settings,
         key_path,
@@ -108,6 +103,25 @@ pub(super) fn check_service(raw: &RawService, checker: &mut Checker<'_>) -> Opti
         circuit_limits,
         ports,
     })
+}
+
+/// Check the ports, and store the keys for which [`Service`] has no field.
+fn check_ports_and_extension(
+    raw: &RawService,
+    name: &str,
+    checker: &mut Checker<'_>,
+) -> Option<Vec<PortConfig>> {
+    let hostname_file = check_hostname_file(raw, checker);
+    let ports = check_ports(raw, checker);
+    let tor_line_ports = raw.ports.iter().zip(ports.iter().flatten());
+    let tor_line_ports = tor_line_ports
+        .filter(|(raw, _)| raw.proxy_protocol().at.value == port::TOR_LINE)
+        .map(|(_, port)| port.virtual_first)
+        .collect();
+    let is_queue_rate_auto = super::pow::is_rate_auto(raw);
+    let extension = ServiceExtension { hostname_file, is_queue_rate_auto, tor_line_ports };
+    checker.extension.set_service(name, extension);
+    ports
 }
 
 /// The file for the onion address, which no earlier service may have.

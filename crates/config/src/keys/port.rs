@@ -1,11 +1,10 @@
 //! The keys of `[[service.port]]`, its backends and its health checks.
 
-use rustbalance_proxy::config::{
-    BackendConfig, CheckConfig, CheckRequest, PortConfig, PortTarget, Verdict,
-};
+use rustbalance_proxy::config::{BackendConfig, CheckConfig, CheckRequest, PortTarget, Verdict};
 
-use crate::checked::{LANES, PROXY_PROTOCOLS};
+use crate::checked::{LANES, PROXY_PROTOCOLS, TOR_LINE};
 use crate::explain::{Shown, backends, names, word};
+use crate::full::FullPort;
 use crate::kinds::{Number, PortOrRange, Switch, Text, Texts};
 use crate::limits::{
     BACKEND_CONNECT_SECONDS_DEFAULT, BACKEND_QUEUE_DEFAULT, BACKEND_QUEUE_SECONDS_DEFAULT,
@@ -17,7 +16,7 @@ use crate::schema::{KeyType, RawTable, Table, absent, needed, number, switch, ta
 
 table! {
     /// A virtual port is one that clients ask for: `http://<address>.onion:80`.
-    RawPort [place] "[[service.port]]", Open, of PortConfig {
+    RawPort [place] "[[service.port]]", Open, of FullPort {
         /// A port, `80`, or a range, `"8000-8010"`, which all goes to the same backends.
         virtual_ports as "virtual": PortOrRange = needed("needed", "80"), Reload,
             |port| match port.virtual_first == port.virtual_last {
@@ -101,12 +100,15 @@ table! {
         /// full weight: for servers with caches to fill.
         slow_start_s: Number = number(0), Reload, |port| port.slow_start;
 
-        /// `"v1"` or `"v2"`: send a PROXY protocol header whose source address stands for the
-        /// client's circuit. The backends must expect it. Empty: no header.
+        /// `"v1"`, `"v2"` or `"tor"`: send a PROXY protocol header whose source address stands for
+        /// the client's circuit. The backends must expect it. Empty: no header.
         ///
         /// A backend gets it before the client's first byte, see below.
         proxy_protocol: Text = text(""), Reload,
-            |port| word(&PROXY_PROTOCOLS, &port.proxy_protocol);
+            |port| match port.has_tor_line {
+                true => TOR_LINE,
+                false => word(&PROXY_PROTOCOLS, &port.proxy_protocol),
+            };
 
         ///
         /// The table `[service.port.check]`, below. Without it no backend is checked.

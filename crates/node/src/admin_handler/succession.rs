@@ -15,9 +15,9 @@ use rustbalance_control::clients;
 use rustbalance_control::command::RunCommand;
 use rustbalance_control::registry::{ServiceRegistry, ServiceShared};
 use rustbalance_onion::publish::permit::Reason;
-use rustbalance_onion::rendezvous::session::number_apart_from;
 use rustbalance_runtime as runtime;
 use rustbalance_tor::GuardShare;
+use rustbalance_types::circuit_number;
 use rustbalance_vault::ServiceKeys;
 use tokio::sync::watch;
 
@@ -168,7 +168,7 @@ impl AdminHandler {
         self.components.changing.beside_predecessor.store(true, Ordering::Relaxed);
         if let Some(path) = &self.admin_socket {
             let old_process = self.old_process.get_or_init(|| OldProcess::connect(path));
-            number_apart_from(old_process.next_serial());
+            circuit_number::begin_apart_from(old_process.next_serial());
         }
     }
 

@@ -178,10 +178,6 @@ pub(crate) const CLIENT_ENTRIES_MAX: usize = 1024;
 /// How long the introduction points that a removed client knows still answer the others.
 pub(crate) const CLIENT_GRACE_SECONDS: u64 = 12;
 
-/// Distance between the serial numbers of the two processes of an upgrade, so that a circuit's id
-/// names one client. The old process would need days to open so many more circuits.
-pub(crate) const CIRCUIT_SERIALS_APART: u32 = 1 << 30;
-
 /// How long a node without `[service.clients]` publishes for the clients of other nodes, after the
 /// last of them has named any.
 pub(crate) const OTHERS_CLIENTS_SECONDS: u64 = 3600;

@@ -11,13 +11,13 @@ use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::io::{AsyncRead, AsyncWrite};
 use rustbalance_runtime as runtime;
+use rustbalance_types::circuit_number;
 use rustbalance_types::counters::OpenGuard;
 use rustbalance_types::stream::{CircuitId, ClientStream, EndReason, IncomingStream};
 use tokio::sync::Semaphore;
@@ -67,20 +67,6 @@ pub(crate) struct Session {
     streams_max: usize,
 }
 
-/// Serial numbers of circuits, which tell nothing about the client.
-static NEXT_SERIAL: AtomicU32 = AtomicU32::new(1);
-
-/// The serial number of this process's next circuit.
-pub fn next_serial() -> u32 {
-    NEXT_SERIAL.load(Ordering::Relaxed)
-}
-
-/// Number circuits far from those of the old process of an upgrade, whose next one is `theirs`.
-/// Call it before the first circuit opens.
-pub fn number_apart_from(theirs: u32) {
-    NEXT_SERIAL.store(theirs.wrapping_add(limits::CIRCUIT_SERIALS_APART), Ordering::Relaxed);
-}
-
 impl Session {
     /// Serve the client's streams until the circuit closes, has been without a stream for long, or
     /// is told to close. The client counts as `young` until its first stream has ended, or until
@@ -97,7 +83,7 @@ impl Session {
         let budget = CircuitBudget::new(checks.circuit_bytes_max, defence);
         let age_max = Some(checks.circuit_age_max).filter(|age| !age.is_zero());
         let too_old_at = age_max.map(|age| Instant::now() + age);
-        let serial = NEXT_SERIAL.fetch_add(1, Ordering::Relaxed);
+        let serial = circuit_number::draw();
         let circuit = CircuitId { instance: u16::try_from(instance).unwrap_or(u16::MAX), serial };
         let idle = Duration::from_secs(limits::RENDEZVOUS_IDLE_SECONDS);
         let first = Duration::from_secs(limits::RENDEZVOUS_FIRST_STREAM_SECONDS);

@@ -74,7 +74,7 @@ impl TorrcPorts {
                 out.push_str(&format!("allow_hostnames = [{names}]\n"));
             }
             if has_proxy_protocol {
-                out.push_str("proxy_protocol = \"v1\"\n");
+                out.push_str("proxy_protocol = \"tor\"\n");
             }
         }
     }

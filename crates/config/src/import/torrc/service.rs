@@ -221,7 +221,7 @@ impl<'lines> TorrcSettings<'lines> {
             return format!("nothing: {} replaces it", last.place);
         }
         self.assignment(option).unwrap_or_else(|| match (option, value) {
-            (CIRCUIT_ID, 1) => "proxy_protocol = \"v1\" for each port".to_owned(),
+            (CIRCUIT_ID, 1) => "proxy_protocol = \"tor\" for each port".to_owned(),
             (VERSION, _) => "nothing: every service has version 3".to_owned(),
             (GROUP_READABLE, _) => "nothing: `rustbalance status` prints the address".to_owned(),
             (STREAMS, _) => format!("the default limit of {STREAMS_PER_CIRCUIT_DEFAULT} streams"),

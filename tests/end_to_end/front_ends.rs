@@ -1,0 +1,126 @@
+//! In tor's place under the front ends that operators run against floods.
+
+use std::collections::BTreeSet;
+use std::io::{BufRead as _, BufReader};
+use std::net::SocketAddr;
+
+use nix::sys::signal::Signal;
+use rustbalance_lab::client::fresh_user;
+
+use rustbalance_lab::{Client, Haproxy, Lab, OnionServiceSpec, free_port, wait_until};
+
+use crate::backends::rustbalance;
+use crate::clients::wait_until_cut;
+use crate::service::{Service, Spec, echo, echoes};
+
+/// HAProxy serves each source address twice.
+const TWICE_FOR_AN_ADDRESS: &str = "stick-table type ipv6 size 1k expire 1h store http_req_cnt
+  http-request track-sc0 src
+  http-request deny deny_status 429 if { sc_http_req_cnt(0) gt 2 }
+  http-request return status 200";
+
+/// A HAProxy with these rules, which expects a PROXY header.
+fn haproxy(lab: &Lab, rules: &str) -> (Haproxy, SocketAddr) {
+    let address = SocketAddr::from(([127, 0, 0, 1], free_port().expect("loopback has room")));
+    let haproxy = lab.haproxy(&format!(
+        "defaults\n  mode http\n  timeout connect 5s\n  timeout client 60s\n  \
+         timeout server 60s\nfrontend onion\n  bind {address} accept-proxy\n  {rules}\n"
+    ));
+    (haproxy.expect("HAProxy takes the configuration"), address)
+}
+
+/// The PROXY line that an echo behind this port gets for the circuit of `user`.
+fn line(client: &Client, onion: &str, port: u16, user: &str) -> String {
+    let open = || client.stream(onion, port, user).ok();
+    let stream = wait_until("a stream opens", 120, open).expect("the service is published");
+    let mut line = String::new();
+    BufReader::new(stream).read_line(&mut line).expect("the backend echoes the line");
+    line
+}
+
+fn source(line: &str) -> &str {
+    line.split(' ').nth(2).expect("a PROXY line has a source")
+}
+
+/// The circuit's number as scripts read it: from the last two of seven fields of the source, in 32
+/// signed bits. Every other byte of the line has to follow from the number and the port.
+fn number(line: &str, port: u16) -> i32 {
+    let fields: Vec<&str> = source(line).split(':').collect();
+    let half = |at: usize| u32::from_str_radix(fields[at], 16).expect("a half is hexadecimal");
+    let [high, low] = [5, 6].map(half);
+    let expected = format!("PROXY TCP6 fc00:dead:beef:4dad::{high:x}:{low:x} ::1 {low} {port}\r\n");
+    assert_eq!(line, expected);
+    i32::try_from(high << 16 | low).expect("the number is below 2^31")
+}
+
+/// Proves that C tor and RustBalance write one line, that its number names one circuit of any
+/// instance or listener, and that HAProxy limits a client by it.
+#[test]
+fn tors_proxy_line_names_one_client_for_haproxy_and_for_commands() {
+    let (lab, client) = crate::lab();
+    let (_haproxy, limited) = haproxy(lab, TWICE_FOR_AN_ADDRESS);
+    let root = tempfile::tempdir().expect("a temporary directory can be made");
+    let listener = format!("unix:{}/front.sock", root.path().display());
+    let backend = echo();
+    let tor = lab.onion_service(&OnionServiceSpec {
+        ports: vec![(80, backend.clone()), (90, listener.clone())],
+        vanguards_lite: true,
+        extra: "HiddenServiceExportCircuitID haproxy\n".to_owned(),
+    });
+    let tor = tor.expect("C tor takes the configuration");
+    let spec = |header_82: &str| Spec {
+        instances: 2,
+        backends: vec![backend.clone()],
+        port_lines: format!(
+            "proxy_protocol = \"tor\"\n\
+             [[service.port]]\nvirtual = 81\nbackends = [\"{limited}\"]\nproxy_protocol = \"tor\"\n\
+             [[service.port]]\nvirtual = 82\nbackends = [\"{backend}\"]\n\
+             proxy_protocol = \"{header_82}\"\n\
+             [[listen]]\naddress = \"{listener}\"\nproxy_protocol = true\nvirtual = 80\n"
+        ),
+        ..Spec::default()
+    };
+    let service = Service::start(lab, &spec("v1"));
+    let onion = &service.onion;
+    assert!(number(&line(client, &tor.hostname, 80, &fresh_user()), 80) > 0);
+
+    let users = [(); 8].map(|()| fresh_user());
+    let lines = users.each_ref().map(|user| line(client, onion, 80, user));
+    assert_eq!(line(client, onion, 80, &users[0]), lines[0], "a circuit has one number");
+    let daemons_user = fresh_user();
+    let daemons_line = line(client, &tor.hostname, 90, &daemons_user);
+    assert_eq!(line(client, &tor.hostname, 90, &daemons_user), daemons_line);
+    let all = lines.iter().chain([&daemons_line]);
+    let numbers: BTreeSet<i32> = all.map(|line| number(line, 80)).collect();
+    assert_eq!(numbers.len(), users.len() + 1, "{lines:?}, {daemons_line}");
+
+    let status =
+        |user: &String| client.fetch(onion, 81, "/", user).expect("HAProxy answers").status;
+    assert_eq!([0, 0, 0, 1].map(|user| status(&users[user])), [200, 200, 429, 200]);
+
+    // The address has no instance: a command has to find the circuit, here on the last one in use.
+    let instance = |user: &usize| {
+        let line = line(client, onion, 82, &users[*user]);
+        source(&line).split(':').nth(5).map(str::to_owned)
+    };
+    let closed = (1..users.len()).max_by_key(instance).expect("there are users");
+    println!("closing a circuit of instance {:?}", instance(&closed));
+    let [mut stays, mut cut] = [0, closed].map(|user| {
+        let mut stream = client.stream(onion, 80, &users[user]).expect("the circuit is open");
+        BufReader::new(&mut stream).read_line(&mut String::new()).expect("the backend echoes");
+        stream
+    });
+    assert!(rustbalance(&service, &["circuit", "close", source(&lines[closed])]).0);
+    wait_until_cut(&service, &mut cut);
+    assert!(echoes(&mut stays, 5));
+    assert!(rustbalance(&service, &["circuit", "ban", source(&daemons_line)]).0);
+    let banned = client.stream(&tor.hostname, 90, &daemons_user);
+    assert!(!banned.is_ok_and(|stream| BufReader::new(stream).lines().any(|line| line.is_ok())));
+    assert_eq!(service.service_status()["circuits"]["refused_banned_total"], 1);
+
+    service.configure(lab, &spec("tor"));
+    service.signal(Signal::SIGHUP);
+    let expected = lines[0].replace(" 80\r", " 82\r");
+    let is_tors = || (line(client, onion, 82, &users[0]) == expected).then_some(());
+    wait_until("the reload changes the line", 60, is_tors).expect("the reload is applied");
+}
