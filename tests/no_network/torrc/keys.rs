@@ -34,8 +34,10 @@ fn assert_refused(place: &Place, words: &str) {
 #[test]
 fn a_private_services_copy_has_its_clients_and_is_not_served_to_everybody() {
     let place = place();
+    let hostname = read(&place, "site/hostname");
     let said = place.rustbalance(&["key", "import", "site", "public/master.key"]);
-    assert_eq!((said.out.into_bytes(), said.err), (read(&place, "site/hostname"), String::new()));
+    assert_eq!(read(&place, "site/hostname"), hostname, "scripts go on reading tor's file");
+    assert_eq!((said.out.into_bytes(), said.err), (hostname, String::new()));
     assert!(!place.path("public/authorized_clients").exists());
 
     write(&place, "site/authorized_clients/one.auth", CLIENT);
