@@ -3,6 +3,7 @@
 mod bad_input;
 mod commands;
 mod cpus;
+mod csr;
 mod directory;
 mod hostname;
 mod process;

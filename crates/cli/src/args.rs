@@ -55,6 +55,7 @@ pub use self::events::EventsArgs;
 pub use self::hydra::{HydraArgs, HydraSubcommand, SwapArgs};
 pub(crate) use self::import::torrc_import;
 pub use self::import::{ImportArgs, ImportSubcommand};
+pub(crate) use self::key::{CsrArgs, csr_command};
 pub use self::key::{KeyArgs, KeySubcommand, OpeningArgs, PublishedBy};
 pub use self::log::LogArgs;
 pub use self::man::ManArgs;

@@ -1,6 +1,7 @@
-//! `rustbalance key`: make, import or show a master key, and derive credentials from one. Never
-//! prints a secret.
+//! `rustbalance key`: make, import or show a master key, derive credentials from one, and sign a
+//! request for a certificate. Never prints a secret.
 
+mod csr;
 mod service_directory;
 
 use std::io::Write;
@@ -25,17 +26,26 @@ use rustbalance_vault::{
 };
 
 use self::service_directory::{KEY_FILE, ServiceDirectory};
-use crate::args::{EXIT_FAILED, KeyArgs, KeySubcommand, OpeningArgs, PublishedBy};
+use crate::args::{CsrArgs, EXIT_FAILED, KeyArgs, KeySubcommand, OpeningArgs, PublishedBy};
 use crate::limits::{CREDENTIALS_FILE_BYTES_MAX, KEY_FILE_BYTES_MAX, LINE_FILE_BYTES_MAX};
 use crate::passphrase;
 
 /// Run the command: 0, or 1 with a sentence on stderr.
 pub fn run(args: &KeyArgs) -> ExitCode {
     let (mut out, mut err) = (std::io::stdout().lock(), std::io::stderr().lock());
-    match execute(&args.command, &args.opening, &mut out, &mut err) {
+    exit_code(execute(&args.command, &args.opening, &mut out, &mut err))
+}
+
+/// As [`run`], for `key csr`.
+pub(crate) fn run_for_csr(args: &CsrArgs) -> ExitCode {
+    exit_code(csr::execute(args, &mut std::io::stdout().lock()))
+}
+
+fn exit_code(outcome: anyhow::Result<()>) -> ExitCode {
+    match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            let _ = writeln!(err, "rustbalance: {error:#}");
+            let _ = writeln!(std::io::stderr(), "rustbalance: {error:#}");
             ExitCode::from(EXIT_FAILED)
         }
     }
@@ -58,9 +68,7 @@ fn execute(
     out: &mut impl Write,
     err: &mut impl Write,
 ) -> anyhow::Result<()> {
-    let OpeningArgs { identity, passphrase_fd } = opening;
-    let unlock = identity.clone().map_or(Unlock::Prompt, Unlock::Identity);
-    let unlocker = || passphrase::unlocker_with(&unlock, *passphrase_fd);
+    let unlocker = || unlocker(opening);
     if let Some(clients) = copied(command).and_then(AuthorizedClients::beside) {
         writeln!(err, "warning: {}", clients.warning()).context("cannot print a warning")?;
     }
@@ -71,7 +79,7 @@ fn execute(
             warn_of_leak(*published_by, format, err)
         }
         KeySubcommand::Seal { source, file, recipient } => {
-            seal(source, file, &seal_to(recipient, *passphrase_fd)?)
+            seal(source, file, &seal_to(recipient, opening.passphrase_fd)?)
         }
         KeySubcommand::Unseal { file, out } => {
             let (bytes, _) =
@@ -100,6 +108,11 @@ fn execute(
             None => Ok(()),
         },
     }
+}
+
+fn unlocker(opening: &OpeningArgs) -> anyhow::Result<Unlocker> {
+    let unlock = opening.identity.clone().map_or(Unlock::Prompt, Unlock::Identity);
+    passphrase::unlocker_with(&unlock, opening.passphrase_fd)
 }
 
 /// The file of keys from which a command makes another, with which a service can be run.

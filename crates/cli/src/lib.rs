@@ -92,6 +92,9 @@ pub fn main() -> ExitCode {
     if let Some((file, without)) = args::torrc_import(&matches) {
         return import::run_for_torrc(&file, &without);
     }
+    if let Some(args) = args::csr_command(&matches) {
+        return key::run_for_csr(&args);
+    }
     let cli = match args::command(&matches) {
         Ok(cli) => cli,
         Err(code) => return ExitCode::from(code),

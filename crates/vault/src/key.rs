@@ -162,8 +162,8 @@ impl MasterKey {
         self.secret.with(|secret| digest.update(secret.expose()));
     }
 
-    /// Sign a message of `vault::grant`, which begins with a label that no Tor document has.
-    #[cfg(feature = "cluster")]
+    /// Sign a message of `grant`, which begins with a label that no Tor document has, or of
+    /// `certificate_request`, which begins as DER does.
     pub(crate) fn sign(&self, message: &[u8]) -> [u8; 64] {
         let sign = |secret: &Secret| keypair(secret).as_ref().sign(message).to_bytes();
         self.secret.with(|secret| stack::wiped(|| sign(secret)))

@@ -17,6 +17,7 @@
 
 pub mod address;
 pub mod authorized_clients;
+pub mod certificate_request;
 pub mod client_keys;
 pub mod config;
 pub mod control_port;

@@ -33,6 +33,15 @@ pub const SHARED_BYTES_MAX: usize = 128 << 20;
 /// reads and closes them right after its configuration; if it has not by then, they can be swapped.
 pub(crate) const SHARED_SECONDS_MAX: u64 = 60;
 
+// Requests for a certificate.
+
+/// Shortest nonce of a certificate authority: 64 bits, the least that the CA/Browser Forum has had.
+pub(crate) const CA_NONCE_BYTES_MIN: usize = 8;
+/// Longest nonce of a certificate authority; HARICA's example has 14 bytes.
+pub(crate) const CA_NONCE_BYTES_MAX: usize = 128;
+/// Our own nonce: twice the 64 bits that the Forum recommends.
+pub(crate) const APPLICANT_NONCE_BYTES: usize = 16;
+
 // Passphrases.
 
 /// Work for a passphrase that is accepted, as a power of 2: scrypt takes 1 GiB for 20.

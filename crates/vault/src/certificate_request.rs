@@ -1,0 +1,112 @@
+//! The request by which the owner of an onion name proves it to a certificate authority: PKCS#10
+//! (RFC 2986), signed by the master key, with a nonce of each side (CA/Browser Forum, Baseline
+//! Requirements, appendix B). Called by `rustbalance key csr`.
+//!
+//! The request is a proof and nothing more: no certificate is made for the master key.
+
+use std::str::FromStr;
+
+use pkcs8::der::asn1::{AnyRef, BitStringRef, OctetStringRef};
+use pkcs8::der::{self, Encode as _, Tag, TagNumber, pem};
+use pkcs8::{AlgorithmIdentifierRef, ObjectIdentifier, SubjectPublicKeyInfoRef};
+
+use crate::key::MasterKey;
+use crate::limits::{APPLICANT_NONCE_BYTES, CA_NONCE_BYTES_MAX, CA_NONCE_BYTES_MIN};
+
+const CA_SIGNING_NONCE: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.23.140.41");
+const APPLICANT_SIGNING_NONCE: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.23.140.42");
+const EXTENSION_REQUEST: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.9.14");
+const SUBJECT_ALT_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.29.17");
+
+/// RFC 8410, section 3.
+const ED25519: AlgorithmIdentifierRef<'static> =
+    AlgorithmIdentifierRef { oid: ObjectIdentifier::new_unwrap("1.3.101.112"), parameters: None };
+
+const ATTRIBUTES: Tag = Tag::ContextSpecific { constructed: true, number: TagNumber::N0 };
+const DNS_NAME: Tag = Tag::ContextSpecific { constructed: false, number: TagNumber::N2 };
+
+/// The nonce of a certificate authority, parsed from hexadecimal digits.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CaNonce(Vec<u8>);
+
+/// Why a text is not a [`CaNonce`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CaNonceError {
+    /// Another character, or half a byte.
+    #[error("write two hexadecimal digits for each byte of the nonce, and nothing else")]
+    NotHex,
+    /// Too few or too many bytes.
+    #[error(
+        "a nonce has {CA_NONCE_BYTES_MIN} to {CA_NONCE_BYTES_MAX} bytes, and this one has {0}; \
+         copy it again from the certificate authority"
+    )]
+    Length(usize),
+}
+
+impl FromStr for CaNonce {
+    type Err = CaNonceError;
+
+    fn from_str(text: &str) -> Result<CaNonce, CaNonceError> {
+        let digit = |byte: &u8| char::from(*byte).to_digit(16);
+        let byte =
+            |pair: &[u8]| u8::try_from(digit(pair.first()?)? << 4 | digit(pair.get(1)?)?).ok();
+        let bytes: Option<Vec<u8>> = text.as_bytes().chunks(2).map(byte).collect();
+        let bytes = bytes.ok_or(CaNonceError::NotHex)?;
+        match bytes.len() {
+            CA_NONCE_BYTES_MIN..=CA_NONCE_BYTES_MAX => Ok(CaNonce(bytes)),
+            length => Err(CaNonceError::Length(length)),
+        }
+    }
+}
+
+/// Returns the signed request for the key's address, in PEM.
+pub fn sign(key: &MasterKey, nonce: &CaNonce) -> String {
+    let signed = || {
+        let info = request_info(key, nonce)?;
+        let signature = BitStringRef::from_bytes(&key.sign(&info))?.to_der()?;
+        let request = element(Tag::Sequence, &[info, ED25519.to_der()?, signature])?;
+        Ok::<_, der::Error>(pem::encode_string(
+            "CERTIFICATE REQUEST",
+            pem::LineEnding::LF,
+            &request,
+        )?)
+    };
+    signed().expect("only a length can fail, and every field is short")
+}
+
+/// `CertificationRequestInfo`, with an empty subject and the address as subjectAltName.
+fn request_info(key: &MasterKey, nonce: &CaNonce) -> der::Result<Vec<u8>> {
+    let address = key.onion_address();
+    let subject_public_key = BitStringRef::from_bytes(address.public_key())?;
+    let public_key = SubjectPublicKeyInfoRef { algorithm: ED25519, subject_public_key }.to_der()?;
+
+    let names = element(Tag::Sequence, &[element(DNS_NAME, &[address.to_string().into()])?])?;
+    // Critical, since the subject is empty: RFC 5280, section 4.2.1.6.
+    let extension = [SUBJECT_ALT_NAME.to_der()?, true.to_der()?, octets(&names)?];
+    let extensions = element(Tag::Sequence, &[element(Tag::Sequence, &extension)?])?;
+    let applicant_nonce: [u8; APPLICANT_NONCE_BYTES] = rand::random();
+    let mut attributes = [
+        attribute(CA_SIGNING_NONCE, octets(&nonce.0)?)?,
+        attribute(APPLICANT_SIGNING_NONCE, octets(&applicant_nonce)?)?,
+        attribute(EXTENSION_REQUEST, extensions)?,
+    ];
+    // DER orders a set by the encodings of its members.
+    attributes.sort();
+
+    let version = 0_u8.to_der()?;
+    let subject = element(Tag::Sequence, &[])?;
+    element(Tag::Sequence, &[version, subject, public_key, element(ATTRIBUTES, &attributes)?])
+}
+
+/// An attribute with one value.
+fn attribute(name: ObjectIdentifier, value: Vec<u8>) -> der::Result<Vec<u8>> {
+    element(Tag::Sequence, &[name.to_der()?, element(Tag::Set, &[value])?])
+}
+
+fn octets(bytes: &[u8]) -> der::Result<Vec<u8>> {
+    OctetStringRef::new(bytes)?.to_der()
+}
+
+fn element(tag: Tag, contents: &[Vec<u8>]) -> der::Result<Vec<u8>> {
+    AnyRef::new(tag, &contents.concat())?.to_der()
+}
