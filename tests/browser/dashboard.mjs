@@ -8,6 +8,8 @@
 //   RUSTBALANCE_CONTROL      optional: a file that gets a line when a step begins, so that a failure
 //                            of a client that fetches meanwhile can be told from its time
 //   RUSTBALANCE_SCREENSHOTS  optional: a directory for screenshots
+//   RUSTBALANCE_PROXY_LOGIN  optional: USER:PASSWORD of a reverse proxy with TLS at the URL; then
+//                            only the steps for such a proxy run, which need no Tor network
 //   CHROMIUM                 optional: the browser's path; by default `chromium` in PATH
 //
 // The process has to run arti instances (their number is changed between 1 and 2) and one backend
@@ -322,13 +324,47 @@ async function withoutScript(browser) {
   await context.close();
 }
 
+// ---------- behind a reverse proxy with TLS and a password of its own
+
+async function behindProxy(browser, login) {
+  const [username, password] = login.split(":");
+  const context =
+    await open(browser, { httpCredentials: { username, password }, ignoreHTTPSErrors: true });
+  await step("behind a proxy: the login link logs in, with a cookie for TLS alone", async () => {
+    await page.goto(`${url.href}#token=${encodeURIComponent(token)}`);
+    await page.waitForSelector("#turbo-form");
+    const cookies = await context.cookies();
+    check(cookies.length === 1 && cookies[0].secure, "one cookie, which is Secure");
+  });
+  await step("behind a proxy: the page is live", async () => {
+    await live();
+    await updates(2);
+  });
+  await step("behind a proxy: a backend is drained", () => commandBackend("drain", "draining", true));
+  await step("behind a proxy: a change needs the CSRF token", async () => {
+    const status = await page.evaluate(async () =>
+      (await fetch("/api/v1/turbo/reset", { method: "POST" })).status);
+    check(status === 403, `the change gets ${status}`);
+  });
+  await step("behind a proxy: the proxy's password is no login", async () => {
+    await send(page.locator("form[action='/logout'] button"));
+    await page.goto(url.href);
+    check(await loginForm() === 1, "the dashboard is still open");
+  });
+  await context.close();
+}
+
 const browser = await chromium.launch({
   executablePath: process.env.CHROMIUM ??
     process.env.PATH.split(":").map((folder) => join(folder, "chromium")).find(existsSync),
   args: ["--disable-gpu", "--disable-quic", "--disable-background-networking",
     "--disable-component-update", "--disable-sync", "--no-first-run"],
 });
-await withScript(browser);
-await withoutScript(browser);
+if (process.env.RUSTBALANCE_PROXY_LOGIN) {
+  await behindProxy(browser, process.env.RUSTBALANCE_PROXY_LOGIN);
+} else {
+  await withScript(browser);
+  await withoutScript(browser);
+}
 await browser.close();
 console.log("every step has passed");

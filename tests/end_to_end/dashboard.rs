@@ -1,11 +1,10 @@
 //! The dashboard in a real browser, and through Tor: on an onion address of its own, and no other.
 
 use std::io::{Read as _, Write as _};
-use std::path::Path;
 use std::process::Command;
 
 use rustbalance_lab::client::fresh_user;
-use rustbalance_lab::{Client, free_port, require, skipped, wait_until};
+use rustbalance_lab::{Client, free_port, wait_until};
 
 use crate::losses::loses_no_request;
 use crate::service::{Service, Spec, state_dir};
@@ -57,13 +56,7 @@ fn tor_browser_reaches_the_dashboard_at_an_address_of_its_own() {
 /// without, while a client fetches.
 #[test]
 fn a_browser_steers_the_service_and_clients_notice_nothing() {
-    let browser = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/browser");
-    let has_chromium = std::env::var_os("CHROMIUM").is_some() || require(&["chromium"]).is_ok();
-    let has_modules = browser.join("node_modules/.package-lock.json").exists();
-    if !has_chromium || !has_modules || require(&["node"]).is_err() {
-        skipped("there is no Chromium, Node.js or Playwright: scripts/setup installs them");
-        return;
-    }
+    let Some(mut node) = support::browser::dashboard_steps() else { return };
     let (lab, _) = crate::lab();
     let root = tempfile::tempdir().expect("a temporary directory can be made");
     std::fs::write(root.path().join("index.html"), "Hello").expect("it is ours");
@@ -77,8 +70,6 @@ fn a_browser_steers_the_service_and_clients_notice_nothing() {
     };
     let service = Service::start(lab, &spec);
     let token = std::fs::read_to_string(state_dir(&service).join("admin.token"));
-    let mut node = Command::new("node");
-    node.arg("dashboard.mjs").current_dir(&browser);
     node.env("RUSTBALANCE_URL", format!("http://127.0.0.1:{port}"));
     node.env("RUSTBALANCE_TOKEN", token.expect("it was made at the start").trim());
     loses_no_request(&service, || {

@@ -8,6 +8,7 @@ mod directory;
 mod hostname;
 mod process;
 mod released;
+mod reverse_proxy;
 mod starting;
 mod torrc;
 mod tuning;

@@ -4,6 +4,7 @@
 #![expect(clippy::missing_errors_doc, reason = "an error here is a text for a test to show")]
 
 pub mod arti_client;
+pub mod browser;
 pub mod daemon;
 pub mod directory;
 pub mod disk;
@@ -12,6 +13,7 @@ pub mod far;
 pub mod instances;
 pub mod introducer;
 pub mod machine;
+pub mod manual;
 pub mod named;
 pub mod nodes;
 pub mod offline;

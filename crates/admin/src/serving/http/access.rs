@@ -122,12 +122,14 @@ fn not_from_page() -> Refusal {
     Refusal::new(StatusCode::FORBIDDEN, detail)
 }
 
-/// The token that a request shows.
+/// The token that a request shows. Another scheme, such as Basic, is meant for a reverse proxy.
 fn bearer(headers: &HeaderMap) -> Option<&str> {
     let shown = headers.get(header::AUTHORIZATION)?;
     // What cannot be read is a wrong token.
-    let (scheme, token) = shown.to_str().unwrap_or_default().split_once(' ').unwrap_or_default();
-    Some(if scheme.eq_ignore_ascii_case("bearer") { token.trim() } else { "" })
+    let Some((scheme, token)) = shown.to_str().ok().and_then(|text| text.split_once(' ')) else {
+        return Some("");
+    };
+    scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
 impl Site {

@@ -76,11 +76,16 @@ fn check(site: &Site, entrance: Entrance, request: &Request) -> Result<(), Refus
     let headers = request.headers();
     // A page of another site, which DNS rebinding leads here, has no token, and learns little
     // from a probe. But no client shall find out by one which onion services run here.
+    let is_probe_path =
+        ["/healthz", "/readyz"].contains(&request.uri().path()) && entrance == Entrance::Network;
     let is_probe = |host: &Authority| {
-        ["/healthz", "/readyz"].contains(&request.uri().path())
-            && entrance == Entrance::Network
-            && !host.host().to_ascii_lowercase().trim_end_matches('.').ends_with(".onion")
+        is_probe_path && !host.host().to_ascii_lowercase().trim_end_matches('.').ends_with(".onion")
     };
+    // HAProxy's checks name no host; a browser always does.
+    let names_none = !headers.contains_key(header::HOST) && request.uri().authority().is_none();
+    if is_probe_path && names_none && request.method().is_safe() {
+        return Ok(());
+    }
     let host = host(request)
         .filter(|host| site.is_ours(host, entrance) || is_probe(host) || site.has_token(headers));
     let Some(host) = host else {

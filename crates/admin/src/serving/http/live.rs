@@ -13,7 +13,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use axum::body::{Body, Bytes};
 use axum::extract::State;
-use axum::http::{StatusCode, header};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::MissedTickBehavior;
@@ -111,7 +111,9 @@ pub(super) async fn events(
     let snapshots = site.live.newest.subscribe();
     let stream = PageFeed { snapshots, login: operator.login, site, _slot: slot };
     let body = Body::from_stream(futures::stream::unfold(stream, PageFeed::next));
-    let mut response = ([(header::CONTENT_TYPE, "text/event-stream")], body).into_response();
+    // Without the second header, nginx holds events back until its buffer is full.
+    let headers = [("content-type", "text/event-stream"), ("x-accel-buffering", "no")];
+    let mut response = (headers, body).into_response();
     response.extensions_mut().insert(EndlessBody);
     Ok(response)
 }

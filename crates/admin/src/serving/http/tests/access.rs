@@ -116,6 +116,26 @@ fn a_browser_reads_the_api_and_changes_need_its_csrf_token() {
 }
 
 #[test]
+fn a_reverse_proxys_password_neither_ends_a_login_nor_stands_for_a_token() {
+    while_served(|served| {
+        let (cookie, csrf) = served.log_in();
+        let basic = "Authorization: Basic YTpi";
+        let wrong = format!("Authorization: Bearer {}", "A".repeat(43));
+        for path in ["GET /api/v1/turbo", "GET /metrics"] {
+            assert_eq!(served.ask(path, &[&cookie, basic], "").status, 200, "{path}");
+            assert_eq!(served.ask(path, &[&cookie, &wrong], "").status, 401, "{path}");
+        }
+        let put = |line: &str| {
+            served.ask("PUT /api/v1/turbo", &[&cookie, basic, line], "{\"enabled\":false}").status
+        };
+        assert_eq!(put("X-Other: a"), 403);
+        assert_eq!(put(&format!("X-CSRF-Token: {csrf}")), 200);
+        let rebound = ["Host: attacker.example", &cookie, basic];
+        assert_eq!(served.ask_as("GET /api/v1/turbo", &rebound, "").status, 421);
+    });
+}
+
+#[test]
 fn a_change_from_another_site_is_refused_whatever_it_shows() {
     while_served(|served| {
         let ours = format!("Origin: http://{}", served.address);
@@ -184,7 +204,15 @@ fn a_name_that_is_not_ours_is_misdirected() {
             assert_eq!(answered.status, status, "{name}: {answered:?}");
         }
         let ours = format!("Host: 127.0.0.1:{port}");
-        assert_eq!(served.ask_as("GET /healthz", &[], "").status, 421);
+        for (nameless, status) in [
+            ("GET /healthz", 200),
+            ("GET /readyz", 200),
+            ("POST /healthz", 421),
+            ("GET /login", 421),
+            ("GET http://example.onion/healthz", 421),
+        ] {
+            assert_eq!(served.ask_as(nameless, &[], "").status, status, "{nameless}");
+        }
         assert_eq!(served.ask_as("GET /healthz", &[&ours, "Host: a.example"], "").status, 421);
         let whole = format!("GET http://a.example:{port}/healthz");
         assert_eq!(served.ask_as(&whole, &[&ours], "").status, 421);
