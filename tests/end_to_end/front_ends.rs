@@ -9,6 +9,8 @@ use rustbalance_lab::client::fresh_user;
 
 use rustbalance_lab::{Client, Haproxy, Lab, OnionServiceSpec, free_port, wait_until};
 
+use support::manual::recipe;
+
 use crate::backends::rustbalance;
 use crate::clients::wait_until_cut;
 use crate::service::{Service, Spec, echo, echoes};
@@ -18,6 +20,13 @@ const TWICE_FOR_AN_ADDRESS: &str = "stick-table type ipv6 size 1k expire 1h stor
   http-request track-sc0 src
   http-request deny deny_status 429 if { sc_http_req_cnt(0) gt 2 }
   http-request return status 200";
+
+/// As Cerberus's rules, HAProxy keys its table by the header's unique id and passes the id on. It
+/// counts requests, where Cerberus takes their rate.
+const TWICE_FOR_AN_ID: &str = "stick-table type string len 64 size 1k expire 1h store http_req_cnt
+  http-request track-sc0 fc_pp_unique_id
+  http-request deny deny_status 429 if { sc_http_req_cnt(0) gt 2 }
+  http-request return status 200 content-type text/plain lf-string %[fc_pp_unique_id]";
 
 /// A HAProxy with these rules, which expects a PROXY header.
 fn haproxy(lab: &Lab, rules: &str) -> (Haproxy, SocketAddr) {
@@ -123,4 +132,31 @@ fn tors_proxy_line_names_one_client_for_haproxy_and_for_commands() {
     let expected = lines[0].replace(" 80\r", " 82\r");
     let is_tors = || (line(client, onion, 82, &users[0]) == expected).then_some(());
     wait_until("the reload changes the line", 60, is_tors).expect("the reload is applied");
+}
+
+/// Proves that the manual's port lets rules like Cerberus's limit one client, and that the port
+/// which the import writes does not.
+#[test]
+fn the_recipe_for_cerberus_gives_haproxy_an_id_for_each_circuit() {
+    let (lab, client) = crate::lab();
+    let (_haproxy, address) = haproxy(lab, TWICE_FOR_AN_ID);
+    let address = address.to_string();
+    let changes = [("virtual = 80", "virtual = 81"), ("127.0.0.1:10000", &address)];
+    let spec = Spec {
+        instances: 1,
+        service_lines: recipe("migrating.md", "Cerberus", &changes),
+        backends: vec![address.clone()],
+        port_lines: "proxy_protocol = \"tor\"".to_owned(),
+        ..Spec::default()
+    };
+    let service = Service::start(lab, &spec);
+    let users = [fresh_user(), fresh_user()];
+    let fetch = |port, user: usize| {
+        let answer = client.fetch(&service.onion, port, "/", &users[user]);
+        answer.unwrap_or_else(|error| panic!("{error:#}\n{}", service.log()))
+    };
+    assert_eq!([0, 0, 0].map(|user| fetch(80, user).status), [200; 3]);
+    assert_eq!([0, 0, 0].map(|user| fetch(81, user).status), [200, 200, 429]);
+    let id = String::from_utf8(fetch(81, 1).body).expect("HAProxy answers with the id");
+    assert!(rustbalance(&service, &["circuit", "close", &id]).0, "{id}");
 }
