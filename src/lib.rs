@@ -38,6 +38,7 @@
 //! | start | [`Launch`]; it reports [`Notice`]s, or fails with a [`LaunchError`] |
 //! | take streams | [`Handlers`], [`Inbox`], [`HandlerStream`]; for axum, `OnionListener` |
 //! | change services and ports | [`Running::apply_full`], [`Running::set_ports`] |
+//! | add and remove services at run time | [`Running::add_service`], [`NewService`] |
 //! | slow down or close a client | [`Running::set_verdict`], [`Running::close_circuit`] |
 //! | change the number of instances | [`Running::turbo`] |
 //! | watch | [`Running::progress`], [`Running::full_status`] |
@@ -60,7 +61,7 @@
 //!
 //! | feature | adds | default |
 //! |---|---|---|
-//! | `axum` | `OnionListener` and `OnionPeer` | no |
+//! | `axum` | `OnionListener`, `OnionPeer` and `OnionOrigin` | no |
 //! | `admin` | admin socket, dashboard, API, metrics | with `cli` |
 //! | `sealed`, `cluster` | sealed keys; clusters | yes |
 //! | `pow` | proof of work, with crates under LGPL-3.0 | yes |
@@ -84,8 +85,8 @@ pub use rustbalance_config::builder::{ConfigBuilder, PortBuilder, ServiceBuilder
 pub use rustbalance_config::{Config, ConfigError, FullConfig};
 #[doc(inline)]
 pub use rustbalance_node::{
-    Changes, Launch, LaunchError, Notice, Progress, Running, UnknownService, VaultError,
-    install_crypto,
+    AddedService, Changes, Launch, LaunchError, NewService, Notice, Progress, Running,
+    ServiceError, UnknownService, VaultError, install_crypto,
 };
 #[doc(inline)]
 pub use rustbalance_proxy::config::{BackendAddress, PortConfig, PortTarget, Verdict};
@@ -93,11 +94,13 @@ pub use rustbalance_proxy::config::{BackendAddress, PortConfig, PortTarget, Verd
 pub use rustbalance_proxy::handler::{HandlerStream, Handlers, Inbox};
 #[cfg(feature = "axum")]
 #[doc(inline)]
-pub use rustbalance_proxy::handler::{OnionListener, OnionPeer};
+pub use rustbalance_proxy::handler::{OnionListener, OnionOrigin, OnionPeer};
 #[doc(inline)]
 pub use rustbalance_types::log_book::{Entries, Entry, LevelRefused, LogBook};
 #[doc(inline)]
 pub use rustbalance_types::stream::CircuitId;
+#[doc(inline)]
+pub use rustbalance_vault::MasterKey;
 #[doc(inline)]
 pub use rustbalance_vault::sealed::Passphrase;
 

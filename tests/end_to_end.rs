@@ -4,6 +4,8 @@
 //! The lab is the one that `RUSTBALANCE_LAB_DIR` names, or a new one. `.config/nextest.toml` says
 //! which tests run beside others; under `cargo test`, run them with one test thread.
 
+#[path = "end_to_end/added.rs"]
+mod added;
 #[path = "end_to_end/arti.rs"]
 mod arti;
 #[path = "end_to_end/backends.rs"]

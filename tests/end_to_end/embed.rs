@@ -1,9 +1,10 @@
 //! The library inside another program: the examples, reached by a real client.
 
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::path::Path;
-use std::process::{Child, Stdio};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
 
+use rustbalance_lab::client::fresh_user;
 use rustbalance_lab::{Lab, wait_until};
 use serde_json::Value;
 
@@ -32,10 +33,13 @@ impl Program {
         let tables = toml::to_string(&whole["arti"]).expect("it was TOML");
         let arti = dir.join("arti.toml");
         std::fs::write(&arti, tables).expect("a file");
+        Program::spawn(lab, &example, &[dir.join("state"), arti])
+    }
+
+    fn spawn(lab: &Lab, example: &Path, arguments: &[PathBuf]) -> Program {
         let child = lab
             .command(example.to_str().expect("the path is UTF-8"))
-            .arg(dir.join("state"))
-            .arg(&arti)
+            .args(arguments)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::inherit())
@@ -90,4 +94,82 @@ fn a_tokio_program_serves_changes_its_backends_and_stops() {
     words.write_all(b"stop\n").expect("it reads");
     let ended = wait_until("it ends", 30, || program.0.try_wait().expect("it is our child"));
     assert!(ended.expect("it ends").success());
+}
+
+/// Link the gate with `panic = "abort"` against the libraries of this build. The last crate chooses
+/// the panic runtime, and a profile of its own would compile every dependency again.
+fn build_gate(dir: &Path) -> PathBuf {
+    let run = |command: &mut Command| {
+        let output = command.current_dir(env!("CARGO_MANIFEST_DIR")).output().expect("it starts");
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8(output.stdout).expect("it prints text")
+    };
+    let mut cargo = Command::new(env!("CARGO"));
+    // Build scripts of dependencies run again if they see the variables of this package.
+    let is_of_package =
+        |name: &String| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
+    for name in std::env::vars().map(|(name, _)| name).filter(is_of_package) {
+        cargo.env_remove(name);
+    }
+    let built = run(cargo.args([
+        "build",
+        "--locked",
+        "--workspace",
+        "--examples",
+        "--message-format=json",
+    ]));
+    let messages: Vec<Value> =
+        built.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
+    let gate = dir.join("embed_gate");
+    let mut rustc = Command::new("rustc");
+    rustc.args(["--edition=2024", "-Cpanic=abort", "examples/embed_gate.rs", "-o"]).arg(&gate);
+    for name in ["axum", "rustbalance", "tokio"] {
+        let artifacts = messages.iter().filter(|message| message["target"]["name"] == name);
+        let files = artifacts.filter_map(|artifact| artifact["filenames"].as_array()).flatten();
+        let library = files.filter_map(Value::as_str).find(|file| file.ends_with(".rlib"));
+        rustc.arg(format!("--extern={name}={}", library.expect("cargo names the library")));
+    }
+    let libraries = Path::new(env!("CARGO_BIN_EXE_rustbalance")).with_file_name("deps");
+    run(rustc.arg(format!("-Ldependency={}", libraries.display())));
+    gate
+}
+
+#[test]
+fn a_gate_that_aborts_on_panic_prefers_and_bans_circuits_and_rotates_its_mirror() {
+    let dir = tempfile::tempdir().expect("a temporary directory can be made");
+    let gate = build_gate(dir.path());
+    let (lab, client) = crate::lab();
+    let config = dir.path().join("gate.toml");
+    let keys = "state_dir = \"state\"\ndrain_s = 1\nadded_services_max = 2";
+    std::fs::write(&config, format!("{keys}\n{}", lab.arti_toml())).expect("there is room");
+    let mut program = Program::spawn(lab, &gate, &[config]);
+    let mut input = program.0.stdin.take().expect("it is piped");
+    let mut lines = BufReader::new(program.0.stdout.take().expect("it is piped")).lines();
+    let mut line = || lines.next().expect("the gate prints more").expect("it is text");
+    assert_eq!(line(), "panic = \"abort\"");
+    let mut next_mirror = || line().strip_prefix("mirror ").expect("an address follows").to_owned();
+    let get = |onion: &str, path, user: &str| {
+        let answer = client.fetch(onion, 80, path, user).ok()?;
+        Some((answer.status, String::from_utf8_lossy(&answer.body).into_owned()))
+    };
+    let visit = |onion: &str| {
+        let user = fresh_user();
+        let passed = wait_until("the gate answers", 60, || get(onion, "/pass", &user));
+        assert_eq!(passed.expect("the mirror is reachable").0, 200);
+        get(onion, "/", &user).expect("the site answers").1
+    };
+
+    let first = next_mirror();
+    assert_eq!(visit(&first), "The site, on mirror-1\n");
+    let flooder = fresh_user();
+    let statuses = [(); 4].map(|()| get(&first, "/", &flooder).map(|(status, _)| status));
+    assert_eq!(statuses, [Some(403), Some(403), Some(403), None]);
+
+    input.write_all(b"\n").expect("the gate reads");
+    assert_eq!(visit(&next_mirror()), "The site, on mirror-2\n");
+    let is_gone = || get(&first, "/pass", &fresh_user()).is_none().then_some(());
+    wait_until("the first mirror is gone", 60, is_gone).expect("the gate has removed it");
+    drop(input);
+    let ended = wait_until("the gate ends", 30, || program.0.try_wait().expect("it is our child"));
+    assert!(ended.expect("the gate drains").success());
 }

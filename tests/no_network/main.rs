@@ -1,5 +1,6 @@
 //! The real binary without a Tor network: its commands, its answers to bad input, its process.
 
+mod added;
 mod bad_input;
 mod commands;
 mod cpus;

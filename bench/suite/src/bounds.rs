@@ -349,6 +349,10 @@ fn rules_of_circuits() -> [Rule; 6] {
     ]
 }
 
+fn of_added_services(samples: &[Sample], figure: &str) -> Option<f64> {
+    Some(summary(samples, memory::NAME, memory::ADDED, &["RustBalance"], figure)?.median)
+}
+
 /// The others beside C tor.
 fn rules_of_tor() -> Vec<Rule> {
     vec![
@@ -396,6 +400,16 @@ fn rules_of_tor() -> Vec<Rule> {
                 let one = of(&memory::case_name(1), C_TOR)?;
                 Some(two.median / one.median)
             },
+        },
+        Rule {
+            name: "memory.added",
+            suite: memory::NAME,
+            measure: |samples| of_added_services(samples, memory::ADDED_MEMORY),
+        },
+        Rule {
+            name: "memory.added-cpu",
+            suite: memory::NAME,
+            measure: |samples| of_added_services(samples, memory::ADDED_CPU),
         },
         Rule {
             name: "start.ready",

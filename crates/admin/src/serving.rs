@@ -1,11 +1,11 @@
 //! The admin socket: requests from other processes of this machine, and the answers.
 //!
 //! A unix socket in the state directory, mode 0600: a user who may read the master key may connect.
-//! It serves the API of [`http`], which the commands call through [`client`]. Three requests begin
-//! with a line of JSON instead: `{"command":"handover"}` and `{"command":"revocations"}`, with
-//! which a new process takes over from this one ([`succession`], [`revocations`]), and
-//! `{"command":"unlock"}`, which a passphrase follows, since the buffers of an HTTP server keep
-//! what went through them. The length of a request, its time and the number of connections are
+//! It serves the API of [`http`], which the commands call through [`client`]. Some requests begin
+//! with a line of JSON instead: those with which a new process takes over from this one
+//! ([`succession`], [`revocations`]), and those with a secret (`{"command":"unlock"}`,
+//! [`services`]), since the buffers of an HTTP server keep what went through them.
+//! The length of a request, its time and the number of connections are
 //! bounded. The server runs on the control core, and knows the rest of the process only as a
 //! [`StatusSource`].
 
@@ -17,6 +17,7 @@ pub mod metrics;
 pub mod onionbalance;
 pub mod revocations;
 mod server;
+pub mod services;
 pub mod succession;
 
 use std::sync::Arc;
@@ -116,6 +117,12 @@ pub trait StatusSource: Send + Sync + 'static {
 
     /// The component that can hand the service over; by default none.
     fn succession(&self) -> Option<&dyn succession::Succession> {
+        None
+    }
+
+    /// The services that are added at run time; by default none can be.
+    #[doc(hidden)]
+    fn added_services(&self) -> Option<&dyn services::ServiceCommands> {
         None
     }
 

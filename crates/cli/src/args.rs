@@ -20,6 +20,7 @@ mod key;
 mod log;
 mod man;
 mod run;
+mod service;
 mod speed;
 mod status;
 mod target;
@@ -60,6 +61,7 @@ pub use self::key::{KeyArgs, KeySubcommand, OpeningArgs, PublishedBy};
 pub use self::log::LogArgs;
 pub use self::man::ManArgs;
 pub use self::run::RunArgs;
+pub(crate) use self::service::{AddServiceArgs, ServiceSubcommand};
 pub use self::status::StatusArgs;
 pub(crate) use self::target::full_configuration;
 pub use self::target::{Target, configuration};
@@ -98,6 +100,7 @@ pub const EXIT_CONFIG: u8 = 78;
     arg_required_else_help = true,
     disable_help_subcommand = true,
     subcommand(client::command()),
+    subcommand(service::command()),
     subcommand(speed::command()),
     subcommand(upgrade::command())
 )]
@@ -191,6 +194,11 @@ pub(crate) fn command(matches: &clap::ArgMatches) -> Result<Cli, u8> {
 /// The command, if it is `client`.
 pub(crate) fn client_command(matches: &clap::ArgMatches) -> Option<ClientSubcommand> {
     clap::FromArgMatches::from_arg_matches(matches.subcommand_matches("client")?).ok()
+}
+
+/// The subcommand of `service`, if that is the command.
+pub(crate) fn service_command(matches: &clap::ArgMatches) -> Option<ServiceSubcommand> {
+    clap::FromArgMatches::from_arg_matches(matches.subcommand_matches("service")?).ok()
 }
 
 /// Print what clap found; returns the exit code.

@@ -186,7 +186,7 @@ fn import(
 }
 
 /// The key in a file or on standard input, in any form.
-fn read_key(source: &Path) -> anyhow::Result<(MasterKey, Option<KeyFormat>)> {
+pub(crate) fn read_key(source: &Path) -> anyhow::Result<(MasterKey, Option<KeyFormat>)> {
     let is_input = source == Path::new("-") && source.symlink_metadata().is_err();
     let (bytes, protection) = match is_input {
         true => {

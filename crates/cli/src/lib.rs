@@ -43,6 +43,7 @@ mod passphrase;
 mod process;
 mod procfs;
 pub mod run;
+mod service;
 mod signals;
 mod speed;
 pub mod status;
@@ -82,6 +83,9 @@ pub fn main() -> ExitCode {
     }
     if let Some(command) = args::client_command(&matches) {
         return client::run(command);
+    }
+    if let Some(command) = args::service_command(&matches) {
+        return service::run(command);
     }
     if let Some(matches) = matches.subcommand_matches("speed") {
         return speed::run(matches.get_flag("json"));

@@ -15,8 +15,8 @@ use crate::target::socket;
 /// Run `status`.
 pub fn run(args: &StatusArgs) -> ExitCode {
     if args.ready {
-        let render = |status: &ProcessStatus| Ok(readiness(status));
-        return show_and_judge(&args.target, client::status, render, ProcessStatus::is_ready);
+        let render = |status: &FullStatus| Ok(readiness(status));
+        return show_and_judge(&args.target, client::full_status, render, FullStatus::is_ready);
     }
     show(&args.target, client::full_status, |status| match args.json {
         true => json(status),
@@ -25,12 +25,13 @@ pub fn run(args: &StatusArgs) -> ExitCode {
 }
 
 /// A line for each service that is not ready, or `ready`: what a health probe shows.
-fn readiness(status: &ProcessStatus) -> String {
+fn readiness(status: &FullStatus) -> String {
     if status.is_ready() {
         return "ready\n".to_owned();
     }
-    let missing = status.services.iter().filter(|service| !service.is_ready());
-    let lines = missing.map(|service| {
+    let services = status.services.iter().zip(&status.extension.services);
+    let missing = services.filter(|(service, extension)| !extension.added && !service.is_ready());
+    let lines = missing.map(|(service, _)| {
         let reason = service.reason.as_deref().unwrap_or("its descriptor is not on the HSDirs");
         format!("{}: not ready ({reason})\n", service.name)
     });
@@ -85,6 +86,9 @@ pub(crate) fn json(value: &impl serde::Serialize) -> serde_json::Result<String> 
 
 fn human(status: &FullStatus) -> String {
     let mut text = cluster_problems(status);
+    if status.services.is_empty() && text.is_empty() {
+        text.push_str("no service; `rustbalance service add` adds one\n");
+    }
     for (service, extension) in status.services.iter().zip(&status.extension.services) {
         text.push_str(&service.summary);
         text.push('\n');
@@ -333,9 +337,9 @@ mod tests {
     #[test]
     fn a_probe_reads_which_service_is_not_ready_and_why() {
         let mut status: ProcessStatus = serde_json::from_str(DOCUMENT).expect("the contract");
-        assert_eq!((status.is_ready(), &*readiness(&status)), (true, "ready\n"));
+        assert_eq!((status.is_ready(), &*readiness(&status.clone().into())), (true, "ready\n"));
         status.services[0].descriptors[0].hsdirs_ok = 0;
-        let text = readiness(&status);
+        let text = readiness(&status.clone().into());
         assert_eq!((status.is_ready(), &*text), (false, "main: not ready (no guard answers)\n"));
         status.services[0].descriptors.clear();
         assert!(!status.is_ready(), "nothing is published");

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use toml::{Table, Value};
 
+use crate::limits::ADDED_SERVICES_DEFAULT;
 use crate::{Config, ConfigError, FullConfig};
 
 /// Builds a [`FullConfig`] or a [`Config`] in code.
@@ -48,7 +49,8 @@ impl ConfigBuilder {
         builder.set("state_dir", path(state_dir.as_ref()))
     }
 
-    /// Add a service. A configuration needs at least one.
+    /// Add a service. Without one, the process serves only the services that
+    /// `Running::add_service` adds.
     #[must_use]
     pub fn service(mut self, service: ServiceBuilder) -> ConfigBuilder {
         push(&mut self.tables, "service", service.table);
@@ -85,7 +87,9 @@ impl ConfigBuilder {
     /// [`Problem::key`](crate::Problem::key).
     pub fn build_full(&self) -> Result<FullConfig, ConfigError> {
         let base = std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/"));
-        FullConfig::from_value(&self.tables, &base)
+        let mut tables = self.tables.clone();
+        tables.entry("added_services_max").or_insert((ADDED_SERVICES_DEFAULT as i64).into());
+        FullConfig::from_value(&tables, &base)
     }
 
     /// As [`build_full`](Self::build_full).
@@ -123,6 +127,12 @@ impl ServiceBuilder {
     pub fn set(mut self, key: &str, value: impl Into<Value>) -> ServiceBuilder {
         self.table.insert(key.to_owned(), value.into());
         self
+    }
+
+    /// Returns the keys that were set.
+    #[doc(hidden)]
+    pub fn into_table(self) -> Table {
+        self.table
     }
 }
 

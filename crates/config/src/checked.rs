@@ -17,6 +17,7 @@ use crate::memory::MemoryMax;
 use crate::problem::{ConfigError, Problem};
 use crate::{address, place};
 
+mod added;
 mod admin;
 mod arti;
 mod check;

@@ -10,11 +10,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 
+use rustbalance_onion::config::{DefenceSettings, SingleOnion};
 use rustbalance_proxy::config::PortConfig;
 use toml::Value;
 
 use crate::checked::{Config, Overrides, Service, from_raw, read_file};
 use crate::explain::explain_full;
+use crate::limits::ADDED_SERVICES_DEFAULT;
 use crate::problem::{ConfigError, Problem};
 use crate::raw;
 
@@ -38,6 +40,12 @@ pub struct FullConfig {
 pub struct ConfigExtension {
     /// Whether new clients are served while earlier streams drain.
     pub drain_serves_new: bool,
+    /// `None` for the default; see [`ConfigExtension::added_services_max`].
+    pub(crate) added_services_max: Option<usize>,
+    /// `[defence]` of a configuration without a service. Otherwise each service carries it.
+    pub(crate) defence: DefenceSettings,
+    /// The same for `[single_onion]`.
+    pub(crate) single_onion: Option<SingleOnion>,
     /// By the name of the service; see [`ConfigExtension::service`].
     pub(crate) services: BTreeMap<String, ServiceExtension>,
 }
@@ -50,6 +58,8 @@ pub struct ServiceExtension {
     pub hostname_file: Option<PathBuf>,
     /// Whether `[service.pow] queue_rate` is `"auto"`. The settings have the default rate then.
     pub is_queue_rate_auto: bool,
+    /// The most instances that keep introduction points; `None` for all.
+    pub intro_instances: Option<u16>,
     /// The ports with `proxy_protocol = "tor"`, each by its first number. Their configuration has
     /// version 1.
     pub tor_line_ports: BTreeSet<u16>,
@@ -109,6 +119,17 @@ impl FullConfig {
         from_raw(raw, file, problems)
     }
 
+    /// Single onion mode, if the process is in it.
+    pub fn single_onion(&self) -> Option<&SingleOnion> {
+        let without_services = self.extension.single_onion.as_ref();
+        self.config.single_onion().or(without_services.filter(|_| self.services.is_empty()))
+    }
+
+    /// The settings of `[defence]`.
+    pub(crate) fn defence(&self) -> DefenceSettings {
+        self.services.first().map_or(self.extension.defence, |service| service.settings.defence)
+    }
+
     /// The configuration, overridden by the options of the command line.
     ///
     /// # Errors
@@ -125,10 +146,9 @@ impl ConfigExtension {
         self.services.get(name).cloned().unwrap_or_default()
     }
 
-    /// [`ServiceExtension::tor_line_ports`], by the name of the service.
-    pub fn tor_line_ports(&self) -> BTreeMap<String, BTreeSet<u16>> {
-        let services = self.services.iter();
-        services.map(|(name, service)| (name.clone(), service.tor_line_ports.clone())).collect()
+    /// The most services that may be added at run time.
+    pub fn added_services_max(&self) -> usize {
+        self.added_services_max.unwrap_or(ADDED_SERVICES_DEFAULT)
     }
 
     /// Set the keys of a service. Defaults are not stored, so that equal keys compare equal.

@@ -262,3 +262,8 @@ const _: () = assert!(
     HYDRA_SWAPS_PER_HOUR_MAX as u64 + 3600 / ROULETTE_EPOCH_SECONDS_MIN
         <= 3600 / PUBLISH_ROUND_INTERVAL_SECONDS
 );
+
+/// Services that may be added at run time, by default. One more is refused.
+pub(crate) const ADDED_SERVICES_DEFAULT: usize = 256;
+/// The most that `added_services_max` may be.
+pub(crate) const ADDED_SERVICES_MAX: usize = 1024;

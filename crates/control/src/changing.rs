@@ -57,6 +57,11 @@ impl Changing {
         self.handing_over.load(Ordering::Relaxed) || self.beside_predecessor.load(Ordering::Relaxed)
     }
 
+    /// Whether a new process takes over, or has done so.
+    pub fn is_handing_over(&self) -> bool {
+        self.handing_over.load(Ordering::Relaxed)
+    }
+
     /// Whether the process ends, or a new one takes over.
     #[cfg_attr(not(feature = "cluster"), expect(dead_code, reason = "only nodes ask"))]
     pub(crate) fn is_ending(&self) -> bool {

@@ -28,10 +28,16 @@ pub fn problems(config: &Config, service: &Service) -> Vec<String> {
     problems
 }
 
+/// Why the client directory of a service that is added at run time cannot be read.
+pub fn directory_problem(service: &Service) -> Option<String> {
+    let directory = service.settings.clients_directory.as_ref()?;
+    read_directory(directory).err().map(|error| error.to_string())
+}
+
 /// Read the clients of all services again. Blocks.
 pub fn read_all(registry: &ServiceRegistry) {
     for form in registry.served() {
-        if let Err(error) = form.service.read_clients(&registry.common().state_dir) {
+        if let Err(error) = form.service.read_clients(&form.directory) {
             tracing::error!(service = form.name(), "{error}");
         }
     }
@@ -60,7 +66,7 @@ pub fn command(
     let mut meant = registry.served();
     meant.retain(|one| match service {
         Some(name) => one.name() == name,
-        None => one.service.is_private(),
+        None => one.service.is_private() && !one.is_added,
     });
     let one = match (&meant[..], service) {
         ([one], _) => one,

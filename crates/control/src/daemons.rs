@@ -177,7 +177,7 @@ impl Daemons {
     /// The listeners for daemons: one for each of them and service.
     pub fn listens(&self) -> Vec<ListenConfig> {
         let mut names: Vec<String> = Vec::new();
-        for one in self.registry.all() {
+        for one in self.registry.all_configured() {
             if !names.iter().any(|name| name == one.name()) {
                 names.push(one.name().to_owned());
             }
@@ -317,9 +317,9 @@ impl Daemons {
 
     /// The services that a daemon shall carry now.
     fn carried(&self, settings: &DaemonSettings) -> Vec<Carried> {
-        let mut services = self.registry.served();
+        let mut services = self.registry.configured();
         // Services that go are carried until they are gone.
-        for one in self.registry.all() {
+        for one in self.registry.all_configured() {
             if !services.iter().any(|other| other.name() == one.name()) {
                 services.push(one);
             }

@@ -131,7 +131,10 @@ impl Hydra {
     ) -> Result<SwapAnswer, SwapRefused> {
         let Ok(_services_stay) = self.changing.begin() else { return Err(SwapRefused::Ending) };
         let mut services = registry.served();
-        services.retain(|one| request.service.as_ref().is_none_or(|name| one.name() == name));
+        services.retain(|service| match &request.service {
+            Some(name) => service.name() == name,
+            None => service.intro_instances.is_none() || can_swap(service, request.instance),
+        });
         if services.is_empty() {
             return Err(SwapRefused::Unknown);
         }
@@ -181,7 +184,7 @@ impl Hydra {
     /// Hydra's status of a service.
     pub fn status(&self, service: &Arc<ServiceShared>) -> HydraStatus {
         let rules = *self.rules.borrow();
-        let locals = service.service.local_instances();
+        let locals = service.service.point_holders();
         let with = |roles: &[Role]| {
             let those = locals.iter().filter(|local| roles.contains(&local.role()));
             those.map(|local| local.entry.number).collect()
@@ -214,6 +217,12 @@ impl Hydra {
     }
 }
 
+/// Whether `instance` is one of several that keep a service's points.
+fn can_swap(service: &ServiceShared, instance: u16) -> bool {
+    let holders = service.service.point_holders();
+    holders.len() > 1 && holders.iter().any(|local| local.entry.number == instance)
+}
+
 impl ServiceWatch {
     /// Check every instance of a service, and apply the resulting changes of roles.
     fn poll(&mut self, service: &ServiceShared, cores: &Cores, rules: &Rules, now: Instant) {
@@ -224,7 +233,7 @@ impl ServiceWatch {
         let is_new = !std::mem::replace(&mut self.is_found, is_found) && is_found;
         // A new instance begins with the mean baseline of the others.
         let usual = usual / self.detectors.len().max(1) as f64;
-        follow(&mut self.detectors, &service.service.local_instances(), || Detector::new(usual));
+        follow(&mut self.detectors, &service.service.point_holders(), || Detector::new(usual));
         if let Some(usual) = of_peers.filter(|_| is_new) {
             self.detectors.iter_mut().for_each(|(_, one)| one.expect(usual.into()));
         }
@@ -265,8 +274,8 @@ impl ServiceWatch {
     }
 
     fn detect(&mut self, service: &ServiceShared, cores: &Cores, rules: &Rules, now: Instant) {
-        let sum =
-            |of: fn(&LocalInstance) -> u64| self.detectors.iter().map(|(local, _)| of(local)).sum();
+        let locals = service.service.local_instances();
+        let sum = |of: fn(&LocalInstance) -> u64| locals.iter().map(|local| of(local)).sum();
         // Every core serves clients that come to the points of one.
         let rendezvous = sum(|local| local.counters.rendezvous_total());
         let failed = sum(|local| {

@@ -7,11 +7,12 @@
 #[cfg(any(test, feature = "fault-injection"))]
 pub mod testing;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use rustbalance_config::full::{ConfigExtension, ServiceExtension};
 use rustbalance_onion::config::RemoteConfig;
 use rustbalance_onion::publish::permit::Reason;
 pub use rustbalance_onion::publish::revision::revisions_file;
@@ -61,22 +62,25 @@ pub struct Common {
     pub handlers: Handlers,
     /// Backends that are onion services.
     pub visits: Arc<Visits>,
-    /// The ports with `proxy_protocol = "tor"`, by the name of their service. Written by the start
-    /// and by a reload, before they make or change a service.
-    pub tor_line_ports: watch::Sender<BTreeMap<String, BTreeSet<u16>>>,
+    /// The keys for which `ServiceOptions` has no field. Written by the start and by a reload,
+    /// before they make or change a service.
+    pub extension: watch::Sender<ConfigExtension>,
 }
 
 impl Common {
-    /// The ports of this service that have `proxy_protocol = "tor"`.
-    pub fn tor_line_ports_of(&self, service: &str) -> BTreeSet<u16> {
-        self.tor_line_ports.borrow().get(service).cloned().unwrap_or_default()
-    }
-
-    /// The backends that are not sockets.
-    fn reach(&self) -> Reach {
+    /// The backends that are not sockets, for the service with this name.
+    fn reach(&self, service: &str) -> Reach {
         let onions: Arc<dyn OpenOnion> = Arc::clone(&self.visits) as _;
-        Reach { handlers: self.handlers.clone(), onions: Some(onions) }
+        Reach { handlers: self.handlers.for_service(service), onions: Some(onions) }
     }
+}
+
+/// Where a service comes from.
+enum ServiceSource {
+    /// The configuration; with the earlier forms that the service replaces.
+    Configured(Vec<Arc<ServiceShared>>),
+    /// A request at run time; with the directory of the service's files.
+    Added(PathBuf),
 }
 
 /// What the control core alone uses of a service.
@@ -95,6 +99,12 @@ pub struct ServiceShared {
     pub plane: Arc<Plane>,
     /// The address, `<56 characters>.onion`.
     pub onion: String,
+    /// Whether it was added at run time. Such a service has one form, and no external instance.
+    pub is_added: bool,
+    /// The directory of its files: the state directory, unless it is added.
+    pub directory: PathBuf,
+    /// The most instances that keep its points; `None` for all.
+    pub intro_instances: Option<u16>,
     /// A lasting warning about the address, for the status.
     pub warning: Option<&'static str>,
     /// Its keys. Written by a reload, the vault and the cluster; read by the publisher.
@@ -111,16 +121,25 @@ pub struct ServiceShared {
 impl ServiceShared {
     fn new(
         options: ServiceOptions,
+        extension: &ServiceExtension,
         common: &Common,
-        replaces: Vec<Arc<ServiceShared>>,
+        source: ServiceSource,
     ) -> Result<Arc<ServiceShared>, RevisionError> {
         let ServiceOptions { mut settings, ports, circuit_limits, keys } = options;
-        let revisions = Revisions::load(&revisions_file(&common.state_dir, &settings.name))?;
+        let (is_added, directory, replaces) = match source {
+            ServiceSource::Configured(replaces) => (false, common.state_dir.clone(), replaces),
+            ServiceSource::Added(directory) => (true, directory, Vec::new()),
+        };
+        let revisions = Revisions::load(&revisions_file(&directory, &settings.name))?;
         let onion = keys.onion_address().to_string();
         // The mode is that of the process, which has no vanguards in single onion mode.
         let own = settings.single_onion.take();
         settings.single_onion = common.is_single_onion.then(|| own.unwrap_or_default());
-        let warning = crate::single_onion::begin(&common.state_dir, &settings, &onion);
+        // The address of an added service reaches no disk.
+        let warning = match is_added {
+            true => Ok(crate::single_onion::warning(&common.state_dir, &settings, &onion)),
+            false => crate::single_onion::begin(&common.state_dir, &settings, &onion),
+        };
         let warning = warning.map_err(|source| RevisionError::Write {
             path: revisions_file(&common.state_dir, &settings.name),
             source,
@@ -130,19 +149,26 @@ impl ServiceShared {
             // once nothing can fail any more.
             Some(older) => Arc::clone(&older.plane),
             None => {
-                let plane = Plane::with_reach(Vec::new(), common.reach());
-                plane.set_ports_with(ports, &common.tor_line_ports_of(&settings.name));
+                let plane = Plane::with_reach(Vec::new(), common.reach(&settings.name));
+                plane.set_ports_with(ports, &extension.tor_line_ports);
                 plane.set_circuit_limits(circuit_limits);
                 plane
             }
         };
-        let externals = externals(&settings, &common.daemons.borrow());
+        let externals =
+            if is_added { Vec::new() } else { externals(&settings, &common.daemons.borrow()) };
         let overload = Arc::clone(&common.overload);
-        let service = common.instances.add_service(settings, externals, overload);
+        let intro_instances = extension.intro_instances;
+        let service =
+            common.instances.add_service_with(settings, externals, overload, intro_instances);
+        service.pow.iter().for_each(|pow| pow.set_rate_auto(extension.is_queue_rate_auto));
         Ok(Arc::new(ServiceShared {
             service,
             plane,
             onion,
+            is_added,
+            directory,
+            intro_instances,
             warning,
             keys: watch::channel(keys).0,
             publisher: watch::channel(PublisherStatus::default()).0,
@@ -190,6 +216,11 @@ impl ServiceShared {
     /// The command in force.
     pub fn command(&self) -> RunCommand {
         *self.command.borrow()
+    }
+
+    /// Watch the command in force.
+    pub fn commands(&self) -> watch::Receiver<RunCommand> {
+        self.command.subscribe()
     }
 
     /// Whether another form of it publishes in its place.
@@ -255,7 +286,21 @@ impl ServiceRegistry {
         options: ServiceOptions,
         replaces: Vec<Arc<ServiceShared>>,
     ) -> Result<Arc<ServiceShared>, RevisionError> {
-        ServiceShared::new(options, &self.common, replaces)
+        let extension = self.common.extension.borrow().service(&options.settings.name);
+        ServiceShared::new(options, &extension, &self.common, ServiceSource::Configured(replaces))
+    }
+
+    /// As [`Self::make`], for a service that is added at run time and has its files in `directory`.
+    ///
+    /// # Errors
+    /// When its revision counters cannot be read.
+    pub fn make_added(
+        &self,
+        options: ServiceOptions,
+        extension: &ServiceExtension,
+        directory: PathBuf,
+    ) -> Result<Arc<ServiceShared>, RevisionError> {
+        ServiceShared::new(options, extension, &self.common, ServiceSource::Added(directory))
     }
 
     /// All services, including older forms and those that drain.
@@ -265,15 +310,28 @@ impl ServiceRegistry {
 
     /// One form of each address that is served: the one that publishes.
     pub fn served(&self) -> Vec<Arc<ServiceShared>> {
-        let mut served: Vec<Arc<ServiceShared>> = Vec::new();
-        for one in self.all().into_iter().filter(|one| one.command() == RunCommand::Serve) {
-            match served.iter_mut().find(|other| other.onion == one.onion) {
-                Some(older) if older.is_replaced() => *older = one,
+        let all = self.now.borrow();
+        let mut served: Vec<&Arc<ServiceShared>> = Vec::new();
+        let mut places = HashMap::new();
+        for form in all.iter().filter(|form| form.command() == RunCommand::Serve) {
+            let place = *places.entry(&form.onion).or_insert(served.len());
+            match served.get_mut(place) {
+                Some(older) if older.is_replaced() => *older = form,
                 Some(_) => {}
-                None => served.push(one),
+                None => served.push(form),
             }
         }
-        served
+        served.into_iter().cloned().collect()
+    }
+
+    /// As [`Self::served`], without the services that were added at run time.
+    pub fn configured(&self) -> Vec<Arc<ServiceShared>> {
+        self.served().into_iter().filter(|form| !form.is_added).collect()
+    }
+
+    /// As [`Self::all`], without the services that were added at run time.
+    pub fn all_configured(&self) -> Vec<Arc<ServiceShared>> {
+        self.now.borrow().iter().filter(|form| !form.is_added).cloned().collect()
     }
 
     /// The services for which `meant` holds, one for each plane.
@@ -299,11 +357,16 @@ impl ServiceRegistry {
 
     /// Make `service`'s client authorization that of all forms of its address. Blocks.
     pub fn configure_clients(&self, service: &Arc<ServiceShared>) {
-        let other = self.forms(&service.onion).pop().unwrap_or_else(|| Arc::clone(service));
-        let read = service.service.configure_clients(&other.service, &self.common.state_dir);
+        let other = self.newest_form_of(service).unwrap_or_else(|| Arc::clone(service));
+        let read = service.service.configure_clients(&other.service, &service.directory);
         if let Err(error) = read {
             tracing::error!(service = service.name(), "{error}");
         }
+    }
+
+    /// The newest form in the registry that has the address and the files of `service`.
+    fn newest_form_of(&self, service: &ServiceShared) -> Option<Arc<ServiceShared>> {
+        self.forms(&service.onion).into_iter().rfind(|form| form.directory == service.directory)
     }
 
     /// Wait until no form of the address serves: the service was removed.
@@ -318,9 +381,9 @@ impl ServiceRegistry {
     pub fn add(&self, services: Vec<Arc<ServiceShared>>) {
         for form in &services {
             self.configure_clients(form);
-            let older = self.forms(&form.onion).pop().map(|older| Arc::clone(&older.service));
+            let older = self.newest_form_of(form).map(|older| Arc::clone(&older.service));
             let keys = Arc::clone(&form.keys.borrow());
-            form.service.inherit_points(older.as_deref(), &self.common.state_dir, &keys);
+            form.service.inherit_points(older.as_deref(), &form.directory, &keys);
         }
         if !services.is_empty() {
             self.now.send_modify(|now| now.extend(services));
@@ -331,9 +394,9 @@ impl ServiceRegistry {
     /// served. The process must hold the state directory. Blocks.
     pub fn erase_unused_points(&self) {
         self.owns_points.store(true, Ordering::Relaxed);
-        let served: Vec<String> = self.served().iter().map(|form| form.onion.clone()).collect();
+        let served: Vec<String> = self.configured().iter().map(|form| form.onion.clone()).collect();
         let mut erased = Ok(());
-        for removed in self.all().iter().filter(|form| !served.contains(&form.onion)) {
+        for removed in self.all_configured().iter().filter(|form| !served.contains(&form.onion)) {
             erased = erased.and(removed.service.end_points());
         }
         let unused = rustbalance_onion::erase_unused_points(&self.common.state_dir, &served);
@@ -344,9 +407,14 @@ impl ServiceRegistry {
 
     /// Repeat [`Self::erase_unused_points`] after a reload, unless its first call is still to come.
     pub fn erase_removed_points(&self) {
-        if self.owns_points.load(Ordering::Relaxed) {
+        if self.owns_points() {
             self.erase_unused_points();
         }
+    }
+
+    /// Whether no old process of an upgrade can get the services back.
+    pub fn owns_points(&self) -> bool {
+        self.owns_points.load(Ordering::Relaxed)
     }
 
     /// Remove a service that has ended.

@@ -83,6 +83,18 @@ pub fn refusal(state_dir: &Path, settings: &ServiceSettings, onion: &str) -> Opt
     ))
 }
 
+/// Returns the warning for an address that is served without a record, if it needs one.
+pub(crate) fn warning(
+    state_dir: &Path,
+    settings: &ServiceSettings,
+    onion: &str,
+) -> Option<&'static str> {
+    let served = ServedAddresses::load(state_dir);
+    let was_public = served.addresses.get(onion) == Some(&ServedMode::SingleOnion);
+    let is_revealed = was_public || served.revealed.contains(onion);
+    (is_revealed && settings.single_onion.is_none()).then_some(REVEALED)
+}
+
 /// Record the mode in which an address is about to be served. Returns a warning that lasts as long
 /// as the service.
 ///

@@ -166,7 +166,7 @@ impl Turbo {
     pub fn status(&self) -> TurboStatus {
         let all = self.instances.all();
         let cores = u16::try_from(self.data_cores.cpus()).unwrap_or(u16::MAX);
-        let served = self.registry.served();
+        let served = self.registry.configured();
         let serves = |entry: &&Arc<InstanceEntry>| {
             let number = usize::from(entry.number);
             let is_found = |one: &Arc<ServiceShared>| {
@@ -177,7 +177,7 @@ impl Turbo {
                         has_points && is_found(one, number)
                     }
                     Role::Named | Role::Standby => has_points,
-                    // It was flooded, and shall have none.
+                    // It was flooded or is no holder, and shall have none.
                     Role::Replaced | Role::Closed => true,
                 }
             };
@@ -315,7 +315,8 @@ impl Turbo {
                 number: entry.number,
                 core: entry.core,
                 stage,
-                has_points: locals.iter().all(|local| !local.points().is_empty()),
+                has_points: (locals.iter())
+                    .all(|local| !local.is_point_holder() || !local.points().is_empty()),
                 drives_a_link: links.contains(&entry.core),
                 is_unnamed: served.iter().all(|one| has_left(one, number, waited)),
                 is_empty: locals.iter().all(|local| local.is_empty() && !local.keeps_points()),

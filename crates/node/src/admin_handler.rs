@@ -7,17 +7,19 @@ mod dashboard;
 mod links;
 mod ration;
 mod revocations;
+mod services;
 mod succession;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rustbalance_admin::revocations::OldProcess;
+use rustbalance_admin::services::ServiceCommands;
 use rustbalance_admin::status::{
     Engine, EventStatus, FullStatus, ProcessStatus, PublishedDescriptor, PublishedStatus,
     TurboStatus, VerifiedStatus,
@@ -47,6 +49,7 @@ use tokio::sync::watch;
 
 pub(crate) use self::dashboard::dashboard_problem;
 use self::links::UpgradeLinks;
+pub(crate) use self::services::inherited_services;
 use crate::components::Components;
 use crate::limits;
 use crate::options::Options;
@@ -69,6 +72,8 @@ pub(crate) struct AdminHandler {
     /// The connection to the old process of an upgrade, also after its end.
     old_process: OnceLock<Arc<OldProcess>>,
     links: UpgradeLinks,
+    /// Whether the new process of this upgrade has asked for the added services.
+    has_sent_services: AtomicBool,
     /// Signals that an upgrade has failed and this process continues. Its socket files may be gone.
     went_on: watch::Sender<()>,
 }
@@ -91,6 +96,7 @@ impl AdminHandler {
             dashboard: options.dashboard.map(|address| (address, options.dashboard_hosts.clone())),
             old_process: OnceLock::new(),
             links: UpgradeLinks::new(options),
+            has_sent_services: AtomicBool::new(false),
             went_on: watch::Sender::new(()),
         })
     }
@@ -239,6 +245,10 @@ impl StatusSource for AdminHandler {
             Ok(answer)
         }
         .boxed()
+    }
+
+    fn added_services(&self) -> Option<&dyn ServiceCommands> {
+        Some(self)
     }
 
     fn old_process(&self) -> Option<Arc<OldProcess>> {

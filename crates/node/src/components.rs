@@ -13,6 +13,7 @@
 //! | [`Stacks`] | Tor stacks, their share of guards | the core that makes one; admin handler |
 //! | [`Bootstrap`] | progress of the directory | control core |
 //! | [`ServiceRegistry`] | the running services | `start`, `reload`; control core |
+//! | [`AddedServices`] | those added at run time | `Running`; admin handler; control port |
 //! | [`Instances`] | the local instances of every service | `start`; Turbo |
 //! | [`Changing`] | whether services may change | `reload`; admin handler |
 //! | [`Cluster`] | the other nodes | its own thread; admin handler; control core |
@@ -41,6 +42,7 @@ use rustbalance_control::visits::Visits;
 use rustbalance_onion::Instances;
 use tokio::sync::watch;
 
+use crate::added::AddedServices;
 use crate::bootstrap::Bootstrap;
 use crate::data_cores::DataCores;
 use crate::hostname_files::HostnameFiles;
@@ -54,6 +56,7 @@ pub(crate) struct Components {
     pub(crate) stacks: Arc<Stacks>,
     pub(crate) bootstrap: Arc<Bootstrap>,
     pub(crate) registry: Arc<ServiceRegistry>,
+    pub(crate) added: Arc<AddedServices>,
     pub(crate) instances: Arc<Instances>,
     pub(crate) vault: Arc<Vault>,
     pub(crate) changing: Arc<Changing>,

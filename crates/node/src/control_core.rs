@@ -41,6 +41,8 @@ pub(crate) struct ControlCore {
     /// The CPU it is pinned to, if any.
     pub(crate) cpu: Option<usize>,
     pub(crate) arti: ArtiSettings,
+    /// Whether the process is a node of a cluster, whose services may still lack their keys.
+    pub(crate) is_node: bool,
     /// How long a drain may take.
     pub(crate) drain: Duration,
     /// Listeners to open once the old process of an upgrade has released them.
@@ -84,6 +86,7 @@ impl ControlCore {
             .unwrap_or_else(|_| Err("the control core panicked".to_owned()));
         self.command.send_replace(RunCommand::Stop);
         self.components.data_cores.join();
+        self.components.added.erase_files_at_end();
         tracing::debug!("released {}", self.state_dir.path().display());
         self.progress.send_modify(|progress| {
             progress.ended = Some(ended.err().unwrap_or_default());
@@ -178,7 +181,7 @@ impl ControlCore {
             loop {
                 let current = keys.borrow_and_update().clone();
                 hostname_files.write_all(&registry, &current);
-                for service in registry.all() {
+                for service in registry.all_configured() {
                     if let Some(pow) = &service.service.pow {
                         pow.set_rate_auto(current.service(service.name()).is_queue_rate_auto);
                     }
@@ -315,6 +318,9 @@ impl ControlCore {
         }
         service.service.close_circuits();
         service.tell(RunCommand::Stop);
+        if service.is_added {
+            crate::added::files::erase(&service.directory);
+        }
         self.components.registry.remove(&service);
         match replaced {
             true => tracing::debug!(service = service.name(), "its older form has ended"),
@@ -346,7 +352,7 @@ impl ControlCore {
         let mut registry = self.components.registry.subscribe();
         loop {
             registry.mark_unchanged();
-            let served = self.components.registry.served();
+            let served = self.components.registry.configured();
             let mut publishers: Vec<_> =
                 served.iter().map(|service| service.publisher.subscribe()).collect();
             let onions: Vec<_> = served.iter().map(|service| service.onion.clone()).collect();
@@ -356,12 +362,20 @@ impl ControlCore {
             self.progress.send_if_modified(|progress| {
                 let before = progress.clone();
                 progress.onions.clone_from(&onions);
-                progress.ready |= !states.is_empty() && states.iter().all(|one| one.is_up);
+                progress.ready |= match states.is_empty() {
+                    true => !self.is_node && waiting_for.is_none(),
+                    false => states.iter().all(|one| one.is_up),
+                };
                 // A process without a service must not replace one that may have services.
-                progress.stands_by |= (!states.is_empty() || *self.owner.borrow())
-                    && states.iter().all(|one| one.is_up || one.stands_by);
+                progress.stands_by |= (!states.is_empty() || self.is_node && *self.owner.borrow())
+                    && states.iter().all(|one| one.is_up || one.stands_by)
+                    || progress.ready;
                 let worst = states.iter().find(|one| one.state != ServiceState::Ready);
-                progress.state = worst.map_or(ServiceState::Ready, |one| one.state);
+                let otherwise = match progress.ready || self.is_node {
+                    true => ServiceState::Ready,
+                    false => ServiceState::Starting,
+                };
+                progress.state = worst.map_or(otherwise, |one| one.state);
                 progress.text = waiting_for
                     .clone()
                     .or_else(|| worst.and_then(|one| one.reason.clone()))

@@ -29,7 +29,7 @@ impl HostnameFiles {
 
     /// Make the files current.
     pub(crate) fn write_all(&self, registry: &ServiceRegistry, extension: &ConfigExtension) {
-        let forms = registry.all();
+        let forms = registry.all_configured();
         let serving = forms.iter().filter(|form| form.command() == RunCommand::Serve);
         // Of two forms with one name, the later one stays.
         let onions: BTreeMap<_, _> = serving.map(|form| (form.name(), &form.onion)).collect();

@@ -32,7 +32,7 @@ use crate::options::{Options, ServiceOptions, TurboOptions};
 pub use crate::preflight::existing_keys;
 use crate::preflight::{self, Lasts, Neighbour, Ready, StartProblem};
 use crate::running::Running;
-use crate::start::start_after;
+use crate::start::{StartError, prepare};
 
 /// Why [`Launch::start`] or [`Running::apply`] has failed. `Display` gives text for an operator.
 #[derive(Debug, thiserror::Error)]
@@ -226,11 +226,30 @@ impl Launch {
             drain: config.drain,
             memory: MemoryBudget { max: memory_max, trim },
         };
-        let mut running = start_after(predecessor, state_dir, options, config.extension.clone())
-            .map_err(|error| LaunchError::Failed(error.to_string()))?;
-        running.set_started_with(config);
-        Ok(running)
+        start_threads(predecessor, state_dir, options, config)
     }
+}
+
+/// Start the threads. The new process of an upgrade serves the old one's added services too.
+fn start_threads(
+    predecessor: Option<Predecessor>,
+    state_dir: StateDir,
+    options: Options,
+    config: FullConfig,
+) -> Result<Running, LaunchError> {
+    let failed = |error: StartError| LaunchError::Failed(error.to_string());
+    let wrong = |text| LaunchError::Config(vec![text]);
+    let inherit = |old| admin_handler::inherited_services(old, &config, &options.handlers);
+    let inherited = predecessor.as_ref().map(inherit).transpose().map_err(wrong)?;
+    let prepared = prepare(state_dir, options, config.extension.clone()).map_err(failed)?;
+    let added = &prepared.components.added;
+    added.follow(&config);
+    added.inherit(inherited.unwrap_or_default()).map_err(|error| {
+        wrong(format!("cannot take over a service that was added at run time: {error}"))
+    })?;
+    let mut running = prepared.start_after(predecessor).map_err(failed)?;
+    running.set_started_with(config);
+    Ok(running)
 }
 
 /// The number of Tor stacks for one instance on each data core.

@@ -4,7 +4,7 @@
 //!   launch --> preflight (checks) --> start --> components (what the threads share)
 //!                                       |-- thread `control`: control_core, admin_handler
 //!                                       '-- threads `data-N`: data_core (instances, proxy)
-//!   running (the handle) --> reload (services come, change and go), status
+//!   running (the handle) --> reload (configured services), added (the others), status
 //!   admin_handler::succession: the upgrade, between an old process and a new one
 //! ```
 //!
@@ -12,6 +12,7 @@
 //! embedding program use the same handle. Nothing here installs a signal handler, a logger or an
 //! allocator.
 
+mod added;
 #[cfg(feature = "admin")]
 mod admin_handler;
 #[cfg(not(feature = "admin"))]
@@ -40,6 +41,7 @@ pub use rustbalance_control::changing::ChangeError;
 pub use rustbalance_control::vault::VaultError;
 pub use rustbalance_proxy::passed::{PassedSocket, PassedSockets};
 
+pub use self::added::{AddedService, NewService, ServiceError};
 pub use self::embed::install_crypto;
 pub use self::launch::{Launch, LaunchError, Notice};
 pub use self::options::{Options, ServiceOptions};

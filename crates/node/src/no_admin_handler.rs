@@ -4,11 +4,13 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
-use rustbalance_config::Config;
+use rustbalance_config::{Config, FullConfig};
 use rustbalance_control::command::RunCommand;
+use rustbalance_proxy::handler::Handlers;
 use rustbalance_types::state_dir::StateDir;
 use tokio::sync::watch;
 
+use crate::added::CheckedService;
 use crate::components::Components;
 use crate::options::Options;
 use crate::running::Progress;
@@ -68,6 +70,14 @@ pub(crate) fn find_predecessor(_: &Config, _: Option<&str>) -> Result<Option<Pre
 }
 
 pub(crate) fn served_by(predecessor: &Predecessor) -> &[String] {
+    match *predecessor {}
+}
+
+pub(crate) fn inherited_services(
+    predecessor: &Predecessor,
+    _: &FullConfig,
+    _: &Handlers,
+) -> Result<Vec<CheckedService>, String> {
     match *predecessor {}
 }
 

@@ -12,7 +12,7 @@
 use std::collections::HashMap;
 use std::path::Path;
 
-use rustbalance_config::{CircuitEngine, Config, Service};
+use rustbalance_config::{CircuitEngine, Config, FullConfig, Service};
 use rustbalance_control::registry::revisions_file;
 use rustbalance_control::single_onion::refusal;
 use rustbalance_control::vault::{address_file, source};
@@ -76,7 +76,7 @@ pub(crate) enum Neighbour {
 pub fn problems(config: &Config) -> Vec<StartProblem> {
     let (handlers, sockets) = (Handlers::default(), PassedSockets::default());
     let (mut problems, _) =
-        check(config, &handlers, &sockets, Neighbour::Absent, &Unlocker::closed());
+        check(&config.clone().into(), &handlers, &sockets, Neighbour::Absent, &Unlocker::closed());
     if problems.iter().any(|one| one.lasts == Lasts::Running) {
         // Their addresses are most likely taken by the running service.
         problems.retain(|one| ![LISTENER, DASHBOARD].contains(&one.what));
@@ -112,7 +112,7 @@ const DASHBOARD: &str = "dashboard";
 
 /// Make all checks. Returns the problems, and what the checks have read.
 pub(crate) fn check(
-    config: &Config,
+    config: &FullConfig,
     handlers: &Handlers,
     sockets: &PassedSockets,
     neighbour: Neighbour,
@@ -190,7 +190,7 @@ impl Problems {
 }
 
 /// The `[arti]` table; everything that is wrong with it, with its file.
-fn check_arti(config: &Config) -> Result<ArtiSettings, Vec<String>> {
+fn check_arti(config: &FullConfig) -> Result<ArtiSettings, Vec<String>> {
     let is_native = config.turbo.circuits == CircuitEngine::Native;
     let (is_single_onion, mut tables) = (config.single_onion().is_some(), config.arti.clone());
     if is_single_onion {
@@ -244,24 +244,27 @@ pub fn check_sources(config: &Config) -> Result<(), String> {
 /// # Errors
 /// One sentence for each that is not.
 pub fn check_handlers(config: &Config, handlers: &Handlers) -> Result<(), Vec<String>> {
+    let services = config.services.iter();
+    let missing: Vec<_> =
+        services.flat_map(|service| missing_handlers(service, handlers)).collect();
+    if missing.is_empty() { Ok(()) } else { Err(missing) }
+}
+
+/// A sentence for each handler that a service names and the program lacks.
+pub(crate) fn missing_handlers(service: &Service, handlers: &Handlers) -> Vec<String> {
     let backends = |port: &PortConfig| match &port.target {
-        PortTarget::Backends(backends) => backends.iter().map(|one| one.address.clone()).collect(),
+        PortTarget::Backends(backends) => backends.iter().map(|it| it.address.clone()).collect(),
         PortTarget::Hello => Vec::new(),
     };
-    let missing: Vec<String> = config
-        .services
-        .iter()
-        .flat_map(|service| service.ports.iter().flat_map(backends).map(move |one| (service, one)))
-        .filter_map(|(service, backend)| match backend {
-            BackendAddress::Handler(name) if !handlers.has(&name) => Some(format!(
-                "service {:?}: there is no handler {name:?}; only a program that embeds \
-                 RustBalance has handlers, so write an address",
-                service.settings.name
-            )),
-            _ => None,
-        })
-        .collect();
-    if missing.is_empty() { Ok(()) } else { Err(missing) }
+    let sentence = |backend| match backend {
+        BackendAddress::Handler(name) if !handlers.has(&name) => Some(format!(
+            "service {:?}: there is no handler {name:?}; only a program that embeds RustBalance \
+             has handlers, so write an address",
+            service.settings.name
+        )),
+        _ => None,
+    };
+    service.ports.iter().flat_map(backends).filter_map(sentence).collect()
 }
 
 /// The keys of the services that exist already, as `unlocker` reads them. A key that the

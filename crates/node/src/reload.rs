@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use rustbalance_config::full::ServiceExtension;
 use rustbalance_config::{Config, FullConfig, Service, restart};
 use rustbalance_control::changing::{ChangeError, Changing};
 use rustbalance_control::command::RunCommand;
@@ -146,7 +147,7 @@ impl Running {
     /// A sentence for each service whose new credentials are those of another address: most likely
     /// the wrong file was copied, and the clients of the old address would lose it.
     fn moved(&self, config: &Config, keys: &[Option<Found>]) -> Vec<String> {
-        let served = self.components.registry.served();
+        let served = self.components.registry.configured();
         let sentence = |(service, keys): (&Service, &Option<Found>)| {
             let Some(Found::Keys(keys)) = keys else { return None };
             if matches!(**keys, ServiceKeys::Master(_)) {
@@ -191,22 +192,27 @@ impl Running {
             return Err(failed(&VaultError::LockedMeanwhile));
         }
         let unlocker = self.components.vault.unlocker();
-        let known = ClosedKeys { unlocker, served: registry.served(), predecessors: None };
+        let known = ClosedKeys { unlocker, served: registry.configured(), predecessors: None };
         let wanted = services(config, keys, &known, &mut tell).map_err(LaunchError::Config)?;
         let from_cluster = from_cluster(config);
-        if wanted.is_empty() && from_cluster.is_empty() {
+        let added = &self.components.added;
+        let ends_all = wanted.is_empty() && from_cluster.is_empty() && added.list().is_empty();
+        if ends_all && (!served.is_empty() || config.cluster.enabled) {
             return Err(failed(&ChangeError::NoService));
         }
-        let tor_line_ports = &registry.common().tor_line_ports;
-        let before = tor_line_ports.send_replace(config.extension.tor_line_ports());
+        let conflicts = added.conflicts(&wanted);
+        if !conflicts.is_empty() {
+            return Err(LaunchError::Config(conflicts));
+        }
+        let before = self.components.extension.send_replace(config.extension.clone());
         let mut changes = change_services(registry, wanted).map_err(|error| {
-            tor_line_ports.send_replace(before);
+            self.components.extension.send_replace(before);
             failed(&error)
         })?;
         self.components.cluster.follow(from_cluster);
         self.components.vault.follow(config);
         self.components.hydra.configure(config.hydra);
-        self.components.extension.send_replace(config.extension.clone());
+        added.follow(config);
         drop(locks_now);
         let turbo = &self.components.turbo;
         let options = turbo_options(config);
@@ -246,7 +252,7 @@ fn change_services(
     wanted: Vec<ServiceOptions>,
 ) -> Result<Changes, ChangeError> {
     let mut changes = Changes::default();
-    let mut all = registry.all();
+    let mut all = registry.all_configured();
     all.retain(|one| one.command() < RunCommand::Drain);
     let (mut come, mut ports, mut kept) = (Vec::new(), Vec::new(), Vec::new());
     let mut keys = Vec::new();
@@ -258,10 +264,14 @@ fn change_services(
         kept.push(onion);
         // All forms of an address share one plane, so new streams on an older form's circuits go to
         // the new backends.
-        let tor_line_ports = registry.common().tor_line_ports_of(&name);
-        let served = (options.ports.clone(), tor_line_ports, options.circuit_limits.clone());
+        let ServiceExtension { tor_line_ports, intro_instances, .. } =
+            registry.common().extension.borrow().service(&name);
+        let limits = options.circuit_limits.clone();
+        let served = (name.clone(), options.ports.clone(), tor_line_ports, limits);
         ports.extend(forms.last().map(|form| (Arc::clone(&form.plane), served)));
-        let same = |form: &&Arc<ServiceShared>| form.service.settings == options.settings;
+        let same = |form: &&Arc<ServiceShared>| {
+            form.service.settings == options.settings && form.intro_instances == intro_instances
+        };
         match forms.last() {
             Some(newest) if same(&newest) => keys.push((Arc::clone(newest), options.keys)),
             Some(_) => {
@@ -279,7 +289,8 @@ fn change_services(
         service.set_keys(keys);
         registry.configure_clients(&service);
     }
-    for (plane, (ports, tor_line_ports, circuit_limits)) in ports {
+    for (plane, (name, ports, tor_line_ports, circuit_limits)) in ports {
+        plane.rename_service(&name);
         plane.set_ports_with(ports, &tor_line_ports);
         plane.set_circuit_limits(circuit_limits);
     }

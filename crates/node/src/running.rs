@@ -22,11 +22,12 @@ use rustbalance_types::stream::CircuitId;
 use rustbalance_vault::sealed::Passphrase;
 use tokio::sync::watch;
 
+use crate::added::{AddedService, NewService, ServiceError};
 use crate::components::Components;
 use crate::limits;
 use crate::status::full_status;
 
-/// A snapshot of how far the services have started or ended, from [`Running::progress`].
+/// A snapshot of how far the configured services have started or ended, from [`Running::progress`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Progress {
     /// The state of the first service that is not ready; `Ready` if all are.
@@ -36,8 +37,8 @@ pub struct Progress {
     pub text: String,
     /// The onion addresses of the services, in the order of [`Running::services`].
     pub onions: Vec<String>,
-    /// Whether all services have been published, so that clients can connect. Once set it stays
-    /// set; `state` shows later trouble.
+    /// Whether all services have been published, so that clients can connect; without a service,
+    /// whether Tor's directory is there. Once set it stays set; `state` shows later trouble.
     pub ready: bool,
     /// Whether every service is published or waits only for its cluster. Once set it stays set.
     pub stands_by: bool,
@@ -201,9 +202,34 @@ impl Running {
         circuits::close(&self.components.registry, &self.components.listeners, circuit)
     }
 
-    /// The names of the services, oldest first, without those that drain.
+    /// The names of the configured services, oldest first, without those that drain.
     pub fn services(&self) -> Vec<String> {
-        self.components.registry.served().iter().map(|one| one.name().to_owned()).collect()
+        self.components.registry.configured().iter().map(|form| form.name().to_owned()).collect()
+    }
+
+    /// Add a service, which has three introduction points by default and is served on all cores.
+    ///
+    /// Returns before the service is published: await [`AddedService::reachable`]. Its key is
+    /// written to no disk. It survives [`Running::apply_full`] and an upgrade, and ends with the
+    /// process. [`Progress`] does not depend on it.
+    ///
+    /// # Errors
+    /// [`ServiceError`]; nothing has changed then.
+    pub fn add_service(&self, service: NewService) -> Result<AddedService, ServiceError> {
+        self.components.added.add(service)
+    }
+
+    /// Remove an added service, by its name or address. Open streams go on for the drain time.
+    ///
+    /// # Errors
+    /// [`ServiceError`]; nothing has changed then.
+    pub fn remove_service(&self, service: &str) -> Result<(), ServiceError> {
+        self.components.added.remove(service)
+    }
+
+    /// The added services, oldest first, with those that an upgrade has brought.
+    pub fn added_services(&self) -> Vec<AddedService> {
+        self.components.added.list()
     }
 
     /// The thread names of the cores that do not run a task within `patience`. A core that has died

@@ -25,6 +25,7 @@ use rustbalance_types::state_dir::{StateDir, StateDirError};
 use rustbalance_vault::unlock::Unlocker;
 use tokio::sync::watch;
 
+use crate::added::AddedServices;
 use crate::admin_handler::{AdminHandler, Predecessor};
 use crate::bootstrap::Bootstrap;
 use crate::components::Components;
@@ -67,7 +68,10 @@ pub enum StartError {
 /// # Errors
 /// [`StartError`]; nothing runs then.
 pub fn start(state_dir: StateDir, options: Options) -> Result<Running, StartError> {
-    start_after(None, state_dir, options, ConfigExtension::default())
+    if options.services.is_empty() && options.cluster.1.is_empty() {
+        return Err(StartError::NoService);
+    }
+    prepare(state_dir, options, ConfigExtension::default())?.start_after(None)
 }
 
 /// Make the components. No thread runs yet.
@@ -90,8 +94,8 @@ fn components(
     let changing = Arc::new(Changing::new(command.clone()));
     // Before the services, so that their standby instances are never published.
     let hydra = Arc::new(Hydra::new(options.hydra, &instances, &cores, &changing));
-    let registry = registry(state_dir, options, &extension, &instances)?;
-    let Common { overload, visits, .. } = registry.common().clone();
+    let registry = registry(state_dir, options, extension, &instances)?;
+    let Common { overload, visits, extension, .. } = registry.common().clone();
     let daemons = Arc::new(Daemons::new(options.daemons.clone(), state_dir.path(), &registry));
     let listeners =
         Listeners::new(cores_max, options.sockets.clone(), &registry, &daemons, &overload);
@@ -131,6 +135,7 @@ fn components(
         hydra,
         stacks,
         bootstrap: Arc::new(Bootstrap::new()),
+        added: Arc::new(AddedServices::new(&registry, &changing, &command)),
         registry,
         instances,
         changing,
@@ -138,7 +143,7 @@ fn components(
         listeners,
         memory: Arc::new(Memory::new(options.memory, &overload)),
         visits,
-        extension: watch::channel(extension).0,
+        extension,
         config_file: Arc::default(),
         hostname_files: Arc::default(),
         command,
@@ -156,7 +161,7 @@ fn cores(options: &Options, count: usize, stacks: u16) -> Cores {
 fn registry(
     state_dir: &StateDir,
     options: &mut Options,
-    extension: &ConfigExtension,
+    extension: ConfigExtension,
     instances: &Arc<Instances>,
 ) -> Result<Arc<ServiceRegistry>, StartError> {
     let common = Common {
@@ -166,7 +171,7 @@ fn registry(
         overload: Arc::default(),
         handlers: options.handlers.clone(),
         visits: Arc::default(),
-        tor_line_ports: watch::Sender::new(extension.tor_line_ports()),
+        extension: watch::Sender::new(extension),
         is_single_onion: options.arti.is_single_onion(),
     };
     if common.is_single_onion {
@@ -179,43 +184,66 @@ fn registry(
     Ok(registry)
 }
 
-/// As [`start`]; with a `predecessor`, as the new process of an upgrade.
-pub(crate) fn start_after(
-    predecessor: Option<Predecessor>,
+/// A process whose components are made, and whose threads do not run yet.
+pub(crate) struct Prepared {
+    pub(crate) components: Components,
+    command: watch::Sender<RunCommand>,
+    state_dir: StateDir,
+    options: Options,
+}
+
+/// The first half of [`start`].
+pub(crate) fn prepare(
     state_dir: StateDir,
     mut options: Options,
     extension: ConfigExtension,
-) -> Result<Running, StartError> {
-    if options.services.is_empty() && options.cluster.1.is_empty() {
+) -> Result<Prepared, StartError> {
+    let (cluster, from_cluster) = &options.cluster;
+    if cluster.enabled && options.services.is_empty() && from_cluster.is_empty() {
         return Err(StartError::NoService);
     }
     let daemons = 1..=options.daemons.instances;
     daemons::make_directories(state_dir.path(), daemons).map_err(StartError::Daemons)?;
     let (command, command_reader) = watch::channel(RunCommand::Serve);
     let components = components(&state_dir, &mut options, extension, command_reader)?;
-    let onions = components.registry.all().iter().map(|service| service.onion.clone()).collect();
-    let (progress_writer, progress) = watch::channel(Progress { onions, ..Progress::default() });
-    if predecessor.is_none() {
-        components.listeners.set(&options.listens, Occupied::Refuse)?;
-        components.registry.erase_unused_points();
+    Ok(Prepared { components, command, state_dir, options })
+}
+
+impl Prepared {
+    /// Start the threads; with a `predecessor`, as the new process of an upgrade.
+    pub(crate) fn start_after(
+        self,
+        predecessor: Option<Predecessor>,
+    ) -> Result<Running, StartError> {
+        let Prepared { components, command, state_dir, options } = self;
+        let services = components.registry.all_configured();
+        let onions = services.iter().map(|service| service.onion.clone()).collect();
+        let (progress_writer, progress) =
+            watch::channel(Progress { onions, ..Progress::default() });
+        if predecessor.is_none() {
+            components.listeners.set(&options.listens, Occupied::Refuse)?;
+            components.registry.erase_unused_points();
+            components.added.erase_unused_files();
+        }
+        components.cluster.start().map_err(StartError::Thread)?;
+        components.data_cores.start().map_err(StartError::Thread)?;
+        let state_path = state_dir.path().to_owned();
+        let state_dir = Arc::new(state_dir);
+        let control = ControlCore {
+            admin_handler: AdminHandler::new(&components, &command, &state_dir, &options),
+            components: components.clone(),
+            cpu: options.plan.control,
+            arti: options.arti,
+            is_node: options.cluster.0.enabled,
+            listens: options.listens,
+            drain: options.drain,
+            progress: progress_writer,
+            command: command.clone(),
+            state_dir,
+            owner: watch::channel(predecessor.is_none()).0,
+            predecessor,
+        };
+        let control = Some(control.spawn().map_err(StartError::Thread)?);
+        Ok(Running { progress, command, components, control, state_path, started_with: None })
     }
-    components.cluster.start().map_err(StartError::Thread)?;
-    components.data_cores.start().map_err(StartError::Thread)?;
-    let state_path = state_dir.path().to_owned();
-    let state_dir = Arc::new(state_dir);
-    let control = ControlCore {
-        admin_handler: AdminHandler::new(&components, &command, &state_dir, &options),
-        components: components.clone(),
-        cpu: options.plan.control,
-        arti: options.arti,
-        listens: options.listens,
-        drain: options.drain,
-        progress: progress_writer,
-        command: command.clone(),
-        state_dir,
-        owner: watch::channel(predecessor.is_none()).0,
-        predecessor,
-    };
-    let control = Some(control.spawn().map_err(StartError::Thread)?);
-    Ok(Running { progress, command, components, control, state_path, started_with: None })
 }

@@ -43,10 +43,24 @@ pub(crate) fn full_status(components: &Components) -> FullStatus {
     let mut status = FullStatus::from(process(components, &served));
     status.extension.config_file = components.config_file.get().cloned();
     for (service, shared) in status.extension.services.iter_mut().zip(&served) {
+        service.added = shared.is_added;
         service.hostname_file_error = components.hostname_files.error(shared.name());
         service.pow_queue_rate = shared.service.pow.as_ref().map(|pow| pow.queue_rate());
     }
+    status.extension.ready = Some(is_ready(&status, components));
     status
+}
+
+/// See [`FullStatus::is_ready`].
+fn is_ready(status: &FullStatus, components: &Components) -> bool {
+    // A node has no added service.
+    if status.cluster.is_some() {
+        return status.process.is_ready();
+    }
+    let mut services = status.services.iter().zip(&status.extension.services);
+    services.all(|(service, extension)| extension.added || service.is_ready())
+        && components.bootstrap.waiting_for().is_none()
+        && !components.command.borrow().is_draining()
 }
 
 fn process(components: &Components, served: &[Arc<ServiceShared>]) -> ProcessStatus {
@@ -339,6 +353,7 @@ fn instance(
     let state = match (draining || local.is_draining(), local.is_alive(), points) {
         (true, _, _) => InstanceState::Draining,
         (false, true, 1..) => InstanceState::Serving,
+        (false, true, 0) if !local.is_point_holder() => InstanceState::Serving,
         (false, false, _) if counters.introductions_total() > 0 => InstanceState::Failed,
         (false, _, _) => InstanceState::Starting,
     };

@@ -102,10 +102,22 @@ impl Instances {
         externals: Vec<ExternalConfig>,
         overload: Arc<Overload>,
     ) -> Arc<Service> {
+        self.add_service_with(settings, externals, overload, None)
+    }
+
+    /// As [`Self::add_service`]; at most `holders_max` instances keep introduction points.
+    #[doc(hidden)]
+    pub fn add_service_with(
+        &self,
+        settings: ServiceSettings,
+        externals: Vec<ExternalConfig>,
+        overload: Arc<Overload>,
+        holders_max: Option<u16>,
+    ) -> Arc<Service> {
         let mut tables = self.lock();
         tables.retain(|one| one.strong_count() > 0);
         let first_external = usize::from(self.first_external);
-        let table = Arc::new(InstanceTable::new(&settings, first_external, externals));
+        let table = Arc::new(InstanceTable::new(&settings, first_external, externals, holders_max));
         table.follow(&self.all(), self.new_role());
         tables.push(Arc::downgrade(&table));
         Arc::new(Service::with_table(settings, table, overload, Arc::clone(&self.defence)))
@@ -138,6 +150,7 @@ impl Instances {
         let tables = self.lock();
         let one = self.find(number)?;
         one.go_on(Stage::Drains);
+        live(&tables).for_each(|table| table.choose_holders(self.new_role()));
         let is_published = |table: &Arc<InstanceTable>| {
             table.local_instance_of(&one).is_some_and(|local| local.role() == Role::Named)
         };

@@ -14,6 +14,7 @@ mod cluster_terms;
 mod entry;
 mod essential;
 mod externals;
+mod holders;
 mod local;
 mod relays;
 mod selection;
@@ -34,6 +35,7 @@ pub(crate) use self::accepted::short_name;
 pub use self::cluster_terms::ClusterTerms;
 pub use self::entry::{InstanceEntry, Stage};
 pub use self::externals::OwnPoints;
+use self::holders::HolderLimit;
 pub use self::local::LocalInstance;
 use self::relays::DailyRelays;
 use self::selection::UnpublishedKeys;
@@ -54,6 +56,8 @@ pub struct InstanceTable {
     externals: RwLock<Arc<[Arc<ExternalInstance>]>>,
     first_external: usize,
     points_per_instance: usize,
+    /// `None` if every local instance keeps points.
+    holder_limit: Option<HolderLimit>,
     /// Points in one descriptor at most.
     points_max: usize,
     /// How much of their share the instances on this machine get, in percent.
@@ -88,6 +92,7 @@ impl InstanceTable {
         settings: &ServiceSettings,
         first_external: usize,
         externals: Vec<ExternalConfig>,
+        holders_max: Option<u16>,
     ) -> InstanceTable {
         let external = |(number, config)| Arc::new(ExternalInstance::new(number, config));
         InstanceTable {
@@ -95,6 +100,7 @@ impl InstanceTable {
             externals: RwLock::new((first_external..).zip(externals).map(external).collect()),
             first_external,
             points_per_instance: usize::from(settings.intro_points_per_instance),
+            holder_limit: holders_max.map(|most| HolderLimit::new(&settings.name, most)),
             points_max: usize::from(settings.intro_points_max),
             local_percent: AtomicU8::new(100),
             is_selected_here: AtomicBool::new(true),
@@ -134,10 +140,12 @@ impl InstanceTable {
         let before = self.local_instances();
         let local = |entry: &Arc<InstanceEntry>| {
             let kept = before.iter().find(|local| Arc::ptr_eq(&local.entry, entry));
+            let role = Some(role).filter(|_| self.holder_limit.is_none());
             kept.cloned().unwrap_or_else(|| LocalInstance::new(entry, role))
         };
         let now: Arc<[Arc<LocalInstance>]> = entries.iter().map(local).collect();
         *self.locals.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&now);
+        self.choose_holders(role);
         let is_gone =
             |local: &&Arc<LocalInstance>| !now.iter().any(|other| Arc::ptr_eq(other, local));
         for gone in before.iter().filter(is_gone) {

@@ -13,13 +13,14 @@ mod axum;
 use std::collections::HashMap;
 use std::io;
 use std::pin::Pin;
+use std::sync::{Arc, PoisonError, RwLock};
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::sync::mpsc;
 
 #[cfg(feature = "axum")]
-pub use self::axum::{OnionListener, OnionPeer};
+pub use self::axum::{OnionListener, OnionOrigin, OnionPeer};
 use rustbalance_types::stream::CircuitId;
 
 use crate::limits;
@@ -35,7 +36,11 @@ pub struct HandlerStream {
     circuit: CircuitId,
     /// The port that the client asked for.
     virtual_port: u16,
+    service: Arc<str>,
 }
+
+/// The name of the service whose streams a handler gets. A reload may change it.
+type ServiceName = Arc<RwLock<Arc<str>>>;
 
 impl HandlerStream {
     /// The client's circuit: streams with the same one come from the same client.
@@ -46,6 +51,11 @@ impl HandlerStream {
     /// The port that the client asked for.
     pub fn virtual_port(&self) -> u16 {
         self.virtual_port
+    }
+
+    /// The name of the service that the client has connected to.
+    pub fn service(&self) -> &str {
+        &self.service
     }
 }
 
@@ -93,7 +103,10 @@ impl Inbox {
 
 /// The side of a handler that streams are given to.
 #[derive(Clone, Debug)]
-pub(crate) struct Handler(mpsc::Sender<HandlerStream>);
+pub(crate) struct Handler {
+    inbox: mpsc::Sender<HandlerStream>,
+    service: ServiceName,
+}
 
 impl Handler {
     /// Make a pipe and give one end of it to the handler.
@@ -102,8 +115,9 @@ impl Handler {
     /// `WouldBlock` when the inbox is full, `ConnectionRefused` when it was dropped.
     pub(crate) fn connect(&self, circuit: CircuitId, port: u16) -> io::Result<DuplexStream> {
         let (near, far) = tokio::io::duplex(limits::HANDLER_PIPE_BYTES);
-        let stream = HandlerStream { pipe: far, circuit, virtual_port: port };
-        match self.0.try_send(stream) {
+        let service = Arc::clone(&self.service.read().unwrap_or_else(PoisonError::into_inner));
+        let stream = HandlerStream { pipe: far, circuit, virtual_port: port, service };
+        match self.inbox.try_send(stream) {
             Ok(()) => Ok(near),
             Err(mpsc::error::TrySendError::Full(_)) => Err(io::ErrorKind::WouldBlock.into()),
             Err(mpsc::error::TrySendError::Closed(_)) => {
@@ -128,23 +142,38 @@ impl Handler {
 /// # }
 /// ```
 #[derive(Clone, Debug, Default)]
-pub struct Handlers(HashMap<String, Handler>);
+pub struct Handlers {
+    inboxes: HashMap<String, mpsc::Sender<HandlerStream>>,
+    service: ServiceName,
+}
 
 impl Handlers {
     /// Add a handler, or replace the one of this name. Its inbox holds up to `waiting_max` streams;
     /// 0 counts as 1.
     pub fn add(&mut self, name: &str, waiting_max: usize) -> Inbox {
         let (sender, receiver) = mpsc::channel(waiting_max.max(1));
-        self.0.insert(name.to_owned(), Handler(sender));
+        self.inboxes.insert(name.to_owned(), sender);
         Inbox(receiver)
     }
 
     /// Whether a handler of this name was added.
     pub fn has(&self, name: &str) -> bool {
-        self.0.contains_key(name)
+        self.inboxes.contains_key(name)
+    }
+
+    /// Returns the same handlers, for the streams of the service with this name.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_service(&self, service: &str) -> Handlers {
+        Handlers { inboxes: self.inboxes.clone(), service: Arc::new(RwLock::new(service.into())) }
+    }
+
+    pub(crate) fn rename_service(&self, service: &str) {
+        *self.service.write().unwrap_or_else(PoisonError::into_inner) = service.into();
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<Handler> {
-        self.0.get(name).cloned()
+        let inbox = self.inboxes.get(name)?.clone();
+        Some(Handler { inbox, service: Arc::clone(&self.service) })
     }
 }

@@ -147,6 +147,12 @@ impl Plane {
         self.changed.send_replace(());
     }
 
+    /// Give handlers this name as that of the service, from the next stream on.
+    #[doc(hidden)]
+    pub fn rename_service(&self, name: &str) {
+        self.reach.handlers.rename_service(name);
+    }
+
     /// Apply `command` to the backends with this address, at this port or at every one. Returns how
     /// many backends that are. The command outlasts a reload.
     pub fn set_order(&self, address: &str, port: Option<u16>, command: BackendCommand) -> usize {

@@ -19,7 +19,8 @@ pub struct Full<T>(pub T);
 
 #[derive(Debug)]
 struct SharedQueue<T> {
-    queue: ArrayQueue<T>,
+    /// Boxed, so that an empty queue is small: each service has one on every core.
+    queue: ArrayQueue<Box<T>>,
     /// Holds one permit while there may be an item that the receiver has not seen.
     ready: Notify,
 }
@@ -48,20 +49,20 @@ impl<T> Mailbox<T> {
     /// # Errors
     /// [`Full`] with the item when there is no room.
     pub fn push(&self, item: T) -> Result<(), Full<T>> {
-        self.shared.queue.push(item).map_err(Full)?;
+        self.shared.queue.push(Box::new(item)).map_err(|item| Full(*item))?;
         self.shared.ready.notify_one();
         Ok(())
     }
 
     /// Take the next item if there is one.
     pub fn try_recv(&self) -> Option<T> {
-        self.shared.queue.pop()
+        self.shared.queue.pop().map(|item| *item)
     }
 
     /// Wait for the next item. One task at a time may wait.
     pub async fn recv(&self) -> T {
         loop {
-            if let Some(item) = self.shared.queue.pop() {
+            if let Some(item) = self.try_recv() {
                 return item;
             }
             // `notify_one` leaves a permit when no task waits, so a push between the pop above and

@@ -1,8 +1,9 @@
 //! A master key as tor's control port prints and takes it: `ED25519-V3:` and the expanded key in
-//! base64 (control-spec, `ADD_ONION`). Only `key import` reads this form.
+//! base64 (control-spec, `ADD_ONION`).
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD_NO_PAD;
+use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
+use rustbalance_types::secret::SecretText;
 use zeroize::Zeroizing;
 
 use crate::error::KeyFormatError;
@@ -39,6 +40,16 @@ fn labelled(text: &[u8]) -> impl Iterator<Item = &[u8]> {
 /// Whether a text has the label.
 pub fn has_key(text: &[u8]) -> bool {
     labelled(text).next().is_some()
+}
+
+/// Returns the key as tor prints it.
+pub fn print(key: &MasterKey) -> SecretText {
+    let file = key.to_tor_file_bytes();
+    // The text never grows, so it leaves no copy.
+    let mut text = String::with_capacity(2 * TOR_FILE_BYTES);
+    text.extend(LABEL.iter().copied().map(char::from));
+    stack::wiped(|| STANDARD.encode_string(&file[TOR_HEADER.len()..], &mut text));
+    SecretText::new(text)
 }
 
 /// The key in a text, which may be a whole reply (`250-PrivateKey=ED25519-V3:...`) or command.

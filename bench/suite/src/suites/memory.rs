@@ -1,9 +1,12 @@
-//! `memory`: the memory of an instance, beside that of as many C tor daemons.
+//! `memory`: the memory of an instance, beside that of as many C tor daemons; and the cost of
+//! services that are added at run time.
 
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Context as _, Result, ensure};
 use rustbalance_lab::client::fresh_user;
+use rustbalance_lab::wait_until;
 
 use crate::bench::{Bench, C_TOR, Level, cost_of};
 use crate::cost::Tree;
@@ -13,6 +16,13 @@ use crate::subject::{Kind, Subject};
 
 /// The suite's name.
 pub const NAME: &str = "memory";
+
+/// The case of services that are added to a process of 15 instances.
+pub const ADDED: &str = "added services";
+/// The memory that each of them takes.
+pub const ADDED_MEMORY: &str = "memory_mb_per_service";
+/// The CPU that the process takes with all of them and without clients, in percent of a core.
+pub const ADDED_CPU: &str = "idle_cpu_percent";
 
 /// How many instances, or daemons.
 pub fn counts(level: Level) -> &'static [usize] {
@@ -30,7 +40,7 @@ pub fn case_name(count: usize) -> String {
 
 /// Steps that it takes.
 pub fn steps(level: Level) -> usize {
-    counts(level).len() * ROUNDS
+    counts(level).len() * ROUNDS + 1
 }
 
 /// Measure.
@@ -49,7 +59,47 @@ pub fn run(bench: &mut Bench) -> Result<()> {
             bench.step(&format!("{NAME}, {case}"));
         }
     }
+    let measured = added_services(bench);
+    bench.record_result(NAME, ADDED, "RustBalance", 0, measured)?;
+    bench.step(&format!("{NAME}, {ADDED}"));
     Ok(())
+}
+
+/// Add 256 services, wait until all are published, and measure the process at rest.
+fn added_services(bench: &Bench) -> Result<Values> {
+    let site = &bench.site;
+    let count = bench.level.pick(2, 256, 256);
+    let subject = Kind::rustbalance(bench.level.pick(1, 15, 15)).start(site)?;
+    site.wait_until_served(&subject.onion)?;
+    let before = subject.tree.memory_bytes() as f64;
+    let config = subject.config(0).context("RustBalance has a configuration")?;
+    let service = |arguments: &[&str]| {
+        let mut command = Command::new(&site.rustbalance);
+        let output = command.arg("service").args(arguments).arg("--config").arg(config).output()?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        Ok(String::from_utf8(output.stdout)?)
+    };
+    let begun = Instant::now();
+    for _ in 0..count {
+        service(&["add", "--port", "80=127.0.0.1:9"])?;
+    }
+    wait_until("all services are published", 600, || {
+        std::thread::sleep(Duration::from_millis(500));
+        service(&["list"]).ok().filter(|list| list.matches("reachable").count() == count)
+    })?;
+    let published = begun.elapsed().as_secs_f64();
+    // The last uploads follow the first ones by a round.
+    std::thread::sleep(Duration::from_secs(bench.level.pick(0, 60, 60)));
+    let ((), at_rest) = cost_of(&subject.tree, || {
+        std::thread::sleep(Duration::from_millis(bench.level.pick(200, 60_000, 60_000)));
+        Ok(())
+    })?;
+    let after = subject.tree.memory_bytes() as f64;
+    Ok(Values::from([
+        (ADDED_MEMORY, (after - before) / 1e6 / count as f64),
+        (ADDED_CPU, at_rest.cpu_seconds * 100.0 / at_rest.seconds),
+        ("seconds_until_published", published),
+    ]))
 }
 
 /// Start so many, have them do the same work, and see what they take.

@@ -302,7 +302,11 @@ fn unlock(path: &Path, passphrase: &SecretText) -> Result<VaultAnswer, AskError>
 }
 
 /// Send the parts of a request, get everything that comes back.
-fn exchange(path: &Path, request: [&[u8]; 2], seconds: u64) -> Result<Vec<u8>, AskError> {
+pub(super) fn exchange(
+    path: &Path,
+    request: [&[u8]; 2],
+    seconds: u64,
+) -> Result<Vec<u8>, AskError> {
     let timeout = Duration::from_secs(seconds + MARGIN_SECONDS);
     let talk = || {
         let mut stream = UnixStream::connect(path)?;

@@ -16,7 +16,9 @@ use tokio::sync::{Semaphore, watch};
 use zeroize::Zeroizing;
 
 use super::http::local;
-use super::{SecretText, StatusSource, VaultCommand, deprecated_lines, revocations, succession};
+use super::{
+    SecretText, StatusSource, VaultCommand, deprecated_lines, revocations, services, succession,
+};
 use crate::limits;
 
 /// Why there is no admin socket.
@@ -277,8 +279,13 @@ fn make_room(path: &Path, path_state: PathState) -> Result<(), AdminError> {
 async fn talk(stream: UnixStream, source: &dyn StatusSource) -> io::Result<()> {
     let (mut read, write) = stream.into_split();
     let line = in_time(line(&mut read)).await?;
+    if let Some(commands) = source.added_services()
+        && let Some(text) = services::answer(&line, commands).await
+    {
+        return in_time(answer(write, &text)).await;
+    }
     if let Some(forwarded) = deprecated_lines::answer(&line, source).await {
-        return in_time(answer(write, serde_json::to_vec(&forwarded)?)).await;
+        return in_time(answer(write, &serde_json::to_vec(&forwarded)?)).await;
     }
     let text = match serde_json::from_slice(&line) {
         Ok(RequestLine::Status) => serde_json::to_vec(&source.full_status())?,
@@ -308,12 +315,13 @@ async fn talk(stream: UnixStream, source: &dyn StatusSource) -> io::Result<()> {
         }
         Err(error) => error_text(&error.to_string())?,
     };
-    in_time(answer(write, text)).await
+    in_time(answer(write, &text)).await
 }
 
 /// The first line. It is read byte by byte: what follows may be secret, and belongs in no buffer.
-async fn line(read: &mut OwnedReadHalf) -> io::Result<Vec<u8>> {
-    let mut line = Vec::new();
+async fn line(read: &mut OwnedReadHalf) -> io::Result<Zeroizing<Vec<u8>>> {
+    // The line may have a key. A buffer that grows would leave copies.
+    let mut line = Zeroizing::new(Vec::with_capacity(limits::ADMIN_REQUEST_BYTES_MAX));
     while line.len() < limits::ADMIN_REQUEST_BYTES_MAX {
         match read.read_u8().await {
             Ok(b'\n') => break,
@@ -339,9 +347,8 @@ async fn unlock(source: &dyn StatusSource, passphrase: &[u8]) -> serde_json::Res
 }
 
 /// Write an answer and end the connection.
-async fn answer(mut write: OwnedWriteHalf, mut text: Vec<u8>) -> io::Result<()> {
-    text.push(b'\n');
-    write.write_all(&text).await?;
+async fn answer(mut write: OwnedWriteHalf, text: &[u8]) -> io::Result<()> {
+    write.write_all(&Zeroizing::new([text, b"\n"].concat())).await?;
     write.shutdown().await
 }
 

@@ -33,6 +33,8 @@ pub struct FullStatus {
 pub struct StatusExtension {
     /// The absolute path of the configuration file that the process was started with.
     pub config_file: Option<String>,
+    /// Whether the process is ready; `None` from an earlier release. See [`FullStatus::is_ready`].
+    pub ready: Option<bool>,
     /// One for each of [`ProcessStatus::services`], in the same order.
     pub services: Vec<ServiceStatusExtension>,
 }
@@ -42,10 +44,20 @@ pub struct StatusExtension {
 #[serde(default)]
 #[non_exhaustive]
 pub struct ServiceStatusExtension {
+    /// Whether the service was added at run time.
+    pub added: bool,
     /// Why the file of the key `hostname_file` does not have the service's address.
     pub hostname_file_error: Option<String>,
     /// The clients a second that may leave the queue of proof of work now, if that is on.
     pub pow_queue_rate: Option<u32>,
+}
+
+impl FullStatus {
+    /// Whether clients can connect to every configured service. A process without one is ready
+    /// when it has Tor's directory. Services that were added at run time do not count.
+    pub fn is_ready(&self) -> bool {
+        self.extension.ready.unwrap_or_else(|| self.process.is_ready())
+    }
 }
 
 impl From<ProcessStatus> for FullStatus {

@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use rustbalance_onion::config::{DefenceSettings, SingleOnion};
 use rustbalance_proxy::config::BackendAddress;
 use rustbalance_vault::config::Unlock;
 
@@ -23,8 +24,9 @@ use crate::full::{ConfigExtension, FullConfig};
 use crate::keys::{RawConfig, RawLog, RawTurbo, RawVault};
 use crate::kinds::Scalar;
 use crate::limits::{
-    CPU_NUMBER_MAX, CREDENTIALS_WARN_DAYS_MAX, DRAIN_SECONDS_MAX, INSTANCES_MAX, MEMORY_BYTES_MIN,
-    SERVICES_MAX, SPIN_MICROSECONDS_MAX, STORED_PERIODS_MAX,
+    ADDED_SERVICES_DEFAULT, ADDED_SERVICES_MAX, CPU_NUMBER_MAX, CREDENTIALS_WARN_DAYS_MAX,
+    DRAIN_SECONDS_MAX, INSTANCES_MAX, MEMORY_BYTES_MIN, SERVICES_MAX, SPIN_MICROSECONDS_MAX,
+    STORED_PERIODS_MAX,
 };
 use crate::memory::MemoryMax;
 use crate::problem::Problem;
@@ -138,6 +140,9 @@ pub(super) fn check(
     let drain = checker.within(raw.drain_s(), 0..=DRAIN_SECONDS_MAX);
     checker.extension.drain_serves_new =
         raw.drain_serves_new.as_ref().is_some_and(|typed| typed.value);
+    let added_services_max = checker.within(raw.added_services_max(), 0..=ADDED_SERVICES_MAX);
+    checker.extension.added_services_max =
+        Some(added_services_max).filter(|most| *most != ADDED_SERVICES_DEFAULT);
     let memory_max = check_memory(&raw.memory_max().at, &mut checker);
     let admin = check_admin(&raw.admin, &state_dir, &mut checker);
     let mut services = check_services(&raw, &mut checker);
@@ -171,9 +176,7 @@ pub(super) fn check(
     checker.problems.extend(super::arti::onion_backend_problem(&raw.arti, served));
     checker.warnings.extend(super::arti::warnings(&raw.arti));
     let warnings = std::mem::take(&mut checker.warnings);
-    for service in services.iter_mut().flatten() {
-        (service.settings.defence, service.settings.single_onion) = (defence, single_onion.clone());
-    }
+    set_shared_settings(services.as_mut()?, &mut checker.extension, defence, single_onion);
     let config = Config {
         file: Some(file.to_owned()),
         state_dir,
@@ -192,6 +195,29 @@ pub(super) fn check(
         warnings,
     };
     Some(FullConfig { config, extension: checker.extension })
+}
+
+/// Give `[defence]` and `[single_onion]` to each service, or without any to the `extension`.
+fn set_shared_settings(
+    services: &mut [Service],
+    extension: &mut ConfigExtension,
+    defence: DefenceSettings,
+    single_onion: Option<SingleOnion>,
+) {
+    for service in services.iter_mut() {
+        service.settings.defence = defence;
+        service.settings.single_onion.clone_from(&single_onion);
+    }
+    if services.is_empty() {
+        extension.defence = defence;
+        extension.single_onion = single_onion;
+    }
+}
+
+/// Whether a file without a service is meant so: its process gets services at run time.
+fn expects_added_services(raw: &RawConfig) -> bool {
+    raw.added_services_max.as_ref().is_some_and(|typed| typed.value > 0)
+        && !raw.cluster.enabled().value()
 }
 
 /// Refuse service names whose files would collide with a node's own in the state directory.
@@ -243,7 +269,7 @@ fn check_memory(typed: &At<String>, checker: &mut Checker<'_>) -> MemoryMax {
 
 /// `[[service]]`; no two may share a name or a key.
 fn check_services(raw: &RawConfig, checker: &mut Checker<'_>) -> Option<Vec<Service>> {
-    if raw.services.is_empty() {
+    if raw.services.is_empty() && !expects_added_services(raw) {
         let (reason, fix) = ("there is no service", "add a [[service]] with a [[service.port]]");
         if !checker.reported("service") {
             checker.problems.push(Problem::nowhere("service", reason, fix));

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use rustbalance_onion::config::DefenceSettings;
 
-use super::Config;
 use super::check::Checker;
 use crate::keys::RawDefence;
 use crate::limits::DEFENCE_SECONDS_MAX;
@@ -20,12 +19,5 @@ pub(super) fn check_defence(raw: &RawDefence, checker: &mut Checker<'_>) -> Defe
         closes_overused: raw.close_overused().value(),
         hsdir_bytes_max: checker.within(raw.hsdir_bytes_max(), bytes.clone()),
         circuit_bytes_max: checker.within(raw.circuit_bytes_max(), bytes),
-    }
-}
-
-impl Config {
-    /// What `[defence]` has set for the services.
-    pub(crate) fn defence(&self) -> DefenceSettings {
-        self.services.first().map(|service| service.settings.defence).unwrap_or_default()
     }
 }

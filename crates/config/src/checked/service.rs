@@ -14,7 +14,7 @@ use super::remote::{check_interval, check_remotes};
 use crate::full::ServiceExtension;
 use crate::keys::RawService;
 use crate::limits::{
-    CIRCUIT_RATE_MAX, INTRO_DOS_BURST_DEFAULT, INTRO_DOS_MAX, INTRO_POINTS_MAX,
+    CIRCUIT_RATE_MAX, INSTANCES_MAX, INTRO_DOS_BURST_DEFAULT, INTRO_DOS_MAX, INTRO_POINTS_MAX,
     PORTS_PER_SERVICE_MAX, SERVICE_NAME_CHARS_MAX, STREAMS_PER_CIRCUIT_MAX,
     THEFT_CHECK_SECONDS_MAX, THEFT_CHECK_SECONDS_MIN, VERIFY_SECONDS_MAX, VERIFY_SECONDS_MIN,
 };
@@ -119,7 +119,11 @@ fn check_ports_and_extension(
         .map(|(_, port)| port.virtual_first)
         .collect();
     let is_queue_rate_auto = super::pow::is_rate_auto(raw);
-    let extension = ServiceExtension { hostname_file, is_queue_rate_auto, tor_line_ports };
+    let intro_instances = raw.intro_instances.as_ref();
+    let intro_instances =
+        intro_instances.map(|typed| checker.number(Some(typed), 1..=INSTANCES_MAX, 1));
+    let extension =
+        ServiceExtension { hostname_file, is_queue_rate_auto, intro_instances, tor_line_ports };
     checker.extension.set_service(name, extension);
     ports
 }

@@ -14,7 +14,10 @@ use crate::full::FullConfig;
 use crate::kinds::{
     Number, NumberOrAuto, NumberOrPerInstance, Numbers, OpaqueTable, Switch, Text, Texts,
 };
-use crate::limits::{CREDENTIALS_WARN_DAYS_DEFAULT, DRAIN_SECONDS_DEFAULT, LISTEN_BACKLOG_DEFAULT};
+use crate::limits::{
+    ADDED_SERVICES_DEFAULT, CREDENTIALS_WARN_DAYS_DEFAULT, DRAIN_SECONDS_DEFAULT,
+    LISTEN_BACKLOG_DEFAULT,
+};
 use crate::schema::{absent, foreign, needed, number, switch, table, text, unset, written};
 
 table! {
@@ -47,6 +50,11 @@ table! {
         ///
         /// [Memory](#memory) says what happens at each threshold.
         memory_max: Text = text("75 %"), Restart, |config| config.memory_max.to_string();
+
+        /// Services that may be [added at run time](docs/embedding.md#services-at-run-time), 0 to
+        /// 1024; one more is refused. A file that has this key needs no `[[service]]`.
+        added_services_max: Number = number(ADDED_SERVICES_DEFAULT as u64), Reload,
+            |config| config.extension.added_services_max() as u64;
 
         services as "service": Vec<RawService> = absent(), Reload, |_| Shown::Nothing;
         vault: RawVault = absent(), Reload, |_| Shown::Nothing;

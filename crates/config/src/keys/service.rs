@@ -58,6 +58,11 @@ table! {
         intro_points_per_instance: Number = number(INTRO_POINTS_PER_INSTANCE_DEFAULT as u64),
             Reload, |service| service.settings.intro_points_per_instance;
 
+        /// Instances that keep introduction points, Hydra's standbys included. The others have the
+        /// role `closed`, and serve clients too. Fewer points suit a process with many services.
+        intro_instances: Number = unset("all", "1"), Reload,
+            |service| service.extension.intro_instances;
+
         /// Introduction points in a published descriptor, all instances together, 1 to 20. C tor
         /// clients reject a descriptor with 21. 16 keep it below 30 kB, where the vanguards add-on
         /// begins to close circuits.

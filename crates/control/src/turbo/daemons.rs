@@ -138,7 +138,7 @@ impl Turbo {
             self.daemons.all().send_replace(before);
             return Err(error.to_string());
         }
-        for one in self.registry.all() {
+        for one in self.registry.all_configured() {
             for number in now.difference(&before) {
                 one.service.add_external(daemon_config(*number));
             }

@@ -47,8 +47,7 @@ pub(super) async fn share_no_more(stacks: &Stacks, changing: &Changing) {
 pub(super) fn slowly(registry: &ServiceRegistry, seconds: u64) -> Duration {
     let asks = |form: &Arc<ServiceShared>| {
         let points = form.service.settings.intro_points_per_instance;
-        form.service.local_instances().len() as u64 * u64::from(points)
-            + limits::HSDIRS_OF_A_SERVICE
+        form.service.point_holders().len() as u64 * u64::from(points) + limits::HSDIRS_OF_A_SERVICE
     };
     let asks: u64 = registry.all().iter().map(asks).sum();
     let seconds = seconds + asks * limits::SHARE_PAUSE_MS_NEW / 1_000;

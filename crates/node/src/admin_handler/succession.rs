@@ -50,7 +50,8 @@ impl LinkSuccession for AdminHandler {
         }
         // The new process reads its guards from the disk, where arti writes them once a minute.
         up(&self.components.stacks).for_each(|stack| stack.store_state());
-        let services = self.components.registry.served();
+        self.has_sent_services.store(false, Ordering::Relaxed);
+        let services = self.components.registry.configured();
         let services = services.iter().map(|one| one.name());
         // The dashboard's service has its own key on each machine.
         let services = services.filter(|name| *name != DASHBOARD_SERVICE);
@@ -92,6 +93,7 @@ impl Succession for AdminHandler {
 
     fn leave(&self) {
         tracing::info!("the new process has published: this process ends soon");
+        self.warn_of_unsent_services();
         self.components.vault.drop_handed_over();
         if let Err(reason) = self.links.leave() {
             self.ration(0, reason);
@@ -277,6 +279,7 @@ impl AdminHandler {
                 "nothing was published within {seconds} s: the old process goes on"
             ));
         }
+        self.wait_for_added_services(longest).await;
         // While uploads take circuits, the old process serves the clients that hold its descriptor.
         let behind = async {
             while is_behind(stacks) {
@@ -299,6 +302,7 @@ impl AdminHandler {
         }
         defer_points(registry, false);
         registry.erase_unused_points();
+        self.components.added.erase_unused_files();
         progress.send_modify(|progress| progress.takes_over = false);
         match told {
             Ok(()) => {
@@ -337,7 +341,7 @@ fn defer_points(registry: &ServiceRegistry, is_deferred: bool) {
 
 /// Whether a service waits for its cluster, or has never been reachable.
 fn stands_by(registry: &ServiceRegistry) -> bool {
-    let served = registry.served();
+    let served = registry.configured();
     let waits = |one: &Arc<ServiceShared>| {
         let now = one.publisher.borrow();
         now.stands_by || !now.is_up

@@ -29,6 +29,8 @@ pub struct LocalInstance {
     alive: AtomicBool,
     /// Whether the instance has points that are not closed yet. Written by its core.
     keeps_points: AtomicBool,
+    /// Whether it is among the instances that keep points. Set once, by the owner of the list.
+    pub(super) is_point_holder: AtomicBool,
     /// Whether introductions are dropped unread. Written by the control core.
     pub(crate) drops_introductions: AtomicBool,
     /// Why the others take over its share of the points, if they do. For the control core.
@@ -39,8 +41,8 @@ pub struct LocalInstance {
 }
 
 impl LocalInstance {
-    /// The state of an instance that does not run yet.
-    pub(super) fn new(entry: &Arc<InstanceEntry>, role: Role) -> Arc<LocalInstance> {
+    /// The state of an instance that does not run yet. Without a `role` it keeps no points.
+    pub(super) fn new(entry: &Arc<InstanceEntry>, role: Option<Role>) -> Arc<LocalInstance> {
         Arc::new(LocalInstance {
             entry: Arc::clone(entry),
             counters: Arc::new(InstanceCounters::default()),
@@ -48,9 +50,10 @@ impl LocalInstance {
             points: Mutex::default(),
             alive: AtomicBool::new(false),
             keeps_points: AtomicBool::new(false),
+            is_point_holder: AtomicBool::new(role.is_some()),
             drops_introductions: AtomicBool::new(false),
             given_up: Mutex::default(),
-            role: watch::channel(role).0,
+            role: watch::channel(role.unwrap_or(Role::Closed)).0,
             circuits: OpenCircuits::default(),
         })
     }
@@ -64,6 +67,12 @@ impl LocalInstance {
     /// they end.
     pub fn is_draining(&self) -> bool {
         self.entry.stage() >= Stage::Drains
+    }
+
+    /// Whether it is among the instances that keep the service's points; see `intro_instances`.
+    #[doc(hidden)]
+    pub fn is_point_holder(&self) -> bool {
+        self.is_point_holder.load(Ordering::Relaxed)
     }
 
     /// Whether it has its share of the points in a descriptor.

@@ -1,6 +1,7 @@
 //! Lets axum serve the streams of an inbox.
 
 use std::io;
+use std::sync::Arc;
 
 use axum::extract::connect_info::Connected;
 use axum::serve::{IncomingStream, Listener};
@@ -11,7 +12,7 @@ use super::{HandlerStream, Inbox};
 /// An [`Inbox`] as an axum listener: `axum::serve(OnionListener::from(inbox), router)`.
 ///
 /// A route can extract the client's circuit as `ConnectInfo<OnionPeer>`, if the router is served
-/// with `into_make_service_with_connect_info::<OnionPeer>()`.
+/// with `into_make_service_with_connect_info::<OnionPeer>()`; [`OnionOrigin`] has the service too.
 ///
 /// Once the service has ended no more streams come, and the server waits: give it `Running::ended`
 /// as its graceful shutdown.
@@ -51,5 +52,21 @@ pub struct OnionPeer(pub CircuitId);
 impl Connected<IncomingStream<'_, OnionListener>> for OnionPeer {
     fn connect_info(stream: IncomingStream<'_, OnionListener>) -> OnionPeer {
         OnionPeer(*stream.remote_addr())
+    }
+}
+
+/// The circuit and the service of a request, for axum's `ConnectInfo`.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct OnionOrigin {
+    /// The client's circuit.
+    pub circuit: CircuitId,
+    /// The name of the service that the client has connected to.
+    pub service: Arc<str>,
+}
+
+impl Connected<IncomingStream<'_, OnionListener>> for OnionOrigin {
+    fn connect_info(stream: IncomingStream<'_, OnionListener>) -> OnionOrigin {
+        OnionOrigin { circuit: stream.io().circuit, service: Arc::clone(&stream.io().service) }
     }
 }

@@ -160,7 +160,7 @@ impl Site {
         match *known {
             Some((at, ready)) if now.saturating_duration_since(at) < fresh => ready,
             _ => {
-                let ready = self.source.status().is_ready();
+                let ready = self.source.full_status().is_ready();
                 *known = Some((now, ready));
                 ready
             }

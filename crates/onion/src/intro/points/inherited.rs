@@ -37,7 +37,7 @@ impl Points {
 
     /// Whether a point is this instance's. The published instances share those of a missing one.
     fn inherits(&self, place: &PointPlace) -> bool {
-        let mut locals = self.table.local_instances().to_vec();
+        let mut locals = self.table.point_holders();
         locals.retain(|local| !local.is_draining());
         if locals.iter().any(|local| local.entry.number == place.instance) {
             return place.instance == self.local.entry.number;

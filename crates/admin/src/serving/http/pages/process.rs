@@ -30,6 +30,9 @@ pub(super) fn health(status: &ProcessStatus) -> Markup {
         Some(ServiceState::Degraded) => (Tone::Bad, "degraded"),
         Some(ServiceState::Draining) => (Tone::Idle, "draining"),
         Some(_) => (Tone::Soon, "starting"),
+        None if status.services.is_empty() && status.cluster.is_none() => {
+            (Tone::Idle, "no service")
+        }
         None if status.services.is_empty() => (Tone::Soon, "starting"),
         None => (Tone::Good, "ready"),
     };

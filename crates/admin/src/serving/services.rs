@@ -1,0 +1,214 @@
+//! Adds, removes and lists services at run time: both sides of these lines of the admin socket.
+//!
+//! ```text
+//!   {"command":"add_service","service":{...},"key":"ED25519-V3:...","clients":[...]}
+//!                                              <-  {"name":"...","onion":"...","key":"..."}
+//!   {"command":"remove_service","service":"NAME or ADDRESS"}    <-  {}
+//!   {"command":"list_services"}                <-  [{"name":"...","onion":"...","reachable":true}]
+//!   {"command":"inherit_services"}             <-  {"bytes":N}, and N bytes of JSON
+//! ```
+//!
+//! They are no routes of the API: they carry master keys, which the buffers of an HTTP server would
+//! keep, and which the dashboard's token must not reach. Every buffer here is wiped.
+
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use zeroize::Zeroizing;
+
+use super::client::{AskError, exchange, explain};
+use crate::{SecretText, limits};
+
+/// A service to add.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct AddRequest {
+    /// The keys of a `[[service]]`.
+    pub service: Value,
+    /// The master key as tor's control port prints it; without one, a new key is made.
+    pub key: Option<SecretText>,
+    /// The public keys of authorized clients, as in files `.auth`.
+    #[serde(default)]
+    pub clients: Vec<String>,
+}
+
+/// An added service.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ListedService {
+    /// Its name.
+    pub name: String,
+    /// Its address.
+    pub onion: String,
+    /// Whether it has been published.
+    pub reachable: bool,
+    /// A new key, in the answer to the request that has made it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub key: Option<SecretText>,
+}
+
+/// An added service on its way to the new process of an upgrade.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct InheritedService {
+    /// Its settings, in a form that only the crate `node` reads.
+    pub definition: Value,
+    /// Its master key.
+    pub key: SecretText,
+}
+
+/// The added services of a process. Each error is a sentence for the operator.
+pub trait ServiceCommands: Send + Sync {
+    /// Add a service.
+    fn add(&self, request: AddRequest) -> BoxFuture<'static, Result<ListedService, String>>;
+
+    /// Remove the service with this name or address.
+    fn remove(&self, service: String) -> BoxFuture<'static, Result<(), String>>;
+
+    /// List the services.
+    fn list(&self) -> Vec<ListedService>;
+
+    /// Return the services with their keys. Fails unless an upgrade has begun.
+    fn hand_over(&self) -> Result<Vec<InheritedService>, String>;
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(tag = "command", deny_unknown_fields)]
+enum ServiceLine {
+    #[serde(rename = "add_service")]
+    Add {
+        service: Value,
+        key: Option<SecretText>,
+        #[serde(default)]
+        clients: Vec<String>,
+    },
+    #[serde(rename = "remove_service")]
+    Remove { service: String },
+    #[serde(rename = "list_services")]
+    List,
+    #[serde(rename = "inherit_services")]
+    Inherit,
+}
+
+/// The fields by which a line is recognized. Parsing them copies no other field.
+#[derive(Deserialize)]
+struct LineHead {
+    command: Option<String>,
+    error: Option<String>,
+    bytes: Option<usize>,
+}
+
+// ---------- the server ----------
+
+/// Returns the answer to `line`, without its line feed; `None` for a line of another kind.
+pub(super) async fn answer(
+    line: &[u8],
+    commands: &dyn ServiceCommands,
+) -> Option<Zeroizing<Vec<u8>>> {
+    let command = serde_json::from_slice::<LineHead>(line).ok()?.command?;
+    if !command.ends_with("_service") && !command.ends_with("_services") {
+        return None;
+    }
+    let answer = match serde_json::from_slice(line) {
+        Ok(ServiceLine::Add { service, key, clients }) => {
+            commands.add(AddRequest { service, key, clients }).await.map(|added| encode(&added))
+        }
+        Ok(ServiceLine::Remove { service }) => {
+            commands.remove(service).await.map(|()| encode(&json!({})))
+        }
+        Ok(ServiceLine::List) => Ok(encode(&commands.list())),
+        Ok(ServiceLine::Inherit) => commands.hand_over().map(|services| {
+            let body = encode(&services);
+            let head = format!("{}\n", json!({ "bytes": body.len() }));
+            Zeroizing::new([head.as_bytes(), &body].concat())
+        }),
+        Err(error) => Err(error.to_string()),
+    };
+    Some(answer.unwrap_or_else(|error| encode(&json!({ "error": error }))))
+}
+
+/// Returns JSON in a buffer that has never grown, and so has left no copy.
+fn encode(value: &impl Serialize) -> Zeroizing<Vec<u8>> {
+    let mut room = limits::ADMIN_REQUEST_BYTES_MAX;
+    loop {
+        let mut buffer = Zeroizing::new(vec![0; room]);
+        let mut rest = &mut buffer[..];
+        match serde_json::to_writer(&mut rest, value) {
+            Err(error) if error.is_io() => room *= 2,
+            _ => {
+                let length = room - rest.len();
+                buffer.truncate(length);
+                return buffer;
+            }
+        }
+    }
+}
+
+// ---------- the commands, and the new process of an upgrade ----------
+
+/// Add a service to the process behind an admin socket. Blocks.
+pub fn add(path: &Path, request: AddRequest) -> Result<ListedService, AskError> {
+    let AddRequest { service, key, clients } = request;
+    ask(path, &ServiceLine::Add { service, key, clients })
+}
+
+/// Remove an added service, by its name or address. Blocks.
+pub fn remove(path: &Path, service: &str) -> Result<(), AskError> {
+    ask(path, &ServiceLine::Remove { service: service.to_owned() }).map(|_: Value| ())
+}
+
+/// List the added services. Blocks.
+pub fn list(path: &Path) -> Result<Vec<ListedService>, AskError> {
+    ask(path, &ServiceLine::List)
+}
+
+/// Get the added services of the process that has offered to hand over. Blocks.
+pub fn inherit(path: &Path) -> Result<Vec<InheritedService>, AskError> {
+    let wait = Duration::from_secs(limits::ADMIN_SECONDS_MAX);
+    let talk = || -> io::Result<Vec<InheritedService>> {
+        let mut stream = UnixStream::connect(path)?;
+        stream.set_read_timeout(Some(wait))?;
+        stream.write_all(b"{\"command\":\"inherit_services\"}\n")?;
+        let mut head = Vec::new();
+        let mut byte = [0];
+        while byte != *b"\n" && head.len() < limits::ADMIN_REQUEST_BYTES_MAX {
+            stream.read_exact(&mut byte)?;
+            head.extend(byte);
+        }
+        let LineHead { bytes, error, .. } = serde_json::from_slice(&head)?;
+        match (bytes, error) {
+            (Some(bytes @ ..=limits::ADMIN_ANSWER_BYTES_MAX), _) => {
+                let mut body = Zeroizing::new(vec![0; bytes]);
+                stream.read_exact(&mut body)?;
+                Ok(serde_json::from_slice(&body)?)
+            }
+            (_, Some(error)) if error.contains("added service") => Err(io::Error::other(error)),
+            // An earlier release does not know the line, and has no such service.
+            (_, Some(_)) => Ok(Vec::new()),
+            _ => Err(io::ErrorKind::InvalidData.into()),
+        }
+    };
+    talk().map_err(|source| explain(path, wait, source))
+}
+
+fn ask<T: DeserializeOwned>(path: &Path, line: &ServiceLine) -> Result<T, AskError> {
+    let refused = |text| AskError::Refused { path: path.to_owned(), text };
+    let line = encode(line);
+    if line.len() >= limits::ADMIN_REQUEST_BYTES_MAX {
+        return Err(refused(format!(
+            "a request has at most {} bytes",
+            limits::ADMIN_REQUEST_BYTES_MAX
+        )));
+    }
+    let answer = Zeroizing::new(exchange(path, [&line, b"\n"], limits::ADMIN_SECONDS_MAX)?);
+    if answer.starts_with(b"{")
+        && let Ok(LineHead { error: Some(text), .. }) = serde_json::from_slice(&answer)
+    {
+        return Err(refused(text));
+    }
+    serde_json::from_slice(&answer)
+        .map_err(|source| AskError::Answer { path: path.to_owned(), source })
+}

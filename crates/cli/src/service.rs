@@ -1,0 +1,93 @@
+//! `rustbalance service`: services that are added to the running process.
+
+use std::collections::BTreeMap;
+use std::io::Write as _;
+use std::path::Path;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use rustbalance_admin::services::{self, AddRequest, ListedService};
+use rustbalance_vault::control_port;
+use serde_json::{Value, json};
+
+use crate::args::{AddServiceArgs, EXIT_FAILED, ServiceSubcommand};
+use crate::status::{json, row, show, table};
+use crate::target::socket;
+use crate::{key, limits};
+
+pub(crate) fn run(command: ServiceSubcommand) -> ExitCode {
+    match command {
+        ServiceSubcommand::Add(args) => match socket(&args.target).map(|path| add(&path, &args)) {
+            Ok(Ok(())) => ExitCode::SUCCESS,
+            Ok(Err(error)) => {
+                eprintln!("rustbalance: {error}");
+                ExitCode::from(EXIT_FAILED)
+            }
+            Err(error) => error.report(),
+        },
+        ServiceSubcommand::Remove { service, target } => {
+            let remove = |socket: &Path| services::remove(socket, &service);
+            show(&target, remove, |()| Ok(format!("{service:?} is removed\n")))
+        }
+        ServiceSubcommand::List { json: as_json, target } => show(&target, services::list, |all| {
+            let line = |service: &ListedService| {
+                let state = if service.reachable { "reachable" } else { "starting" };
+                row([&*service.name, &service.onion, state])
+            };
+            let rows = [row(["NAME", "ADDRESS", "STATE"])].into_iter().chain(all.iter().map(line));
+            if as_json { json(all) } else { Ok(table(&rows.collect())) }
+        }),
+    }
+}
+
+fn add(socket: &Path, args: &AddServiceArgs) -> Result<()> {
+    let key = args.key.as_deref().map(key::read_key).transpose()?;
+    let key = key.map(|(key, _)| control_port::print(&key));
+    let request = AddRequest { service: settings(args), key, clients: args.client.clone() };
+    let added = services::add(socket, request)?;
+    if let Err(error) = print(&added, args.json) {
+        // The key is lost with the output.
+        services::remove(socket, &added.name)?;
+        anyhow::bail!("cannot print the address, so the service is removed: {error}");
+    }
+    if args.wait { wait_until_reachable(socket, &added.onion) } else { Ok(()) }
+}
+
+/// The keys of the service's `[[service]]`.
+fn settings(args: &AddServiceArgs) -> Value {
+    let mut backends = BTreeMap::<u16, Vec<String>>::new();
+    for (port, backend) in &args.port {
+        backends.entry(*port).or_default().push(backend.to_string());
+    }
+    let ports = backends.iter().map(|(port, all)| json!({ "virtual": port, "backends": all }));
+    let mut service = json!({ "port": ports.collect::<Value>(), "pow": { "enabled": args.pow } });
+    if let Some(name) = &args.name {
+        service["name"] = name.as_str().into();
+    }
+    service
+}
+
+fn print(added: &ListedService, as_json: bool) -> Result<()> {
+    let mut out = std::io::stdout().lock();
+    if as_json {
+        write!(out, "{}", json(added)?)?;
+    } else {
+        writeln!(out, "{}", added.onion)?;
+        if let Some(key) = &added.key {
+            writeln!(out, "{}", key.expose())?;
+            eprintln!("{} is added. Its key is printed once; --key reads this output.", added.name);
+        }
+    }
+    Ok(out.flush()?)
+}
+
+fn wait_until_reachable(socket: &Path, onion: &str) -> Result<()> {
+    loop {
+        let listed = services::list(socket)?.into_iter().find(|service| service.onion == onion);
+        if listed.context("the service was removed before it was published")?.reachable {
+            return Ok(());
+        }
+        std::thread::sleep(Duration::from_millis(limits::UPGRADE_POLL_MS));
+    }
+}

@@ -1,0 +1,126 @@
+//! Checks a service that is added while the process runs, as one `[[service]]` of its file.
+
+use std::path::Path;
+
+use toml::{Table, Value};
+
+use super::check::Checker;
+use super::{DASHBOARD_SERVICE, Service, admin, arti};
+use crate::full::{ConfigExtension, FullConfig, ServiceExtension};
+use crate::problem::Problem;
+
+/// Keys that would put the identity of such a service on a disk, or on another machine.
+const KEYS_REFUSED: [&str; 4] = ["key", "credentials", "hostname_file", "remote"];
+
+impl FullConfig {
+    /// Check `table` for a process with this configuration. Relative paths start at `base`. Unless
+    /// the table says otherwise, one instance keeps the service's points.
+    ///
+    /// # Errors
+    /// A sentence for each problem.
+    #[doc(hidden)]
+    pub fn check_added(
+        &self,
+        table: &Table,
+        base: &Path,
+    ) -> Result<(Service, ServiceExtension), Vec<String>> {
+        if let Some(key) = KEYS_REFUSED.iter().find(|key| table.contains_key(**key)) {
+            return Err(vec![format!("{key}: only a configured service can have this key")]);
+        }
+        let whole = Table::from_iter([
+            ("state_dir".to_owned(), Value::from(&*self.state_dir.to_string_lossy())),
+            ("service".to_owned(), Value::from(vec![table.clone()])),
+        ]);
+        let alone = FullConfig::from_value(&whole, base);
+        let mut alone = alone.map_err(|error| sentences(error.problems()))?;
+        let mut service = alone.config.services.pop().expect("a checked table is a service");
+        let problems = self.problems_beside(&service);
+        if !problems.is_empty() {
+            return Err(sentences(&problems));
+        }
+        service.settings.defence = self.defence();
+        service.settings.single_onion = self.single_onion().cloned();
+        let mut extension = alone.extension.service(&service.settings.name);
+        extension.intro_instances.get_or_insert(1);
+        Ok((service, extension))
+    }
+
+    /// Returns the problems that `service` has with the other tables of this configuration.
+    fn problems_beside(&self, service: &Service) -> Vec<Problem> {
+        let services = std::slice::from_ref(service);
+        let mut problems = Vec::new();
+        if service.settings.name == DASHBOARD_SERVICE {
+            let reason = "this is the name of the dashboard's service";
+            problems.push(Problem::nowhere("name", reason, "choose another name"));
+        }
+        problems.extend(admin::socket_problem(&self.admin, &self.state_dir, services));
+        problems.extend(arti::onion_backend_problem(&self.arti, services));
+        let mut checker = Checker {
+            base: self.state_dir.clone(),
+            problems: &mut problems,
+            warnings: Vec::new(),
+            serves: true,
+            extension: ConfigExtension::default(),
+        };
+        admin::check_backends(&self.admin, services, &mut checker);
+        problems
+    }
+}
+
+/// The problems without their lines, which are those of a generated text.
+fn sentences(problems: &[Problem]) -> Vec<String> {
+    let sentence = |Problem { key, reason, fix, .. }: &Problem| {
+        format!("{}: {reason}; {fix}", key.trim_start_matches("service[0]."))
+    };
+    problems.iter().map(sentence).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use crate::FullConfig;
+    use crate::explain::explain_full;
+
+    const FILE: &str = "/etc/rustbalance.toml";
+
+    /// A process without a service.
+    const PROCESS: &str = "state_dir = '/srv/state'\nadded_services_max = 256\n\
+        [admin]\nlisten = '127.0.0.1:9180'\n[defence]\nclose_overused = true\n\
+        [single_onion]\nenabled = true\nlocation_is_public = true\n";
+
+    fn process() -> FullConfig {
+        FullConfig::from_text(PROCESS, Path::new(FILE)).expect("the file asks for added services")
+    }
+
+    fn table(keys: &str, backend: &str) -> toml::Table {
+        let text = format!("{keys}\n[[port]]\nvirtual = 80\nbackends = ['{backend}']");
+        text.parse().expect("the text is TOML")
+    }
+
+    #[test]
+    fn an_added_service_has_the_defences_and_the_mode_of_a_process_without_services() {
+        let printed = FullConfig::from_text(&explain_full(&process()), Path::new(FILE));
+        for config in [process(), printed.expect("what is printed can be read")] {
+            let checked = config.check_added(&table("", "127.0.0.1:80"), Path::new("/"));
+            let (service, extension) = checked.expect("the table is right");
+            assert!(service.settings.defence.closes_overused);
+            assert!(service.settings.single_onion.is_some());
+            assert_eq!(extension.intro_instances, Some(1));
+        }
+    }
+
+    #[test]
+    fn an_added_service_has_no_key_file_and_does_not_lead_to_the_process_itself() {
+        for (keys, backend, expected) in [
+            ("key = '/srv/a.key'", "127.0.0.1:80", "key: only a configured service"),
+            ("name = 'a b'", "127.0.0.1:80", "name: \"a b\" is not a valid"),
+            ("", "127.0.0.1:9180", "leads to the dashboard"),
+            ("", "unix:/srv/state/admin.sock", "a socket of RustBalance itself"),
+        ] {
+            let refused = process().check_added(&table(keys, backend), Path::new("/"));
+            let text = refused.expect_err(expected).join("\n");
+            assert!(text.contains(expected), "{text}");
+        }
+    }
+}

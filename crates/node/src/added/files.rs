@@ -1,0 +1,58 @@
+//! The files of added services, in `added/ID/` below the state directory.
+//!
+//! A directory has what the state directory has for a configured service: revision counters,
+//! encrypted introduction points, nonces and clients. It has neither the key nor the address. Each
+//! addition gets a new ID, so a service that is removed and added again shares no file with its
+//! draining predecessor.
+
+use std::fs::DirBuilder;
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+use rustbalance_types::whole_file;
+use rustbalance_vault::client_keys::ClientKey;
+
+const ADDED: &str = "added";
+const CLIENTS: &str = "clients";
+
+/// Returns a service's directory.
+pub(super) fn directory(state_dir: &Path, id: u64) -> PathBuf {
+    state_dir.join(ADDED).join(format!("{id:016x}"))
+}
+
+/// Returns the directory of the `*.auth` files that [`create`] writes.
+pub(super) fn clients_directory(directory: &Path) -> PathBuf {
+    directory.join(CLIENTS)
+}
+
+/// Make a service's directory, with a file for each of its `clients`.
+pub(super) fn create(directory: &Path, clients: &[ClientKey]) -> io::Result<()> {
+    let clients_directory = clients_directory(directory);
+    let innermost = if clients.is_empty() { directory } else { &clients_directory };
+    DirBuilder::new().recursive(true).mode(0o700).create(innermost)?;
+    clients.iter().zip(1..).try_for_each(|(key, number)| {
+        let file = clients_directory.join(format!("client-{number}.auth"));
+        whole_file::replace(&file, format!("{key}\n").as_bytes())
+    })
+}
+
+/// Remove a service's directory.
+pub(crate) fn erase(directory: &Path) {
+    match std::fs::remove_dir_all(directory) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            tracing::warn!("cannot remove {}: {error}", directory.display());
+        }
+        _ => {}
+    }
+}
+
+/// Remove the directories of all services but the `kept` ones.
+pub(super) fn erase_all_but(state_dir: &Path, kept: &[PathBuf]) {
+    let all = state_dir.join(ADDED);
+    if kept.is_empty() || all.is_symlink() {
+        return erase(&all);
+    }
+    let found = std::fs::read_dir(all).into_iter().flatten().flatten().map(|entry| entry.path());
+    found.filter(|path| !kept.contains(path)).for_each(|path| erase(&path));
+}

@@ -1,0 +1,172 @@
+//! What a caller gives to add a service at run time, and what the caller gets back.
+
+use std::io;
+use std::path::PathBuf;
+
+use rustbalance_config::builder::ServiceBuilder;
+use rustbalance_control::changing::ChangeError;
+use rustbalance_control::command::RunCommand;
+use rustbalance_control::registry::ServiceShared;
+use rustbalance_onion::status::PublisherStatus;
+use rustbalance_vault::MasterKey;
+use rustbalance_vault::client_keys::ClientKey;
+use tokio::sync::watch;
+
+/// A service for [`Running::add_service`](crate::Running::add_service).
+#[derive(Debug)]
+pub struct NewService {
+    pub(super) table: toml::Table,
+    pub(super) key: Option<MasterKey>,
+    pub(super) clients: Vec<ClientKey>,
+    pub(super) ends_with_process: bool,
+}
+
+/// A service that was added at run time. Dropping this value does not remove the service.
+#[derive(Debug)]
+pub struct AddedService {
+    name: String,
+    onion: String,
+    pub(super) new_key: Option<MasterKey>,
+    publisher: watch::Receiver<PublisherStatus>,
+    /// The commands to the service and to the process.
+    commands: [watch::Receiver<RunCommand>; 2],
+}
+
+/// Why a service was not added or removed; nothing has changed.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ServiceError {
+    /// The service's settings are wrong; one sentence for each problem.
+    #[error("{}", .0.join("\n"))]
+    Invalid(Vec<String>),
+    /// Another service has this name.
+    #[error("there is a service {0:?} already; choose another name")]
+    NameTaken(String),
+    /// Another service has this key.
+    #[error("this process serves the key's onion address already")]
+    AddressTaken,
+    /// The process has as many added services as it may.
+    #[error("the limit of {0} added services is reached; remove one, or raise added_services_max")]
+    Full(usize),
+    /// Too many removed services still wait for their streams to end.
+    #[error("too many removed services still drain; try again in a minute")]
+    Draining,
+    /// The process is a node of a cluster.
+    #[error(
+        "a node of a cluster takes no service at run time, since the other nodes would not serve \
+         it; add it to the configuration of every node"
+    )]
+    InCluster,
+    /// The process has only C tor daemons or remote instances, or was started without `Launch`.
+    #[error("an added service needs an instance in this process; set [turbo] instances")]
+    NoInstance,
+    /// No added service has this name or address.
+    #[error("no added service has this name or address")]
+    Unknown,
+    /// The service to remove is one of the configuration.
+    #[error("this service is configured: remove it from the configuration, and reload")]
+    Configured,
+    /// The process is ending.
+    #[error("the process is ending")]
+    Ending,
+    /// Another process is taking over from this one, or this one from another.
+    #[error("an upgrade is under way; try again when it has ended")]
+    Upgrading,
+    /// The service's directory in the state directory cannot be written.
+    #[error("cannot write {}: {source}", path.display())]
+    Io {
+        /// The directory.
+        path: PathBuf,
+        /// The operating system's error.
+        #[source]
+        source: io::Error,
+    },
+}
+
+impl NewService {
+    /// A service with a new key. `service` must not name a key file.
+    pub fn new(service: ServiceBuilder) -> NewService {
+        NewService::from_table(service.into_table())
+    }
+
+    /// The same for the keys of a `[[service]]`. Without a name, the process chooses one.
+    #[doc(hidden)]
+    pub fn from_table(table: toml::Table) -> NewService {
+        NewService { table, key: None, clients: Vec::new(), ends_with_process: false }
+    }
+
+    /// Serve the address of this key.
+    #[must_use]
+    pub fn key(self, key: MasterKey) -> NewService {
+        NewService { key: Some(key), ..self }
+    }
+
+    /// Make the service private, and authorize the client with this public x25519 key.
+    #[must_use]
+    pub fn client(mut self, key: [u8; 32]) -> NewService {
+        self.clients.push(ClientKey(key));
+        self
+    }
+
+    /// Keep the service from the new process of an upgrade.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn ends_with_process(self) -> NewService {
+        NewService { ends_with_process: true, ..self }
+    }
+}
+
+impl AddedService {
+    pub(super) fn new(form: &ServiceShared, process: &watch::Receiver<RunCommand>) -> AddedService {
+        AddedService {
+            name: form.name().to_owned(),
+            onion: form.onion.clone(),
+            new_key: None,
+            publisher: form.publisher.subscribe(),
+            commands: [form.commands(), process.clone()],
+        }
+    }
+
+    /// The name in the log, in the status and in `HandlerStream::service`.
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The onion address, with `.onion`.
+    pub fn onion(&self) -> &str {
+        &self.onion
+    }
+
+    /// Take the key that was made for the service. Only the result of `add_service` has it, once.
+    pub fn take_key(&mut self) -> Option<MasterKey> {
+        self.new_key.take()
+    }
+
+    /// Whether the service has been published, and has not ended.
+    pub fn is_reachable(&self) -> bool {
+        let serves = |command: &watch::Receiver<RunCommand>| *command.borrow() < RunCommand::Drain;
+        self.publisher.borrow().is_up && self.commands.iter().all(serves)
+    }
+
+    /// Wait until the service is published, and return `true`; or until it is removed or the
+    /// process ends, and return `false`. There is no time limit.
+    pub async fn reachable(&self) -> bool {
+        let mut publisher = self.publisher.clone();
+        let [mut service, mut process] = self.commands.clone();
+        let has_ended = |command: &RunCommand| *command >= RunCommand::Drain;
+        tokio::select! {
+            _ = publisher.wait_for(|status| status.is_up) => {}
+            _ = service.wait_for(has_ended) => {}
+            _ = process.wait_for(has_ended) => {}
+        }
+        self.is_reachable()
+    }
+}
+
+/// The error for a change that the process does not take now.
+pub(super) fn not_now(error: ChangeError) -> ServiceError {
+    match error {
+        ChangeError::HandingOver => ServiceError::Upgrading,
+        _ => ServiceError::Ending,
+    }
+}

@@ -1,0 +1,116 @@
+//! The admin socket's requests about added services, and their passage in an upgrade.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use rustbalance_admin::services::{
+    self, AddRequest, InheritedService, ListedService, ServiceCommands,
+};
+use rustbalance_config::FullConfig;
+use rustbalance_control::vault::on_own_thread;
+use rustbalance_proxy::handler::Handlers;
+use rustbalance_vault::client_keys::ClientKey;
+use rustbalance_vault::{ServiceKeys, control_port};
+
+use super::{AdminHandler, Predecessor};
+use crate::added::{AddedService, CheckedService, NewService, ServiceDefinition};
+
+impl ServiceCommands for AdminHandler {
+    fn add(&self, request: AddRequest) -> BoxFuture<'static, Result<ListedService, String>> {
+        let added = Arc::clone(&self.components.added);
+        let work = on_own_thread(move || {
+            let mut service = added.add(new_service(request)?).map_err(|it| it.to_string())?;
+            let key = service.take_key().map(|key| control_port::print(&key));
+            Ok(ListedService { key, ..listed(&service) })
+        });
+        work.map(|done| done.unwrap_or_else(|error| Err(error.to_string()))).boxed()
+    }
+
+    fn remove(&self, service: String) -> BoxFuture<'static, Result<(), String>> {
+        let added = Arc::clone(&self.components.added);
+        let work = on_own_thread(move || added.remove(&service).map_err(|it| it.to_string()));
+        work.map(|done| done.unwrap_or_else(|error| Err(error.to_string()))).boxed()
+    }
+
+    fn list(&self) -> Vec<ListedService> {
+        self.components.added.list().iter().map(listed).collect()
+    }
+
+    fn hand_over(&self) -> Result<Vec<InheritedService>, String> {
+        if !self.components.changing.is_handing_over() {
+            return Err("only the new process of an upgrade gets the added services".to_owned());
+        }
+        let inherited = |(definition, keys): (ServiceDefinition, Arc<ServiceKeys>)| {
+            let ServiceKeys::Master(key) = &*keys else { return None };
+            let definition = serde_json::to_value(definition).ok()?;
+            Some(InheritedService { definition, key: control_port::print(key) })
+        };
+        let services = self.components.added.for_successor().into_iter().map(inherited);
+        let services = services.collect::<Option<_>>().ok_or("an added service cannot be sent")?;
+        self.has_sent_services.store(true, Ordering::Relaxed);
+        Ok(services)
+    }
+}
+
+impl AdminHandler {
+    /// Warn if the new process, which is of an earlier release, has not asked for the services.
+    pub(super) fn warn_of_unsent_services(&self) {
+        let count = self.components.added.for_successor().len();
+        if count > 0 && !self.has_sent_services.load(Ordering::Relaxed) {
+            tracing::warn!(
+                "{count} added services end: the new process does not know such services"
+            );
+        }
+    }
+
+    /// Wait until the inherited services are published, for at most `longest`. One that is late has
+    /// its earlier descriptors and points, so it does not fail the upgrade.
+    pub(super) async fn wait_for_added_services(&self, longest: Duration) {
+        let services = self.components.added.list();
+        let published = futures::future::join_all(services.iter().map(AddedService::reachable));
+        let _ = tokio::time::timeout(longest, published).await;
+    }
+}
+
+/// Get the added services of an upgrade's old process, and check them for this one. Blocks.
+pub(crate) fn inherited_services(
+    _: &Predecessor,
+    config: &FullConfig,
+    handlers: &Handlers,
+) -> Result<Vec<CheckedService>, String> {
+    let check = |InheritedService { definition, key }| {
+        let definition: ServiceDefinition = serde_json::from_value(definition)?;
+        let key = control_port::parse(key.expose().as_bytes())?;
+        Ok(definition.check(key, config, handlers)?)
+    };
+    let inherit = || -> Result<_, Box<dyn std::error::Error>> {
+        services::inherit(&config.admin_socket())?.into_iter().map(check).collect()
+    };
+    inherit()
+        .map_err(|error| format!("cannot take over a service that was added at run time: {error}"))
+}
+
+fn new_service(AddRequest { service, key, clients }: AddRequest) -> Result<NewService, String> {
+    let table = serde_json::from_value(service).map_err(|error| format!("service: {error}"))?;
+    let mut service = NewService::from_table(table);
+    if let Some(key) = key {
+        let key = control_port::parse(key.expose().as_bytes());
+        service = service.key(key.map_err(|error| format!("key: {error}"))?);
+    }
+    clients.iter().try_fold(service, |service, client| {
+        let key: ClientKey = client.parse().map_err(|error| format!("clients: {error}"))?;
+        Ok(service.client(key.0))
+    })
+}
+
+fn listed(service: &AddedService) -> ListedService {
+    ListedService {
+        name: service.name().to_owned(),
+        onion: service.onion().to_owned(),
+        reachable: service.is_reachable(),
+        key: None,
+    }
+}

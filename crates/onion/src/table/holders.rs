@@ -1,0 +1,104 @@
+//! The instances that keep a service's introduction points: all, or as many as `intro_instances`.
+//!
+//! Any other instance has the role `Closed`, and serves the clients that the holders hand to it. An
+//! instance stays a holder until it is gone; one that drains gets a successor.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use digest::Digest as _;
+use rustbalance_types::role::Role;
+use tor_llcrypto::d::Sha3_256;
+
+use super::{InstanceTable, LocalInstance};
+
+/// The bound on the holders of one service.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct HolderLimit {
+    instances: usize,
+    /// The place of the first choice. It spreads the services over the cores, and is the same in
+    /// the next process.
+    first: usize,
+}
+
+impl HolderLimit {
+    pub(super) fn new(service_name: &str, instances: u16) -> HolderLimit {
+        let digest = Sha3_256::digest(service_name);
+        let first = u16::from_be_bytes([digest[0], digest[1]]).into();
+        HolderLimit { instances: instances.into(), first }
+    }
+}
+
+impl InstanceTable {
+    /// The instances that keep introduction points, or stand by with some.
+    #[doc(hidden)]
+    pub fn point_holders(&self) -> Vec<Arc<LocalInstance>> {
+        let mut locals = self.local_instances().to_vec();
+        locals.retain(|local| local.is_point_holder());
+        locals
+    }
+
+    /// Choose holders until there are enough; they get `role`. The caller holds the owner's lock.
+    pub(crate) fn choose_holders(&self, role: Role) {
+        let Some(limit) = self.holder_limit else { return };
+        let mut serving = self.local_instances().to_vec();
+        serving.retain(|local| !local.is_draining());
+        let first = limit.first.checked_rem(serving.len()).unwrap_or(0);
+        serving.rotate_left(first);
+        let (holders, others): (Vec<_>, Vec<_>) =
+            serving.into_iter().partition(|local| local.is_point_holder());
+        for local in others.iter().take(limit.instances.saturating_sub(holders.len())) {
+            local.is_point_holder.store(true, Ordering::Relaxed);
+            local.role.send_replace(role);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::sync::Arc;
+
+    use rustbalance_types::role::Role;
+
+    use crate::{Instances, Service, ServiceSettings};
+
+    fn add(instances: &Instances, name: &str, holders: u16) -> Arc<Service> {
+        let settings = ServiceSettings::for_tests(name);
+        instances.add_service_with(settings, Vec::new(), Arc::default(), Some(holders))
+    }
+
+    /// The numbers of the instances that shall have points.
+    fn published(service: &Service) -> Vec<u16> {
+        let locals = service.local_instances();
+        let published = locals.iter().filter(|it| it.role() == Role::Named && !it.is_draining());
+        published.map(|local| local.entry.number).collect()
+    }
+
+    #[test]
+    fn services_with_one_holder_each_spread_over_all_instances() {
+        let instances = Instances::new(15, 15);
+        let holder = |number| match published(&add(&instances, &format!("s{number}"), 1))[..] {
+            [holder] => holder,
+            ref holders => panic!("{holders:?}"),
+        };
+        assert_eq!((0..256).map(holder).collect::<BTreeSet<_>>().len(), 15);
+    }
+
+    #[test]
+    fn a_holder_stays_when_instances_come_and_gets_a_successor_when_it_drains() {
+        let instances = Instances::new(1, 4);
+        let service = add(&instances, "main", 2);
+        assert_eq!(published(&service), [0]);
+        for core in 1..4 {
+            instances.add(core).expect("the core exists");
+        }
+        assert_eq!(published(&service), [0, 1]);
+        instances.drain(0).expect("the instance exists");
+        let after = published(&service);
+        assert!(after.len() == 2 && after[0] == 1, "{after:?}");
+        assert_eq!(service.point_holders().len(), 3, "its points answer until it leaves");
+        instances.remove(0).expect("the instance exists");
+        assert_eq!(published(&service), after);
+    }
+}

@@ -1,0 +1,137 @@
+//! Services that are added at run time: what is refused, and what becomes of keys and files.
+
+use std::io::{Read as _, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::net::UnixStream;
+
+use nix::sys::signal::Signal;
+use rustbalance::{ConfigBuilder, Launch, NewService, PortBuilder, ServiceBuilder, ServiceError};
+use support::program::{Answer, NO_NETWORK, Place};
+use support::running::Process;
+
+const PORT: [&str; 2] = ["--port", "80=127.0.0.1:9"];
+
+fn configure(place: &Place, lines: &str) {
+    place.configure(&format!(
+        "state_dir = \"state\"\n{lines}\n[turbo]\ninstances = 1\n{NO_NETWORK}"
+    ));
+}
+
+fn configured(name: &str) -> String {
+    format!("[[service]]\nname = \"{name}\"\n[[service.port]]\nvirtual = 80\nhello = true\n")
+}
+
+fn service(place: &Place, words: &[&[&str]]) -> Answer {
+    place.rustbalance(
+        &[&["service"], &words.concat()[..], &["--config", "rustbalance.toml"]].concat(),
+    )
+}
+
+fn assert_refused(answer: &Answer, reason: &str) {
+    assert!(answer.code == 1 && answer.err.contains(reason), "{reason}: {answer:?}");
+}
+
+#[test]
+fn a_process_without_a_service_takes_some_up_to_its_limit_and_forgets_them_at_a_restart() {
+    let place = Place::new();
+    configure(&place, "added_services_max = 2");
+    let mut process = Process::start(&place);
+    let first = service(&place, &[&["add", "first"], &PORT]);
+    let onion = first.out.lines().next().expect("the address comes first");
+    let key = std::fs::OpenOptions::new()
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(place.path("key"));
+    key.and_then(|mut file| file.write_all(first.out.as_bytes())).expect("the place is writable");
+
+    assert_refused(&service(&place, &[&["add", "first"], &PORT]), "choose another name");
+    assert_refused(&service(&place, &[&["add", "--key", "key"], &PORT]), "address already");
+    assert_refused(&service(&place, &[&["add", "--client", "x"], &PORT]), "clients: ");
+    assert_refused(&service(&place, &[&["add", "a b"], &PORT]), "not a valid service name");
+    let own_socket = ["add", "--port", "80=unix:state/admin.sock"];
+    assert_refused(&service(&place, &[&own_socket]), "a socket of RustBalance itself");
+    assert_eq!(service(&place, &[&["add", "--port", "0=127.0.0.1:9"]]).code, 64);
+    assert_eq!(service(&place, &[&["add"], &PORT]).code, 0);
+    assert_refused(&service(&place, &[&["add"], &PORT]), "the limit of 2");
+    let directories = || std::fs::read_dir(place.path("state/added")).into_iter().flatten().count();
+    assert_eq!(directories(), 2, "a refused service leaves no directory");
+
+    let listed = service(&place, &[&["list", "--json"]]).out;
+    assert!(listed.contains(onion) && !listed.contains("ED25519"), "{listed}");
+    let mut socket = UnixStream::connect(place.path("state/admin.sock")).expect("it listens");
+    socket.write_all(b"{\"command\":\"inherit_services\"}\n").expect("the process reads");
+    let mut answer = String::new();
+    socket.read_to_string(&mut answer).expect("the process answers");
+    assert!(answer.contains("only the new process of an upgrade"), "{answer}");
+
+    assert_eq!(service(&place, &[&["remove", "first"]]).code, 0);
+    assert_refused(&service(&place, &[&["remove", "first"]]), "no added service");
+    let again = service(&place, &[&["add", "--key", "key"], &PORT]);
+    assert_eq!(again.out, format!("{onion}\n"), "a given key is not printed");
+
+    process.signal(Signal::SIGKILL);
+    process.end();
+    let _process = Process::start(&place);
+    assert_eq!((service(&place, &[&["list", "--json"]]).out.trim(), directories()), ("[]", 0));
+}
+
+#[test]
+fn a_reload_keeps_added_services_and_cannot_take_their_names() {
+    let place = Place::new();
+    configure(&place, &configured("main"));
+    let mut process = Process::start(&place);
+    assert_eq!(service(&place, &[&["add", "mirror"], &PORT]).code, 0);
+    assert_refused(&service(&place, &[&["remove", "main"]]), "this service is configured");
+    assert_refused(&service(&place, &[&["add", "--key", "state/main.key"], &PORT]), "already");
+    for (name, logged) in [("mirror", "service remove mirror"), ("other", "as the configuration")] {
+        configure(&place, &(configured("main") + &configured(name)));
+        process.signal(Signal::SIGHUP);
+        process.wait_for(logged, |process| process.read("err").contains(logged).then_some(()));
+        assert!(service(&place, &[&["list"]]).out.contains("mirror"));
+    }
+    process.signal(Signal::SIGTERM);
+    assert!(process.end().success() && !place.path("state/added").exists());
+}
+
+#[test]
+fn a_node_of_a_cluster_refuses_with_the_reason() {
+    let place = Place::new();
+    let port = rustbalance_lab::free_port().expect("loopback has room");
+    let cluster = format!("[cluster]\nenabled = true\nlisten = \"127.0.0.1:{port}\"");
+    configure(&place, &(configured("main") + &cluster));
+    let _process = Process::start(&place);
+    assert_refused(&service(&place, &[&["add"], &PORT]), "the other nodes would not serve it");
+}
+
+#[tokio::test]
+async fn the_library_starts_without_a_service_and_returns_a_new_key_once() {
+    let place = Place::new();
+    let mut tables: toml::Table = NO_NETWORK.parse().expect("the text is TOML");
+    let arti = tables.remove("arti").expect("the text has this table");
+    let config = ConfigBuilder::new(place.path("state")).instances(1).set("arti", arti);
+    rustbalance::install_crypto();
+    let launch = Launch::new_full(config.build_full().expect("no service is needed"));
+    let running = launch.start(drop).expect("no network is needed");
+    let new = |port: PortBuilder| NewService::new(ServiceBuilder::new("mirror").port(port));
+    let hello = || new(PortBuilder::new(80).set("hello", true));
+
+    let unknown = running.add_service(new(PortBuilder::new(80).handler("app")));
+    assert!(matches!(unknown, Err(ServiceError::Invalid(_))), "{unknown:?}");
+    let mut added = running.add_service(hello().client([7; 32])).expect("the service is right");
+    let key = added.take_key().expect("a new key is returned");
+    assert_eq!(key.onion_address().to_string(), added.onion());
+    assert!(added.take_key().is_none() && running.added_services()[0].take_key().is_none());
+    let status = running.full_status();
+    assert_eq!(status.services[0].clients.as_ref().map(|clients| clients.count), Some(1));
+    assert!(status.extension.services[0].added && running.services().is_empty());
+
+    running.remove_service(added.onion()).expect("the service was added");
+    assert!(!added.reachable().await);
+    let mut again = running.add_service(hello().key(key)).expect("the address is free");
+    assert!(again.onion() == added.onion() && again.take_key().is_none());
+    let status = running.full_status();
+    assert!(status.services[0].clients.is_none(), "it shares nothing with the removed service");
+    running.drain();
+    assert!(matches!(running.add_service(hello()), Err(ServiceError::Ending)));
+}
