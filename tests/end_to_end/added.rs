@@ -68,7 +68,11 @@ fn an_added_service_serves_through_a_reload_and_an_upgrade_until_it_is_removed()
     service.configure(lab, &Spec { service_lines: "intro_instances = 2".to_owned(), ..spec });
     service.signal(Signal::SIGHUP);
     wait_for_holders(&service, "main", 2);
-    assert!(echoes(&mut open, 100) && is_served() && client.fetch_fresh(&service.onion, 80, "/").is_ok());
+    assert!(
+        echoes(&mut open, 100)
+            && is_served()
+            && client.fetch_fresh(&service.onion, 80, "/").is_ok()
+    );
     drop(open);
 
     let replaced = std::thread::scope(|scope| {

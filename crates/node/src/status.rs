@@ -367,7 +367,7 @@ fn instance(
         core: Some(entry.core),
         state,
         intro_points: points,
-        role: Some(match local.role() {
+        role: local.is_point_holder().then(|| match local.role() {
             Role::Named if service.is_in_grace(Instant::now()) => InstanceRole::Grace,
             Role::Named => InstanceRole::Named,
             Role::Standby => InstanceRole::Standby,

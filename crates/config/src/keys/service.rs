@@ -58,8 +58,8 @@ table! {
         intro_points_per_instance: Number = number(INTRO_POINTS_PER_INSTANCE_DEFAULT as u64),
             Reload, |service| service.settings.intro_points_per_instance;
 
-        /// Instances that keep introduction points, Hydra's standbys included. The others have the
-        /// role `closed`, and serve clients too. Fewer points suit a process with many services.
+        /// Instances that keep introduction points, Hydra's standbys included. The others serve
+        /// clients too. Fewer points suit a process with many services.
         intro_instances: Number = unset("all", "1"), Reload,
             |service| service.extension.intro_instances;
 
