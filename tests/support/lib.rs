@@ -5,6 +5,7 @@
 
 pub mod arti_client;
 pub mod browser;
+pub mod controller;
 pub mod daemon;
 pub mod directory;
 pub mod disk;

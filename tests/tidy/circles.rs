@@ -13,7 +13,7 @@ use crate::tree::Tree;
 use crate::words::is_test;
 
 /// Crates without circles.
-const CRATES: &[&str] = &["control", "ctor", "host", "node", "policy", "types"];
+const CRATES: &[&str] = &["control", "ctor", "host", "node", "policy", "torcontrol", "types"];
 
 /// For each module those that it imports, with a place where it does.
 type Imports = BTreeMap<String, BTreeMap<String, String>>;

@@ -49,7 +49,7 @@ fn check(
     };
     let file = args.onionbalance.iter().chain(&args.config).next().map(|file| file.display());
     let file = file.expect("one of them was read");
-    let found = preflight::problems(&config);
+    let found = preflight::full_problems(&config);
     let mut problems: Vec<String> = crate::logging::check(&config.log).err().into_iter().collect();
     let mut warnings = config.warnings.clone();
     warnings.extend(file_warnings(&config, &found));

@@ -79,7 +79,9 @@ fn serve(
             None => Ok(unlocker),
         })
         .map_err(|error| Failure::Failed(format!("{error:#}")))?;
+    let (reloads, reload_requests) = tokio::sync::mpsc::channel(1);
     let launch = Launch::new_full(config)
+        .reloads(reloads)
         .io(args.io)
         .sockets(sockets.clone())
         .trim(allocator::trim)
@@ -91,7 +93,7 @@ fn serve(
         LaunchError::Failed(error) => Failure::Failed(error),
     })?;
     let following = async {
-        let signals = signals.with_interrupt().map_err(failed)?;
+        let signals = signals.with_interrupt().map_err(failed)?.with_reloads(reload_requests);
         follow(&running, signals, drain, &sockets, args, reports).await.map_err(Failure::Failed)
     };
     driver.block_on(following)
@@ -117,11 +119,13 @@ fn report(prefix: &str, notice: Notice) {
     }
 }
 
-/// Read the configuration again, and apply it. A wrong configuration changes nothing.
-fn reload(running: &Running, args: &RunArgs) {
+/// Read the configuration again, and apply it; returns whether that has succeeded. A wrong
+/// configuration changes nothing.
+fn reload(running: &Running, args: &RunArgs) -> bool {
     let refused = |errors: Vec<String>| {
         warn(&"SIGHUP: the configuration is wrong, and nothing has changed");
         errors.iter().for_each(|error| warn(error));
+        false
     };
     let config = match read_again(args) {
         Ok(config) => config,
@@ -141,6 +145,7 @@ fn reload(running: &Running, args: &RunArgs) {
         tell(&"SIGHUP: listeners come or go");
     }
     tell(&"SIGHUP: services, listeners and the log's level are as the configuration says now");
+    true
 }
 
 fn read_again(args: &RunArgs) -> Result<FullConfig, Vec<String>> {
@@ -194,10 +199,12 @@ async fn follow(
             asked = signals.next() => {
                 match asked {
                     SignalCommand::End => {}
-                    SignalCommand::Reload => {
+                    SignalCommand::Reload(request) => {
                         systemd.reloading();
-                        reload(running, args);
+                        let is_applied = reload(running, args);
                         systemd.reloaded();
+                        // The controller may have gone.
+                        let _ = request.map(|request| request.send(is_applied));
                         continue;
                     }
                     // The next upgrade is the successor's.

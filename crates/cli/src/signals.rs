@@ -7,7 +7,9 @@
 use std::io;
 
 use nix::sys::signal::{SigSet, Signal as Number};
+use rustbalance_node::ReloadRequest;
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::sync::mpsc;
 
 /// Keeps signals blocked until it is dropped.
 pub struct BlockedSignals(SigSet);
@@ -33,12 +35,15 @@ pub(crate) struct Signals {
     upgrade: Signal,
     /// SIGINT, once the main loop serves it: until then Ctrl-C ends a start.
     interrupt: Option<Signal>,
+    /// `SIGNAL RELOAD` at the control port.
+    reloads: Option<mpsc::Receiver<ReloadRequest>>,
 }
 
 pub(crate) enum SignalCommand {
     /// SIGTERM or SIGINT.
     End,
-    Reload,
+    /// SIGHUP, or a request of the control port.
+    Reload(Option<ReloadRequest>),
     Upgrade,
 }
 
@@ -53,6 +58,7 @@ impl Signals {
             hangup: signal(SignalKind::hangup())?,
             upgrade: signal(SignalKind::user_defined2())?,
             interrupt: None,
+            reloads: None,
         })
     }
 
@@ -65,6 +71,11 @@ impl Signals {
         Ok(Signals { interrupt, ..self })
     }
 
+    /// Take these requests of the control port as SIGHUP.
+    pub(crate) fn with_reloads(self, reloads: mpsc::Receiver<ReloadRequest>) -> Signals {
+        Signals { reloads: Some(reloads), ..self }
+    }
+
     pub(crate) async fn next(&mut self) -> SignalCommand {
         let interrupt = async {
             match &mut self.interrupt {
@@ -72,10 +83,12 @@ impl Signals {
                 None => std::future::pending().await,
             }
         };
+        let requested = async { self.reloads.as_mut()?.recv().await };
         tokio::select! {
             _ = self.terminate.recv() => SignalCommand::End,
             _ = interrupt => SignalCommand::End,
-            _ = self.hangup.recv() => SignalCommand::Reload,
+            _ = self.hangup.recv() => SignalCommand::Reload(None),
+            Some(request) = requested => SignalCommand::Reload(Some(request)),
             _ = self.upgrade.recv() => SignalCommand::Upgrade,
         }
     }

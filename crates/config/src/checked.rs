@@ -22,6 +22,7 @@ mod admin;
 mod arti;
 mod check;
 mod cluster;
+mod control;
 mod ctor;
 mod defaults;
 mod defence;

@@ -14,9 +14,9 @@ use rustbalance_types::redact::REDACTED;
 use crate::checked::{Config, Service};
 use crate::full::{FullConfig, FullPort, FullService};
 use crate::keys::{
-    RawAdmin, RawBackend, RawCheck, RawClients, RawCluster, RawClusterHydra, RawConfig, RawCtor,
-    RawDefence, RawHydra, RawListen, RawLog, RawPort, RawPow, RawRemote, RawRoulette, RawService,
-    RawSingleOnion, RawTurbo, RawVault,
+    RawAdmin, RawBackend, RawCheck, RawClients, RawCluster, RawClusterHydra, RawConfig, RawControl,
+    RawCtor, RawDefence, RawHydra, RawListen, RawLog, RawPort, RawPow, RawRemote, RawRoulette,
+    RawService, RawSingleOnion, RawTurbo, RawVault,
 };
 use crate::schema::RawTable;
 
@@ -121,6 +121,7 @@ fn write_config(config: &FullConfig, out: &mut String) -> std::fmt::Result {
     write_table::<RawClusterHydra>(config, out)?;
     write_table::<RawRoulette>(config, out)?;
     write_table::<RawAdmin>(config, out)?;
+    write_table::<RawControl>(config, out)?;
     write_table::<RawLog>(config, out)?;
     if !config.arti.is_empty() {
         let mut arti = toml::Value::Table(config.arti.clone());

@@ -7,11 +7,14 @@
 //! that.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 
 use rustbalance_onion::config::{DefenceSettings, SingleOnion};
-use rustbalance_proxy::config::PortConfig;
+use rustbalance_proxy::config::{BackendAddress, PortConfig};
+use rustbalance_torcontrol::HashedPassword;
 use toml::Value;
 
 use crate::checked::{Config, Overrides, Service, from_raw, read_file};
@@ -40,6 +43,8 @@ pub struct FullConfig {
 pub struct ConfigExtension {
     /// Whether new clients are served while earlier streams drain.
     pub drain_serves_new: bool,
+    /// `[control]`
+    pub control: ControlKeys,
     /// `None` for the default; see [`ConfigExtension::added_services_max`].
     pub(crate) added_services_max: Option<usize>,
     /// `[defence]` of a configuration without a service. Otherwise each service carries it.
@@ -63,6 +68,27 @@ pub struct ServiceExtension {
     /// The ports with `proxy_protocol = "tor"`, each by its first number. Their configuration has
     /// version 1.
     pub tor_line_ports: BTreeSet<u16>,
+}
+
+/// The keys of `[control]`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ControlKeys {
+    /// Where the control port is. If this is set, one of the other two is set as well.
+    pub listen: Option<ControlAddress>,
+    /// The file that gets the cookie.
+    pub cookie_file: Option<PathBuf>,
+    /// The hash of the password.
+    pub password: Option<HashedPassword>,
+}
+
+/// Where the control port is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ControlAddress {
+    /// A loopback address.
+    Tcp(SocketAddr),
+    /// A socket file.
+    Unix(PathBuf),
 }
 
 /// A service with all of its keys, from which the declarations in [`crate::keys`] show values.
@@ -155,6 +181,15 @@ impl ConfigExtension {
     pub(crate) fn set_service(&mut self, name: &str, extension: ServiceExtension) {
         if extension != ServiceExtension::default() {
             self.services.insert(name.to_owned(), extension);
+        }
+    }
+}
+
+impl fmt::Display for ControlAddress {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ControlAddress::Tcp(address) => address.fmt(formatter),
+            ControlAddress::Unix(path) => BackendAddress::Unix(path.clone()).fmt(formatter),
         }
     }
 }

@@ -9,6 +9,7 @@
 //! checks the values.
 
 mod cluster;
+mod control;
 mod defence;
 mod hydra;
 mod port;
@@ -18,6 +19,7 @@ mod service;
 mod single_onion;
 
 pub(crate) use self::cluster::{RawCluster, RawClusterHydra, RawRoulette};
+pub(crate) use self::control::RawControl;
 pub(crate) use self::defence::RawDefence;
 pub(crate) use self::hydra::RawHydra;
 pub(crate) use self::port::{RawBackend, RawCheck, RawPort};

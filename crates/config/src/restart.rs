@@ -27,7 +27,10 @@ pub fn full_differences(before: &FullConfig, now: &FullConfig) -> Vec<String> {
     found.extend(differing::<RawAdmin>(before, now));
     found.extend(differing::<RawLog>(before, now));
     found.extend(differing::<RawVault>(before, now));
-    // It is printed without its secrets, so the printed text cannot be compared.
+    // These two are printed without their secrets, so the printed text cannot be compared.
+    if before.extension.control != now.extension.control {
+        found.push("[control]".to_owned());
+    }
     if before.arti != now.arti {
         found.push("[arti]".to_owned());
     }

@@ -1,5 +1,6 @@
 //! Which texts are taken, which are refused with which errors, and whether the documents agree.
 
+mod control;
 mod documents;
 mod input;
 mod ports;

@@ -24,7 +24,7 @@ use rustbalance_control::registry::{ServiceOptions, ServiceRegistry, ServiceShar
 use rustbalance_control::single_onion;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_vault::limits::CLIENTS_MAX;
-use rustbalance_vault::{MasterKey, Protection, ServiceKeys};
+use rustbalance_vault::{MasterKey, OnionAddress, Protection, ServiceKeys};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -208,6 +208,12 @@ impl AddedServices {
     pub(crate) fn list(&self) -> Vec<AddedService> {
         let entries = lock(&self.entries);
         entries.iter().map(|entry| AddedService::new(&entry.form, &self.command)).collect()
+    }
+
+    /// Returns the address of each added service, and whether the service ends with the process.
+    pub(crate) fn addresses(&self) -> Vec<(OnionAddress, bool)> {
+        let address = |entry: &AddedEntry| entry.form.keys.borrow().onion_address();
+        lock(&self.entries).iter().map(|entry| (address(entry), entry.ends_with_process)).collect()
     }
 
     /// Returns the services that the new process of an upgrade shall serve, with their keys.

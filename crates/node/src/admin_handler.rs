@@ -106,6 +106,17 @@ impl AdminHandler {
         self.components.changing.beside_predecessor.load(Ordering::Relaxed)
     }
 
+    /// Close a circuit of this process, or of the old process of an upgrade; returns whether the
+    /// circuit was open.
+    pub(crate) async fn close_in_either_process(
+        &self,
+        _: &Components,
+        circuit: CircuitId,
+    ) -> Result<bool, String> {
+        let closed = rustbalance_admin::revocations::close_circuit(self, circuit).await;
+        closed.map_err(|error| error.to_string())
+    }
+
     /// Serve the admin socket, once `owner` says that this process holds the state directory. With
     /// `replace`, the socket replaces the old process's. Returns only with an error.
     pub(crate) async fn serve(

@@ -8,6 +8,7 @@
 //! | [`DataCores`] | the threads of the data cores | `start`; control core |
 //! | [`ConfigExtension`] | the keys for which `Options` has no field | `start`, `reload` |
 //! | [`HostnameFiles`] | which `hostname_file` cannot be written | control core |
+//! | [`ControlPort`] | events for controllers, who has the port | publishers; admin handler |
 //! | [`Hydra`] | flooded and standby instances | `reload`; admin handler; control core |
 //! | [`Turbo`] | how many instances are wanted | `reload`; admin handler |
 //! | [`Stacks`] | Tor stacks, their share of guards | the core that makes one; admin handler |
@@ -44,6 +45,7 @@ use tokio::sync::watch;
 
 use crate::added::AddedServices;
 use crate::bootstrap::Bootstrap;
+use crate::control_port::ControlPort;
 use crate::data_cores::DataCores;
 use crate::hostname_files::HostnameFiles;
 
@@ -67,6 +69,7 @@ pub(crate) struct Components {
     pub(crate) visits: Arc<Visits>,
     pub(crate) extension: watch::Sender<ConfigExtension>,
     pub(crate) hostname_files: Arc<HostnameFiles>,
+    pub(crate) control_port: Arc<ControlPort>,
     /// The configuration file, if there is one; set by `launch`.
     pub(crate) config_file: Arc<OnceLock<String>>,
     /// The command to the whole process.

@@ -1,9 +1,11 @@
-//! The control core: runs the first Tor stack, the publishers and the admin socket, and sequences
-//! the shutdown.
+//! The control core: runs the first Tor stack, the publishers, the admin socket and the control
+//! port, and sequences the shutdown.
 //!
 //! Runs on the thread `control`. Nothing on it can stall a data core: they share queues and
 //! atomics with it, and no lock that is held across an await.
 
+mod control_port;
+mod controlled;
 mod drain;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -12,6 +14,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
+use rustbalance_config::full::ControlKeys;
 use rustbalance_control::command::RunCommand;
 use rustbalance_control::registry::{Own, ServiceShared};
 use rustbalance_control::vault::storing;
@@ -19,6 +22,7 @@ use rustbalance_control::{clients, health};
 use rustbalance_onion::Publisher;
 use rustbalance_onion::external::remote;
 use rustbalance_onion::publish::fence::Fence;
+use rustbalance_onion::publish::notice::UploadObserver;
 use rustbalance_onion::publish::permit::Reason;
 use rustbalance_onion::status::{PublisherStatus, ServiceState};
 use rustbalance_proxy::config::ListenConfig;
@@ -29,8 +33,10 @@ use rustbalance_types::state_dir::StateDir;
 use rustbalance_vault::ServiceKeys;
 use tokio::sync::watch;
 
+use self::controlled::ControlledProcess;
 use crate::admin_handler::{AdminHandler, Predecessor, Successor};
 use crate::components::Components;
+use crate::control_port::ReloadQueue;
 use crate::limits;
 use crate::running::Progress;
 
@@ -57,6 +63,9 @@ pub(crate) struct ControlCore {
     /// Whether this process holds the state directory; in an upgrade, not until the old one
     /// releases it.
     pub(crate) owner: watch::Sender<bool>,
+    /// `[control]` at the start.
+    pub(crate) control_keys: ControlKeys,
+    pub(crate) reloads: ReloadQueue,
 }
 
 impl ControlCore {
@@ -170,6 +179,14 @@ impl ControlCore {
         self.watch_backends();
         self.watch_deadlines();
         self.watch_extension();
+        let process = ControlledProcess {
+            components: self.components.clone(),
+            admin_handler: Arc::clone(&self.admin_handler),
+            reloads: self.reloads.clone(),
+        };
+        let keys = self.control_keys.clone();
+        let is_upgrade = self.predecessor.is_some();
+        runtime::spawn(control_port::serve(process, keys, self.owner.subscribe(), is_upgrade));
     }
 
     /// Apply the keys that a service's settings cannot carry, whenever services or keys change.
@@ -290,10 +307,11 @@ impl ControlCore {
         let Components { stacks, memory, vault, cluster, hydra, .. } = &self.components;
         hydra.settle(&service);
         let fence = cluster.fence(&service);
+        let observer = self.components.control_port.observer(service.keys.borrow().onion_address());
         tokio::select! {
             () = cluster.attend(&service) => {}
             () = storing::keep(&service, vault) => {}
-            () = publish_one(&service, own, fence, stack, pool) => {}
+            () = publish_one(&service, own, fence, observer, stack, pool) => {}
             () = hydra.watch(&service) => {}
             () = health::watch(&service, stacks, &memory.overload) => {}
             () = latecomers => {}
@@ -400,6 +418,7 @@ async fn publish_one(
     service: &ServiceShared,
     own: Own,
     fence: Option<Arc<dyn Fence>>,
+    observer: UploadObserver,
     stack: Arc<TorStack>,
     pool: CircuitPool,
 ) {
@@ -419,7 +438,7 @@ async fn publish_one(
     }
     let onion = Arc::clone(&service.service);
     let (publisher, mut status) = Publisher::new(onion, service.keys.subscribe(), revisions);
-    let publisher = publisher.beside(fence);
+    let publisher = publisher.beside(fence).observed_by(observer);
     let forward = async {
         while status.changed().await.is_ok() {
             let now = status.borrow_and_update().clone();

@@ -25,8 +25,10 @@ use rustbalance_types::log_book::LogBook;
 use rustbalance_types::state_dir::StateDir;
 use rustbalance_vault::unlock::{Found, Unlocker};
 use rustbalance_vault::{FileProtection, MasterKey};
+use tokio::sync::mpsc;
 
 use crate::admin_handler::{self, Predecessor};
+use crate::control_port::{ReloadQueue, ReloadRequest};
 use crate::limits;
 use crate::options::{Options, ServiceOptions, TurboOptions};
 pub use crate::preflight::existing_keys;
@@ -73,6 +75,7 @@ pub struct Launch {
     log_book: Option<Arc<dyn LogBook>>,
     take_over: bool,
     unlocker: Unlocker,
+    reloads: ReloadQueue,
 }
 
 impl Launch {
@@ -92,6 +95,7 @@ impl Launch {
             trim: None,
             log_book: None,
             take_over: false,
+            reloads: None,
         }
     }
 
@@ -142,6 +146,13 @@ impl Launch {
         Launch { unlocker, ..self }
     }
 
+    /// Send each `SIGNAL RELOAD` of the control port here. Without this, the signal is refused.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reloads(self, reloads: mpsc::Sender<ReloadRequest>) -> Launch {
+        Launch { reloads: Some(reloads), ..self }
+    }
+
     /// Replace the process that serves this configuration's state directory, without a gap: this
     /// process publishes first, and then the old one drains and ends.
     ///
@@ -161,11 +172,13 @@ impl Launch {
     /// [`LaunchError`]; no service runs then. The checks of the configuration come before the first
     /// write.
     pub fn start(self, mut tell: impl FnMut(Notice)) -> Result<Running, LaunchError> {
-        let Launch { config, io, handlers, sockets, trim, log_book, take_over, unlocker } = self;
+        let Launch { config, io, handlers, sockets, trim, log_book, take_over, unlocker, .. } =
+            self;
         let neighbour = if take_over { Neighbour::Predecessor } else { Neighbour::Absent };
         // Existing keys are read now, so that a refused start writes nothing.
-        let (problems, ready) =
+        let (mut problems, ready) =
             preflight::check(&config, &handlers, &sockets, neighbour, &unlocker);
+        problems.extend(preflight::control_problem(&config, neighbour));
         let ready = ready.filter(|_| problems.is_empty());
         let Ready { arti, keys } = ready.ok_or_else(|| refused(problems))?;
         let cpus = pinning::available_cores().len();
@@ -226,7 +239,7 @@ impl Launch {
             drain: config.drain,
             memory: MemoryBudget { max: memory_max, trim },
         };
-        start_threads(predecessor, state_dir, options, config)
+        start_threads(predecessor, state_dir, options, config, self.reloads)
     }
 }
 
@@ -236,6 +249,7 @@ fn start_threads(
     state_dir: StateDir,
     options: Options,
     config: FullConfig,
+    reloads: ReloadQueue,
 ) -> Result<Running, LaunchError> {
     let failed = |error: StartError| LaunchError::Failed(error.to_string());
     let wrong = |text| LaunchError::Config(vec![text]);
@@ -247,7 +261,7 @@ fn start_threads(
     added.inherit(inherited.unwrap_or_default()).map_err(|error| {
         wrong(format!("cannot take over a service that was added at run time: {error}"))
     })?;
-    let mut running = prepared.start_after(predecessor).map_err(failed)?;
+    let mut running = prepared.start_after(predecessor, reloads).map_err(failed)?;
     running.set_started_with(config);
     Ok(running)
 }

@@ -21,6 +21,8 @@ mod admin_handler;
 mod bootstrap;
 mod components;
 mod control_core;
+mod control_port;
+mod control_socket;
 mod data_core;
 mod data_cores;
 mod defence;
@@ -42,6 +44,7 @@ pub use rustbalance_control::vault::VaultError;
 pub use rustbalance_proxy::passed::{PassedSocket, PassedSockets};
 
 pub use self::added::{AddedService, NewService, ServiceError};
+pub use self::control_port::ReloadRequest;
 pub use self::embed::install_crypto;
 pub use self::launch::{Launch, LaunchError, Notice};
 pub use self::options::{Options, ServiceOptions};

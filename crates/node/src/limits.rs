@@ -90,6 +90,13 @@ pub const CORE_HUNG_POLLS: u32 = 6;
 /// Pause between two attempts to bind the dashboard's address.
 pub const HTTP_RETRY_MS: u64 = 1_000;
 
+/// Pause between two attempts to open the control port.
+pub(crate) const CONTROL_RETRY_MS: u64 = 1_000;
+
+/// How long the old process of an upgrade accepts at the control port after it has released the
+/// state directory. The new process opens the port within this time.
+pub(crate) const CONTROL_OVERLAP_MS: u64 = 1_000;
+
 /// Part of the memory budget that the queues of circuits may hold before arti closes the circuit
 /// whose data has waited longest. This is the last resort: the eviction at
 /// `SHORT_PERCENT`, which counts everything that the process holds, comes first.

@@ -5,9 +5,11 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use rustbalance_config::{Config, FullConfig};
+use rustbalance_control::circuits;
 use rustbalance_control::command::RunCommand;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_types::state_dir::StateDir;
+use rustbalance_types::stream::CircuitId;
 use tokio::sync::watch;
 
 use crate::added::CheckedService;
@@ -30,6 +32,14 @@ impl AdminHandler {
         _: &Options,
     ) -> Arc<AdminHandler> {
         Arc::new(AdminHandler)
+    }
+
+    pub(crate) async fn close_in_either_process(
+        &self,
+        components: &Components,
+        circuit: CircuitId,
+    ) -> Result<bool, String> {
+        Ok(circuits::close(&components.registry, &components.listeners, circuit).await)
     }
 
     pub(crate) async fn serve(&self, _: watch::Receiver<bool>, _: bool) -> String {

@@ -31,8 +31,8 @@ use rustbalance_vault::config::Unlock;
 use rustbalance_vault::unlock::{Found, KeySource, Unlocker, is_in_memory, opener};
 use rustbalance_vault::{KeyError, Protection, memory};
 
-use crate::admin_handler;
 use crate::state_files::FileProblems;
+use crate::{admin_handler, control_socket};
 
 /// How long a problem lasts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +83,21 @@ pub fn problems(config: &Config) -> Vec<StartProblem> {
     }
     problems.extend(unlock_problem(config));
     problems
+}
+
+/// As [`problems`], with those of the keys that a `Config` cannot carry.
+pub fn full_problems(config: &FullConfig) -> Vec<StartProblem> {
+    let mut found = problems(config);
+    let runs = found.iter().any(|problem| problem.lasts == Lasts::Running);
+    let neighbour = if runs { Neighbour::Predecessor } else { Neighbour::Absent };
+    found.extend(control_problem(config, neighbour));
+    found
+}
+
+/// Why the control port cannot be opened.
+pub(crate) fn control_problem(config: &FullConfig, neighbour: Neighbour) -> Option<StartProblem> {
+    let error = control_socket::check(config, neighbour == Neighbour::Predecessor).err()?;
+    Some(StartProblem { what: "control port", text: error.to_string(), lasts: Lasts::ForNow })
 }
 
 /// Why other nodes could not reach this one now. `None` if `found` shows that the service runs.

@@ -30,6 +30,7 @@ use crate::admin_handler::{AdminHandler, Predecessor};
 use crate::bootstrap::Bootstrap;
 use crate::components::Components;
 use crate::control_core::ControlCore;
+use crate::control_port::ReloadQueue;
 use crate::data_core::DataCore;
 use crate::data_cores::DataCores;
 use crate::limits;
@@ -71,7 +72,7 @@ pub fn start(state_dir: StateDir, options: Options) -> Result<Running, StartErro
     if options.services.is_empty() && options.cluster.1.is_empty() {
         return Err(StartError::NoService);
     }
-    prepare(state_dir, options, ConfigExtension::default())?.start_after(None)
+    prepare(state_dir, options, ConfigExtension::default())?.start_after(None, None)
 }
 
 /// Make the components. No thread runs yet.
@@ -146,6 +147,7 @@ fn components(
         extension,
         config_file: Arc::default(),
         hostname_files: Arc::default(),
+        control_port: Arc::default(),
         command,
     })
 }
@@ -214,6 +216,7 @@ impl Prepared {
     pub(crate) fn start_after(
         self,
         predecessor: Option<Predecessor>,
+        reloads: ReloadQueue,
     ) -> Result<Running, StartError> {
         let Prepared { components, command, state_dir, options } = self;
         let services = components.registry.all_configured();
@@ -229,6 +232,7 @@ impl Prepared {
         components.data_cores.start().map_err(StartError::Thread)?;
         let state_path = state_dir.path().to_owned();
         let state_dir = Arc::new(state_dir);
+        let control_keys = components.extension.borrow().control.clone();
         let control = ControlCore {
             admin_handler: AdminHandler::new(&components, &command, &state_dir, &options),
             components: components.clone(),
@@ -242,6 +246,8 @@ impl Prepared {
             state_dir,
             owner: watch::channel(predecessor.is_none()).0,
             predecessor,
+            control_keys,
+            reloads,
         };
         let control = Some(control.spawn().map_err(StartError::Thread)?);
         Ok(Running { progress, command, components, control, state_path, started_with: None })

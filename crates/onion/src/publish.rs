@@ -10,6 +10,7 @@ pub mod descriptor;
 pub mod fence;
 pub mod hash_ring;
 pub mod hsdir;
+pub mod notice;
 pub mod period;
 pub mod permit;
 mod published;

@@ -44,7 +44,7 @@ pub mod sealed;
 pub mod sealed;
 pub mod service;
 mod shield;
-mod stack;
+pub mod stack;
 #[cfg(feature = "cluster")]
 pub mod transfer;
 pub mod unlock;

@@ -17,7 +17,7 @@ const GAP_BYTES: usize = 256;
 
 /// Call `work`, then overwrite the stack below this frame. If `work` panics, nothing is
 /// overwritten.
-pub(crate) fn wiped<R>(work: impl FnOnce() -> R) -> R {
+pub fn wiped<R>(work: impl FnOnce() -> R) -> R {
     let result = below(work);
     overwrite();
     result

@@ -110,7 +110,7 @@ fn a_proxy_and_a_source_address_are_carried_over() {
                  Socks5Proxy 127.0.0.1:9\nHashedControlPassword hunter2\nBridge hunter2\n";
     let said = import(&place, format!("{SERVICE}{lines}"));
     assert!(said.out.contains("[turbo]\nsource_addresses = [\"127.0.0.2\"]\n"), "{said:?}");
-    assert!(said.out.contains("# HashedControlPassword\n") && !said.out.contains("hunter2"));
+    assert!(said.out.contains("[control] hashed_password\n") && !said.out.contains("hunter2"));
     directory(&place, "etc");
     let checked = follow(&place, &said.out);
     assert_eq!(checked.code, 0, "{checked:?}");
@@ -177,4 +177,15 @@ fn clients_are_named_where_tor_has_some_and_an_unreadable_list_is_an_error() {
     assert_refused(&place, SERVICE, "may be a private one");
     let said = import(&place, "HiddenServiceDir absent\nHiddenServicePort 80\n");
     assert!(said.code == 0 && said.err.contains("there is no such directory"), "{said:?}");
+}
+
+#[test]
+fn a_control_port_stays_closed_and_its_table_is_named() {
+    let place = place();
+    for line in ["ControlPort 9051", "ControlSocket /run/tor/control"] {
+        let said = import(&place, format!("{SERVICE}{line}\nCookieAuthentication 1\n"));
+        let words = ["write [control] listen", "write [control] cookie_file"];
+        assert!(words.iter().all(|words| said.out.contains(words)), "{said:?}");
+        assert!(said.code == 0 && !said.out.contains("\n[control]"), "{said:?}");
+    }
 }

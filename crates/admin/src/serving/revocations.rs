@@ -203,7 +203,7 @@ pub(super) async fn set_verdict(
 ///
 /// # Errors
 /// [`Unreached`], where this process has no such circuit.
-pub(super) async fn close_circuit(
+pub async fn close_circuit(
     source: &dyn StatusSource,
     circuit: CircuitId,
 ) -> Result<bool, Unreached> {

@@ -12,6 +12,7 @@ use rustbalance_vault::config::Unlock;
 
 use super::admin::{self, check_admin};
 use super::cluster::check_cluster;
+use super::control::check_control;
 use super::defence::check_defence;
 use super::hydra::{check_hydra, join_thresholds};
 use super::service::{CLUSTERS_KEY, check_service};
@@ -145,6 +146,7 @@ pub(super) fn check(
         Some(added_services_max).filter(|most| *most != ADDED_SERVICES_DEFAULT);
     let memory_max = check_memory(&raw.memory_max().at, &mut checker);
     let admin = check_admin(&raw.admin, &state_dir, &mut checker);
+    checker.extension.control = check_control(&raw.control, &admin, &state_dir, &mut checker);
     let mut services = check_services(&raw, &mut checker);
     let listens = match &services {
         Some(services) => listen::check_listens(&raw, services, &mut checker),
@@ -216,7 +218,8 @@ fn set_shared_settings(
 
 /// Whether a file without a service is meant so: its process gets services at run time.
 fn expects_added_services(raw: &RawConfig) -> bool {
-    raw.added_services_max.as_ref().is_some_and(|typed| typed.value > 0)
+    let has_control_port = !raw.control.listen().value().is_empty();
+    raw.added_services_max.as_ref().map_or(has_control_port, |typed| typed.value > 0)
         && !raw.cluster.enabled().value()
 }
 

@@ -30,9 +30,8 @@ use crate::limits::{CONFIG_FILE_BYTES_MAX, SERVICES_MAX, TORRC_BYTES_MAX};
 /// What stands above the commands that copy the keys.
 const HEAD: &str = "\
 # Made from a torrc by `rustbalance import torrc`. RustBalance takes over the onion services, and
-# is no SOCKS proxy, control port or relay. Options from tor's command line or from its defaults
-# file were not read. Stop tor's services before the start: two publishers replace each other's
-# descriptors.
+# is no SOCKS proxy or relay. Options from tor's command line or from its defaults file were not
+# read. Stop tor's services before the start: two publishers replace each other's descriptors.
 #
 # Copy each key and its authorized clients, as root, in the directory of this file:
 #

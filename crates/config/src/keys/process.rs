@@ -5,7 +5,7 @@ use std::path::Path;
 
 use rustbalance_proxy::config::ListenConfig;
 
-use super::{RawCluster, RawDefence, RawHydra, RawService, RawSingleOnion};
+use super::{RawCluster, RawControl, RawDefence, RawHydra, RawService, RawSingleOnion};
 use crate::checked::{
     ADMIN_SOCKET_DEFAULT, InstanceCount, LOG_LEVEL_DEFAULT, LogFormat, StackCount,
 };
@@ -66,6 +66,7 @@ table! {
         listens as "listen": Vec<RawListen> = absent(), Reload, |_| Shown::Nothing;
         cluster: RawCluster = absent(), Restart, |_| Shown::Nothing;
         admin: RawAdmin = absent(), Restart, |_| Shown::Nothing;
+        control: RawControl = absent(), Restart, |_| Shown::Nothing;
         log: RawLog = absent(), Restart, |_| Shown::Nothing;
 
         /// arti's own configuration, as in `arti.toml`, without its storage table, which is

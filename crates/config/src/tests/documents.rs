@@ -107,6 +107,7 @@ fn what_holds_from_the_next_start_on_is_told_and_nothing_else() {
         "\"auto\"",
         "77",
         "777",
+        &format!("{:?}", super::control::HASH),
     ];
     for table in RawConfig::TABLE.all() {
         let keys = table.keys.iter().filter(|key| key.inner.is_none() && key.name != "state_dir");

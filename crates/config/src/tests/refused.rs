@@ -55,6 +55,9 @@ pub(super) fn with(table: &Table, key: &str, line: &str) -> String {
             unless("address", "address = \"127.0.0.1:90\""),
             unless("virtual", "virtual = 80")
         ),
+        "[control]" => {
+            format!("{MINIMAL}{head}\n{line}\n{}", unless("cookie_file", "cookie_file = \"c\""))
+        }
         _ => format!("{MINIMAL}{head}\n{line}\n"),
     }
 }

@@ -86,6 +86,7 @@ impl Succession for AdminHandler {
     fn yield_state(&self) -> Result<(), SuccessionError> {
         self.state_dir.give_up()?;
         self.components.cluster.make_room();
+        self.components.control_port.is_yielded.send_replace(true);
         set_handed_over(&self.components.registry, true);
         runtime::spawn(revocations::follow_books(Arc::clone(&self.components.registry)));
         Ok(())
@@ -120,6 +121,7 @@ impl Succession for AdminHandler {
         clients::read_all(&self.components.registry);
         set_handed_over(&self.components.registry, false);
         self.components.cluster.go_on();
+        self.components.control_port.is_yielded.send_replace(false);
         let stacks = Arc::clone(&self.components.stacks);
         let changing = Arc::clone(&self.components.changing);
         changing.handing_over.store(false, Ordering::Relaxed);

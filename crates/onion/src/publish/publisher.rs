@@ -62,6 +62,7 @@ use self::round::{Round, UploadDone};
 use self::timetable::Urgency;
 use self::verification::{HsdirAnswer, Verifier};
 use super::fence::Fence;
+use super::notice::UploadObserver;
 use super::permit::Reason;
 use super::published::Published;
 use super::revision::Revisions;
@@ -75,6 +76,8 @@ pub struct Publisher {
     service: Arc<Service>,
     /// Set where other machines have the key as well.
     fence: Option<Arc<dyn Fence>>,
+    /// Is told of each upload.
+    observer: Option<UploadObserver>,
     /// The service's keys; the vault may replace them.
     keys: watch::Receiver<Arc<ServiceKeys>>,
     /// What the operator was last told about them, and when.
@@ -139,6 +142,7 @@ impl Publisher {
             protections: None,
             service,
             fence: None,
+            observer: None,
             keys,
             told_of_keys: None,
             published: Published::load(&revisions.beside("published")),
@@ -165,6 +169,13 @@ impl Publisher {
     #[must_use]
     pub fn beside(self, fence: Option<Arc<dyn Fence>>) -> Publisher {
         Publisher { fence, ..self }
+    }
+
+    /// Tell `observer` when an upload begins, and how it ends.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn observed_by(self, observer: UploadObserver) -> Publisher {
+        Publisher { observer: Some(observer), ..self }
     }
 
     /// Warn once each time that the clock becomes wrong.

@@ -110,6 +110,18 @@ const RULES: &[(&[&str], TorrcRule)] = &[
     (&["VanguardsLiteEnabled"], Noted("nothing: RustBalance has full vanguards by default")),
     (&["MaxMemInQueues"], Noted("nothing: memory_max bounds the whole process")),
     (&["User"], Noted("nothing: the unit of RustBalance starts it as the user rustbalance")),
+    (
+        &["ControlPort", "ControlSocket"],
+        Noted("nothing: write [control] listen, if a program adds services or closes circuits"),
+    ),
+    (
+        &["CookieAuthentication", "CookieAuthFile"],
+        Noted("nothing: with a control port, write [control] cookie_file"),
+    ),
+    (
+        &["HashedControlPassword"],
+        Noted("nothing: with a control port, copy the value to [control] hashed_password"),
+    ),
     (&["HiddenServiceStatistics"], Noted("nothing: it is an option of relays")),
 ];
 

@@ -31,6 +31,7 @@ use crate::intro::store::PointWriter;
 use crate::limits;
 use crate::publish::fence::Fence;
 use crate::publish::hsdir::{self, Held, UploadError};
+use crate::publish::notice::{UploadNotice, UploadObserver, UploadStep};
 use crate::publish::period::ReadKeys;
 use crate::service::Service;
 
@@ -119,6 +120,7 @@ struct Network {
     service: Arc<Service>,
     /// Asked where other machines have the key as well.
     fence: Option<Arc<dyn Fence>>,
+    observer: Option<UploadObserver>,
     announced: Mailbox<AnnouncementDone>,
     done: Mailbox<UploadDone>,
     answers: Mailbox<HsdirAnswer>,
@@ -137,6 +139,7 @@ impl Publisher {
             pool,
             service: Arc::clone(&self.service),
             fence: self.fence.clone(),
+            observer: self.observer.clone(),
             announced: Mailbox::new(limits::ANSWERS_WAITING_MAX),
             done: Mailbox::new(limits::UPLOADS_ENDED_MAX),
             answers: Mailbox::new(limits::ANSWERS_WAITING_MAX),
@@ -268,8 +271,18 @@ impl Network {
         }
     }
 
+    fn notify(&self, notice: Option<UploadNotice>, step: UploadStep) {
+        if let Some((observer, notice)) = self.observer.as_ref().zip(notice) {
+            observer(UploadNotice { step, ..notice });
+        }
+    }
+
     /// Upload once; after a refusal or a lost receipt, ask the HSDir what it holds.
     async fn upload(&self, queued: QueuedUpload, slot: OwnedSemaphorePermit) -> UploadDone {
+        // Before the wait for a circuit: a controller gives up once all uploads that it knows of
+        // have failed.
+        let notice = queued.notice();
+        self.notify(notice, UploadStep::Begun);
         let turn = self.while_fence_is_open(hsdir::upload_turn(&self.pool)).await;
         let DueUpload { name, hsdir, text, keys } = queued.begin();
         let result = match turn {
@@ -281,6 +294,12 @@ impl Network {
         };
         // Other uploads can begin while this HSDir is asked.
         drop(slot);
+        let step = match &result {
+            Ok(()) => UploadStep::Taken,
+            Err(UploadError::Refused(_)) => UploadStep::Refused,
+            Err(_) => UploadStep::Failed,
+        };
+        self.notify(notice, step);
         if let Err(error) = &result {
             tracing::debug!("upload: {error}");
         }

@@ -6,7 +6,10 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use tor_linkspec::HasRelayIds as _;
+
 use super::round::DueUpload;
+use crate::publish::notice::{UploadNotice, UploadStep};
 
 /// The end that the waiting task holds.
 pub(super) struct QueuedUpload(Arc<Mutex<DueUpload>>);
@@ -16,6 +19,16 @@ pub(super) struct QueuedUpload(Arc<Mutex<DueUpload>>);
 pub(super) struct QueuedUploads(Vec<Arc<Mutex<DueUpload>>>);
 
 impl QueuedUpload {
+    /// The notice that the upload begins. A replacement has the same HSDir and time period.
+    pub(super) fn notice(&self) -> Option<UploadNotice> {
+        let upload = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        Some(UploadNotice {
+            hsdir: upload.hsdir.rsa_identity()?.to_bytes(),
+            blinded_key: *upload.keys.blinded.as_ref(),
+            step: UploadStep::Begun,
+        })
+    }
+
     /// The wait is over: what is to be sent. Call it on the publisher's thread, so that no
     /// replacement is under way.
     pub(super) fn begin(self) -> DueUpload {

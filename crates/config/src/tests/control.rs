@@ -1,0 +1,39 @@
+//! `[control]`.
+
+use super::{MINIMAL, good, problem};
+use crate::explain::explain_full;
+use crate::restart::full_differences;
+
+/// What `tor --hash-password` has printed.
+pub(super) const HASH: &str = "16:D0804BF81D1EDF8760F39503556721D23C5AA9887793EA98B19476ADA1";
+
+fn with(lines: &str) -> String {
+    format!("{MINIMAL}[control]\n{lines}\n")
+}
+
+#[test]
+fn the_control_port_is_off_by_default_and_never_open_or_without_a_login() {
+    assert_eq!(good(MINIMAL).extension.control.listen, None);
+    assert!(good("[control]\nlisten = \"[::1]:9051\"\ncookie_file = \"c\"").services.is_empty());
+    let refusal = |lines: &str| problem(&with(lines), 6, "control.listen");
+    assert!(refusal("listen = \"127.0.0.1:9051\"").contains("has no login"));
+    for address in ["0.0.0.0:9051", "192.0.2.1:9051", "[::]:9051", "unix:@name", "localhost:9051"] {
+        let text = refusal(&format!("listen = \"{address}\"\ncookie_file = \"cookie\""));
+        assert!(text.contains("needs a loopback IP address"), "{text}");
+    }
+    let shared = "listen = \"unix:/a\"\ncookie_file = \"cookie\"\n[admin]\nsocket = \"/a\"";
+    assert!(refusal(shared).contains("[admin] has this address"));
+}
+
+#[test]
+fn a_password_and_its_hash_are_never_printed_and_a_new_hash_is_reported() {
+    let line = |hash: &str| with(&format!("hashed_password = \"{hash}\""));
+    for wrong in ["hunter2", &HASH[..60], &HASH[3..], &HASH.replace("8760", "87FF")] {
+        let text = problem(&line(wrong), 6, "control.hashed_password");
+        assert!(text.contains("tor --hash-password") && !text.contains(wrong), "{text}");
+    }
+    let config = good(&line(HASH));
+    let printed = format!("{}{config:?}", explain_full(&config));
+    assert!(printed.contains("hashed_password = \"[redacted]\"") && !printed.contains(&HASH[3..]));
+    assert_eq!(full_differences(&config, &good(&line(&HASH.replace('A', "B")))), ["[control]"]);
+}

@@ -1,0 +1,90 @@
+//! Serves the control port while this process holds the state directory.
+//!
+//! In an upgrade the new process opens the port when it gets the directory, and the old one stops
+//! accepting a moment later. The old one's connections, and the services that end with them, stay
+//! until the new one has published, so a failed upgrade costs a controller nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustbalance_config::full::{ControlAddress, ControlKeys};
+use rustbalance_control::command::RunCommand;
+use rustbalance_runtime as runtime;
+use rustbalance_runtime::net::next_connection;
+use rustbalance_torcontrol::{ControlSecrets, ControlServer};
+use rustbalance_types::repeats::Repeats;
+use tokio::sync::watch;
+
+use super::controlled::ControlledProcess;
+use crate::control_socket::ControlListener;
+use crate::limits;
+
+type Server = Arc<ControlServer<ControlledProcess>>;
+
+/// Serve the port of the configuration, if it has one, once `owner` says that this process holds
+/// the state directory. Never returns.
+pub(super) async fn serve(
+    process: ControlledProcess,
+    keys: ControlKeys,
+    mut owner: watch::Receiver<bool>,
+    mut is_upgrade: bool,
+) {
+    let mut is_yielded = process.components.control_port.is_yielded.subscribe();
+    let mut command = process.components.command.clone();
+    let Some(address) = &keys.listen else { return std::future::pending().await };
+    let server = Arc::new(ControlServer::new(process));
+    // No channel closes: the control core holds the senders.
+    let _ = owner.wait_for(|owner| *owner).await;
+    loop {
+        let yielded = async {
+            let _ = is_yielded.wait_for(|is_yielded| *is_yielded).await;
+            tokio::time::sleep(Duration::from_millis(limits::CONTROL_OVERLAP_MS)).await;
+        };
+        tokio::select! {
+            () = accept(&server, address, &keys, is_upgrade) => {}
+            () = yielded => {}
+        }
+        tokio::select! {
+            biased;
+            _ = is_yielded.wait_for(|is_yielded| !*is_yielded) => is_upgrade = true,
+            _ = command.wait_for(|command| *command >= RunCommand::HandedOver) => break,
+        }
+    }
+    server.close();
+    std::future::pending().await
+}
+
+/// Open the port, and serve each connection in a task of its own, while the future is polled.
+async fn accept(server: &Server, address: &ControlAddress, keys: &ControlKeys, is_upgrade: bool) {
+    let (listener, secrets) = open(address, keys, is_upgrade).await;
+    tracing::info!("the control port is at {address}");
+    let secrets = Arc::new(secrets);
+    let repeats = Repeats::new();
+    loop {
+        let slot = server.slot().await;
+        let stream = next_connection(|| listener.accept(), "the control port", &repeats).await;
+        let server = Arc::clone(server);
+        let secrets = Arc::clone(&secrets);
+        runtime::spawn(async move { server.serve(slot, stream, &secrets).await });
+    }
+}
+
+/// A port that cannot be opened after the checks of the start does not stop the services.
+async fn open(
+    address: &ControlAddress,
+    keys: &ControlKeys,
+    is_upgrade: bool,
+) -> (ControlListener, ControlSecrets) {
+    let repeats = Repeats::new();
+    loop {
+        match ControlListener::open(address, keys, is_upgrade) {
+            Ok(opened) => return opened,
+            Err(error) => {
+                if let Some(more) = repeats.say() {
+                    tracing::error!("there is no control port: {error}{more}");
+                }
+            }
+        }
+        tokio::time::sleep(Duration::from_millis(limits::CONTROL_RETRY_MS)).await;
+    }
+}

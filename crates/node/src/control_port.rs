@@ -1,0 +1,47 @@
+//! What the rest of the process tells the control port: uploads of descriptors, and the steps of an
+//! upgrade. `control_core::control_port` serves the port.
+
+use std::sync::Arc;
+
+use rustbalance_onion::publish::notice::{UploadNotice, UploadObserver, UploadStep};
+use rustbalance_torcontrol::limits::CONTROL_EVENTS_MAX;
+use rustbalance_torcontrol::{UploadEvent, UploadStage};
+use rustbalance_vault::OnionAddress;
+use tokio::sync::{broadcast, mpsc, oneshot, watch};
+
+/// A controller's `SIGNAL RELOAD`. The program answers whether its configuration is applied.
+pub type ReloadRequest = oneshot::Sender<bool>;
+
+/// Where the control port asks for a reload; `None` in a program without a file to read again.
+pub(crate) type ReloadQueue = Option<mpsc::Sender<ReloadRequest>>;
+
+pub(crate) struct ControlPort {
+    /// Written by the publishers.
+    pub(crate) uploads: broadcast::Sender<UploadEvent>,
+    /// Whether a new process has the state directory, and so the port. Written in an upgrade.
+    pub(crate) is_yielded: watch::Sender<bool>,
+}
+
+impl Default for ControlPort {
+    fn default() -> ControlPort {
+        let uploads = broadcast::Sender::new(CONTROL_EVENTS_MAX);
+        ControlPort { uploads, is_yielded: watch::Sender::new(false) }
+    }
+}
+
+impl ControlPort {
+    /// Passes the uploads of this address to the controllers that have asked for them.
+    pub(crate) fn observer(&self, address: OnionAddress) -> UploadObserver {
+        let uploads = self.uploads.clone();
+        Arc::new(move |UploadNotice { hsdir, blinded_key, step }| {
+            let stage = match step {
+                UploadStep::Begun => UploadStage::Begun,
+                UploadStep::Taken => UploadStage::Taken,
+                UploadStep::Refused => UploadStage::Refused,
+                UploadStep::Failed => UploadStage::Failed,
+            };
+            // Fails if no controller listens.
+            let _ = uploads.send(UploadEvent { address, hsdir, blinded_key, stage });
+        })
+    }
+}

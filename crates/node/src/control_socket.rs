@@ -1,0 +1,224 @@
+//! The control port's socket and its cookie file, at a start and beside the old process of an
+//! upgrade. The address is never free in between, so no other user can take it and collect
+//! passwords.
+
+use std::io::{self, Read as _};
+use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use rustbalance_config::FullConfig;
+use rustbalance_config::full::{ControlAddress, ControlKeys};
+use rustbalance_torcontrol::limits::CONTROL_CONNECTIONS_MAX;
+use rustbalance_torcontrol::{COOKIE_BYTES, ControlCookie, ControlSecrets};
+use rustbalance_types::secret::SecretBytes;
+use rustbalance_types::socket_file::{self, SocketFile};
+use rustbalance_types::{no_follow, whole_file};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, TcpSocket, UnixListener};
+
+/// Connections that wait to be accepted.
+const QUEUE: u16 = CONTROL_CONNECTIONS_MAX as u16;
+
+/// A controller's connection.
+pub(crate) trait ControllerStream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> ControllerStream for T {}
+
+pub(crate) enum ControlListener {
+    Tcp(TcpListener),
+    Unix { listener: UnixListener, _file: SocketFile },
+}
+
+/// Why the control port cannot be opened.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ControlPortError {
+    #[error("[control] listen: cannot listen at {0}: {1}; free the address, or write another")]
+    Listen(ControlAddress, #[source] io::Error),
+    #[error("[control] cookie_file: cannot write {0}: {1}; write another path")]
+    Cookie(String, #[source] io::Error),
+}
+
+impl ControlListener {
+    /// Open the port. With `is_upgrade`, the other process of an upgrade may have the address, and
+    /// its cookie stays valid.
+    pub(crate) fn open(
+        address: &ControlAddress,
+        keys: &ControlKeys,
+        is_upgrade: bool,
+    ) -> Result<(ControlListener, ControlSecrets), ControlPortError> {
+        let listener = match address {
+            ControlAddress::Tcp(address) => listen_tcp(*address, is_upgrade),
+            ControlAddress::Unix(path) => listen_unix(path, is_upgrade),
+        };
+        let listener =
+            listener.map_err(|error| ControlPortError::Listen(address.clone(), error))?;
+        // After the bind: the file may belong to the program that has the address.
+        let cookie = keys
+            .cookie_file
+            .as_deref()
+            .map(|file| cookie(file, is_upgrade).map_err(|error| cookie_error(file, error)));
+        Ok((
+            listener,
+            ControlSecrets { cookie: cookie.transpose()?, password: keys.password.clone() },
+        ))
+    }
+
+    pub(crate) async fn accept(&self) -> io::Result<Box<dyn ControllerStream>> {
+        Ok(match self {
+            ControlListener::Tcp(listener) => {
+                let (stream, _) = listener.accept().await?;
+                // Without the option, replies only come later.
+                let _ = stream.set_nodelay(true);
+                Box::new(stream)
+            }
+            ControlListener::Unix { listener, .. } => Box::new(listener.accept().await?.0),
+        })
+    }
+}
+
+/// Whether the port could be opened, as far as that shows without a write or a connection. With
+/// `is_upgrade`, an address that is in use is no error.
+pub(crate) fn check(config: &FullConfig, is_upgrade: bool) -> Result<(), ControlPortError> {
+    let keys = &config.extension.control;
+    let Some(address) = &keys.listen else { return Ok(()) };
+    // The start makes the state directory.
+    let check_parent = |path: &Path| match path.parent() {
+        Some(parent) if parent != config.state_dir => parent.metadata().map(drop),
+        _ => Ok(()),
+    };
+    let checked = match address {
+        ControlAddress::Tcp(address) => std::net::TcpListener::bind(address).map(drop),
+        ControlAddress::Unix(path) => check_parent(path).and_then(|()| {
+            let is_in_use = has_socket(path)? && socket_file::is_listened_on(path);
+            if is_in_use { Err(io::ErrorKind::AddrInUse.into()) } else { Ok(()) }
+        }),
+    };
+    if let Err(error) = checked
+        && !(is_upgrade && error.kind() == io::ErrorKind::AddrInUse)
+    {
+        return Err(ControlPortError::Listen(address.clone(), error));
+    }
+    let Some(file) = &keys.cookie_file else { return Ok(()) };
+    let checked = check_parent(file).and_then(|()| check_cookie_file(file));
+    checked.map_err(|error| cookie_error(file, error))
+}
+
+fn listen_tcp(address: SocketAddr, is_upgrade: bool) -> io::Result<ControlListener> {
+    let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+    socket.set_reuseaddr(true)?;
+    // Two sockets of one user share an address if both have the option at the second bind.
+    socket.set_reuseport(is_upgrade)?;
+    socket.bind(address)?;
+    socket.set_reuseport(true)?;
+    socket.listen(QUEUE.into()).map(ControlListener::Tcp)
+}
+
+fn listen_unix(path: &Path, is_upgrade: bool) -> io::Result<ControlListener> {
+    let listen_at = |path: &Path| {
+        let (socket, file) = SocketFile::bind(path)?;
+        socket.listen(QUEUE.into())?;
+        socket.set_nonblocking(true)?;
+        io::Result::Ok((UnixListener::from_std(socket.into())?, file))
+    };
+    if has_socket(path)? {
+        if !is_upgrade && socket_file::is_in_use(path)? {
+            return Err(io::ErrorKind::AddrInUse.into());
+        }
+        // A rename leaves no gap. It takes a second name, which may be too long for a socket.
+        let beside = path.with_added_extension(std::process::id().to_string());
+        if let Ok((listener, file)) = listen_at(&beside) {
+            return Ok(ControlListener::Unix { listener, _file: file.move_to(path)? });
+        }
+        std::fs::remove_file(path)?;
+    }
+    listen_at(path).map(|(listener, file)| ControlListener::Unix { listener, _file: file })
+}
+
+/// Whether a socket is at the path; any other file is an error.
+fn has_socket(path: &Path) -> io::Result<bool> {
+    match socket_file::is_socket(path)? {
+        Some(false) => Err(io::Error::other("the file is no socket")),
+        found => Ok(found.is_some()),
+    }
+}
+
+/// Write a new cookie, or keep that of the other process.
+fn cookie(file: &Path, is_upgrade: bool) -> io::Result<ControlCookie> {
+    check_cookie_file(file)?;
+    if is_upgrade && let Some(bytes) = private_cookie(file) {
+        return Ok(ControlCookie { file: file.to_owned(), bytes });
+    }
+    let cookie = ControlCookie::random(file.to_owned());
+    whole_file::replace(file, cookie.bytes.expose())?;
+    Ok(cookie)
+}
+
+/// The cookie in a file that no other user can have written or read.
+fn private_cookie(path: &Path) -> Option<SecretBytes<COOKIE_BYTES>> {
+    let mut file = no_follow::options().read(true).open(path).ok()?;
+    let found = file.metadata().ok()?;
+    let is_private = found.uid() == nix::unistd::geteuid().as_raw() && found.mode() & 0o077 == 0;
+    let mut bytes = SecretBytes::zeroed();
+    (is_private && file.read_exact(bytes.expose_mut()).is_ok()).then_some(bytes)
+}
+
+/// A wrong path must not cost a key, so only an empty file or a cookie is replaced.
+fn check_cookie_file(file: &Path) -> io::Result<()> {
+    match file.symlink_metadata() {
+        Ok(found) if found.is_file() && [0, COOKIE_BYTES as u64].contains(&found.len()) => Ok(()),
+        Ok(_) => Err(io::Error::other("the file is no cookie")),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+fn cookie_error(file: &Path, error: io::Error) -> ControlPortError {
+    ControlPortError::Cookie(file.display().to_string(), error)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    use rustbalance_config::full::{ControlAddress, ControlKeys};
+
+    use super::ControlListener;
+
+    #[tokio::test]
+    async fn only_an_upgrade_shares_the_address_and_keeps_a_private_cookie() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let file = directory.path().join("cookie");
+        let mut keys = ControlKeys::default();
+        keys.cookie_file = Some(file.clone());
+        let free = std::net::TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr());
+        let tcp = ControlAddress::Tcp(free.expect("loopback has room"));
+        for address in [tcp, ControlAddress::Unix(directory.path().join("control"))] {
+            let open = |is_upgrade| {
+                let (listener, secrets) =
+                    ControlListener::open(&address, &keys, is_upgrade).ok()?;
+                let cookie = secrets.cookie.expect("the keys name a file").bytes.expose().to_vec();
+                assert_eq!(std::fs::read(&file).expect("the cookie is written"), cookie);
+                Some((listener, cookie))
+            };
+            let earlier = std::fs::read(&file).ok();
+            let (old, cookie) = open(false).expect("the address is free");
+            assert_ne!(Some(&cookie), earlier.as_ref());
+            assert!(open(false).is_none());
+            let (new, kept) = open(true).expect("an upgrade shares the address");
+            assert_eq!(kept, cookie);
+            drop(old);
+            match &address {
+                ControlAddress::Tcp(address) => std::net::TcpStream::connect(address).map(drop),
+                ControlAddress::Unix(path) => {
+                    std::os::unix::net::UnixStream::connect(path).map(drop)
+                }
+            }
+            .expect("the new process listens");
+            new.accept().await.expect("the connection waits");
+            let readable = std::fs::Permissions::from_mode(0o644);
+            std::fs::set_permissions(&file, readable).expect("the file is ours");
+            assert_ne!(open(true).expect("an upgrade shares the address").1, cookie);
+        }
+    }
+}

@@ -1,0 +1,30 @@
+//! What a publisher reports about each upload, for the control port's event `HS_DESC`.
+
+use std::sync::Arc;
+
+/// Gets each [`UploadNotice`] on the control core, and must not block.
+pub type UploadObserver = Arc<dyn Fn(UploadNotice) + Send + Sync>;
+
+/// A step of one upload of a descriptor to one HSDir. A retry is another upload.
+#[derive(Clone, Copy, Debug)]
+pub struct UploadNotice {
+    /// The HSDir's RSA identity.
+    pub hsdir: [u8; 20],
+    /// The blinded key of the descriptor's time period.
+    pub blinded_key: [u8; 32],
+    /// The step.
+    pub step: UploadStep,
+}
+
+/// An upload begins, and then has one of three ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UploadStep {
+    /// The upload waits for its circuit.
+    Begun,
+    /// The HSDir has sent its receipt.
+    Taken,
+    /// The HSDir has refused the descriptor.
+    Refused,
+    /// The descriptor was not sent, or no answer came.
+    Failed,
+}

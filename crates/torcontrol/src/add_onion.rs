@@ -1,0 +1,212 @@
+//! The arguments of `ADD_ONION`, and its reply (control-spec, section 3.27). The checks come in
+//! tor's order, so that a command with two mistakes gets tor's refusal.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::str::FromStr;
+
+use rustbalance_vault::{MasterKey, control_port};
+
+use crate::arguments::{UNPARSABLE, at_least_one, bad_arguments};
+use crate::controlled::{AddedOnion, OnionRequest, OnionTarget};
+use crate::event::service_id;
+use crate::reply::ControlReply;
+
+const COMMAND: &str = "ADD_ONION";
+
+const KEY_TYPE: &str = "ED25519-V3";
+
+/// Room for one line of the reply.
+const REPLY_LINE_BYTES: usize = 128;
+
+#[derive(Clone, Copy)]
+enum OnionKeyword {
+    Port,
+    Flags,
+    MaxStreams,
+    Client,
+    Pow,
+    PowRate,
+    PowBurst,
+}
+
+const KEYWORDS: [(&str, OnionKeyword); 7] = [
+    ("Port", OnionKeyword::Port),
+    ("Flags", OnionKeyword::Flags),
+    ("MaxStreams", OnionKeyword::MaxStreams),
+    ("ClientAuthV3", OnionKeyword::Client),
+    ("PoWDefensesEnabled", OnionKeyword::Pow),
+    ("PoWQueueRate", OnionKeyword::PowRate),
+    ("PoWQueueBurst", OnionKeyword::PowBurst),
+];
+
+/// A command `ADD_ONION`.
+#[derive(Default)]
+pub(crate) struct AddOnion<'line> {
+    pub(crate) request: OnionRequest,
+    pub(crate) echo: AddOnionEcho<'line>,
+    is_non_anonymous: bool,
+    has_client_flag: bool,
+}
+
+/// The arguments that shape the reply.
+#[derive(Default)]
+pub(crate) struct AddOnionEcho<'line> {
+    discards_key: bool,
+    /// The clients' keys as they were written.
+    clients: Vec<&'line str>,
+}
+
+impl<'line> AddOnion<'line> {
+    pub(crate) fn parse(words: &[&'line str], is_single_onion: bool) -> Result<Self, ControlReply> {
+        let (key, others) = at_least_one(COMMAND, words)?;
+        let arguments = others.iter().copied().map(keyword).collect::<Result<Vec<_>, _>>()?;
+        let mut command = AddOnion::default();
+        for (name, keyword, value) in arguments {
+            command.set(name, keyword, value)?;
+        }
+        let has_clients = !command.request.clients.is_empty();
+        let problem = match () {
+            () if command.request.ports.is_empty() => "Missing 'Port' argument",
+            () if has_clients && !command.has_client_flag => "No auth type specified",
+            () if !has_clients && command.has_client_flag => "No auth clients specified",
+            () if command.is_non_anonymous == is_single_onion => {
+                command.request.key = secret_key(key)?;
+                return Ok(command);
+            }
+            () if is_single_onion => "Tor is in non-anonymous hidden service mode",
+            () => "Tor is in anonymous hidden service mode",
+        };
+        Err(ControlReply::line(512, problem))
+    }
+
+    fn set(
+        &mut self,
+        name: &str,
+        keyword: OnionKeyword,
+        value: &'line str,
+    ) -> Result<(), ControlReply> {
+        let invalid = |what: &str| ControlReply::line(512, format_args!("Invalid {what}"));
+        let request = &mut self.request;
+        match keyword {
+            OnionKeyword::Port => {
+                request.ports.push(port(value).ok_or_else(|| invalid("VIRTPORT/TARGET"))?);
+            }
+            OnionKeyword::Flags => {
+                let mut flags = value.split(',').filter(|flag| !flag.is_empty()).peekable();
+                flags.peek().ok_or_else(|| invalid("'Flags' argument"))?;
+                flags.try_for_each(|flag| self.set_flag(flag))?;
+            }
+            OnionKeyword::MaxStreams => {
+                request.streams_max = value.parse().map_err(|_| invalid(name))?;
+            }
+            OnionKeyword::Client => {
+                // Our reader also takes the form of a file, which has colons.
+                let client = value.parse().ok().filter(|_| !value.contains(':'));
+                let wrong = || ControlReply::line(512, "Cannot decode v3 client auth key");
+                request.clients.push(client.ok_or_else(wrong)?);
+                self.echo.clients.push(value);
+            }
+            OnionKeyword::Pow => {
+                let number = value.parse::<u8>().ok().filter(|number| *number <= 1);
+                request.has_pow = number.ok_or_else(|| invalid(name))? == 1;
+            }
+            OnionKeyword::PowRate => {
+                request.pow_queue_rate = Some(value.parse().map_err(|_| invalid(name))?);
+            }
+            OnionKeyword::PowBurst => {
+                request.pow_queue_burst = Some(value.parse().map_err(|_| invalid(name))?);
+            }
+        }
+        Ok(())
+    }
+
+    fn set_flag(&mut self, flag: &str) -> Result<(), ControlReply> {
+        let switch = match flag.to_ascii_lowercase().as_str() {
+            "detach" => &mut self.request.is_detached,
+            "discardpk" => &mut self.echo.discards_key,
+            "maxstreamsclosecircuit" => &mut self.request.closes_circuit,
+            "nonanonymous" => &mut self.is_non_anonymous,
+            "v3auth" => &mut self.has_client_flag,
+            // No flag of tor's. Fortify sends it, and after a refusal goes without proof of work.
+            "powdefensesenabled" => &mut self.request.has_pow,
+            _ => {
+                return Err(ControlReply::line(
+                    512,
+                    format_args!("Invalid 'Flags' argument: \"{flag}\""),
+                ));
+            }
+        };
+        *switch = true;
+        Ok(())
+    }
+}
+
+impl AddOnionEcho<'_> {
+    pub(crate) fn reply(&self, added: &AddedOnion) -> ControlReply {
+        let mut reply = ControlReply::with_capacity((3 + self.clients.len()) * REPLY_LINE_BYTES);
+        reply.add(format_args!("ServiceID={}", service_id(added.address)));
+        if let Some(key) = added.new_key.as_ref().filter(|_| !self.discards_key) {
+            reply.add(format_args!("PrivateKey={}", control_port::print(key).expose()));
+        }
+        self.clients.iter().for_each(|client| reply.add(format_args!("ClientAuthV3={client}")));
+        reply.end(250, "OK")
+    }
+}
+
+/// A word `NAME=VALUE`: the name as tor spells it, the keyword, and the value.
+fn keyword(word: &str) -> Result<(&'static str, OnionKeyword, &str), ControlReply> {
+    let pair = word.split_once('=').filter(|(name, _)| !name.is_empty() && !word.contains('"'));
+    let (name, value) = pair.ok_or_else(|| bad_arguments(COMMAND, UNPARSABLE))?;
+    match KEYWORDS.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name)) {
+        Some((known, keyword)) => Ok((known, keyword, value)),
+        None => Err(bad_arguments(COMMAND, format!("Unrecognized keyword argument \"{name}\""))),
+    }
+}
+
+/// `VIRTPORT[,TARGET]`. A target without an address is on 127.0.0.1, and one without a port has
+/// the virtual port. No host name is looked up.
+fn port(value: &str) -> Option<(u16, OnionTarget)> {
+    let number = |text: &str| text.parse::<u16>().ok().filter(|port| *port > 0);
+    let (virtual_port, target) = value.split_once(',').unwrap_or((value, ""));
+    let virtual_port = number(virtual_port)?;
+    if let Some(path) = target.strip_prefix("unix:") {
+        return (!path.is_empty()).then(|| (virtual_port, OnionTarget::Unix(path.into())));
+    }
+    let address = match (host(target), number(target)) {
+        _ if target.is_empty() => (Ipv4Addr::LOCALHOST, virtual_port).into(),
+        (_, Some(port)) => (Ipv4Addr::LOCALHOST, port).into(),
+        (Some(ip), None) => SocketAddr::new(ip, virtual_port),
+        (None, None) => {
+            let (ip, port) = target.rsplit_once(':')?;
+            SocketAddr::new(host(ip)?, number(port)?)
+        }
+    };
+    Some((virtual_port, OnionTarget::Tcp(address)))
+}
+
+/// An IP address, also in brackets, or `localhost`.
+fn host(text: &str) -> Option<IpAddr> {
+    if text.eq_ignore_ascii_case("localhost") {
+        return Some(Ipv4Addr::LOCALHOST.into());
+    }
+    let inside = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    IpAddr::from_str(inside.unwrap_or(text)).ok()
+}
+
+/// `TYPE:KEY`; `None` where it asks for a new key.
+fn secret_key(word: &str) -> Result<Option<MasterKey>, ControlReply> {
+    let parts: Vec<&str> = word.split(':').filter(|part| !part.is_empty()).collect();
+    let [kind, blob] = parts[..] else {
+        return Err(ControlReply::line(512, "Invalid key type/blob"));
+    };
+    let is_our_type = |name: &str| name.eq_ignore_ascii_case(KEY_TYPE);
+    if kind.eq_ignore_ascii_case("NEW") && (is_our_type(blob) || blob.eq_ignore_ascii_case("BEST"))
+    {
+        return Ok(None);
+    }
+    if !is_our_type(kind) {
+        return Err(ControlReply::line(513, "Invalid key type"));
+    }
+    let key = control_port::parse(word.as_bytes());
+    key.map(Some).map_err(|_| ControlReply::line(512, "Failed to decode ED25519-V3 key"))
+}

@@ -1,0 +1,98 @@
+//! The words of a command line (control-spec, section 2.2), with tor's refusals of their form.
+
+use std::fmt::Display;
+
+use data_encoding::HEXUPPER_PERMISSIVE;
+use zeroize::Zeroizing;
+
+use crate::reply::ControlReply;
+
+/// Why words are no list of `KEY=VALUE`, or of values.
+pub(crate) const UNPARSABLE: &str = "Cannot parse keyword argument(s)";
+
+/// An argument of a login, which may be a secret.
+pub(crate) enum LoginArgument {
+    /// The bytes of a quoted string.
+    Quoted(Zeroizing<Vec<u8>>),
+    /// The bytes of a word in hexadecimal.
+    Hexadecimal(Zeroizing<Vec<u8>>),
+    /// A word with `=`.
+    Keyword,
+    /// Another word.
+    Unreadable,
+}
+
+/// The bytes before the first white space, and the rest.
+pub(crate) fn first_word(line: &[u8]) -> (&[u8], &[u8]) {
+    line.split_at(line.iter().position(u8::is_ascii_whitespace).unwrap_or(line.len()))
+}
+
+/// tor's refusal of the form of a command's arguments.
+pub(crate) fn bad_arguments(command: &str, reason: impl Display) -> ControlReply {
+    ControlReply::line(512, format_args!("Bad arguments to {command}: {reason}"))
+}
+
+/// The first word, which the command needs, and the others.
+pub(crate) fn at_least_one<'a, 'w>(
+    command: &str,
+    words: &'a [&'w str],
+) -> Result<(&'w str, &'a [&'w str]), ControlReply> {
+    let missing = || bad_arguments(command, "Need at least 1 argument(s)");
+    words.split_first().map(|(first, others)| (*first, others)).ok_or_else(missing)
+}
+
+/// The word of a command that takes one.
+pub(crate) fn exactly_one<'w>(command: &str, words: &[&'w str]) -> Result<&'w str, ControlReply> {
+    match at_least_one(command, words)? {
+        (word, []) => Ok(word),
+        _ => Err(bad_arguments(command, "Cannot accept more than 1 argument(s)")),
+    }
+}
+
+/// The arguments of `AUTHENTICATE`, or those after the method of `AUTHCHALLENGE`.
+pub(crate) fn login_arguments(
+    command: &str,
+    text: &[u8],
+) -> Result<Vec<LoginArgument>, ControlReply> {
+    let mut arguments = Vec::new();
+    let mut rest = text.trim_ascii_start();
+    // Two are too many for both commands, so the others are not read.
+    while !rest.is_empty() && arguments.len() < 2 {
+        let (argument, after) = match rest.strip_prefix(b"\"") {
+            Some(inside) => quoted(inside).ok_or_else(|| bad_arguments(command, UNPARSABLE))?,
+            None => bare(rest),
+        };
+        arguments.push(argument);
+        rest = after.trim_ascii_start();
+    }
+    Ok(arguments)
+}
+
+/// A string up to its closing quote, and the rest. A backslash stands for the byte after it.
+fn quoted(text: &[u8]) -> Option<(LoginArgument, &[u8])> {
+    let mut value = Zeroizing::new(Vec::with_capacity(text.len()));
+    let mut bytes = text.iter();
+    loop {
+        match *bytes.next()? {
+            b'"' => return Some((LoginArgument::Quoted(value), bytes.as_slice())),
+            b'\\' => value.push(*bytes.next()?),
+            byte => value.push(byte),
+        }
+    }
+}
+
+/// A word without quotes, and the rest.
+fn bare(text: &[u8]) -> (LoginArgument, &[u8]) {
+    let (word, rest) = first_word(text);
+    let mut value = Zeroizing::new(vec![0; word.len() / 2]);
+    let argument = if word.contains(&b'=') {
+        LoginArgument::Keyword
+    } else if word.len().is_multiple_of(2)
+        && HEXUPPER_PERMISSIVE.decode_mut(word, &mut value).is_ok()
+    {
+        LoginArgument::Hexadecimal(value)
+    } else {
+        LoginArgument::Unreadable
+    };
+    (argument, rest)
+}

@@ -1,0 +1,198 @@
+//! The entry of the fuzz target for what a controller writes to the control port, and the process
+//! in memory that it shares with the unit tests.
+//!
+//! Called by `fuzz/` and by the test that replays its corpus. The entry panics when an invariant is
+//! broken, and returns whether a login has succeeded. It opens no socket and no file.
+
+use std::io;
+use std::sync::{Mutex, MutexGuard};
+use std::task::{Context, Poll, Waker};
+
+use rustbalance_types::secret::SecretBytes;
+use rustbalance_vault::{MasterKey, OnionAddress, control_port};
+use tokio::sync::broadcast;
+
+use crate::controlled::{AddOnionError, AddedOnion, Controlled, ListedOnion, OnionRequest};
+use crate::event::UploadEvent;
+use crate::limits::CONTROL_EVENTS_MAX;
+use crate::lines::LineBuffer;
+use crate::login::{COOKIE_BYTES, ControlCookie, ControlSecrets};
+use crate::session::{ControlSession, OnionOwners};
+
+/// What `tor --hash-password pw` has printed.
+const HASH: &str = "16:D0804BF81D1EDF8760F39503556721D23C5AA9887793EA98B19476ADA1";
+
+/// The key that the process gives out.
+const KEY: &str = "ED25519-V3:GED8ktokFpR1CXnubPWC8tXX0o4YM13gWrxU0FYOD1MChgxlK/CNVgJSql50IQVG82n7\
+                   u86MEs/HlXsmUv6adQ==";
+
+/// The addresses that the process gives out, in turn.
+pub(crate) const SERVICE_IDS: [&str; 2] = [
+    "25njqamcweflpvkl73j4szahhihoc4xt3ktcgjnpaingr5yhkenl5sid",
+    "sltib6sxkuxh2scmtuvd5w2g7pahnzkovefxpo4e4ptnkzl5kkq5h2ad",
+];
+
+/// Lines of an input that are answered; each login hashes 64 KiB.
+const LINES_MAX: usize = 64;
+
+/// A process with room for two services and the one circuit 7.
+pub(crate) struct ModelProcess {
+    pub(crate) events: broadcast::Sender<UploadEvent>,
+    state: Mutex<ModelState>,
+}
+
+#[derive(Default)]
+pub(crate) struct ModelState {
+    pub(crate) is_single_onion: bool,
+    /// Removals that are refused before one succeeds.
+    pub(crate) refusals: usize,
+    pub(crate) services: Vec<ListedOnion>,
+    /// Every call that changes something, in words.
+    pub(crate) calls: Vec<String>,
+}
+
+impl ModelProcess {
+    pub(crate) fn new() -> ModelProcess {
+        ModelProcess { events: broadcast::Sender::new(CONTROL_EVENTS_MAX), state: Mutex::default() }
+    }
+
+    pub(crate) fn state(&self) -> MutexGuard<'_, ModelState> {
+        self.state.lock().expect("no holder of the lock has panicked")
+    }
+}
+
+impl Controlled for &ModelProcess {
+    type Error = io::Error;
+
+    fn is_single_onion(&self) -> bool {
+        self.state().is_single_onion
+    }
+
+    async fn add(&self, request: OnionRequest) -> Result<AddedOnion, AddOnionError> {
+        assert!(!request.ports.is_empty() && request.ports.iter().all(|(port, _)| *port > 0));
+        let mut state = self.state();
+        state.calls.push(format!("{request:?}"));
+        let is_free = |address: &_| state.services.iter().all(|other| other.address != *address);
+        let free = SERVICE_IDS.into_iter().map(address).find(is_free);
+        let address = free.ok_or_else(|| AddOnionError::Refused("no\r\nroom".to_owned()))?;
+        state.services.push(ListedOnion { address, is_detached: request.is_detached });
+        Ok(AddedOnion { address, new_key: request.key.is_none().then(fixed_key) })
+    }
+
+    fn added(&self) -> Vec<ListedOnion> {
+        self.state().services.clone()
+    }
+
+    async fn remove(&self, address: OnionAddress) -> Result<(), io::Error> {
+        let mut state = self.state();
+        state.calls.push(format!("remove {address}"));
+        if state.refusals > 0 {
+            state.refusals -= 1;
+            return Err(io::Error::other("not now"));
+        }
+        let place = state.services.iter().position(|service| service.address == address);
+        state.services.remove(place.expect("only a listed service is removed"));
+        Ok(())
+    }
+
+    async fn close_circuit(&self, number: u32) -> Result<bool, io::Error> {
+        self.state().calls.push(format!("close {number}"));
+        Ok(number == 7)
+    }
+
+    fn can_reload(&self) -> bool {
+        true
+    }
+
+    async fn reload(&self) -> Result<(), io::Error> {
+        self.state().calls.push("reload".to_owned());
+        Ok(())
+    }
+
+    fn uploads(&self) -> broadcast::Receiver<UploadEvent> {
+        self.events.subscribe()
+    }
+}
+
+fn fixed_key() -> MasterKey {
+    control_port::parse(KEY.as_bytes()).expect("the scalar is clamped")
+}
+
+pub(crate) fn address(service_id: &str) -> OnionAddress {
+    format!("{service_id}.onion").parse().expect("the address has its checksum")
+}
+
+/// The password `pw`, and a cookie of the letter `c`.
+pub(crate) fn secrets() -> ControlSecrets {
+    let bytes = SecretBytes::copied_from(&[b'c'; COOKIE_BYTES]);
+    let cookie = ControlCookie { file: "/run/a \"é\"".into(), bytes };
+    ControlSecrets { cookie: Some(cookie), password: HASH.parse().ok() }
+}
+
+/// Commands of a controller.
+pub fn control_command(data: &[u8]) -> bool {
+    let [whole, cut] = [data.len().max(1), 1 + data.len() % 7].map(|size| converse(data, size));
+    assert_eq!(whole, cut, "the split changes the replies");
+    whole.0
+}
+
+/// Whether the login has succeeded, and the replies, for bytes that arrive in pieces.
+fn converse(mut data: &[u8], piece_bytes: usize) -> (bool, Vec<String>) {
+    let process = &ModelProcess::new();
+    let secrets = secrets();
+    let owners = OnionOwners::default();
+    let mut session = ControlSession::new(&process, &secrets, &owners, 0);
+    let mut lines = LineBuffer::new();
+    let mut replies = Vec::new();
+    while replies.len() < LINES_MAX {
+        let Some(line) = lines.first() else {
+            let count = piece_bytes.min(data.len()).min(lines.room().len());
+            let Some(piece) = data.split_off(..count).filter(|_| count > 0) else { break };
+            lines.room()[..count].copy_from_slice(piece);
+            lines.filled(count);
+            continue;
+        };
+        let reply = at_once(session.answer(line));
+        lines.remove_first();
+        check_form(&reply.text);
+        assert!(
+            session.is_logged_in() || process.state().calls.is_empty() && session.uploads.is_none()
+        );
+        // The nonce of a challenge is random.
+        replies.extend(reply.text.split("SERVERHASH=").next().map(str::to_owned));
+        if reply.is_last {
+            break;
+        }
+    }
+    assert!(at_once(session.remove_own()));
+    assert!(process.state().services.iter().all(|service| service.is_detached));
+    (session.is_logged_in(), replies)
+}
+
+/// A reply has one code and one last line, so no input makes a controller see a second reply.
+fn check_form(reply: &str) {
+    let mut lines = reply.split_terminator("\r\n").peekable();
+    while let Some(line) = lines.next() {
+        assert!(reply.ends_with("\r\n") && !line.contains(char::is_control), "{reply:?}");
+        assert_eq!(line[..3], reply[..3]);
+        if &line[3..4] == "+" {
+            lines.find(|line| *line == ".").expect("a list of values has an end");
+        }
+        assert_eq!(&line[3..4] == " ", lines.peek().is_none(), "{reply:?}");
+    }
+}
+
+fn at_once<T>(future: impl Future<Output = T>) -> T {
+    match std::pin::pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(value) => value,
+        Poll::Pending => panic!("the process in memory never waits"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_corpus_of_control_commands_breaks_no_invariant() {
+        rustbalance_lab::replay_corpus("control_command", super::control_command);
+    }
+}

@@ -1,0 +1,92 @@
+//! `GETINFO`, `GETCONF` and `USEFEATURE`, with the keys that stem and txtorcon ask for before they
+//! add a service (control-spec, sections 3.9, 3.3 and 3.19).
+
+use rustbalance_vault::OnionAddress;
+
+use crate::arguments::bad_arguments;
+use crate::controlled::Controlled;
+use crate::event::service_id;
+use crate::limits::CONTROL_KEYS_MAX;
+use crate::reply::ControlReply;
+
+/// Controllers choose their commands by tor's version, so this is the version whose replies ours
+/// are compared with. The tag has no dot, since some controllers split the text at dots.
+pub(crate) const VERSION: &str = "0.4.9.11-rustbalance";
+
+/// The only event.
+pub(crate) const UPLOADS_EVENT: &str = "HS_DESC";
+
+/// The names of the only signal.
+pub(crate) const RELOAD_SIGNALS: [&str; 2] = ["RELOAD", "HUP"];
+
+/// The options that are 1 in single onion mode.
+const MODE_OPTIONS: [&str; 2] = ["HiddenServiceNonAnonymousMode", "HiddenServiceSingleHopMode"];
+
+/// stem reads this option after each login. It is never set.
+const OWNER_OPTION: &str = "__OwningControllerProcess";
+
+/// Answer `GETINFO`. `own` are the services that end with the connection.
+pub(crate) fn get_info(
+    process: &impl Controlled,
+    own: &[OnionAddress],
+    keys: &[&str],
+) -> ControlReply {
+    if keys.len() > CONTROL_KEYS_MAX {
+        let reason = format!("Cannot accept more than {CONTROL_KEYS_MAX} argument(s)");
+        return bad_arguments("GETINFO", reason);
+    }
+    let values = |key: &str| {
+        Some(match key {
+            "version" => vec![VERSION.to_owned()],
+            "events/names" => vec![UPLOADS_EVENT.to_owned()],
+            "signal/names" if process.can_reload() => vec![RELOAD_SIGNALS.join(" ")],
+            "signal/names" => Vec::new(),
+            "config/names" => MODE_OPTIONS.map(|option| format!("{option} Boolean")).to_vec(),
+            "onions/current" => own.iter().copied().map(service_id).collect(),
+            "onions/detached" => {
+                let detached = process.added().into_iter().filter(|service| service.is_detached);
+                detached.map(|service| service_id(service.address)).collect()
+            }
+            _ => return None,
+        })
+    };
+    let mut reply = ControlReply::empty();
+    let mut unknown = Vec::new();
+    for key in keys {
+        match values(key) {
+            Some(values) => reply.add_values(key, &values),
+            None => unknown.push(format!("Unrecognized key \"{key}\"")),
+        }
+    }
+    if unknown.is_empty() { reply.end(250, "OK") } else { ControlReply::lines(552, &unknown) }
+}
+
+pub(crate) fn get_conf(process: &impl Controlled, keys: &[&str]) -> ControlReply {
+    let mut lines = Vec::new();
+    let mut unknown = Vec::new();
+    for key in keys {
+        match MODE_OPTIONS.iter().find(|option| option.eq_ignore_ascii_case(key)) {
+            Some(option) => lines.push(format!("{option}={}", u8::from(process.is_single_onion()))),
+            None if OWNER_OPTION.eq_ignore_ascii_case(key) => lines.push(OWNER_OPTION.to_owned()),
+            None => unknown.push(format!("Unrecognized configuration key \"{key}\"")),
+        }
+    }
+    if unknown.is_empty() {
+        ControlReply::lines(250, &lines)
+    } else {
+        ControlReply::lines(552, &unknown)
+    }
+}
+
+/// Both of tor's features are always on, as in tor.
+pub(crate) fn use_feature(features: &[&str]) -> ControlReply {
+    let is_known = |feature: &str| {
+        ["EXTENDED_EVENTS", "VERBOSE_NAMES"].iter().any(|name| name.eq_ignore_ascii_case(feature))
+    };
+    match features.iter().find(|feature| !is_known(feature)) {
+        Some(unknown) => {
+            ControlReply::line(552, format_args!("Unrecognized feature \"{unknown}\""))
+        }
+        None => ControlReply::ok(),
+    }
+}

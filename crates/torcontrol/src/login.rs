@@ -1,0 +1,235 @@
+//! `PROTOCOLINFO`, `AUTHCHALLENGE` and `AUTHENTICATE` (control-spec, sections 3.21, 3.24 and 3.5).
+//!
+//! ```text
+//!   connected --PROTOCOLINFO, once--> connected --AUTHCHALLENGE--> challenged
+//!       '-------------- AUTHENTICATE with cookie or password          | AUTHENTICATE with the
+//!                                     '--> logged in <----------------'   cookie's HMAC
+//! ```
+//!
+//! Any other command before the login, and any wrong secret, closes the connection. A web page can
+//! send a request to a loopback port, and so gets no further than its first line.
+
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::PathBuf;
+
+use data_encoding::HEXUPPER;
+use hmac::{Hmac, Mac as _};
+use rand::Rng as _;
+use rustbalance_types::secret::SecretBytes;
+use sha2::Sha256;
+use subtle::ConstantTimeEq as _;
+
+use crate::arguments::{LoginArgument, bad_arguments, first_word, login_arguments};
+use crate::info::VERSION;
+use crate::password::HashedPassword;
+use crate::reply::ControlReply;
+
+/// The size of a cookie, of the server's nonce and of an HMAC.
+pub const COOKIE_BYTES: usize = 32;
+
+/// The keys of the two HMACs of `SAFECOOKIE`.
+const SERVER_KEY: &[u8] = b"Tor safe cookie authentication server-to-controller hash";
+const CONTROLLER_KEY: &[u8] = b"Tor safe cookie authentication controller-to-server hash";
+
+/// What tor adds where a password may lack its quotes.
+const QUOTES: &str = "If so, the standard requires that you put it in double quotes.";
+
+/// The secret that a controller reads from a file.
+pub struct ControlCookie {
+    /// The file, as an absolute path.
+    pub file: PathBuf,
+    /// Its contents.
+    pub bytes: SecretBytes<COOKIE_BYTES>,
+}
+
+/// What a controller can log in with. Without both, every login fails.
+pub struct ControlSecrets {
+    /// For the methods `COOKIE` and `SAFECOOKIE`.
+    pub cookie: Option<ControlCookie>,
+    /// For the method `HASHEDPASSWORD`.
+    pub password: Option<HashedPassword>,
+}
+
+/// The secret with which a controller has logged in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LoginMethod {
+    Cookie,
+    Password,
+}
+
+/// How far a connection's login has come.
+#[derive(Default)]
+pub(crate) struct LoginState {
+    /// `Some` once the controller has logged in.
+    pub(crate) method: Option<LoginMethod>,
+    has_protocol_info: bool,
+    /// The answer to the last challenge.
+    expected: Option<SecretBytes<COOKIE_BYTES>>,
+}
+
+impl ControlCookie {
+    /// A new random cookie, which the caller writes to `file`.
+    pub fn random(file: PathBuf) -> ControlCookie {
+        let mut bytes = SecretBytes::zeroed();
+        rand::rng().fill_bytes(bytes.expose_mut());
+        ControlCookie { file, bytes }
+    }
+
+    fn hmac(&self, key: &[u8], nonces: [&[u8]; 2]) -> SecretBytes<COOKIE_BYTES> {
+        let mut hmac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes every key");
+        hmac.update(self.bytes.expose());
+        nonces.iter().for_each(|nonce| hmac.update(nonce));
+        SecretBytes::copied_from(&hmac.finalize().into_bytes().into())
+    }
+
+    /// The file's path with C's escapes, for a quoted string.
+    fn escaped_file(&self) -> String {
+        let escape = |byte: &u8| match *byte {
+            b'"' | b'\\' => format!("\\{}", char::from(*byte)),
+            b' '..=b'~' => char::from(*byte).to_string(),
+            _ => format!("\\{byte:03o}"),
+        };
+        self.file.as_os_str().as_bytes().iter().map(escape).collect()
+    }
+}
+
+impl LoginState {
+    /// Whether the command with this name, in upper case, may come now.
+    pub(crate) fn allows(&self, command: &str) -> bool {
+        match command {
+            _ if self.method.is_some() => true,
+            "AUTHENTICATE" | "QUIT" => true,
+            "AUTHCHALLENGE" => self.expected.is_none(),
+            "PROTOCOLINFO" => self.expected.is_none() && !self.has_protocol_info,
+            _ => false,
+        }
+    }
+
+    pub(crate) fn protocol_info(
+        &mut self,
+        secrets: &ControlSecrets,
+        versions: &[&str],
+    ) -> ControlReply {
+        self.has_protocol_info = true;
+        if let Some(wrong) = versions.iter().find(|version| version.parse::<u64>().is_err()) {
+            let reply = ControlReply::line(513, format_args!("No such version \"{wrong}\""));
+            return if self.method.is_some() { reply } else { reply.and_close() };
+        }
+        let cookie = secrets.cookie.as_ref();
+        let methods = cookie.map(|_| "COOKIE,SAFECOOKIE").into_iter();
+        let methods =
+            Vec::from_iter(methods.chain(secrets.password.as_ref().map(|_| "HASHEDPASSWORD")));
+        let file = cookie.map(|cookie| format!(" COOKIEFILE=\"{}\"", cookie.escaped_file()));
+        let mut reply = ControlReply::empty();
+        reply.add("PROTOCOLINFO 1");
+        reply.add(format_args!("AUTH METHODS={}{}", methods.join(","), file.unwrap_or_default()));
+        reply.add(format_args!("VERSION Tor=\"{VERSION}\""));
+        reply.end(250, "OK")
+    }
+
+    pub(crate) fn challenge(
+        &mut self,
+        secrets: &ControlSecrets,
+        text: &[u8],
+    ) -> Result<ControlReply, ControlReply> {
+        let refusal = |code, text| Err(ControlReply::line(code, text).and_close());
+        let (method, rest) = first_word(text.trim_ascii_start());
+        if method.is_empty() {
+            return Err(bad_arguments("AUTHCHALLENGE", "Need at least 1 argument(s)"));
+        }
+        let arguments = login_arguments("AUTHCHALLENGE", rest)?;
+        if !method.eq_ignore_ascii_case(b"SAFECOOKIE") {
+            return refusal(513, "AUTHCHALLENGE only supports SAFECOOKIE authentication");
+        }
+        let Some(cookie) = &secrets.cookie else {
+            return refusal(515, "Cookie authentication is disabled");
+        };
+        let controller_nonce = match &arguments[..] {
+            [LoginArgument::Quoted(nonce) | LoginArgument::Hexadecimal(nonce)] => nonce,
+            [LoginArgument::Keyword] => {
+                return refusal(512, "AUTHCHALLENGE does not accept keyword arguments.");
+            }
+            [LoginArgument::Unreadable] => return refusal(513, "Invalid base16 client nonce"),
+            _ => return refusal(512, "Wrong number of arguments for AUTHCHALLENGE"),
+        };
+        let server_nonce: [u8; COOKIE_BYTES] = rand::random();
+        let nonces = [&controller_nonce[..], &server_nonce];
+        self.expected = Some(cookie.hmac(CONTROLLER_KEY, nonces));
+        let hash = HEXUPPER.encode(cookie.hmac(SERVER_KEY, nonces).expose());
+        let nonce = HEXUPPER.encode(&server_nonce);
+        Ok(ControlReply::line(
+            250,
+            format_args!("AUTHCHALLENGE SERVERHASH={hash} SERVERNONCE={nonce}"),
+        ))
+    }
+
+    pub(crate) fn authenticate(
+        &mut self,
+        secrets: &ControlSecrets,
+        text: &[u8],
+    ) -> Result<ControlReply, ControlReply> {
+        let refusal = |code, text: &str| ControlReply::line(code, text).and_close();
+        let arguments = login_arguments("AUTHENTICATE", text)?;
+        let (given, is_quoted) = match &arguments[..] {
+            [] => (&[][..], false),
+            [LoginArgument::Quoted(given)] => (&given[..], true),
+            [LoginArgument::Hexadecimal(given)] => (&given[..], false),
+            [LoginArgument::Keyword] => {
+                return Err(refusal(512, "AUTHENTICATE does not accept keyword arguments."));
+            }
+            [LoginArgument::Unreadable] => {
+                let text = "Invalid hexadecimal encoding.  Maybe you tried a plain text password?";
+                return Err(refusal(551, &format!("{text}  {QUOTES}")));
+            }
+            _ => return Err(refusal(512, "Too many arguments to AUTHENTICATE.")),
+        };
+        self.method = Some(match self.expected.take() {
+            Some(expected) => check_answer(&expected, given)?,
+            None => check_secret(secrets, given, is_quoted)?,
+        });
+        Ok(ControlReply::ok())
+    }
+}
+
+fn failed(reason: &str) -> ControlReply {
+    ControlReply::line(515, format_args!("Authentication failed: {reason}")).and_close()
+}
+
+/// Check the answer to a challenge.
+fn check_answer(
+    expected: &SecretBytes<COOKIE_BYTES>,
+    given: &[u8],
+) -> Result<LoginMethod, ControlReply> {
+    match bool::from(given.ct_eq(expected.expose())) {
+        true => Ok(LoginMethod::Cookie),
+        false if given.len() != COOKIE_BYTES => {
+            Err(failed("Wrong length for safe cookie response."))
+        }
+        false => Err(failed("Safe cookie response did not match expected value.")),
+    }
+}
+
+/// Check a cookie or a password.
+fn check_secret(
+    secrets: &ControlSecrets,
+    given: &[u8],
+    is_quoted: bool,
+) -> Result<LoginMethod, ControlReply> {
+    const MISMATCH: &str = "Password did not match HashedControlPassword";
+    let reason = match (&secrets.cookie, &secrets.password) {
+        (Some(cookie), _) if given.ct_eq(cookie.bytes.expose()).into() => {
+            return Ok(LoginMethod::Cookie);
+        }
+        (_, Some(password)) if password.is_of(given) => return Ok(LoginMethod::Password),
+        (Some(_), Some(_)) => format!("{MISMATCH} *or* authentication cookie."),
+        (None, _) if is_quoted => format!("{MISMATCH} value from configuration"),
+        (None, _) => format!(
+            "{MISMATCH} value from configuration. Maybe you tried a plain text password? {QUOTES}"
+        ),
+        (Some(_), None) if given.len() == COOKIE_BYTES => {
+            "Authentication cookie did not match expected value.".to_owned()
+        }
+        (Some(_), None) => "Wrong length on authentication cookie.".to_owned(),
+    };
+    Err(failed(&reason))
+}

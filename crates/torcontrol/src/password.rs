@@ -1,0 +1,64 @@
+//! A password's hash as `tor --hash-password` prints it (control-spec, section 5.1): `16:`, and in
+//! hexadecimal the salt, the count and the digest of OpenPGP's iterated and salted S2K with SHA-1
+//! (RFC 2440, section 3.6.1.3).
+
+use std::fmt;
+use std::str::FromStr;
+
+use data_encoding::HEXUPPER_PERMISSIVE;
+use rustbalance_types::redact::REDACTED;
+use sha1::{Digest as _, Sha1};
+use subtle::ConstantTimeEq as _;
+use zeroize::{ZeroizeOnDrop, Zeroizing};
+
+const SALT_BYTES: usize = 8;
+
+/// The only count that tor writes. A higher one would let each guess stall the control core.
+const COUNT: u8 = 0x60;
+
+/// The bytes that [`COUNT`] stands for.
+const HASHED_BYTES: usize = 65_536;
+
+/// The hash of the control port's password. Prints as `[redacted]`: it allows guessing offline.
+#[derive(Clone, PartialEq, Eq, ZeroizeOnDrop)]
+pub struct HashedPassword {
+    salt: [u8; SALT_BYTES],
+    digest: [u8; 20],
+}
+
+/// A text is no hash of a password. The message does not repeat the text, which may be a password.
+#[derive(Debug, thiserror::Error)]
+#[error("this is not the output of `tor --hash-password`: 16: and 58 hexadecimal digits")]
+pub struct HashedPasswordError;
+
+impl FromStr for HashedPassword {
+    type Err = HashedPasswordError;
+
+    fn from_str(text: &str) -> Result<HashedPassword, HashedPasswordError> {
+        let digits = text.strip_prefix("16:").ok_or(HashedPasswordError)?;
+        let bytes = HEXUPPER_PERMISSIVE.decode(digits.as_bytes());
+        let bytes = Zeroizing::new(bytes.map_err(|_| HashedPasswordError)?);
+        let Some((salt, [COUNT, digest @ ..])) = bytes.split_first_chunk() else {
+            return Err(HashedPasswordError);
+        };
+        let digest = digest.try_into().map_err(|_| HashedPasswordError)?;
+        Ok(HashedPassword { salt: *salt, digest })
+    }
+}
+
+impl HashedPassword {
+    /// Whether this is the hash of `password`; the digests are compared in constant time.
+    pub(crate) fn is_of(&self, password: &[u8]) -> bool {
+        let unit = Zeroizing::new([&self.salt, password].concat());
+        let mut hash = Sha1::new();
+        (0..HASHED_BYTES / unit.len()).for_each(|_| hash.update(&*unit));
+        hash.update(&unit[..HASHED_BYTES % unit.len()]);
+        hash.finalize().ct_eq(&self.digest).into()
+    }
+}
+
+impl fmt::Debug for HashedPassword {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(REDACTED)
+    }
+}

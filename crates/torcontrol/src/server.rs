@@ -1,0 +1,163 @@
+//! Serves connections: bounds their number and the time for a login, passes lines to a session, and
+//! writes replies and events. Runs on the control core.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use rustbalance_types::repeats::Repeats;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use tokio::sync::broadcast::error::RecvError;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, watch};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::controlled::Controlled;
+use crate::event::UploadEvent;
+use crate::limits::{
+    CONTROL_CONNECTIONS_MAX, CONTROL_LOGIN_SECONDS_MAX, CONTROL_REFUSED_MS, CONTROL_REMOVE_RETRY_MS,
+};
+use crate::lines::LineBuffer;
+use crate::login::ControlSecrets;
+use crate::reply::ControlReply;
+use crate::session::{ControlSession, OnionOwners};
+
+/// What the connections of a control port share.
+pub struct ControlServer<P> {
+    process: P,
+    owners: OnionOwners,
+    slots: Arc<Semaphore>,
+    connections_total: AtomicU64,
+    is_closed: watch::Sender<bool>,
+    /// Each bounds one warning.
+    full: Repeats,
+    refused: Repeats,
+    behind: Repeats,
+}
+
+/// The room for one connection.
+pub struct ConnectionSlot {
+    _permit: OwnedSemaphorePermit,
+}
+
+impl<P: Controlled> ControlServer<P> {
+    /// A server without a connection.
+    pub fn new(process: P) -> ControlServer<P> {
+        ControlServer {
+            process,
+            owners: OnionOwners::default(),
+            slots: Arc::new(Semaphore::new(CONTROL_CONNECTIONS_MAX)),
+            connections_total: AtomicU64::new(0),
+            is_closed: watch::Sender::new(false),
+            full: Repeats::new(),
+            refused: Repeats::new(),
+            behind: Repeats::new(),
+        }
+    }
+
+    /// Wait until there is room for another connection.
+    pub async fn slot(&self) -> ConnectionSlot {
+        if self.slots.available_permits() == 0
+            && let Some(more) = self.full.say()
+        {
+            tracing::warn!(
+                "the control port has {CONTROL_CONNECTIONS_MAX} connections: others wait{more}"
+            );
+        }
+        let permit = Arc::clone(&self.slots).acquire_owned().await;
+        ConnectionSlot { _permit: permit.expect("the semaphore is never closed") }
+    }
+
+    /// Serve a connection to its end, and then remove the services that end with it.
+    pub async fn serve(
+        &self,
+        slot: ConnectionSlot,
+        stream: impl AsyncRead + AsyncWrite + Unpin,
+        secrets: &ControlSecrets,
+    ) {
+        let number = self.connections_total.fetch_add(1, Ordering::Relaxed);
+        let mut session = ControlSession::new(&self.process, secrets, &self.owners, number);
+        let last = self.converse(&mut session, stream).await;
+        while !session.remove_own().await {
+            sleep(Duration::from_millis(CONTROL_REMOVE_RETRY_MS)).await;
+        }
+        if last.is_some_and(|reply| reply.text.starts_with("515")) {
+            if let Some(more) = self.refused.say() {
+                tracing::warn!("a login at the control port has failed{more}");
+            }
+            sleep(Duration::from_millis(CONTROL_REFUSED_MS)).await;
+        }
+        drop(slot);
+    }
+
+    /// Close every connection, once the command that it carries out has ended.
+    pub fn close(&self) {
+        self.is_closed.send_replace(true);
+    }
+
+    /// Answer lines until the connection ends; returns the reply that has ended it, if one has.
+    async fn converse(
+        &self,
+        session: &mut ControlSession<'_, P>,
+        mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    ) -> Option<ControlReply> {
+        let login_by = Instant::now() + Duration::from_secs(CONTROL_LOGIN_SECONDS_MAX);
+        let mut lines = LineBuffer::new();
+        loop {
+            let deadline = Some(login_by).filter(|_| !session.is_logged_in());
+            let reply = if let Some(line) = lines.first() {
+                let reply = session.answer(line).await;
+                lines.remove_first();
+                // One read may have brought thousands of commands.
+                tokio::task::yield_now().await;
+                reply
+            } else if lines.room().is_empty() {
+                ControlReply::line(500, "Line too long.").and_close()
+            } else {
+                tokio::select! {
+                    () = self.ends(deadline) => return None,
+                    event = self.next_event(session.uploads.as_mut()) => event.to_reply(),
+                    read = stream.read(lines.room()) => {
+                        lines.filled(read.ok().filter(|count| *count > 0)?);
+                        continue;
+                    }
+                }
+            };
+            tokio::select! {
+                biased;
+                // A script may send its commands and close without reading. They still count.
+                _ = stream.write_all(reply.text.as_bytes()) => {}
+                () = self.ends(deadline) => return None,
+            }
+            if reply.is_last {
+                return Some(reply);
+            }
+        }
+    }
+
+    /// Ready when the server is closed, or at the deadline.
+    async fn ends(&self, deadline: Option<Instant>) {
+        let mut is_closed = self.is_closed.subscribe();
+        tokio::select! {
+            _ = is_closed.wait_for(|is_closed| *is_closed) => {}
+            () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {}
+        }
+    }
+
+    async fn next_event(
+        &self,
+        mut uploads: Option<&mut broadcast::Receiver<UploadEvent>>,
+    ) -> UploadEvent {
+        while let Some(uploads) = &mut uploads {
+            match uploads.recv().await {
+                Ok(event) => return event,
+                Err(RecvError::Lagged(lost)) => {
+                    if let Some(more) = self.behind.say() {
+                        tracing::warn!("a slow controller has lost {lost} events{more}");
+                    }
+                }
+                Err(RecvError::Closed) => break,
+            }
+        }
+        std::future::pending().await
+    }
+}

@@ -1,0 +1,207 @@
+//! One connection's commands: a line goes in, and a reply comes out. A session reads no socket and
+//! no clock.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use rustbalance_vault::OnionAddress;
+use rustbalance_vault::stack::wiped;
+use tokio::sync::broadcast;
+
+use crate::add_onion::AddOnion;
+use crate::arguments::{at_least_one, bad_arguments, exactly_one, first_word};
+use crate::controlled::{AddOnionError, Controlled, ListedOnion, OnionTarget};
+use crate::event::UploadEvent;
+use crate::info::{self, RELOAD_SIGNALS, UPLOADS_EVENT};
+use crate::login::{ControlSecrets, LoginMethod, LoginState};
+use crate::reply::ControlReply;
+
+/// Longer than the name of any command. Only so much of a first word is copied and quoted.
+const NAME_BYTES_MAX: usize = 32;
+
+/// The number of the connection with which a service ends. Written by all sessions: another
+/// connection may add an address again that the operator has removed.
+#[derive(Default)]
+pub(crate) struct OnionOwners(Mutex<HashMap<OnionAddress, u64>>);
+
+/// The state of one connection.
+pub(crate) struct ControlSession<'a, P> {
+    process: &'a P,
+    secrets: &'a ControlSecrets,
+    owners: &'a OnionOwners,
+    /// The connection's number in `owners`.
+    number: u64,
+    login: LoginState,
+    /// `Some` while the controller wants `HS_DESC`.
+    pub(crate) uploads: Option<broadcast::Receiver<UploadEvent>>,
+    /// The refusal of a command with a body, while the body's lines are skipped.
+    after_body: Option<ControlReply>,
+}
+
+impl OnionOwners {
+    fn lock(&self) -> MutexGuard<'_, HashMap<OnionAddress, u64>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<'a, P: Controlled> ControlSession<'a, P> {
+    pub(crate) fn new(
+        process: &'a P,
+        secrets: &'a ControlSecrets,
+        owners: &'a OnionOwners,
+        number: u64,
+    ) -> Self {
+        let login = LoginState::default();
+        ControlSession { process, secrets, owners, number, login, uploads: None, after_body: None }
+    }
+
+    pub(crate) fn is_logged_in(&self) -> bool {
+        self.login.method.is_some()
+    }
+
+    /// Carry out a line. The reply is empty inside the body of a command.
+    pub(crate) async fn answer(&mut self, line: &[u8]) -> ControlReply {
+        if self.after_body.is_some() {
+            return self.after_body.take_if(|_| line == b".").unwrap_or_else(ControlReply::empty);
+        }
+        let (name, text) = first_word(line);
+        let name = String::from_utf8_lossy(&name[..name.len().min(NAME_BYTES_MAX)]);
+        if !self.login.allows(&name.to_ascii_uppercase()) {
+            return ControlReply::line(514, "Authentication required.").and_close();
+        }
+        let reply = self.carry_out(&name, text).await.unwrap_or_else(|refusal| refusal);
+        if name.starts_with('+') {
+            self.after_body = Some(reply);
+            return ControlReply::empty();
+        }
+        reply
+    }
+
+    /// Remove the services that end with the connection; returns whether all are gone.
+    pub(crate) async fn remove_own(&self) -> bool {
+        for address in self.own() {
+            // The check below finds a service that has stayed.
+            let _ = self.process.remove(address).await;
+        }
+        let is_done = self.own().is_empty();
+        if is_done {
+            self.owners.lock().retain(|_, owner| *owner != self.number);
+        }
+        is_done
+    }
+
+    async fn carry_out(&mut self, name: &str, text: &[u8]) -> Result<ControlReply, ControlReply> {
+        let command = name.to_ascii_uppercase();
+        let words = || match str::from_utf8(text) {
+            Ok(text) => Ok(Vec::from_iter(text.split_ascii_whitespace())),
+            Err(_) => Err(bad_arguments(&command, "Not UTF-8")),
+        };
+        match command.as_str() {
+            "PROTOCOLINFO" => Ok(self.login.protocol_info(self.secrets, &words()?)),
+            "AUTHCHALLENGE" => wiped(|| self.login.challenge(self.secrets, text)),
+            "AUTHENTICATE" => wiped(|| self.login.authenticate(self.secrets, text)),
+            "QUIT" => Ok(ControlReply::line(250, "closing connection").and_close()),
+            "GETINFO" => Ok(info::get_info(self.process, &self.own(), &words()?)),
+            "GETCONF" => Ok(info::get_conf(self.process, &words()?)),
+            "USEFEATURE" => Ok(info::use_feature(&words()?)),
+            "SETEVENTS" => Ok(self.set_events(&words()?)),
+            "SIGNAL" => Ok(self.signal(exactly_one(&command, &words()?)?).await),
+            "ADD_ONION" => self.add_onion(&words()?).await,
+            "DEL_ONION" => Ok(self.delete_onion(exactly_one(&command, &words()?)?).await),
+            "CLOSECIRCUIT" => self.close_circuit(&words()?).await,
+            _ => Err(ControlReply::line(510, format_args!("Unrecognized command \"{name}\""))),
+        }
+    }
+
+    /// The services that end with this connection.
+    fn own(&self) -> Vec<OnionAddress> {
+        // Most connections close one circuit, and need no list of all services.
+        if !self.owners.lock().values().any(|owner| *owner == self.number) {
+            return Vec::new();
+        }
+        let added = self.process.added().into_iter();
+        added.filter(|service| self.is_own(service)).map(|service| service.address).collect()
+    }
+
+    fn is_own(&self, service: &ListedOnion) -> bool {
+        !service.is_detached && self.owners.lock().get(&service.address) == Some(&self.number)
+    }
+
+    fn set_events(&mut self, words: &[&str]) -> ControlReply {
+        let mut events = words.iter().filter(|word| !word.eq_ignore_ascii_case("EXTENDED"));
+        let is_wanted = events.clone().next().is_some();
+        if let Some(unknown) = events.find(|event| !event.eq_ignore_ascii_case(UPLOADS_EVENT)) {
+            return ControlReply::line(552, format_args!("Unrecognized event \"{unknown}\""));
+        }
+        let earlier = self.uploads.take();
+        self.uploads = is_wanted.then(|| earlier.unwrap_or_else(|| self.process.uploads()));
+        ControlReply::ok()
+    }
+
+    /// Unlike tor's, the reply comes after the reload, and tells its outcome.
+    async fn signal(&self, signal: &str) -> ControlReply {
+        let is_reload = RELOAD_SIGNALS.iter().any(|name| name.eq_ignore_ascii_case(signal));
+        if !is_reload || !self.process.can_reload() {
+            return ControlReply::line(552, format_args!("Unrecognized signal code \"{signal}\""));
+        }
+        outcome(self.process.reload().await)
+    }
+
+    async fn add_onion(&self, words: &[&str]) -> Result<ControlReply, ControlReply> {
+        let AddOnion { request, echo, .. } =
+            AddOnion::parse(words, self.process.is_single_onion())?;
+        // The process connects as its own user, so a path, or a link that is put there later, could
+        // lead to the admin socket. The cookie shows that the controller has that user's rights.
+        let has_path = request.ports.iter().any(|(_, to)| matches!(to, OnionTarget::Unix(_)));
+        if has_path && self.login.method != Some(LoginMethod::Cookie) {
+            let text = "Invalid VIRTPORT/TARGET: a unix socket needs a login with the cookie";
+            return Err(ControlReply::line(512, text));
+        }
+        let is_detached = request.is_detached;
+        let added = self.process.add(request).await.map_err(|error| match error {
+            AddOnionError::Collision => ControlReply::line(550, "Onion address collision"),
+            AddOnionError::Invalid(reason) => bad_arguments("ADD_ONION", reason),
+            AddOnionError::Refused(reason) => {
+                ControlReply::line(551, format_args!("Failed to add Onion Service: {reason}"))
+            }
+        })?;
+        if !is_detached {
+            self.owners.lock().insert(added.address, self.number);
+        }
+        Ok(echo.reply(&added))
+    }
+
+    /// As in tor, a configured service and one of another connection are unknown.
+    async fn delete_onion(&self, service_id: &str) -> ControlReply {
+        let address = format!("{service_id}.onion").parse::<OnionAddress>().ok();
+        let Some(address) = address.filter(|_| !service_id.contains('.')) else {
+            return ControlReply::line(512, "Malformed Onion Service id");
+        };
+        let listed = self.process.added().into_iter().find(|service| service.address == address);
+        if !listed.is_some_and(|service| service.is_detached || self.is_own(&service)) {
+            return ControlReply::line(552, "Unknown Onion Service id");
+        }
+        let removed = self.process.remove(address).await;
+        if removed.is_ok() {
+            self.owners.lock().retain(|owned, owner| (*owned, *owner) != (address, self.number));
+        }
+        outcome(removed)
+    }
+
+    /// tor ignores flags that it does not know. Its one flag would keep a circuit open.
+    async fn close_circuit(&self, words: &[&str]) -> Result<ControlReply, ControlReply> {
+        let (circuit, flags) = at_least_one("CLOSECIRCUIT", words)?;
+        if flags.iter().any(|flag| flag.eq_ignore_ascii_case("IfUnused")) {
+            return Err(ControlReply::line(552, "Unrecognized flag \"IfUnused\""));
+        }
+        let unknown = || ControlReply::line(552, format_args!("Unknown circuit \"{circuit}\""));
+        match self.process.close_circuit(circuit.parse().map_err(|_| unknown())?).await {
+            Ok(false) => Err(unknown()),
+            closed => Ok(outcome(closed.map(drop))),
+        }
+    }
+}
+
+fn outcome(result: Result<(), impl std::error::Error>) -> ControlReply {
+    result.map_or_else(|reason| ControlReply::line(551, reason), |()| ControlReply::ok())
+}

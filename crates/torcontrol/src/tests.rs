@@ -1,0 +1,177 @@
+//! The server with a process in memory, for what C tor cannot be asked or does differently.
+//! `tests/no_network/control_port.rs` compares the other replies with C tor's.
+
+use std::pin::pin;
+use std::task::{Context, Waker};
+
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+
+use crate::fuzzing::{ModelProcess, SERVICE_IDS, address, secrets};
+use crate::limits::{CONTROL_CONNECTIONS_MAX, CONTROL_EVENTS_MAX, CONTROL_LINE_BYTES_MAX};
+use crate::session::{ControlSession, OnionOwners};
+use crate::{ControlServer, UploadEvent, UploadStage};
+
+const LOGIN: &str = "AUTHENTICATE \"pw\"\n";
+
+/// The replies to a script, after whose end the controller sends nothing more.
+async fn replies(process: &ModelProcess, script: &str) -> String {
+    let server = ControlServer::new(process);
+    let mut written = Vec::new();
+    let stream = tokio::io::join(script.as_bytes(), &mut written);
+    server.serve(server.slot().await, stream, &secrets()).await;
+    String::from_utf8(written).expect("replies are text")
+}
+
+#[tokio::test]
+async fn every_argument_of_add_onion_reaches_the_process() {
+    let process = ModelProcess::new();
+    let client = "QUQPACMJGCTVI5ELPXOLIPXXLIG36OQNEY4BV5HLUSUY5KU3JZVA";
+    let script = format!(
+        "AUTHENTICATE {}\nADD_ONION NEW:BEST Port=80 Port=80,81 Port=82,::1 Port=83,[::1]:84 \
+         Port=85,localhost:86 Port=87,unix:/a MaxStreams=3 PoWDefensesEnabled=1 PoWQueueRate=4 \
+         PoWQueueBurst=5 ClientAuthV3={client} Flags=V3Auth,Detach,MaxStreamsCloseCircuit\n\
+         ADD_ONION NEW:BEST Port=1 Flags=Detach,PoWDefensesEnabled\n",
+        "63".repeat(32)
+    );
+    replies(&process, &script).await;
+    let calls = &process.state().calls;
+    let ports = "[(80, Tcp(127.0.0.1:80)), (80, Tcp(127.0.0.1:81)), (82, Tcp([::1]:82)), \
+                 (83, Tcp([::1]:84)), (85, Tcp(127.0.0.1:86)), (87, Unix(\"/a\"))]";
+    let rest = "is_detached: true, streams_max: 3, closes_circuit: true, has_pow: true, \
+                pow_queue_rate: Some(4), pow_queue_burst: Some(5)";
+    for part in [ports, "clients: [ClientKey([133, 32, ", rest] {
+        assert!(calls[0].contains(part), "{part}: {calls:?}");
+    }
+    assert!(calls[1].contains("has_pow: true"), "{calls:?}");
+}
+
+#[tokio::test]
+async fn what_the_process_would_not_do_as_asked_is_refused() {
+    let process = ModelProcess::new();
+    process.state().is_single_onion = true;
+    let add = "ADD_ONION NEW:BEST Flags=NonAnonymous";
+    for (command, refusal) in [
+        (&*format!("{add} Port=80,unix:/a"), "512 Invalid VIRTPORT/TARGET: a unix socket needs"),
+        (&format!("{add} Port=80,example.org:80"), "512 Invalid VIRTPORT/TARGET"),
+        (&format!("{add} Port=80 Flags=V3Auth ClientAuthV3={}", "A".repeat(52)), "512 Cannot"),
+        ("ADD_ONION NEW:BEST Port=80", "512 Tor is in non-anonymous hidden service mode"),
+        ("CLOSECIRCUIT 7 IfUnused", "552 Unrecognized flag"),
+        ("SETCONF HiddenServiceDir=/a", "510 Unrecognized command \"SETCONF\""),
+        ("+LOADCONF\nCLOSECIRCUIT 7\n.", "510 Unrecognized command \"+LOADCONF\""),
+        ("SETEVENTS HS_DESC CIRC", "552 Unrecognized event \"CIRC\""),
+        ("SIGNAL SHUTDOWN", "552 Unrecognized signal code"),
+        (&format!("GETINFO{}", " version".repeat(65)), "512 Bad arguments to GETINFO"),
+        (&"x".repeat(CONTROL_LINE_BYTES_MAX), "500 Line too long."),
+    ] {
+        let text = replies(&process, &format!("{LOGIN}{command}\n")).await;
+        assert!(text.starts_with(&format!("250 OK\r\n{refusal}")), "{text}");
+        assert_eq!(text.lines().count(), 2, "{text}");
+    }
+    assert_eq!(process.state().calls, [""; 0]);
+}
+
+#[tokio::test]
+async fn commands_count_when_the_controller_has_closed_without_reading() {
+    let process = ModelProcess::new();
+    let server = ControlServer::new(&process);
+    let (mut controller, stream) = tokio::io::duplex(1024);
+    controller.write_all(b"authenticate \"pw\"\nclosecircuit 7\n").await.expect("there is room");
+    drop(controller);
+    server.serve(server.slot().await, stream, &secrets()).await;
+    assert_eq!(process.state().calls, ["close 7"]);
+}
+
+#[tokio::test]
+async fn a_service_ends_with_its_connection_also_after_a_refused_removal() {
+    let process = ModelProcess::new();
+    process.state().refusals = 1;
+    let add = "ADD_ONION NEW:BEST Port=80";
+    replies(&process, &format!("{LOGIN}{add}\n{add} Flags=Detach\n")).await;
+    let left = Vec::from_iter(process.state().services.iter().map(|service| service.address));
+    assert_eq!(left, [address(SERVICE_IDS[1])]);
+}
+
+#[tokio::test]
+async fn an_address_belongs_to_the_connection_that_has_added_it_last() {
+    let process = &ModelProcess::new();
+    let secrets = secrets();
+    let owners = OnionOwners::default();
+    let mut sessions =
+        [0, 1].map(|number| ControlSession::new(&process, &secrets, &owners, number));
+    for session in &mut sessions {
+        // As `rustbalance service remove` does.
+        process.state().services.clear();
+        session.answer(LOGIN.as_bytes()).await;
+        session.answer(b"ADD_ONION NEW:BEST Port=80").await;
+    }
+    let refusal = sessions[0].answer(format!("DEL_ONION {}", SERVICE_IDS[0]).as_bytes()).await;
+    assert_eq!(*refusal.text, "552 Unknown Onion Service id\r\n");
+    for (session, left) in sessions.iter().zip([1, 0]) {
+        assert!(session.remove_own().await);
+        assert_eq!(process.state().services.len(), left);
+    }
+}
+
+#[tokio::test]
+async fn a_slow_controller_gets_the_newest_events_until_the_server_closes() {
+    let process = ModelProcess::new();
+    let server = ControlServer::new(&process);
+    let secrets = secrets();
+    let (controller, stream) = tokio::io::duplex(1024);
+    let controller = async {
+        let mut controller = BufReader::new(controller);
+        let script = format!("{LOGIN}SETEVENTS HS_DESC\n");
+        controller.write_all(script.as_bytes()).await.expect("there is room");
+        controller.read_exact(&mut [0; 2 * "250 OK\r\n".len()]).await.expect("two replies");
+        let ends = [UploadStage::Taken, UploadStage::Refused, UploadStage::Failed];
+        for stage in [UploadStage::Begun; CONTROL_EVENTS_MAX].into_iter().chain(ends) {
+            let address = address(SERVICE_IDS[0]);
+            let event = UploadEvent { address, hsdir: [0xab; 20], blinded_key: [0; 32], stage };
+            process.events.send(event).expect("the session has subscribed");
+        }
+        let mut lines = controller.lines();
+        let mut events = Vec::new();
+        while let Some(line) = lines.next_line().await.expect("the stream is in memory") {
+            if line.ends_with("UNEXPECTED") {
+                server.close();
+            }
+            events.push(line);
+        }
+        events
+    };
+    let ((), events) =
+        tokio::join!(server.serve(server.slot().await, stream, &secrets), controller);
+    let place = format!("{} UNKNOWN ${}", SERVICE_IDS[0], "AB".repeat(20));
+    let newest = [
+        format!("650 HS_DESC UPLOAD {place} {}", "A".repeat(43)),
+        format!("650 HS_DESC UPLOADED {place}"),
+        format!("650 HS_DESC FAILED {place} REASON=UPLOAD_REJECTED"),
+        format!("650 HS_DESC FAILED {place} REASON=UNEXPECTED"),
+    ];
+    assert_eq!(events[CONTROL_EVENTS_MAX - 4..], newest);
+}
+
+#[tokio::test]
+async fn a_further_connection_waits_for_a_slot_and_a_failed_login_keeps_its_slot() {
+    let process = ModelProcess::new();
+    let server = ControlServer::new(&process);
+    let secrets = secrets();
+    let mut slots = Vec::new();
+    for _ in 0..CONTROL_CONNECTIONS_MAX {
+        slots.push(tokio::task::unconstrained(server.slot()).await);
+    }
+    let (mut controller, stream) = tokio::io::duplex(1024);
+    controller.write_all(b"AUTHENTICATE \"guess\"\n").await.expect("there is room");
+    let mut served = pin!(server.serve(slots.pop().expect("a slot"), stream, &secrets));
+    let mut refusal = String::new();
+    tokio::select! {
+        biased;
+        read = controller.read_to_string(&mut refusal) => read.expect("the stream is in memory"),
+        () = &mut served => panic!("the slot was given back at once"),
+    };
+    assert!(refusal.starts_with("515 "), "{refusal}");
+    let mut next = pin!(server.slot());
+    assert!(next.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    served.await;
+    next.await;
+}
