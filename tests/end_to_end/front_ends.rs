@@ -1,14 +1,16 @@
 //! In tor's place under the front ends that operators run against floods.
 
 use std::collections::BTreeSet;
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::SocketAddr;
+use std::path::Path;
 
 use nix::sys::signal::Signal;
 use rustbalance_lab::client::fresh_user;
 
 use rustbalance_lab::{Client, Haproxy, Lab, OnionServiceSpec, free_port, wait_until};
 
+use support::controller::{Controller, hashed_password};
 use support::manual::recipe;
 
 use crate::backends::rustbalance;
@@ -159,4 +161,72 @@ fn the_recipe_for_cerberus_gives_haproxy_an_id_for_each_circuit() {
     assert_eq!([0, 0, 0].map(|user| fetch(81, user).status), [200, 200, 429]);
     let id = String::from_utf8(fetch(81, 1).body).expect("HAProxy answers with the id");
     assert!(rustbalance(&service, &["circuit", "close", &id]).0, "{id}");
+}
+
+/// Start an nginx that expects a PROXY header at `nginx1` in `directory`, as EndGame's does, and
+/// answers with the address that EndGame's scripts get. It ends with the lab.
+fn start_nginx(lab: &Lab, directory: &Path) {
+    let socket = directory.join("nginx1");
+    let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
+        .map(|kind| format!("{kind}_temp_path {kind};\n"))
+        .concat();
+    let config = format!(
+        "daemon off;\nmaster_process off;\npid nginx.pid;\nevents {{}}\n\
+         http {{\naccess_log off;\nkeepalive_timeout 1h;\n{temporary}\
+         server {{ listen unix:{} proxy_protocol; return 200 \"$proxy_protocol_addr\\n\"; }}\n}}\n",
+        socket.display()
+    );
+    std::fs::write(directory.join("nginx.conf"), config).expect("the directory is writable");
+    let mut nginx = lab.command("nginx");
+    nginx.args(["-e", "error.log", "-c", "nginx.conf", "-p"]).arg(directory);
+    let (_child, _log) = lab.spawn_logged(&mut nginx).expect("nginx is installed");
+    wait_until("nginx listens", 30, || socket.exists().then_some(())).expect("the file is right");
+}
+
+/// Ask that nginx for the circuit's address; `None` if the stream has ended.
+fn address_at_nginx(stream: &mut (impl Read + Write)) -> Option<String> {
+    stream.write_all(b"GET / HTTP/1.1\r\nHost: front\r\n\r\n").ok()?;
+    let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
+    lines.find(|line| line.starts_with("fc00:"))
+}
+
+/// Proves that with the manual's file EndGame's steps work: read the address from `hostname`, take
+/// a circuit's number from nginx's variable, and close that circuit at the control socket.
+#[test]
+fn the_recipe_for_endgame_lets_a_script_close_the_circuit_that_nginx_names() {
+    let (lab, client) = crate::lab();
+    let root = tempfile::tempdir().expect("a temporary directory can be made");
+    let here = root.path().display().to_string();
+    start_nginx(lab, root.path());
+    let changes = [
+        // `Spec` begins the service, which has a new key and another port 80.
+        ("[[service]]\nkey = \"master.key\"\n", ""),
+        ("virtual = 80", "virtual = 81"),
+        ("/var/lib/rustbalance", &here),
+        ("/etc/tor", &here),
+        ("/run/rustbalance", &here),
+        ("16:...", &hashed_password()),
+    ];
+    let service_lines = recipe("migrating.md", "EndGame", &changes);
+    let service = Service::start(lab, &Spec { service_lines, ..Spec::default() });
+    let hostname = std::fs::read_to_string(root.path().join("hostname"));
+    let hostname = hostname.expect("the start has written the file");
+    let [(mut cut, address), (mut stays, _)] = [(); 2].map(|()| {
+        let visit = || {
+            let mut stream = client.stream(hostname.trim_end(), 81, &fresh_user()).ok()?;
+            address_at_nginx(&mut stream).map(|address| (stream, address))
+        };
+        wait_until("nginx answers", 120, visit)
+            .unwrap_or_else(|error| panic!("{error}\n{}", service.log()))
+    });
+
+    let fields: Vec<&str> = address.split(':').filter(|field| !field.is_empty()).collect();
+    let number = i32::from_str_radix(&format!("{:0>4}{:0>4}", fields[4], fields[5]), 16);
+    let number = number.expect("the fifth and sixth fields are a signed number");
+    let mut script = Controller::connect(&format!("unix:{here}/control"));
+    script.send(&format!("authenticate \"pw\"\nclosecircuit {number}\nquit\n"));
+    assert_eq!(script.rest(), "250 OK\r\n250 OK\r\n250 closing connection\r\n");
+    let is_cut = || address_at_nginx(&mut cut).is_none().then_some(());
+    wait_until("the circuit closes", 60, is_cut).expect("the number is the circuit's");
+    assert!(address_at_nginx(&mut stays).is_some(), "another circuit stays open");
 }
