@@ -95,6 +95,19 @@ fn a_reload_keeps_added_services_and_cannot_take_their_names() {
 }
 
 #[test]
+fn an_upgrade_cannot_put_an_added_service_into_single_onion_mode() {
+    let place = Place::new();
+    configure(&place, "added_services_max = 1");
+    let _process = Process::start(&place);
+    assert_eq!(service(&place, &[&["add", "mirror"], &PORT]).code, 0);
+    let mode = "[single_onion]\nenabled = true\nlocation_is_public = true";
+    configure(&place, &format!("added_services_max = 1\n{mode}"));
+    let new = place.rustbalance(&["run", "--take-over", "--config", "rustbalance.toml"]);
+    assert!(new.code == 78 && new.err.contains("remove the added services first"), "{new:?}");
+    assert!(service(&place, &[&["list"]]).out.contains("mirror"));
+}
+
+#[test]
 fn a_node_of_a_cluster_refuses_with_the_reason() {
     let place = Place::new();
     let port = rustbalance_lab::free_port().expect("loopback has room");

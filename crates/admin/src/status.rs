@@ -375,6 +375,7 @@ pub struct VerifiedStatus {
 
 impl ProcessStatus {
     /// Whether clients can connect: every service has a descriptor on its HSDirs.
+    /// [`FullStatus::is_ready`] leaves out the services that were added at run time.
     pub fn is_ready(&self) -> bool {
         let has_keys = self.cluster.iter().all(|one| one.services_without_keys.is_empty());
         has_keys && !self.services.is_empty() && self.services.iter().all(ServiceStatus::is_ready)

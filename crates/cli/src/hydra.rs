@@ -130,12 +130,14 @@ fn replace(socket: &Path, args: &SwapArgs) -> Result<String, Failed> {
         return Err(Failed::Unknown(format!("there is no instance {} here", args.instance)));
     }
     let begun = Instant::now();
-    client::swap(socket, &SwapRequest { instance: args.instance, service: args.service.clone() })?;
+    let request = SwapRequest { instance: args.instance, service: args.service.clone() };
+    let swapped = client::swap(socket, &request)?.services;
     let longest = Duration::from_secs(limits::HYDRA_SWAP_SECONDS_WAIT_MAX);
     loop {
         std::thread::sleep(Duration::from_millis(limits::HYDRA_SWAP_POLL_MS));
         let seconds = begun.elapsed().as_secs_f64();
-        let now = meant(&client::status(socket)?);
+        let mut now = client::status(socket)?.services;
+        now.retain(|service| swapped.contains(&service.name));
         match (progress(&now, args.instance), begun.elapsed() < longest) {
             (SwapProgress::Done, _) => {
                 return Ok(format!(

@@ -121,7 +121,9 @@ pub(crate) fn is_supervised() -> bool {
 
 /// Whether a key is locked, and all other services are ready. The operator may come hours later.
 fn waits_for_unlock(running: &Running) -> bool {
-    let services = running.status().services;
+    let configured = running.services();
+    let mut services = running.status().services;
+    services.retain(|service| configured.contains(&service.name));
     let is_locked = |service: &ServiceStatus| service.vault.state == KeysState::Locked;
     services.iter().any(is_locked)
         && services.iter().all(|service| is_locked(service) || service.is_ready())

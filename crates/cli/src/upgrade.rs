@@ -146,10 +146,12 @@ impl Upgrade {
     /// Whether a new process that sends no reports has taken over.
     fn serves(&self, new: ProcessId) -> bool {
         let Some(socket) = &self.socket else { return !self.old.is_alive() && new.is_alive() };
-        let is_published = |service: &Value| service["state"] == "ready";
+        let is_published =
+            |service: &Value| service["state"] == "ready" || service["added"] == true;
         let all_published = |status: Value| {
             let services = status["services"].as_array();
-            services.is_some_and(|all| !all.is_empty() && all.iter().all(is_published))
+            let has_any = |all: &[Value]| !all.is_empty() || status["ready"] == true;
+            services.is_some_and(|all| has_any(all) && all.iter().all(is_published))
         };
         ProcessId::listening_on(socket).ok() == Some(new)
             && (!self.old.is_alive()

@@ -205,6 +205,14 @@ impl TryFrom<FullConfig> for Config {
 
     /// Fails with a problem for each key that a `Config` would lose.
     fn try_from(full: FullConfig) -> Result<Config, ConfigError> {
+        if full.services.is_empty() {
+            let fix = "add a [[service]], or change the program to `FullConfig`";
+            let problems = vec![Problem::nowhere("service", "there is no service", fix)];
+            return Err(ConfigError::wrong(
+                full.file.as_deref().unwrap_or(Path::new("")),
+                problems,
+            ));
+        }
         if full.extension == ConfigExtension::default() {
             return Ok(full.config);
         }
@@ -313,6 +321,8 @@ mod tests {
             assert!(error.to_string().contains("`FullConfig`"), "{error}");
         }
         assert!(with_files([None, None]).build().is_ok());
+        let without_services = ConfigBuilder::new("/srv/state");
+        assert!(without_services.build_full().is_ok() && without_services.build().is_err());
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! Runs a future for each member of a list that changes meanwhile: the services, or the instances.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use futures::StreamExt as _;
@@ -15,15 +16,11 @@ pub async fn for_each<T, F: Future<Output = ()>>(
     let mut running = FuturesUnordered::new();
     loop {
         let now = list.borrow_and_update().clone();
-        let is_in =
-            |one: &Arc<T>, list: &[Arc<T>]| list.iter().any(|other| Arc::ptr_eq(one, other));
-        known.retain(|one| is_in(one, &now));
-        for member in now {
-            if !is_in(&member, &known) {
-                known.push(Arc::clone(&member));
-                running.push(make(member));
-            }
-        }
+        let before: HashSet<usize> =
+            known.iter().map(|member| Arc::as_ptr(member).addr()).collect();
+        let new = now.iter().filter(|member| !before.contains(&Arc::as_ptr(member).addr()));
+        new.for_each(|member| running.push(make(Arc::clone(member))));
+        known = now;
         while tokio::select! {
             // The caller has the sender, so this never fails.
             _ = list.changed() => false,

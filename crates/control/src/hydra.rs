@@ -1,6 +1,7 @@
 //! Runs Hydra on the control core, for each service on its own: feeds the instances' counters to
 //! `policy::hydra`, and gives the instances the roles that come out.
 
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -35,8 +36,11 @@ pub struct Hydra {
     /// For the cores' CPU time.
     cores: Arc<Cores>,
     changing: Arc<Changing>,
-    services: Mutex<Vec<(Weak<ServiceShared>, ServiceWatch)>>,
+    services: Mutex<ServiceWatches>,
 }
+
+/// By the address of the service in memory, which the `Weak` keeps from being used again.
+type ServiceWatches = HashMap<usize, (Weak<ServiceShared>, ServiceWatch)>;
 
 /// Hydra's state for one service.
 #[derive(Default)]
@@ -82,24 +86,20 @@ impl Hydra {
         self.rules.send_replace(rules);
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<(Weak<ServiceShared>, ServiceWatch)>> {
+    fn lock(&self) -> MutexGuard<'_, ServiceWatches> {
         self.services.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Call `ask` with a service's state, which is made on first use.
     fn with<T>(&self, service: &Arc<ServiceShared>, ask: impl FnOnce(&mut ServiceWatch) -> T) -> T {
         let mut services = self.lock();
-        services.retain(|(one, _)| one.strong_count() > 0);
-        let this = Arc::downgrade(service);
-        let at = services.iter().position(|(one, _)| one.ptr_eq(&this)).unwrap_or_else(|| {
-            services.push((this, ServiceWatch::default()));
-            services.len() - 1
-        });
-        ask(&mut services[at].1)
+        let new = || (Arc::downgrade(service), ServiceWatch::default());
+        ask(&mut services.entry(Arc::as_ptr(service).addr()).or_insert_with(new).1)
     }
 
-    /// Choose the instances for a service's first descriptor.
+    /// Choose the instances for a service's first descriptor, and forget the services that ended.
     pub fn settle(&self, service: &Arc<ServiceShared>) {
+        self.lock().retain(|_, (service, _)| service.strong_count() > 0);
         let rules = *self.rules.borrow();
         self.with(service, |known| known.poll(service, &self.cores, &rules, Instant::now()));
     }

@@ -118,7 +118,7 @@ impl Listeners {
                 return None;
             }
             // A renamed or draining service is not in `served`.
-            let (served, all) = (registry.served(), registry.all());
+            let (served, all) = (registry.configured(), registry.all_configured());
             let mut named = served.iter().chain(all.iter().rev());
             named.find(|one| one.name() == service).map(|one| Arc::clone(&one.plane))
         });

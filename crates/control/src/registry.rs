@@ -310,10 +310,15 @@ impl ServiceRegistry {
 
     /// One form of each address that is served: the one that publishes.
     pub fn served(&self) -> Vec<Arc<ServiceShared>> {
+        self.served_of(|_| true)
+    }
+
+    fn served_of(&self, is_meant: impl Fn(&ServiceShared) -> bool) -> Vec<Arc<ServiceShared>> {
         let all = self.now.borrow();
         let mut served: Vec<&Arc<ServiceShared>> = Vec::new();
         let mut places = HashMap::new();
-        for form in all.iter().filter(|form| form.command() == RunCommand::Serve) {
+        for form in all.iter().filter(|form| is_meant(form) && form.command() == RunCommand::Serve)
+        {
             let place = *places.entry(&form.onion).or_insert(served.len());
             match served.get_mut(place) {
                 Some(older) if older.is_replaced() => *older = form,
@@ -326,7 +331,7 @@ impl ServiceRegistry {
 
     /// As [`Self::served`], without the services that were added at run time.
     pub fn configured(&self) -> Vec<Arc<ServiceShared>> {
-        self.served().into_iter().filter(|form| !form.is_added).collect()
+        self.served_of(|form| !form.is_added)
     }
 
     /// As [`Self::all`], without the services that were added at run time.

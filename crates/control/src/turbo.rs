@@ -271,6 +271,7 @@ impl Turbo {
                     }
                     break;
                 }
+                self.instances.replace_holders();
             }
             runtime::sleep(Duration::from_millis(limits::TURBO_POLL_MS)).await;
         }

@@ -28,9 +28,9 @@ use rustbalance_vault::{MasterKey, OnionAddress, Protection, ServiceKeys};
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use self::request::not_now;
 pub use self::request::{AddedService, NewService, ServiceError};
-use crate::preflight::missing_handlers;
+use self::request::{invalid, not_now};
+use crate::handlers::missing_handlers;
 
 /// The added services of a process.
 pub(crate) struct AddedServices {
@@ -59,6 +59,8 @@ pub(crate) struct ServiceDefinition {
     table: toml::Table,
     /// The directory at which its relative paths start.
     base: PathBuf,
+    /// The mode in which the service was added, and which it keeps.
+    is_single_onion: bool,
 }
 
 /// A definition that was checked against this process's configuration, with its key.
@@ -83,8 +85,13 @@ impl ServiceDefinition {
         if config.cluster.enabled {
             return Err(ServiceError::InCluster);
         }
+        if self.is_single_onion != config.single_onion().is_some() {
+            let text = "[single_onion] differs from the mode in which the service was added; \
+                        remove the added services first";
+            return Err(ServiceError::Invalid(vec![text.to_owned()]));
+        }
         let (service, extension) =
-            config.check_added(&self.table, &self.base).map_err(ServiceError::Invalid)?;
+            config.check_added(&self.table, &self.base).map_err(|error| invalid(&error))?;
         let mut problems = missing_handlers(&service, handlers);
         problems.extend(rustbalance_control::clients::directory_problem(&service));
         if config.vault.requires_memory && key.protection() == Protection::Plain {
@@ -155,8 +162,9 @@ impl AddedServices {
         let key = key.unwrap_or_else(MasterKey::generate);
         let new_key = is_new.then(|| duplicate(&key));
         let base = std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/"));
-        let checked =
-            ServiceDefinition { id, table, base }.check(key, &config, &common.handlers)?;
+        let is_single_onion = common.is_single_onion;
+        let definition = ServiceDefinition { id, table, base, is_single_onion };
+        let checked = definition.check(key, &config, &common.handlers)?;
         self.check_room_for(&checked)?;
         self.check_count(config.extension.added_services_max())?;
         if !is_new {

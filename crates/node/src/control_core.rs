@@ -438,7 +438,7 @@ async fn publish_one(
     }
     let onion = Arc::clone(&service.service);
     let (publisher, mut status) = Publisher::new(onion, service.keys.subscribe(), revisions);
-    let publisher = publisher.beside(fence).observed_by(observer);
+    let publisher = publisher.beside(fence).without_history(service.is_added).observed_by(observer);
     let forward = async {
         while status.changed().await.is_ok() {
             let now = status.borrow_and_update().clone();

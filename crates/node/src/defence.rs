@@ -17,7 +17,9 @@ pub(crate) async fn watch_outages(components: &Components) {
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;
         let served = components.registry.served();
-        let Some(first) = served.first() else { continue };
+        // An added service has the settings from the time of its addition.
+        let current = served.iter().find(|form| !form.is_added).or(served.last());
+        let Some(current) = current else { continue };
         // A probe's connection is no link before its handshake is over.
         let links = components.cores.group.links();
         let has_link = links.into_iter().any(|link| link.first_hop().relay.is_some());
@@ -29,7 +31,7 @@ pub(crate) async fn watch_outages(components: &Components) {
                 counts.failed_total += local.counters.rendezvous_failed_total();
             }
         }
-        for finding in outages.look(Instant::now(), counts, &first.service.settings.defence) {
+        for finding in outages.look(Instant::now(), counts, &current.service.settings.defence) {
             components.instances.defence.note(finding);
         }
         if let Some(outage) = recovery.check(has_link, established, Instant::now()) {

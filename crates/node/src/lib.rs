@@ -27,6 +27,7 @@ mod data_core;
 mod data_cores;
 mod defence;
 mod embed;
+mod handlers;
 mod hostname_files;
 pub mod launch;
 pub mod limits;

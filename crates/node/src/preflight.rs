@@ -19,7 +19,6 @@ use rustbalance_control::vault::{address_file, source};
 use rustbalance_control::{clients, cluster, daemons};
 use rustbalance_host::sizing::turbo_options;
 use rustbalance_onion::service::clients::ClientBook;
-use rustbalance_proxy::config::{BackendAddress, PortConfig, PortTarget};
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_proxy::listener::ClientListener;
 use rustbalance_proxy::passed::PassedSockets;
@@ -31,6 +30,7 @@ use rustbalance_vault::config::Unlock;
 use rustbalance_vault::unlock::{Found, KeySource, Unlocker, is_in_memory, opener};
 use rustbalance_vault::{KeyError, Protection, memory};
 
+use crate::handlers::missing_handlers;
 use crate::state_files::FileProblems;
 use crate::{admin_handler, control_socket};
 
@@ -263,23 +263,6 @@ pub fn check_handlers(config: &Config, handlers: &Handlers) -> Result<(), Vec<St
     let missing: Vec<_> =
         services.flat_map(|service| missing_handlers(service, handlers)).collect();
     if missing.is_empty() { Ok(()) } else { Err(missing) }
-}
-
-/// A sentence for each handler that a service names and the program lacks.
-pub(crate) fn missing_handlers(service: &Service, handlers: &Handlers) -> Vec<String> {
-    let backends = |port: &PortConfig| match &port.target {
-        PortTarget::Backends(backends) => backends.iter().map(|it| it.address.clone()).collect(),
-        PortTarget::Hello => Vec::new(),
-    };
-    let sentence = |backend| match backend {
-        BackendAddress::Handler(name) if !handlers.has(&name) => Some(format!(
-            "service {:?}: there is no handler {name:?}; only a program that embeds RustBalance \
-             has handlers, so write an address",
-            service.settings.name
-        )),
-        _ => None,
-    };
-    service.ports.iter().flat_map(backends).filter_map(sentence).collect()
 }
 
 /// The keys of the services that exist already, as `unlocker` reads them. A key that the

@@ -171,7 +171,8 @@ impl Running {
     }
 
     /// Replace all virtual ports of the service with this name. Open streams keep their backends.
-    /// The next [`Running::apply`] sets the configuration's ports again.
+    /// The next [`Running::apply`] sets the configuration's ports again; for an added service,
+    /// the next upgrade sets those of its addition.
     ///
     /// # Errors
     /// [`UnknownService`]; nothing has changed then.

@@ -187,7 +187,7 @@ fn registry(
 }
 
 /// A process whose components are made, and whose threads do not run yet.
-pub(crate) struct Prepared {
+pub(crate) struct PreparedProcess {
     pub(crate) components: Components,
     command: watch::Sender<RunCommand>,
     state_dir: StateDir,
@@ -199,7 +199,7 @@ pub(crate) fn prepare(
     state_dir: StateDir,
     mut options: Options,
     extension: ConfigExtension,
-) -> Result<Prepared, StartError> {
+) -> Result<PreparedProcess, StartError> {
     let (cluster, from_cluster) = &options.cluster;
     if cluster.enabled && options.services.is_empty() && from_cluster.is_empty() {
         return Err(StartError::NoService);
@@ -208,17 +208,17 @@ pub(crate) fn prepare(
     daemons::make_directories(state_dir.path(), daemons).map_err(StartError::Daemons)?;
     let (command, command_reader) = watch::channel(RunCommand::Serve);
     let components = components(&state_dir, &mut options, extension, command_reader)?;
-    Ok(Prepared { components, command, state_dir, options })
+    Ok(PreparedProcess { components, command, state_dir, options })
 }
 
-impl Prepared {
+impl PreparedProcess {
     /// Start the threads; with a `predecessor`, as the new process of an upgrade.
     pub(crate) fn start_after(
         self,
         predecessor: Option<Predecessor>,
         reloads: ReloadQueue,
     ) -> Result<Running, StartError> {
-        let Prepared { components, command, state_dir, options } = self;
+        let PreparedProcess { components, command, state_dir, options } = self;
         let services = components.registry.all_configured();
         let onions = services.iter().map(|service| service.onion.clone()).collect();
         let (progress_writer, progress) =

@@ -150,12 +150,18 @@ impl Instances {
         let tables = self.lock();
         let one = self.find(number)?;
         one.go_on(Stage::Drains);
-        live(&tables).for_each(|table| table.choose_holders(self.new_role()));
         let is_published = |table: &Arc<InstanceTable>| {
             table.local_instance_of(&one).is_some_and(|local| local.role() == Role::Named)
         };
         live(&tables).filter(is_published).for_each(|table| table.wake_publisher());
         Ok(())
+    }
+
+    /// Give successors to the draining instances that keep a service's points. Call it after the
+    /// last [drain](Self::drain) of a change, so that no successor drains next.
+    #[doc(hidden)]
+    pub fn replace_holders(&self) {
+        live(&self.lock()).for_each(|table| table.choose_holders(self.new_role()));
     }
 
     /// Have an instance that drains close its points, which no descriptor lists any more.

@@ -60,19 +60,25 @@ pub struct InheritedService {
     pub key: SecretText,
 }
 
-/// The added services of a process. Each error is a sentence for the operator.
+/// Why a request about added services was refused; nothing has changed.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct ServiceRefused(pub String);
+
+/// The added services of a process.
 pub trait ServiceCommands: Send + Sync {
     /// Add a service.
-    fn add(&self, request: AddRequest) -> BoxFuture<'static, Result<ListedService, String>>;
+    fn add(&self, request: AddRequest)
+    -> BoxFuture<'static, Result<ListedService, ServiceRefused>>;
 
     /// Remove the service with this name or address.
-    fn remove(&self, service: String) -> BoxFuture<'static, Result<(), String>>;
+    fn remove(&self, service: String) -> BoxFuture<'static, Result<(), ServiceRefused>>;
 
     /// List the services.
     fn list(&self) -> Vec<ListedService>;
 
     /// Return the services with their keys. Fails unless an upgrade has begun.
-    fn hand_over(&self) -> Result<Vec<InheritedService>, String>;
+    fn hand_over(&self) -> Result<Vec<InheritedService>, ServiceRefused>;
 }
 
 #[derive(Serialize, Deserialize)]
@@ -125,9 +131,9 @@ pub(super) async fn answer(
             let head = format!("{}\n", json!({ "bytes": body.len() }));
             Zeroizing::new([head.as_bytes(), &body].concat())
         }),
-        Err(error) => Err(error.to_string()),
+        Err(error) => Err(ServiceRefused(error.to_string())),
     };
-    Some(answer.unwrap_or_else(|error| encode(&json!({ "error": error }))))
+    Some(answer.unwrap_or_else(|error| encode(&json!({ "error": error.0 }))))
 }
 
 /// Returns JSON in a buffer that has never grown, and so has left no copy.

@@ -7,7 +7,7 @@ use toml::{Table, Value};
 use super::check::Checker;
 use super::{DASHBOARD_SERVICE, Service, admin, arti};
 use crate::full::{ConfigExtension, FullConfig, ServiceExtension};
-use crate::problem::Problem;
+use crate::problem::{ConfigError, Problem};
 
 /// Keys that would put the identity of such a service on a disk, or on another machine.
 const KEYS_REFUSED: [&str; 4] = ["key", "credentials", "hostname_file", "remote"];
@@ -17,26 +17,27 @@ impl FullConfig {
     /// the table says otherwise, one instance keeps the service's points.
     ///
     /// # Errors
-    /// A sentence for each problem.
+    /// [`ConfigError::Wrong`] with every problem.
     #[doc(hidden)]
     pub fn check_added(
         &self,
         table: &Table,
         base: &Path,
-    ) -> Result<(Service, ServiceExtension), Vec<String>> {
+    ) -> Result<(Service, ServiceExtension), ConfigError> {
         if let Some(key) = KEYS_REFUSED.iter().find(|key| table.contains_key(**key)) {
-            return Err(vec![format!("{key}: only a configured service can have this key")]);
+            let problem =
+                Problem::nowhere(key, "only a configured service has this key", "remove it");
+            return Err(ConfigError::wrong(base, vec![problem]));
         }
         let whole = Table::from_iter([
             ("state_dir".to_owned(), Value::from(&*self.state_dir.to_string_lossy())),
             ("service".to_owned(), Value::from(vec![table.clone()])),
         ]);
-        let alone = FullConfig::from_value(&whole, base);
-        let mut alone = alone.map_err(|error| sentences(error.problems()))?;
+        let mut alone = FullConfig::from_value(&whole, base)?;
         let mut service = alone.config.services.pop().expect("a checked table is a service");
         let problems = self.problems_beside(&service);
         if !problems.is_empty() {
-            return Err(sentences(&problems));
+            return Err(ConfigError::wrong(base, problems));
         }
         service.settings.defence = self.defence();
         service.settings.single_onion = self.single_onion().cloned();
@@ -65,14 +66,6 @@ impl FullConfig {
         admin::check_backends(&self.admin, services, &mut checker);
         problems
     }
-}
-
-/// The problems without their lines, which are those of a generated text.
-fn sentences(problems: &[Problem]) -> Vec<String> {
-    let sentence = |Problem { key, reason, fix, .. }: &Problem| {
-        format!("{}: {reason}; {fix}", key.trim_start_matches("service[0]."))
-    };
-    problems.iter().map(sentence).collect()
 }
 
 #[cfg(test)]
@@ -119,7 +112,7 @@ mod tests {
             ("", "unix:/srv/state/admin.sock", "a socket of RustBalance itself"),
         ] {
             let refused = process().check_added(&table(keys, backend), Path::new("/"));
-            let text = refused.expect_err(expected).join("\n");
+            let text = refused.expect_err(expected).to_string();
             assert!(text.contains(expected), "{text}");
         }
     }

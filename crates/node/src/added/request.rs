@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use rustbalance_config::builder::ServiceBuilder;
+use rustbalance_config::{ConfigError, Problem};
 use rustbalance_control::changing::ChangeError;
 use rustbalance_control::command::RunCommand;
 use rustbalance_control::registry::ServiceShared;
@@ -161,6 +162,14 @@ impl AddedService {
         }
         self.is_reachable()
     }
+}
+
+/// The error for a wrong `[[service]]`, without the lines, which are those of a generated text.
+pub(super) fn invalid(error: &ConfigError) -> ServiceError {
+    let sentence = |Problem { key, reason, fix, .. }: &Problem| {
+        format!("{}: {reason}; {fix}", key.trim_start_matches("service[0]."))
+    };
+    ServiceError::Invalid(error.problems().iter().map(sentence).collect())
 }
 
 /// The error for a change that the process does not take now.

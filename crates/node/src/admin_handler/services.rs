@@ -2,46 +2,49 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rustbalance_admin::services::{
-    self, AddRequest, InheritedService, ListedService, ServiceCommands,
+    self, AddRequest, InheritedService, ListedService, ServiceCommands, ServiceRefused,
 };
 use rustbalance_config::FullConfig;
 use rustbalance_control::vault::on_own_thread;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_vault::client_keys::ClientKey;
 use rustbalance_vault::{ServiceKeys, control_port};
+use tokio::time::Instant;
 
 use super::{AdminHandler, Predecessor};
 use crate::added::{AddedService, CheckedService, NewService, ServiceDefinition};
 
 impl ServiceCommands for AdminHandler {
-    fn add(&self, request: AddRequest) -> BoxFuture<'static, Result<ListedService, String>> {
+    fn add(
+        &self,
+        request: AddRequest,
+    ) -> BoxFuture<'static, Result<ListedService, ServiceRefused>> {
         let added = Arc::clone(&self.components.added);
         let work = on_own_thread(move || {
-            let mut service = added.add(new_service(request)?).map_err(|it| it.to_string())?;
+            let mut service = added.add(new_service(request).map_err(refused)?).map_err(refused)?;
             let key = service.take_key().map(|key| control_port::print(&key));
             Ok(ListedService { key, ..listed(&service) })
         });
-        work.map(|done| done.unwrap_or_else(|error| Err(error.to_string()))).boxed()
+        work.map(|done| done.map_err(refused)?).boxed()
     }
 
-    fn remove(&self, service: String) -> BoxFuture<'static, Result<(), String>> {
+    fn remove(&self, service: String) -> BoxFuture<'static, Result<(), ServiceRefused>> {
         let added = Arc::clone(&self.components.added);
-        let work = on_own_thread(move || added.remove(&service).map_err(|it| it.to_string()));
-        work.map(|done| done.unwrap_or_else(|error| Err(error.to_string()))).boxed()
+        let work = on_own_thread(move || added.remove(&service).map_err(refused));
+        work.map(|done| done.map_err(refused)?).boxed()
     }
 
     fn list(&self) -> Vec<ListedService> {
         self.components.added.list().iter().map(listed).collect()
     }
 
-    fn hand_over(&self) -> Result<Vec<InheritedService>, String> {
+    fn hand_over(&self) -> Result<Vec<InheritedService>, ServiceRefused> {
         if !self.components.changing.is_handing_over() {
-            return Err("only the new process of an upgrade gets the added services".to_owned());
+            return Err(refused("only the new process of an upgrade gets the added services"));
         }
         let inherited = |(definition, keys): (ServiceDefinition, Arc<ServiceKeys>)| {
             let ServiceKeys::Master(key) = &*keys else { return None };
@@ -49,7 +52,9 @@ impl ServiceCommands for AdminHandler {
             Some(InheritedService { definition, key: control_port::print(key) })
         };
         let services = self.components.added.for_successor().into_iter().map(inherited);
-        let services = services.collect::<Option<_>>().ok_or("an added service cannot be sent")?;
+        let services = services
+            .collect::<Option<_>>()
+            .ok_or_else(|| refused("an added service cannot be sent"))?;
         self.has_sent_services.store(true, Ordering::Relaxed);
         Ok(services)
     }
@@ -66,18 +71,21 @@ impl AdminHandler {
         }
     }
 
-    /// Wait until the inherited services are published, for at most `longest`. One that is late has
-    /// its earlier descriptors and points, so it does not fail the upgrade.
-    pub(super) async fn wait_for_added_services(&self, longest: Duration) {
+    /// Wait until the inherited services are published, at most until `deadline`. Returns `false`
+    /// if the process has only such services and none is published. A single late one has its
+    /// earlier descriptors and points, so it does not fail the upgrade.
+    pub(super) async fn wait_for_added_services(&self, deadline: Instant) -> bool {
         let services = self.components.added.list();
         let published = futures::future::join_all(services.iter().map(AddedService::reachable));
-        let _ = tokio::time::timeout(longest, published).await;
+        tokio::time::timeout_at(deadline, published).await.is_ok()
+            || services.iter().any(AddedService::is_reachable)
+            || !self.components.registry.configured().is_empty()
     }
 }
 
 /// Get the added services of an upgrade's old process, and check them for this one. Blocks.
 pub(crate) fn inherited_services(
-    _: &Predecessor,
+    predecessor: &Predecessor,
     config: &FullConfig,
     handlers: &Handlers,
 ) -> Result<Vec<CheckedService>, String> {
@@ -86,11 +94,20 @@ pub(crate) fn inherited_services(
         let key = control_port::parse(key.expose().as_bytes())?;
         Ok(definition.check(key, config, handlers)?)
     };
-    let inherit = || -> Result<_, Box<dyn std::error::Error>> {
+    let inherit = || -> Result<Vec<_>, Box<dyn std::error::Error>> {
         services::inherit(&config.admin_socket())?.into_iter().map(check).collect()
     };
-    inherit()
-        .map_err(|error| format!("cannot take over a service that was added at run time: {error}"))
+    let inherited = inherit().map_err(|error| {
+        format!("cannot take over a service that was added at run time: {error}")
+    })?;
+    // As in a reload.
+    match inherited.is_empty()
+        && config.services.is_empty()
+        && !predecessor.offer.services.is_empty()
+    {
+        true => Err("no service would be left; stop the running process instead".to_owned()),
+        false => Ok(inherited),
+    }
 }
 
 fn new_service(AddRequest { service, key, clients }: AddRequest) -> Result<NewService, String> {
@@ -104,6 +121,10 @@ fn new_service(AddRequest { service, key, clients }: AddRequest) -> Result<NewSe
         let key: ClientKey = client.parse().map_err(|error| format!("clients: {error}"))?;
         Ok(service.client(key.0))
     })
+}
+
+fn refused(reason: impl std::fmt::Display) -> ServiceRefused {
+    ServiceRefused(reason.to_string())
 }
 
 fn listed(service: &AddedService) -> ListedService {

@@ -275,13 +275,14 @@ impl AdminHandler {
         let mut now = progress.subscribe();
         let may_stand_by = successor.offer.stands_by;
         let ready = now.wait_for(|now| now.ready || may_stand_by && now.stands_by);
-        if tokio::time::timeout(longest, ready).await.is_err() {
+        let deadline = tokio::time::Instant::now() + longest;
+        let is_ready = tokio::time::timeout_at(deadline, ready).await.is_ok();
+        if !is_ready || !self.wait_for_added_services(deadline).await {
             let seconds = longest.as_secs();
             return Err(format!(
                 "nothing was published within {seconds} s: the old process goes on"
             ));
         }
-        self.wait_for_added_services(longest).await;
         // While uploads take circuits, the old process serves the clients that hold its descriptor.
         let behind = async {
             while is_behind(stacks) {

@@ -178,6 +178,15 @@ impl Publisher {
         Publisher { observer: Some(observer), ..self }
     }
 
+    /// If `is_unknown`, the key may have published descriptors of which there is no list. Then only
+    /// one that is newer than ours raises the theft alarm.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_history(mut self, is_unknown: bool) -> Publisher {
+        self.verifier.has_unknown_history = is_unknown;
+        self
+    }
+
     /// Warn once each time that the clock becomes wrong.
     fn watch_clock(&mut self, view: &NetworkView) {
         let is_off = |skew: &i64| skew.unsigned_abs() >= limits::CLOCK_SKEW_WARN_MS;

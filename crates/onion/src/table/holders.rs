@@ -95,6 +95,7 @@ mod tests {
         }
         assert_eq!(published(&service), [0, 1]);
         instances.drain(0).expect("the instance exists");
+        instances.replace_holders();
         let after = published(&service);
         assert!(after.len() == 2 && after[0] == 1, "{after:?}");
         assert_eq!(service.point_holders().len(), 3, "its points answer until it leaves");

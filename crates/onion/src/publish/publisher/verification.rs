@@ -121,6 +121,8 @@ pub(super) struct Verifier {
     hears_all: bool,
     /// Since when HSDirs have held descriptors that a silent node may have published.
     unclaimed: Option<Instant>,
+    /// Whether the list of published descriptors lacks those of an earlier use of the key.
+    pub(super) has_unknown_history: bool,
 }
 
 impl Verifier {
@@ -142,6 +144,7 @@ impl Verifier {
             foreign_total: 0,
             hears_all: true,
             unclaimed: None,
+            has_unknown_history: false,
         }
     }
 
@@ -299,6 +302,10 @@ impl Verifier {
         let mut found = judge(question, answer.held, owner, published);
         let longest = Duration::from_secs(limits::UNCLAIMED_SECONDS_MAX);
         let is_late = self.unclaimed.is_some_and(|since| now.instant - since > longest);
+        let is_older = found.revision.is_some_and(|revision| revision < question.revision);
+        if found.state == HeldState::Foreign && self.has_unknown_history && is_older {
+            found.state = HeldState::Older;
+        }
         if found.state == HeldState::Foreign && !self.hears_all && !is_late {
             found.state = HeldState::Unclaimed;
         }

@@ -236,6 +236,16 @@ fn a_foreign_descriptor_is_an_alarm_and_is_exceeded_until_checks_are_clean() {
     assert_eq!(verifier.foreign_total(), 1);
 }
 
+#[test]
+fn without_a_history_only_a_newer_foreign_descriptor_is_an_alarm() {
+    let bench = Bench::new();
+    let mut verifier = Verifier { has_unknown_history: true, ..Verifier::new(None, None) };
+    bench.check(&mut verifier, |question| foreign(question.revision - 1));
+    assert!(verifier.alarm().is_none());
+    bench.check(&mut verifier, |question| foreign(question.revision));
+    assert!(verifier.alarm().is_some());
+}
+
 /// Proves that nodes that have lost each other do not take each other for thieves, and that a thief
 /// is noticed all the same.
 #[test]

@@ -1,0 +1,22 @@
+//! Checks that the embedding program has the handlers that a service names.
+
+use rustbalance_config::Service;
+use rustbalance_proxy::config::{BackendAddress, PortConfig, PortTarget};
+use rustbalance_proxy::handler::Handlers;
+
+/// A sentence for each handler that a service names and the program lacks.
+pub(crate) fn missing_handlers(service: &Service, handlers: &Handlers) -> Vec<String> {
+    let backends = |port: &PortConfig| match &port.target {
+        PortTarget::Backends(backends) => backends.iter().map(|it| it.address.clone()).collect(),
+        PortTarget::Hello => Vec::new(),
+    };
+    let sentence = |backend| match backend {
+        BackendAddress::Handler(name) if !handlers.has(&name) => Some(format!(
+            "service {:?}: there is no handler {name:?}; only a program that embeds RustBalance \
+             has handlers, so write an address",
+            service.settings.name
+        )),
+        _ => None,
+    };
+    service.ports.iter().flat_map(backends).filter_map(sentence).collect()
+}
