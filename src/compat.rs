@@ -3,7 +3,7 @@
 //!
 //! Each module lists its names: a glob, or a forward of a whole module, would release every later
 //! item too. A forwarded method or `Deref` stands in the `compat.rs` of its type's crate, as Rust
-//! demands. `tests/no_network/released/` holds all forwards, and `docs/embedding.md` names what has
+//! demands. `tests/no_network/released/` holds all forwards, and `CHANGELOG.md` names what has
 //! none.
 
 #![expect(missing_docs, reason = "hidden, and documented where each item is")]

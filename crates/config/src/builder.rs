@@ -49,8 +49,8 @@ impl ConfigBuilder {
         builder.set("state_dir", path(state_dir.as_ref()))
     }
 
-    /// Add a service. Only [`build_full`](Self::build_full) accepts a configuration without one, for
-    /// a program that adds its services at run time.
+    /// Add a service. Only [`build_full`](Self::build_full) accepts a configuration without one,
+    /// for a program that adds its services at run time.
     #[must_use]
     pub fn service(mut self, service: ServiceBuilder) -> ConfigBuilder {
         push(&mut self.tables, "service", service.table);

@@ -61,7 +61,7 @@ fn each_released_cargo_feature_exists() {
 
 #[test]
 fn the_manual_names_each_item_that_is_gone() {
-    let page = include_str!("../../../docs/embedding.md");
+    let page = include_str!("../../../CHANGELOG.md");
     let (_, section) = page.split_once("## Upgrading a program").expect("the page has the section");
     let gone: Vec<String> = names("gone!").map(short).collect();
     assert_eq!(gone.len(), 99, "a released line stays true; add a new type or method instead");
@@ -69,5 +69,5 @@ fn the_manual_names_each_item_that_is_gone() {
         section.contains(&format!("`{name}`")) || section.contains(&format!("::{name}`"))
     };
     let missing: Vec<&String> = gone.iter().filter(|name| !is_named(name)).collect();
-    assert!(missing.is_empty(), "docs/embedding.md has to say what to use for {missing:?}");
+    assert!(missing.is_empty(), "CHANGELOG.md has to say what to use for {missing:?}");
 }

@@ -62,8 +62,8 @@ table! {
         refound_after_s: Number = number(CLUSTER_REFOUND_SECONDS_DEFAULT), Restart,
             |config| config.cluster.refound_after;
 
-        /// Seconds of silence, 10 to 86400, after which a node is evicted. It rejoins
-        /// automatically.
+        /// Seconds of silence, 10 to 86400, after which a node is `away` and no member. It rejoins
+        /// by itself; only `cluster evict` ends its rights.
         evict_s: Number = number(CLUSTER_EVICT_SECONDS_DEFAULT), Restart,
             |config| config.cluster.evict_after;
 
