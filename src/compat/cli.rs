@@ -11,17 +11,22 @@ pub mod args {
     pub use rustbalance_cli::args::TopArgs;
     pub use rustbalance_cli::args::{
         AdminArgs, AdminSubcommand as AdminCommand, BackendArgs,
-        BackendCommandArgs as BackendOrderArgs, BackendSubcommand as BackendCommand, CheckArgs,
-        CircuitArgs, CircuitSubcommand as CircuitCommand, Cli, CliCommand, CliCommand as Command,
-        ClusterArgs, ClusterGrant, ClusterSubcommand as ClusterCommand, CompletionsArgs, CtorArgs,
+        BackendCommandArgs as BackendOrderArgs, BackendSubcommand as BackendCommand, CircuitArgs,
+        CircuitSubcommand as CircuitCommand, ClusterGrant, CompletionsArgs, CtorArgs,
         CtorSubcommand as CtorCommand, DescriptorArgs, DescriptorSubcommand as DescriptorCommand,
-        DoctorArgs, EXIT_CONFIG, EXIT_FAILED, EXIT_USAGE, EventsArgs, GenerateArgs, HydraArgs,
-        HydraSubcommand as HydraCommand, ImportArgs, ImportSubcommand as ImportCommand, KeyArgs,
-        KeySubcommand as KeyCommand, LogArgs, ManArgs, OpeningArgs, PublishedBy,
+        EXIT_CONFIG, EXIT_FAILED, EXIT_USAGE, EventsArgs, GenerateArgs, HydraArgs,
+        HydraSubcommand as HydraCommand, LogArgs, ManArgs, OpeningArgs, PublishedBy,
         RouletteSubcommand as RouletteCommand, RunArgs, StatusArgs, SwapArgs, Target, TokenArgs,
         TuneArgs, TuneSubcommand as TuneCommand, TurboArgs, TurboChange,
-        TurboSubcommand as TurboCommand, VaultArgs, VaultSubcommand as VaultCommand, VerdictArgs,
-        VerifyArgs, configuration, parse,
+        TurboSubcommand as TurboCommand, VerdictArgs, VerifyArgs,
+    };
+    pub use rustbalance_cli::compat::{
+        ReleasedCheckArgs as CheckArgs, ReleasedCli as Cli, ReleasedCliCommand as CliCommand,
+        ReleasedCliCommand as Command, ReleasedClusterArgs as ClusterArgs,
+        ReleasedClusterCommand as ClusterCommand, ReleasedDoctorArgs as DoctorArgs,
+        ReleasedImportArgs as ImportArgs, ReleasedImportCommand as ImportCommand,
+        ReleasedKeyArgs as KeyArgs, ReleasedKeyCommand as KeyCommand,
+        ReleasedVaultArgs as VaultArgs, ReleasedVaultCommand as VaultCommand, configuration, parse,
     };
 }
 
@@ -30,7 +35,7 @@ pub mod backend {
 }
 
 pub mod check {
-    pub use rustbalance_cli::check::run;
+    pub use rustbalance_cli::compat::run_check as run;
 }
 
 pub mod circuit {
@@ -50,7 +55,7 @@ pub mod descriptor {
 }
 
 pub mod doctor {
-    pub use rustbalance_cli::doctor::run;
+    pub use rustbalance_cli::compat::run_doctor as run;
 }
 
 pub mod events {
@@ -58,11 +63,11 @@ pub mod events {
 }
 
 pub mod import {
-    pub use rustbalance_cli::import::run;
+    pub use rustbalance_cli::compat::run_import as run;
 }
 
 pub mod key {
-    pub use rustbalance_cli::key::run;
+    pub use rustbalance_cli::compat::run_key as run;
 }
 
 pub mod log {

@@ -1,5 +1,6 @@
 //! What was released keeps working.
 
+mod arguments;
 mod examples;
 mod exports;
 mod forwards;

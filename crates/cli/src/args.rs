@@ -2,12 +2,15 @@
 //!
 //! One file for each subcommand. Called by `main`. A wrong command line ends with 64
 //! ([`EXIT_USAGE`]), before anything was touched.
+//!
+//! A `pub` type here is released, and gets no field or variant. Before one has to grow, make it
+//! `pub(crate)` and put its released shape into [`crate::compat`].
 
 mod admin;
 mod backend;
 mod check;
 mod circuit;
-pub(crate) mod client;
+mod client;
 mod cluster;
 mod completions;
 mod ctor;
@@ -39,38 +42,34 @@ use rustbalance_proxy::config::BackendAddress;
 
 pub use self::admin::{AdminArgs, AdminSubcommand, TokenArgs};
 pub use self::backend::{BackendArgs, BackendCommandArgs, BackendSubcommand};
-pub use self::check::CheckArgs;
-pub(crate) use self::check::state_dir;
+pub(crate) use self::check::CheckArgs;
 pub use self::circuit::{CircuitArgs, CircuitSubcommand, VerdictArgs};
-pub(crate) use self::client::{ClientSubcommand, ClientTarget};
-pub(crate) use self::cluster::cluster_vault_command;
-pub use self::cluster::{
-    ClusterArgs, ClusterSubcommand, Grant as ClusterGrant, RouletteSubcommand,
-};
+pub(crate) use self::client::{ClientArgs, ClientSubcommand, ClientTarget};
+pub(crate) use self::cluster::{ClusterArgs, ClusterSubcommand};
+pub use self::cluster::{Grant as ClusterGrant, RouletteSubcommand};
 pub use self::completions::CompletionsArgs;
 pub use self::ctor::{CtorArgs, CtorSubcommand, GenerateArgs};
 pub use self::descriptor::{DescriptorArgs, DescriptorSubcommand, VerifyArgs};
-pub use self::doctor::DoctorArgs;
-pub(crate) use self::doctor::wanted_rate;
+pub(crate) use self::doctor::DoctorArgs;
 pub use self::events::EventsArgs;
 pub use self::hydra::{HydraArgs, HydraSubcommand, SwapArgs};
-pub(crate) use self::import::torrc_import;
-pub use self::import::{ImportArgs, ImportSubcommand};
-pub(crate) use self::key::{CsrArgs, csr_command};
-pub use self::key::{KeyArgs, KeySubcommand, OpeningArgs, PublishedBy};
+pub(crate) use self::import::{ImportArgs, ImportSubcommand};
+pub(crate) use self::key::{KeyArgs, KeySubcommand};
+pub use self::key::{OpeningArgs, PublishedBy};
 pub use self::log::LogArgs;
 pub use self::man::ManArgs;
 pub use self::run::RunArgs;
-pub(crate) use self::service::{AddServiceArgs, ServiceSubcommand};
+pub(crate) use self::service::{AddServiceArgs, ServiceArgs, ServiceSubcommand};
+pub(crate) use self::speed::SpeedArgs;
 pub use self::status::StatusArgs;
+pub use self::target::Target;
 pub(crate) use self::target::full_configuration;
-pub use self::target::{Target, configuration};
 #[cfg(feature = "top")]
 pub use self::top::TopArgs;
 pub use self::tune::{TuneArgs, TuneSubcommand};
 pub use self::turbo::{TurboArgs, TurboChange, TurboSubcommand};
-pub(crate) use self::upgrade::{UpgradeArgs, upgrade_command};
-pub use self::vault::{VaultArgs, VaultSubcommand};
+pub(crate) use self::upgrade::UpgradeArgs;
+pub(crate) use self::vault::{VaultArgs, VaultSubcommand};
 
 /// Exit code: it failed.
 pub const EXIT_FAILED: u8 = 1;
@@ -98,21 +97,16 @@ pub const EXIT_CONFIG: u8 = 78;
         rustbalance top                              the same, live\n\n\
         Exit codes: 0 done, 1 failed, 64 wrong command line, 78 wrong configuration.",
     arg_required_else_help = true,
-    disable_help_subcommand = true,
-    subcommand(client::command()),
-    subcommand(service::command()),
-    subcommand(speed::command()),
-    subcommand(upgrade::command())
+    disable_help_subcommand = true
 )]
-pub struct Cli {
-    /// What to do.
+pub(crate) struct Cli {
     #[command(subcommand)]
     pub command: CliCommand,
 }
 
-/// What to do.
+/// The subcommands, in the order of `--help`.
 #[derive(Debug, Subcommand)]
-pub enum CliCommand {
+pub(crate) enum CliCommand {
     /// Run the onion service until SIGTERM
     #[command(long_about = run::LONG)]
     Run(RunArgs),
@@ -163,47 +157,30 @@ pub enum CliCommand {
     Completions(CompletionsArgs),
     /// Write the manual pages
     Man(ManArgs),
+    /// Authorize clients of a private service, remove them, list them
+    Client(ClientArgs),
+    /// Add a service to the running process, remove it, list them
+    Service(ServiceArgs),
+    /// Measure the circuit engine on this machine's cores
+    #[command(long_about = speed::LONG)]
+    Speed(SpeedArgs),
+    /// Replace the running process with the installed program, without a gap
+    #[command(long_about = upgrade::LONG)]
+    Upgrade(UpgradeArgs),
 }
 
-/// Read the command line `arguments`, the program's name first.
+/// Reads the command line `arguments`, the program's name first.
 ///
 /// # Errors
-/// The exit code, after help or the mistake was printed: 0 for `--help` and `--version`,
+/// The exit code, after the help or the mistake was printed: 0 for `--help` and `--version`,
 /// [`EXIT_USAGE`] for a wrong command line.
-pub fn parse<I, T>(arguments: I) -> Result<Cli, u8>
-where
-    I: IntoIterator<Item = T>,
-    T: Into<OsString> + Clone,
-{
-    command(&matches(arguments)?)
+pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli, u8> {
+    Cli::try_parse_from(arguments).map_err(print_error)
 }
 
-/// The first half of [`parse`]. Programs make and match the types of [`Cli`] without `..`, so newer
-/// commands and flags are in the matches alone.
-pub(crate) fn matches(
-    arguments: impl IntoIterator<Item = impl Into<OsString> + Clone>,
-) -> Result<clap::ArgMatches, u8> {
-    <Cli as clap::CommandFactory>::command().try_get_matches_from(arguments).map_err(printed)
-}
-
-/// The second half of [`parse`].
-pub(crate) fn command(matches: &clap::ArgMatches) -> Result<Cli, u8> {
-    <Cli as clap::FromArgMatches>::from_arg_matches(matches).map_err(printed)
-}
-
-/// The command, if it is `client`.
-pub(crate) fn client_command(matches: &clap::ArgMatches) -> Option<ClientSubcommand> {
-    clap::FromArgMatches::from_arg_matches(matches.subcommand_matches("client")?).ok()
-}
-
-/// The subcommand of `service`, if that is the command.
-pub(crate) fn service_command(matches: &clap::ArgMatches) -> Option<ServiceSubcommand> {
-    clap::FromArgMatches::from_arg_matches(matches.subcommand_matches("service")?).ok()
-}
-
-/// Print what clap found; returns the exit code.
-fn printed(error: clap::Error) -> u8 {
-    // Nothing can be done where even the mistake cannot be printed.
+/// Prints clap's help or error, and returns the exit code.
+pub(crate) fn print_error(error: clap::Error) -> u8 {
+    // If the output is closed, the exit code alone reports the error.
     let _ = error.print();
     exit_code(&error)
 }

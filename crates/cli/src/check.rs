@@ -2,7 +2,7 @@
 //! that `run` makes before it starts ([`preflight`]); writes and starts nothing.
 
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 
 use rustbalance_config::import::escape::{shell_word, shown_path};
@@ -21,28 +21,18 @@ use crate::args::{CheckArgs, EXIT_CONFIG, EXIT_FAILED, full_configuration};
 /// Exits with 0, or with 78 for a permanent problem. A temporary one, such as a listener's
 /// address that is in use, is a warning: the service itself may have it, or systemd may have bound
 /// the address for it.
-pub fn run(args: &CheckArgs) -> ExitCode {
-    run_in(args, None)
-}
-
-/// [`run`], with the value of `--state-dir`.
-pub(crate) fn run_in(args: &CheckArgs, state_dir: Option<PathBuf>) -> ExitCode {
+pub(crate) fn run(args: &CheckArgs) -> ExitCode {
     let (mut out, mut err) = (std::io::stdout().lock(), std::io::stderr().lock());
     // Where the output cannot be written, no report of that is possible either.
-    let code = check(args, state_dir, &mut out, &mut err).unwrap_or(EXIT_FAILED);
+    let code = check(args, &mut out, &mut err).unwrap_or(EXIT_FAILED);
     ExitCode::from(code)
 }
 
-fn check(
-    args: &CheckArgs,
-    state_dir: Option<PathBuf>,
-    out: &mut impl Write,
-    err: &mut impl Write,
-) -> std::io::Result<u8> {
+fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::io::Result<u8> {
     // clap asks for one of them.
     let config = full_configuration(args.config.as_deref(), args.onionbalance.as_deref());
     let Some(config) = config else { return Ok(EXIT_CONFIG) };
-    let overrides = Overrides { state_dir, instances: None };
+    let overrides = Overrides { state_dir: args.state_dir.clone(), instances: None };
     let config = match config.and_then(|config| config.with_overrides(&overrides)) {
         Ok(config) => config,
         Err(error) => return refuse(&error, args.config.as_deref(), err),

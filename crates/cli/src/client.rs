@@ -6,11 +6,11 @@ use std::process::ExitCode;
 use rustbalance_admin::{ClientsAnswer, ClientsCommand, client};
 use rustbalance_vault::client_keys::generate;
 
-use crate::args::{ClientSubcommand, ClientTarget};
+use crate::args::{ClientArgs, ClientSubcommand, ClientTarget};
 use crate::status::{json, row, show, table};
 
-pub(crate) fn run(command: ClientSubcommand) -> ExitCode {
-    match command {
+pub(crate) fn run(args: ClientArgs) -> ExitCode {
+    match args.command {
         ClientSubcommand::Add { name, key, target } => {
             let (key, private) = match key {
                 Some(key) => (key, None),

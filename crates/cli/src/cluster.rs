@@ -10,7 +10,7 @@ use rustbalance_admin::status::{
     ClusterStatus, HydraState, KeysState, NodeRole, NodeStatus, NodesHydraStatus, RouletteLevel,
     RouletteState, RouletteStatus,
 };
-use rustbalance_admin::{ClusterCommand, ClusterGrant, SecretText, client};
+use rustbalance_admin::{ClusterCommand, ClusterGrant, ClusterVaultCommand, SecretText, client};
 
 use crate::args::{
     ClusterArgs, ClusterGrant as Grant, ClusterSubcommand, EXIT_FAILED, EXIT_USAGE,
@@ -20,9 +20,10 @@ use crate::hydra::swaps;
 use crate::limits::CLUSTER_TICKET_BYTES_MAX;
 use crate::status::{json, show, show_and_judge, table};
 use crate::target::socket;
+use crate::vault;
 
 /// Run the command.
-pub fn run(args: &ClusterArgs) -> ExitCode {
+pub(crate) fn run(args: &ClusterArgs) -> ExitCode {
     match &args.command {
         ClusterSubcommand::Init { refound: true, target } => {
             let next = "this node continues without the lost nodes; remove each one that will not \
@@ -75,6 +76,9 @@ pub fn run(args: &ClusterArgs) -> ExitCode {
         }
         ClusterSubcommand::Roulette { command, target } => roulette(*command, target),
         ClusterSubcommand::Status { json: as_json, target } => status(target, *as_json),
+        ClusterSubcommand::Approve { code, target } => {
+            vault::send_to_cluster(target, &ClusterVaultCommand::Approve { code: code.clone() })
+        }
     }
 }
 

@@ -20,12 +20,7 @@ use rustbalance_vault::unlock::{Found, Unlocker};
 use crate::args::{DoctorArgs, EXIT_FAILED, full_configuration};
 
 /// Run the command.
-pub fn run(args: &DoctorArgs) -> ExitCode {
-    run_for(args, None)
-}
-
-/// Run the command, for a wanted rate in Mbit/s.
-pub(crate) fn run_for(args: &DoctorArgs, rate: Option<u32>) -> ExitCode {
+pub(crate) fn run(args: &DoctorArgs) -> ExitCode {
     let mut findings = machine::findings();
     let (config, onionbalance) = (args.config.as_deref(), args.onionbalance.as_deref());
     let loaded = full_configuration(config, onionbalance).map(|full| Ok(full?.config));
@@ -36,7 +31,7 @@ pub(crate) fn run_for(args: &DoctorArgs, rate: Option<u32>) -> ExitCode {
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         let turbo = &sizing::with_auto_counted(config).turbo;
         let stacks = turbo.stack_count(turbo.instance_count(cpus));
-        capacity::capacity(config, turbo.guard_sets(stacks).into(), rate)
+        capacity::capacity(config, turbo.guard_sets(stacks).into(), args.rate)
     });
     findings.extend(configured(loaded));
     findings.extend(capacity);

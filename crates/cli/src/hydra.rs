@@ -17,7 +17,7 @@ use crate::status::{json, row, show, table};
 use crate::target::socket;
 
 /// Run the command.
-pub fn run(args: &HydraArgs) -> ExitCode {
+pub(crate) fn run(args: &HydraArgs) -> ExitCode {
     match &args.command {
         HydraSubcommand::Status { json, target } => status(target, *json),
         HydraSubcommand::Swap(args) => swap(args),

@@ -17,17 +17,10 @@ use crate::args::{EXIT_CONFIG, EXIT_FAILED, ImportArgs, ImportSubcommand};
 use crate::key::GOBALANCE_LEAKS;
 
 /// Run the command: 0, or 78 where the file cannot be read.
-pub fn run(args: &ImportArgs) -> ExitCode {
+pub(crate) fn run(args: &ImportArgs) -> ExitCode {
     let (mut out, mut err) = (std::io::stdout().lock(), std::io::stderr().lock());
     // Where the output cannot be written, no report of that is possible either.
     let code = import(&args.command, &mut out, &mut err).unwrap_or(EXIT_FAILED);
-    ExitCode::from(code)
-}
-
-/// [`run`], for `import torrc`.
-pub(crate) fn run_for_torrc(file: &Path, without: &[String]) -> ExitCode {
-    let (mut out, mut err) = (std::io::stdout().lock(), std::io::stderr().lock());
-    let code = print(torrc::import(file, without), &mut out, &mut err).unwrap_or(EXIT_FAILED);
     ExitCode::from(code)
 }
 
@@ -39,12 +32,12 @@ fn import(
     out: &mut impl Write,
     err: &mut impl Write,
 ) -> std::io::Result<u8> {
-    let imported = match command {
-        ImportSubcommand::Onionbalance { file } => onionbalance(file, false),
-        ImportSubcommand::Gobalance { file } => onionbalance(file, true),
-        ImportSubcommand::RustbalanceV0 { file } => first_rustbalance(file),
-    };
-    print(imported, out, err)
+    match command {
+        ImportSubcommand::Onionbalance { file } => print(onionbalance(file, false), out, err),
+        ImportSubcommand::Gobalance { file } => print(onionbalance(file, true), out, err),
+        ImportSubcommand::RustbalanceV0 { file } => print(first_rustbalance(file), out, err),
+        ImportSubcommand::Torrc { file, without } => print(torrc::import(file, without), out, err),
+    }
 }
 
 /// Print what came of a file; returns the exit code.

@@ -26,26 +26,17 @@ use rustbalance_vault::{
 };
 
 use self::service_directory::{KEY_FILE, ServiceDirectory};
-use crate::args::{CsrArgs, EXIT_FAILED, KeyArgs, KeySubcommand, OpeningArgs, PublishedBy};
+use crate::args::{EXIT_FAILED, KeyArgs, KeySubcommand, OpeningArgs, PublishedBy};
 use crate::limits::{CREDENTIALS_FILE_BYTES_MAX, KEY_FILE_BYTES_MAX, LINE_FILE_BYTES_MAX};
 use crate::passphrase;
 
 /// Run the command: 0, or 1 with a sentence on stderr.
-pub fn run(args: &KeyArgs) -> ExitCode {
+pub(crate) fn run(args: &KeyArgs) -> ExitCode {
     let (mut out, mut err) = (std::io::stdout().lock(), std::io::stderr().lock());
-    exit_code(execute(&args.command, &args.opening, &mut out, &mut err))
-}
-
-/// As [`run`], for `key csr`.
-pub(crate) fn run_for_csr(args: &CsrArgs) -> ExitCode {
-    exit_code(csr::execute(args, &mut std::io::stdout().lock()))
-}
-
-fn exit_code(outcome: anyhow::Result<()>) -> ExitCode {
-    match outcome {
+    match execute(&args.command, &args.opening, &mut out, &mut err) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            let _ = writeln!(std::io::stderr(), "rustbalance: {error:#}");
+            let _ = writeln!(err, "rustbalance: {error:#}");
             ExitCode::from(EXIT_FAILED)
         }
     }
@@ -107,6 +98,7 @@ fn execute(
             Some(format) => warn_of_leak(*published_by, Some(format), err),
             None => Ok(()),
         },
+        KeySubcommand::Csr { key, nonce } => csr::print_request(key, nonce, &unlocker()?, out),
     }
 }
 
@@ -124,7 +116,7 @@ fn copied(command: &KeySubcommand) -> Option<&Path> {
         | KeySubcommand::Seal { source, .. }
         | KeySubcommand::Unseal { file: source, .. }
         | KeySubcommand::Derive { key: source, .. } => Some(source),
-        KeySubcommand::New { .. } | KeySubcommand::Show { .. } => None,
+        KeySubcommand::New { .. } | KeySubcommand::Show { .. } | KeySubcommand::Csr { .. } => None,
     }
 }
 

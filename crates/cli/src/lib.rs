@@ -7,6 +7,7 @@
 //! | `logging`, `log_*`, `journal`, `event_log` | the log |
 //! | `target`, `procfs` | find the running process that a command means |
 //! | [`status`], [`turbo`], `top` and others | one subcommand each; most call the admin socket |
+//! | [`compat`] | released shapes of arguments that have grown since; no other module calls it |
 //!
 //! Exit codes: 0, 1 (failed), 64 (wrong command line), 78 (wrong configuration), as in
 //! `sysexits.h`.
@@ -15,20 +16,21 @@ pub mod admin;
 mod allocator;
 pub mod args;
 pub mod backend;
-pub mod check;
+mod check;
 pub mod circuit;
 mod client;
 mod cluster;
+pub mod compat;
 pub mod completions;
 pub mod ctor;
 pub mod descriptor;
-pub mod doctor;
+mod doctor;
 mod event_log;
 pub mod events;
 mod hydra;
-pub mod import;
+mod import;
 mod journal;
-pub mod key;
+mod key;
 pub mod limits;
 pub mod log;
 mod log_book;
@@ -67,8 +69,8 @@ use self::args::CliCommand;
 /// Read the command line and do what it says.
 pub fn main() -> ExitCode {
     let held = signals::hold();
-    let matches = match args::matches(std::env::args_os()) {
-        Ok(matches) => matches,
+    let cli = match args::parse(std::env::args_os()) {
+        Ok(cli) => cli,
         Err(code) => return ExitCode::from(code),
     };
     if let Err(error) = process::no_core_dumps() {
@@ -77,36 +79,11 @@ pub fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     // Only `run` keeps the signals blocked; they end any other command.
-    let held = (matches.subcommand_name() == Some("run")).then_some(held);
-    if let Some((command, target)) = args::cluster_vault_command(&matches) {
-        return vault::run_for_cluster(&command, &target);
-    }
-    if let Some(command) = args::client_command(&matches) {
-        return client::run(command);
-    }
-    if let Some(command) = args::service_command(&matches) {
-        return service::run(command);
-    }
-    if let Some(matches) = matches.subcommand_matches("speed") {
-        return speed::run(matches.get_flag("json"));
-    }
-    if let Some(args) = args::upgrade_command(&matches) {
-        return upgrade::run(&args);
-    }
-    if let Some((file, without)) = args::torrc_import(&matches) {
-        return import::run_for_torrc(&file, &without);
-    }
-    if let Some(args) = args::csr_command(&matches) {
-        return key::run_for_csr(&args);
-    }
-    let cli = match args::command(&matches) {
-        Ok(cli) => cli,
-        Err(code) => return ExitCode::from(code),
-    };
+    let held = matches!(cli.command, CliCommand::Run(_)).then_some(held);
     match cli.command {
         CliCommand::Run(args) => run::run(&args, held),
-        CliCommand::Check(args) => check::run_in(&args, args::state_dir(&matches)),
-        CliCommand::Doctor(args) => doctor::run_for(&args, args::wanted_rate(&matches)),
+        CliCommand::Check(args) => check::run(&args),
+        CliCommand::Doctor(args) => doctor::run(&args),
         CliCommand::Key(args) => key::run(&args),
         CliCommand::Import(args) => import::run(&args),
         CliCommand::Status(args) => status::run(&args),
@@ -126,5 +103,9 @@ pub fn main() -> ExitCode {
         CliCommand::Ctor(args) => ctor::run(&args),
         CliCommand::Completions(args) => completions::run(&args),
         CliCommand::Man(args) => man::run(&args),
+        CliCommand::Client(args) => client::run(args),
+        CliCommand::Service(args) => service::run(args),
+        CliCommand::Speed(args) => speed::run(&args),
+        CliCommand::Upgrade(args) => upgrade::run(&args),
     }
 }

@@ -37,7 +37,7 @@ static FOR_PEOPLE: OnceLock<bool> = OnceLock::new();
 ///
 /// # Errors
 /// What is wrong with them, with the key.
-pub fn check(log: &Log) -> Result<(), String> {
+pub(crate) fn check(log: &Log) -> Result<(), String> {
     let level = &log.level;
     match EnvFilter::try_new(level) {
         Ok(_) => Ok(()),
@@ -60,12 +60,12 @@ fn filter(log: &Log) -> EnvFilter {
 }
 
 /// Standard output.
-pub const STDOUT: u8 = 1;
+pub(crate) const STDOUT: u8 = 1;
 const STDERR: u8 = 2;
 
 /// Whether this descriptor leads to the journal: systemd says so with the socket's device and
 /// inode (systemd.exec(5), `$JOURNAL_STREAM`).
-pub fn is_journal(descriptor: u8) -> bool {
+pub(crate) fn is_journal(descriptor: u8) -> bool {
     let Ok(journal) = std::env::var("JOURNAL_STREAM") else { return false };
     let Ok(opened) = std::fs::metadata(format!("/proc/self/fd/{descriptor}")) else { return false };
     journal == format!("{}:{}", opened.dev(), opened.ino())
@@ -111,7 +111,7 @@ impl Write for LogLine {
 ///
 /// # Errors
 /// A sentence, when its thread cannot be started.
-pub fn init(log: &Log) -> Result<(), String> {
+pub(crate) fn init(log: &Log) -> Result<(), String> {
     let format = match log.format {
         LogFormat::Auto if std::io::stderr().is_terminal() => LogFormat::Human,
         LogFormat::Auto if is_journal(STDERR) => LogFormat::Journald,
@@ -143,14 +143,14 @@ pub fn init(log: &Log) -> Result<(), String> {
 }
 
 /// Apply the level of a reloaded configuration.
-pub fn set_level(log: &Log) {
+pub(crate) fn set_level(log: &Log) {
     if let Some(handle) = FILTER.get() {
         let _ = handle.reload(filter(log));
     }
 }
 
 /// The directives in force.
-pub fn level() -> String {
+pub(crate) fn level() -> String {
     let directives = FILTER.get().and_then(|handle| handle.with_current(ToString::to_string).ok());
     directives.unwrap_or_default()
 }
@@ -159,7 +159,7 @@ pub fn level() -> String {
 ///
 /// # Errors
 /// What is wrong with them; nothing has changed then.
-pub fn override_level(directives: &str) -> Result<(), String> {
+pub(crate) fn override_level(directives: &str) -> Result<(), String> {
     let filter = parse_directives(directives)?;
     let Some(handle) = FILTER.get() else { return Err("the log has not begun".to_owned()) };
     let text = format!("the operator sets the log's level: {filter}");
@@ -200,7 +200,7 @@ fn parse_directives(directives: &str) -> Result<EnvFilter, String> {
 
 /// Tell the operator a fact that is no event: in words on standard error where the log is for
 /// people or has not started, else as an event of the log.
-pub fn tell(text: &dyn std::fmt::Display) {
+pub(crate) fn tell(text: &dyn std::fmt::Display) {
     match FOR_PEOPLE.get() {
         Some(false) => tracing::info!(target: "rustbalance", "{text}"),
         Some(true) => {
@@ -212,7 +212,7 @@ pub fn tell(text: &dyn std::fmt::Display) {
 }
 
 /// Warn the operator in the same way.
-pub fn warn(text: &dyn std::fmt::Display) {
+pub(crate) fn warn(text: &dyn std::fmt::Display) {
     match FOR_PEOPLE.get() {
         Some(false) => tracing::warn!(target: "rustbalance", "{text}"),
         Some(true) => {
@@ -225,7 +225,7 @@ pub fn warn(text: &dyn std::fmt::Display) {
 
 /// Tell the operator in words. Standard error may be closed, which is no reason to panic as
 /// `eprintln!` does.
-pub fn say(text: &dyn std::fmt::Display) {
+pub(crate) fn say(text: &dyn std::fmt::Display) {
     let text = format!("rustbalance: {text}\n");
     // A user at a terminal knows the address; the journal is kept, and others read it.
     let text = if is_journal(STDERR) { scrub(&text) } else { text.as_str().into() };

@@ -17,7 +17,7 @@ use crate::passed;
 ///
 /// # Errors
 /// When the kernel refuses: then no key may be read.
-pub fn no_core_dumps() -> std::io::Result<()> {
+pub(crate) fn no_core_dumps() -> std::io::Result<()> {
     // The limit stops the kernel's own file; the flag also stops a handler named in core_pattern,
     // and ptrace by others.
     setrlimit(Resource::RLIMIT_CORE, 0, 0)?;
@@ -26,7 +26,7 @@ pub fn no_core_dumps() -> std::io::Result<()> {
 }
 
 /// Prepare the process to serve: private files, the limit of open files, a TLS provider.
-pub fn prepare() {
+pub(crate) fn prepare() {
     umask(Mode::S_IRWXG | Mode::S_IRWXO);
     if let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE)
         && soft < hard
@@ -41,7 +41,7 @@ pub fn prepare() {
 /// Start the program that lies at our path now, with the same arguments, to take over from this
 /// process: with the sockets that were passed to this one, and with the sealed keys that are open.
 /// Returns whether `ended` will get its exit status.
-pub fn start_successor(
+pub(crate) fn start_successor(
     running: &Running,
     sockets: &PassedSockets,
     ended: mpsc::Sender<ExitStatus>,
@@ -76,7 +76,7 @@ pub fn start_successor(
 }
 
 /// Whether an event is one of [`start_successor`] about a failure. All releases use these words.
-pub fn is_successor_failure(event: &str) -> bool {
+pub(crate) fn is_successor_failure(event: &str) -> bool {
     event.starts_with(SUCCESSOR_ENDED)
         || event.starts_with("cannot start ") && event.ends_with(NOT_STARTED)
 }

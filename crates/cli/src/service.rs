@@ -11,13 +11,13 @@ use rustbalance_admin::services::{self, AddRequest, ListedService};
 use rustbalance_vault::control_port;
 use serde_json::{Value, json};
 
-use crate::args::{AddServiceArgs, EXIT_FAILED, ServiceSubcommand};
+use crate::args::{AddServiceArgs, EXIT_FAILED, ServiceArgs, ServiceSubcommand};
 use crate::status::{json, row, show, table};
 use crate::target::socket;
 use crate::{key, limits};
 
-pub(crate) fn run(command: ServiceSubcommand) -> ExitCode {
-    match command {
+pub(crate) fn run(args: ServiceArgs) -> ExitCode {
+    match args.command {
         ServiceSubcommand::Add(args) => match socket(&args.target).map(|path| add(&path, &args)) {
             Ok(Ok(())) => ExitCode::SUCCESS,
             Ok(Err(error)) => {

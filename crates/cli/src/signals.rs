@@ -16,7 +16,7 @@ pub struct BlockedSignals(SigSet);
 
 /// Block SIGHUP, SIGTERM and SIGUSR2. Called before there is a second thread, as threads that are
 /// started meanwhile would never get them.
-pub fn hold() -> BlockedSignals {
+pub(crate) fn hold() -> BlockedSignals {
     let set: SigSet = [Number::SIGHUP, Number::SIGTERM, Number::SIGUSR2].into_iter().collect();
     // A kernel that refuses this refuses everything: then signals act as by default.
     let _ = set.thread_block();

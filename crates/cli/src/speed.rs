@@ -13,7 +13,7 @@ use rustbalance_onion::speed::{IntroductionCount, MeasuredService};
 use rustbalance_runtime::pinning;
 use serde::Serialize;
 
-use crate::args::EXIT_FAILED;
+use crate::args::{EXIT_FAILED, SpeedArgs};
 
 /// The time of all measurements of bytes together, and that of all of introductions.
 const ALL_TIME: Duration = Duration::from_secs(4);
@@ -63,9 +63,10 @@ struct SpeedRun {
     speedup: f64,
 }
 
-pub(crate) fn run(json: bool) -> ExitCode {
+pub(crate) fn run(args: &SpeedArgs) -> ExitCode {
     let printed = report().and_then(|report| {
-        let text = if json { format!("{}\n", serde_json::json!(report)) } else { table(&report) };
+        let text =
+            if args.json { format!("{}\n", serde_json::json!(report)) } else { table(&report) };
         std::io::stdout().write_all(text.as_bytes()).context("cannot write to standard output")
     });
     match printed {

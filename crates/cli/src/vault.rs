@@ -15,16 +15,22 @@ use crate::passphrase;
 use crate::status::{json, show, show_and_judge, table};
 
 /// Run the command.
-pub fn run(args: &VaultArgs) -> ExitCode {
+pub(crate) fn run(args: &VaultArgs) -> ExitCode {
     match &args.command {
         VaultSubcommand::Status { json: as_json, target } => status(target, *as_json),
-        VaultSubcommand::Lock { all, target } => {
+        VaultSubcommand::Lock { all, target, cluster: true } => {
+            send_to_cluster(target, &ClusterVaultCommand::Lock { all: *all })
+        }
+        VaultSubcommand::Lock { all, target, cluster: false } => {
             let ask =
                 |socket: &Path| client::order_vault(socket, &VaultCommand::Lock { all: *all });
             show(target, ask, |answer| Ok(changed("locked", answer)))
         }
         VaultSubcommand::Unlock { passphrase_fd, target } => unlock(target, *passphrase_fd),
-        VaultSubcommand::Wipe { target, .. } => {
+        VaultSubcommand::Wipe { target, cluster: true, .. } => {
+            send_to_cluster(target, &ClusterVaultCommand::Wipe)
+        }
+        VaultSubcommand::Wipe { target, cluster: false, .. } => {
             let ask = |socket: &Path| client::order_vault(socket, &VaultCommand::Wipe);
             show(target, ask, |answer| Ok(wiped(answer)))
         }
@@ -32,7 +38,7 @@ pub fn run(args: &VaultArgs) -> ExitCode {
 }
 
 /// Lock or wipe all nodes, or approve a node's request. Fails unless every node has obeyed.
-pub(crate) fn run_for_cluster(command: &ClusterVaultCommand, target: &Target) -> ExitCode {
+pub(crate) fn send_to_cluster(target: &Target, command: &ClusterVaultCommand) -> ExitCode {
     let done = match command {
         ClusterVaultCommand::Lock { .. } => "locked",
         ClusterVaultCommand::Wipe => "wiped",

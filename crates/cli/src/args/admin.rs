@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 /// Arguments of `admin`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(after_help = "Examples:\n  \
         rustbalance admin token --config rustbalance.toml --url   open this in a browser\n  \
         curl -H \"Authorization: Bearer $(rustbalance admin token)\" \\\n       \
@@ -19,14 +19,14 @@ pub struct AdminArgs {
 }
 
 /// What to do.
-#[derive(Debug, Subcommand)]
+#[derive(Clone, Debug, Subcommand)]
 pub enum AdminSubcommand {
     /// Print the token that opens the dashboard and the API
     Token(TokenArgs),
 }
 
 /// Which token, and how.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub struct TokenArgs {
     /// Print a URL that logs a browser in
     #[arg(long, conflicts_with = "metrics")]

@@ -5,7 +5,7 @@ use clap::{Args, Subcommand};
 use super::Target;
 
 /// Arguments of `backend`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(after_help = "Examples:\n  \
         rustbalance backend list\n  \
         rustbalance backend drain 127.0.0.1:8080       no new streams; open ones go on\n  \
@@ -20,7 +20,7 @@ pub struct BackendArgs {
 }
 
 /// What to do with backends.
-#[derive(Debug, Subcommand)]
+#[derive(Clone, Debug, Subcommand)]
 pub enum BackendSubcommand {
     /// Show every backend: state, connections, failures, the last health check
     List {
@@ -41,7 +41,7 @@ pub enum BackendSubcommand {
 }
 
 /// Which backend is meant.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub struct BackendCommandArgs {
     /// The backend's address, as `rustbalance backend list` shows it
     #[arg(value_name = "ADDRESS")]

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Arg, ArgGroup, ArgMatches, Args, value_parser};
+use clap::{ArgGroup, Args};
 
 /// `check --help` begins with this.
 pub(super) const LONG: &str = "Check a configuration and the keys it names; start and write \
@@ -16,10 +16,9 @@ pub(super) const LONG: &str = "Check a configuration and the keys it names; star
         rustbalance check --config rustbalance.toml\n  \
         rustbalance check --config rustbalance.toml --explain > effective.toml\n  \
         rustbalance check --onionbalance config.yaml",
-    group(ArgGroup::new("what").args(["config", "onionbalance"]).required(true).multiple(true)),
-    arg(state_dir_flag())
+    group(ArgGroup::new("what").args(["config", "onionbalance"]).required(true).multiple(true))
 )]
-pub struct CheckArgs {
+pub(crate) struct CheckArgs {
     /// The configuration file
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
@@ -31,16 +30,8 @@ pub struct CheckArgs {
     /// Print the effective configuration, defaults filled in, as TOML
     #[arg(long)]
     pub explain: bool,
-}
 
-/// `--state-dir`. It is no field of [`CheckArgs`], which programs make with a struct literal.
-fn state_dir_flag() -> Arg {
-    let flag = Arg::new("state_dir").long("state-dir").value_name("DIR");
-    flag.value_parser(value_parser!(PathBuf))
-        .help("The directory for keys, sockets and Tor's state, as `run --state-dir` takes it")
-}
-
-/// The value of `check --state-dir` in a whole command line.
-pub(crate) fn state_dir(matches: &ArgMatches) -> Option<PathBuf> {
-    matches.subcommand_matches("check")?.get_one("state_dir").cloned()
+    /// The directory for keys, sockets and Tor's state, as `run --state-dir` takes it
+    #[arg(long, value_name = "DIR")]
+    pub state_dir: Option<PathBuf>,
 }

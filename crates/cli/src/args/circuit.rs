@@ -7,7 +7,7 @@ use super::Target;
 use crate::limits;
 
 /// Arguments of `circuit`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(after_help = "Examples:\n  \
         rustbalance circuit ban 1/666 --for 600\n  \
         rustbalance circuit close 1/666\n  \
@@ -21,7 +21,7 @@ pub struct CircuitArgs {
 }
 
 /// What to do with circuits.
-#[derive(Debug, Subcommand)]
+#[derive(Clone, Debug, Subcommand)]
 pub enum CircuitSubcommand {
     /// Send a circuit's streams to the lane `banned`, or refuse them if it has no backend
     Ban(VerdictArgs),
@@ -50,7 +50,7 @@ pub enum CircuitSubcommand {
 }
 
 /// Which circuit is meant, and for how long.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub struct VerdictArgs {
     /// INSTANCE/NUMBER, or the circuit's address in a PROXY header
     #[arg(value_name = "ID")]

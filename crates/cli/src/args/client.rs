@@ -1,24 +1,20 @@
 //! The arguments and help text of `rustbalance client`.
 
-use clap::{Args, Command, Subcommand};
+use clap::{Args, Subcommand};
 
 use super::Target;
 
-/// `client`, which is no variant of `CliCommand`: programs match that without `_`.
-pub(super) fn command() -> Command {
-    ClientSubcommand::augment_subcommands(Command::new("client"))
-        .about("Authorize clients of a private service, remove them, list them")
-        .long_about(None)
-        .subcommand_required(true)
-        .arg_required_else_help(true)
-        .after_help(
-            "Examples:\n  \
-             rustbalance client add alice > alice.auth_private    makes a key for the client\n  \
-             rustbalance client add bob descriptor:x25519:N2NU...\n  \
-             rustbalance client remove alice\n\n\
-             The service needs `directory` in [service.clients]. In a cluster a change reaches all \
-             nodes.",
-        )
+/// Arguments of `client`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+        rustbalance client add alice > alice.auth_private    makes a key for the client\n  \
+        rustbalance client add bob descriptor:x25519:N2NU...\n  \
+        rustbalance client remove alice\n\n\
+        The service needs `directory` in [service.clients]. In a cluster a change reaches all \
+        nodes.")]
+pub(crate) struct ClientArgs {
+    #[command(subcommand)]
+    pub(crate) command: ClientSubcommand,
 }
 
 /// Which service is meant.
@@ -33,7 +29,7 @@ pub(crate) struct ClientTarget {
     pub(crate) process: Target,
 }
 
-/// What to do.
+/// The subcommands of `client`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClientSubcommand {
     /// Authorize a client; without a key, make one and print its private line once

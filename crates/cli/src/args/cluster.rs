@@ -3,18 +3,16 @@
 use std::os::fd::RawFd;
 use std::time::Duration;
 
-use clap::{Arg, ArgMatches, Args, Command, FromArgMatches as _, Subcommand, ValueEnum};
-use rustbalance_admin::ClusterVaultCommand;
+use clap::{Args, Subcommand, ValueEnum};
 use rustbalance_types::clock;
 
 use super::Target;
 use crate::limits::CLUSTER_TICKET_SECONDS_MAX;
 
-/// What `--help` tells first.
-pub const LONG: &str = "Several machines serve one onion address, and any of them may die. One of \
-                        them publishes at a time, with the introduction points of all.\n\nEach \
-                        machine has [cluster] in its configuration, and the same services with the \
-                        same keys.";
+/// `cluster --help` begins with this.
+pub(super) const LONG: &str = "Several machines serve one onion address, and any of them may die. \
+    One of them publishes at a time, with the introduction points of all.\n\nEach machine has \
+    [cluster] in its configuration, and the same services with the same keys.";
 
 /// What a node gets of the services' keys.
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -62,39 +60,9 @@ fn identity(text: &str) -> Result<String, &'static str> {
     }
 }
 
-fn approve() -> Command {
-    let code = Arg::new("code").value_name("CODE").required(true);
-    Target::augment_args(Command::new("approve"))
-        .about("Hand the keys to the node that asks for them with this code")
-        .long_about(
-            "Hand the keys to the node that asks for them with this code\n\nRun this on a node \
-             whose master key is open. Take the code from the asking machine itself: a stolen disk \
-             can ask too.",
-        )
-        .arg(code.help("The code, as `rustbalance status` prints it on the node that asks"))
-}
-
-/// The command in a whole command line, if that is `cluster approve` or has `--cluster`.
-pub(crate) fn cluster_vault_command(matches: &ArgMatches) -> Option<(ClusterVaultCommand, Target)> {
-    let (first, matches) = matches.subcommand()?;
-    let (second, matches) = matches.subcommand()?;
-    let command = match (first, second) {
-        ("cluster", "approve") => {
-            ClusterVaultCommand::Approve { code: matches.get_one::<String>("code")?.clone() }
-        }
-        ("vault", "lock") if matches.get_flag("cluster") => {
-            ClusterVaultCommand::Lock { all: matches.get_flag("all") }
-        }
-        ("vault", "wipe") if matches.get_flag("cluster") => ClusterVaultCommand::Wipe,
-        _ => return None,
-    };
-    Some((command, Target::from_arg_matches(matches).ok()?))
-}
-
 /// Arguments of `cluster`.
 #[derive(Debug, Args)]
-#[command(
-    after_help = "Examples:\n  \
+#[command(after_help = "Examples:\n  \
         rustbalance cluster init                    on the first machine\n  \
         rustbalance cluster ticket                  there, once for each further machine\n  \
         rustbalance cluster join rbt1.eyJjb...      on that machine\n  \
@@ -102,10 +70,8 @@ pub(crate) fn cluster_vault_command(matches: &ArgMatches) -> Option<(ClusterVaul
         To give a machine the keys as well:\n  \
         rustbalance cluster identity                on that machine\n  \
         rustbalance cluster ticket --grant credentials --for IDENTITY\n\n\
-        Each command asks the process that runs on this machine.",
-    subcommand(approve())
-)]
-pub struct ClusterArgs {
+        Each command asks the process that runs on this machine.")]
+pub(crate) struct ClusterArgs {
     /// What to do.
     #[command(subcommand)]
     pub command: ClusterSubcommand,
@@ -113,7 +79,7 @@ pub struct ClusterArgs {
 
 /// What to do.
 #[derive(Debug, Subcommand)]
-pub enum ClusterSubcommand {
+pub(crate) enum ClusterSubcommand {
     /// Create a cluster with this node as its only member
     ///
     /// A node that has lost more than half of the others looks for them, and goes on without them
@@ -230,5 +196,18 @@ pub enum ClusterSubcommand {
         /// Which running service is meant.
         #[command(flatten)]
         target: Target,
+    },
+    /// Hand the keys to the node that asks for them with this code
+    ///
+    /// Run this on a node whose master key is open. Take the code from the asking machine itself: a
+    /// stolen disk can ask too.
+    Approve {
+        /// Which running service is meant.
+        #[command(flatten)]
+        target: Target,
+
+        /// The code, as `rustbalance status` prints it on the node that asks
+        #[arg(value_name = "CODE")]
+        code: String,
     },
 }

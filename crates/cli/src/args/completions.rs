@@ -4,7 +4,7 @@ use clap::Args;
 use clap_complete::Shell;
 
 /// Arguments of `completions`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(after_help = "Examples:\n  \
         rustbalance completions bash > /etc/bash_completion.d/rustbalance\n  \
         rustbalance completions zsh > /usr/local/share/zsh/site-functions/_rustbalance\n  \

@@ -9,7 +9,7 @@ use super::backend_address;
 use crate::limits;
 
 /// Arguments of `ctor`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub struct CtorArgs {
     /// What to do with C tor daemons.
     #[command(subcommand)]
@@ -17,7 +17,7 @@ pub struct CtorArgs {
 }
 
 /// What to do with C tor daemons.
-#[derive(Debug, Subcommand)]
+#[derive(Clone, Debug, Subcommand)]
 pub enum CtorSubcommand {
     /// Write torrcs, OnionBalance's and HAProxy's configuration, and how to run them
     #[command(long_about = GENERATE_LONG)]
@@ -32,7 +32,7 @@ const GENERATE_LONG: &str = "Write the classic stack for an onion service into a
     alone (0700). Prints each service's onion address.";
 
 /// Arguments of `ctor generate`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(
     group(ArgGroup::new("served").args(["config", "backend"]).required(true).multiple(true)),
     after_help = "Examples:\n  \

@@ -6,7 +6,7 @@ use super::Target;
 use crate::limits;
 
 /// Arguments of `descriptor`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(after_help = "Examples:\n  \
         rustbalance descriptor show\n  \
         rustbalance descriptor verify main || mail -s 'look at the HSDirs' root\n  \
@@ -21,7 +21,7 @@ pub struct DescriptorArgs {
 }
 
 /// What to do with descriptors.
-#[derive(Debug, Subcommand)]
+#[derive(Clone, Debug, Subcommand)]
 pub enum DescriptorSubcommand {
     /// Show what was published: period, revision, points of each instance, each HSDir's receipt
     Show {
@@ -42,7 +42,7 @@ pub enum DescriptorSubcommand {
 }
 
 /// Arguments of `descriptor verify`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(
     after_help = "The running process asks every HSDir of every live period over Tor, which \
         takes some seconds to three minutes.\n\n\

@@ -6,7 +6,7 @@ use super::Target;
 use crate::limits;
 
 /// Arguments of `events`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(after_help = "Examples:\n  \
         rustbalance events\n  \
         rustbalance events --last 20 --follow\n  \

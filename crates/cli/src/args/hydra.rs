@@ -5,7 +5,7 @@ use clap::{Args, Subcommand};
 use super::Target;
 
 /// Arguments of `hydra`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(after_help = "Examples:\n  \
         rustbalance hydra status\n  \
         rustbalance hydra swap 2                  a standby takes the place of instance 2\n  \
@@ -23,7 +23,7 @@ pub struct HydraArgs {
 }
 
 /// What to do.
-#[derive(Debug, Subcommand)]
+#[derive(Clone, Debug, Subcommand)]
 pub enum HydraSubcommand {
     /// Show which instances stand by, which are flooded, and which were replaced
     Status {
@@ -40,7 +40,7 @@ pub enum HydraSubcommand {
 }
 
 /// Arguments of `hydra swap`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub struct SwapArgs {
     /// The instance's number, as `rustbalance status` shows it
     #[arg(value_name = "INSTANCE")]

@@ -3,9 +3,7 @@
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
-use clap::{
-    Arg, ArgMatches, Args, Command, FromArgMatches as _, Subcommand, ValueEnum, value_parser,
-};
+use clap::{Args, Subcommand, ValueEnum, value_parser};
 use rustbalance_types::clock::unix_seconds;
 use rustbalance_vault::certificate_request::CaNonce;
 
@@ -13,9 +11,7 @@ use crate::limits::{CREDENTIALS_PERIODS_MAX, PERIOD_MINUTES_MAX, PERIOD_MINUTES_
 
 /// Arguments of `key`.
 #[derive(Debug, Args)]
-#[command(
-    subcommand(csr()),
-    after_help = "Examples:\n  \
+#[command(after_help = "Examples:\n  \
     rustbalance key new master.key\n  \
     rustbalance key import /var/lib/tor/site site/master.key\n  \
     rustbalance key import - master.key < reply-of-add-onion\n  \
@@ -27,9 +23,8 @@ use crate::limits::{CREDENTIALS_PERIODS_MAX, PERIOD_MINUTES_MAX, PERIOD_MINUTES_
     rustbalance key seal master.key sealed.key\n\n\
     A key file must belong to the user who runs RustBalance or root, have mode 0600, and no other\n\
     user may write to any directory on the way to it; secrets that systemd, Kubernetes or Docker\n\
-    mount are read as well. Existing files are never overwritten."
-)]
-pub struct KeyArgs {
+    mount are read as well. Existing files are never overwritten.")]
+pub(crate) struct KeyArgs {
     /// What opens a key that is sealed
     #[command(flatten)]
     pub opening: OpeningArgs,
@@ -40,7 +35,7 @@ pub struct KeyArgs {
 }
 
 /// What opens a sealed key; without any of these, the passphrase is asked for.
-#[derive(Debug, Default, Args)]
+#[derive(Clone, Debug, Default, Args)]
 pub struct OpeningArgs {
     /// For a sealed key: the file of age-keygen that opens it
     #[arg(long, value_name = "FILE", global = true, conflicts_with = "passphrase_fd")]
@@ -52,7 +47,7 @@ pub struct OpeningArgs {
 
 /// What to do with a key.
 #[derive(Debug, Subcommand)]
-pub enum KeySubcommand {
+pub(crate) enum KeySubcommand {
     /// Make a new key and print its onion address
     New {
         /// The file to make
@@ -124,6 +119,14 @@ pub enum KeySubcommand {
         #[arg(long, value_name = "PROGRAM")]
         published_by: Option<PublishedBy>,
     },
+    /// Print the signed request that proves an onion name to a certificate authority
+    Csr {
+        /// The master key
+        key: PathBuf,
+        /// The authority's nonce: 8 to 128 bytes
+        #[arg(long, value_name = "HEX")]
+        nonce: CaNonce,
+    },
 }
 
 /// A program that may have given a key away. A key does not say who has published under it.
@@ -131,38 +134,6 @@ pub enum KeySubcommand {
 pub enum PublishedBy {
     /// GoBalance, which signed with a nonce that is no secret.
     Gobalance,
-}
-
-/// Arguments of `key csr`.
-#[derive(Debug)]
-pub(crate) struct CsrArgs {
-    pub key: PathBuf,
-    pub nonce: CaNonce,
-    pub opening: OpeningArgs,
-}
-
-/// `key csr`. It is no variant of [`KeySubcommand`], which programs match without `..`.
-fn csr() -> Command {
-    let key = Arg::new("key").value_name("KEY").required(true);
-    let nonce = Arg::new("nonce").long("nonce").value_name("HEX").required(true);
-    Command::new("csr")
-        .about("Print the signed request that proves an onion name to a certificate authority")
-        .arg(key.value_parser(value_parser!(PathBuf)).help("The master key"))
-        .arg(
-            nonce
-                .value_parser(value_parser!(CaNonce))
-                .help("The authority's nonce: 8 to 128 bytes"),
-        )
-}
-
-/// The arguments in a whole command line, if that is `key csr`.
-pub(crate) fn csr_command(matches: &ArgMatches) -> Option<CsrArgs> {
-    let matches = matches.subcommand_matches("key")?.subcommand_matches("csr")?;
-    Some(CsrArgs {
-        key: matches.get_one::<PathBuf>("key")?.clone(),
-        nonce: matches.get_one::<CaNonce>("nonce")?.clone(),
-        opening: OpeningArgs::from_arg_matches(matches).ok()?,
-    })
 }
 
 /// A day, or a time of a day, in UTC.

@@ -5,7 +5,7 @@ use clap::Args;
 use super::Target;
 
 /// Arguments of `log`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(after_help = "Examples:\n  \
         rustbalance log                              show the level\n  \
         rustbalance log debug                        everything\n  \

@@ -17,7 +17,7 @@ pub(super) const LONG: &str = "Run the onion service until SIGTERM or SIGINT.\n\
     once.";
 
 /// Arguments of `run`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(
     group(
         ArgGroup::new("what")
@@ -77,14 +77,6 @@ pub struct RunArgs {
 }
 
 impl RunArgs {
-    /// The configuration that these arguments make, for a program that needs a [`Config`].
-    ///
-    /// # Errors
-    /// Everything that is wrong, and each key that only a [`FullConfig`] can carry.
-    pub fn config(&self) -> Result<Config, Vec<String>> {
-        self.full_config()?.try_into().map_err(lines)
-    }
-
     /// The configuration that these arguments make: the file's or the command line's own. An error
     /// is a sentence for each thing that is wrong.
     pub(crate) fn full_config(&self) -> Result<FullConfig, Vec<String>> {

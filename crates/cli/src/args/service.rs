@@ -2,30 +2,26 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Command, Subcommand};
+use clap::{Args, Subcommand};
 use rustbalance_config::address::parse_backend_argument;
 use rustbalance_proxy::config::BackendAddress;
 
 use super::Target;
 
-/// `service`, which is no variant of `CliCommand`: programs match that without `_`.
-pub(super) fn command() -> Command {
-    ServiceSubcommand::augment_subcommands(Command::new("service"))
-        .about("Add a service to the running process, remove it, list them")
-        .long_about(None)
-        .subcommand_required(true)
-        .arg_required_else_help(true)
-        .after_help(
-            "Examples:\n  \
-             rustbalance service add mirror --port 80=127.0.0.1:8080 --wait\n  \
-             rustbalance service add --key - --port 80=unix:/run/app.sock < mirror.txt\n  \
-             rustbalance service remove mirror\n\n\
-             An added service survives a reload and an upgrade, and ends at a restart. The process \
-             writes its key to no disk.",
-        )
+/// Arguments of `service`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+        rustbalance service add mirror --port 80=127.0.0.1:8080 --wait\n  \
+        rustbalance service add --key - --port 80=unix:/run/app.sock < mirror.txt\n  \
+        rustbalance service remove mirror\n\n\
+        An added service survives a reload and an upgrade, and ends at a restart. The process \
+        writes its key to no disk.")]
+pub(crate) struct ServiceArgs {
+    #[command(subcommand)]
+    pub(crate) command: ServiceSubcommand,
 }
 
-/// What to do.
+/// The subcommands of `service`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ServiceSubcommand {
     /// Add a service and print its address; without --key, also print its new key, once

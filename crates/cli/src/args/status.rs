@@ -5,7 +5,7 @@ use clap::Args;
 use super::Target;
 
 /// Arguments of `status`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(after_help = "Examples:\n  \
         rustbalance status\n  \
         rustbalance status --config rustbalance.toml --json\n  \

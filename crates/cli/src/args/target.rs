@@ -4,10 +4,10 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use rustbalance_config::import::onionbalance::OnionBalance;
-use rustbalance_config::{Config, ConfigError, FullConfig};
+use rustbalance_config::{ConfigError, FullConfig};
 
 /// Which running service is meant.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub struct Target {
     /// The configuration file of the running service
     #[arg(long, value_name = "FILE", conflicts_with = "socket")]
@@ -20,15 +20,6 @@ pub struct Target {
     /// The admin socket of the running service
     #[arg(long, value_name = "PATH")]
     pub socket: Option<PathBuf>,
-}
-
-/// As `--config` and `--onionbalance` are read by `run`, for a program that needs a [`Config`]: a
-/// key that only a [`FullConfig`] can carry is an error.
-pub fn configuration(
-    config: Option<&Path>,
-    onionbalance: Option<&Path>,
-) -> Option<Result<Config, ConfigError>> {
-    Some(full_configuration(config, onionbalance)?.and_then(Config::try_from))
 }
 
 /// The configuration that `--config` and `--onionbalance` make together, as in `run`; `None`
@@ -48,7 +39,7 @@ pub(crate) fn full_configuration(
 
 #[cfg(test)]
 mod tests {
-    use super::configuration;
+    use super::full_configuration;
 
     const INSTANCE: &str = "25njqamcweflpvkl73j4szahhihoc4xt3ktcgjnpaingr5yhkenl5sid.onion";
 
@@ -62,13 +53,13 @@ mod tests {
         let text = format!("services:\n- key: k\n  instances:\n  - address: {INSTANCE}\n");
         std::fs::write(&yaml, text).expect("it is ours");
         let socket = |config, onionbalance| {
-            let found = configuration(config, onionbalance).expect("a file is named");
+            let found = full_configuration(config, onionbalance).expect("a file is named");
             found.map(|config| config.admin_socket()).map_err(|error| error.to_string())
         };
         let expected = directory.path().join("here/admin.sock");
         assert_eq!(socket(Some(&*base), Some(&*yaml)), Ok(expected));
         assert!(socket(Some(&*base), None).expect_err("no service").contains("service"));
         assert!(socket(None, Some(&*yaml)).is_ok());
-        assert!(configuration(None, None).is_none());
+        assert!(full_configuration(None, None).is_none());
     }
 }

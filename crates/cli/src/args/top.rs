@@ -10,7 +10,7 @@ pub(super) const LONG: &str = "Watch instances, backends and links live, with ra
     two polls.\n\nPress ? for the keys. A backend can be drained and put back from here.";
 
 /// Arguments of `top`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(after_help = "Examples:\n  \
         rustbalance top\n  \
         rustbalance top --config rustbalance.toml --every 5\n  \

@@ -9,7 +9,7 @@ pub(super) const LONG: &str = "Tune this machine for an onion service: show what
     change it, check it, put it back.\n\nWithout a command it shows the plan, and changes nothing.";
 
 /// Arguments of `tune`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(after_help = "Examples:\n  \
         rustbalance tune                    current and wanted values, with reasons\n  \
         sudo rustbalance tune apply         save the original values, then change them\n  \

@@ -6,7 +6,7 @@ use super::Target;
 use crate::limits;
 
 /// Arguments of `turbo`.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 #[command(after_help = "Examples:\n  \
         rustbalance turbo status\n  \
         rustbalance turbo set 4         four instances serve the same onion address\n  \
@@ -27,7 +27,7 @@ pub struct TurboArgs {
 }
 
 /// What to do.
-#[derive(Debug, Subcommand)]
+#[derive(Clone, Debug, Subcommand)]
 pub enum TurboSubcommand {
     /// Turn Turbo on: as many instances as were chosen last
     On(TurboChange),
@@ -61,7 +61,7 @@ pub enum TurboSubcommand {
 }
 
 /// How a change is answered.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub struct TurboChange {
     /// Do not wait for the change to complete
     #[arg(long)]

@@ -1,11 +1,23 @@
 //! The arguments and help text of `rustbalance upgrade`.
 
-use clap::{ArgMatches, Args, Command, FromArgMatches as _, value_parser};
+use clap::{Args, value_parser};
 
 use super::Target;
 use crate::limits::HANDOVER_SECONDS_MAX;
 
+/// `upgrade --help` begins with this.
+pub(super) const LONG: &str = "Replace the running process with the installed program, without a \
+    gap.\n\n\
+    The running process starts the program that is now at its path, as at SIGUSR2. The command \
+    shows the progress, and exits with 0 when the new process has taken over; the old process \
+    drains afterwards. If the new process fails, the old process continues, and the command prints \
+    the reason and exits with 1. Interrupting the command does not stop the upgrade.";
+
+/// Arguments of `upgrade`.
 #[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  \
+        rustbalance upgrade\n  \
+        rustbalance upgrade --config /etc/rustbalance/shop.toml")]
 pub(crate) struct UpgradeArgs {
     #[command(flatten)]
     pub(crate) target: Target,
@@ -21,28 +33,4 @@ pub(crate) struct UpgradeArgs {
     /// Stop waiting after this time, and exit with 1; the upgrade continues
     #[arg(long, value_name = "SECONDS", default_value_t = HANDOVER_SECONDS_MAX)]
     pub(crate) timeout: u64,
-}
-
-/// The command; it is in clap's matches alone.
-pub(super) fn command() -> Command {
-    UpgradeArgs::augment_args(Command::new("upgrade"))
-        .about("Replace the running process with the installed program, without a gap")
-        .long_about(
-            "Replace the running process with the installed program, without a gap.\n\nThe running \
-             process starts the program that is now at its path, as at SIGUSR2. The command shows \
-             the progress, and exits with 0 when the new process has taken over; the old process \
-             drains afterwards. If the new process fails, the old process continues, and the \
-             command prints the reason and exits with 1. Interrupting the command does not stop \
-             the upgrade.",
-        )
-        .after_help(
-            "Examples:\n  \
-             rustbalance upgrade\n  \
-             rustbalance upgrade --config /etc/rustbalance/shop.toml",
-        )
-}
-
-/// The arguments, if the command is `upgrade`.
-pub(crate) fn upgrade_command(matches: &ArgMatches) -> Option<UpgradeArgs> {
-    UpgradeArgs::from_arg_matches(matches.subcommand_matches("upgrade")?).ok()
 }

@@ -1,6 +1,6 @@
 //! The arguments and help text of `rustbalance vault`.
 
-use clap::{Arg, ArgAction, Args, Subcommand};
+use clap::{Args, Subcommand};
 
 use super::Target;
 
@@ -15,20 +15,15 @@ use super::Target;
         they are locked, the service keeps serving clients and publishing the descriptors of \
         current time periods. A new time period, which begins once a day, waits until the keys are \
         open.")]
-pub struct VaultArgs {
+pub(crate) struct VaultArgs {
     /// What to do.
     #[command(subcommand)]
     pub command: VaultSubcommand,
 }
 
-fn cluster_flag() -> Arg {
-    let flag = Arg::new("cluster").long("cluster").action(ArgAction::SetTrue);
-    flag.help("On all nodes of the cluster; a node that is not reached obeys when it is back")
-}
-
 /// What to do.
 #[derive(Debug, Subcommand)]
-pub enum VaultSubcommand {
+pub(crate) enum VaultSubcommand {
     /// Show the state of each service's keys, and when they expire
     Status {
         /// Print JSON
@@ -40,7 +35,6 @@ pub enum VaultSubcommand {
         target: Target,
     },
     /// Wipe sealed keys from memory
-    #[command(arg(cluster_flag()))]
     Lock {
         /// Also wipe the credentials of the current time periods: publishing stops
         #[arg(long)]
@@ -49,6 +43,10 @@ pub enum VaultSubcommand {
         /// Which running service is meant.
         #[command(flatten)]
         target: Target,
+
+        /// On all nodes of the cluster; a node that is not reached obeys when it is back
+        #[arg(long)]
+        cluster: bool,
     },
     /// Open sealed keys, as [vault] unlock says or with a passphrase; in a cluster, on all nodes
     Unlock {
@@ -61,7 +59,6 @@ pub enum VaultSubcommand {
         target: Target,
     },
     /// Lock everything, and remove the sealed files from this machine
-    #[command(arg(cluster_flag()))]
     Wipe {
         /// Yes, remove them
         #[arg(long, required = true)]
@@ -70,5 +67,9 @@ pub enum VaultSubcommand {
         /// Which running service is meant.
         #[command(flatten)]
         target: Target,
+
+        /// On all nodes of the cluster; a node that is not reached obeys when it is back
+        #[arg(long)]
+        cluster: bool,
     },
 }

@@ -19,7 +19,7 @@ fn directory() -> tempfile::TempDir {
 
 /// `check --config`
 fn args(config: PathBuf, explain: bool) -> CheckArgs {
-    CheckArgs { config: Some(config), onionbalance: None, explain }
+    CheckArgs { config: Some(config), onionbalance: None, explain, state_dir: None }
 }
 
 /// Write `text` as a configuration and check it: code, stdout, stderr.
@@ -27,7 +27,7 @@ fn checked(directory: &Path, text: &str, explain: bool) -> (u8, String, String) 
     let config = directory.join("rustbalance.toml");
     std::fs::write(&config, text).expect("the configuration is written");
     let (mut out, mut err) = (Vec::new(), Vec::new());
-    let code = check(&args(config, explain), None, &mut out, &mut err).expect("a Vec takes all");
+    let code = check(&args(config, explain), &mut out, &mut err).expect("a Vec takes all");
     let text = |bytes| String::from_utf8(bytes).expect("UTF-8");
     (code, text(out), text(err))
 }
@@ -115,7 +115,7 @@ fn mistakes_and_an_absent_file_are_78_with_the_place() {
 
     let args = args(directory.path().join("absent.toml"), false);
     let (mut out, mut err) = (Vec::new(), Vec::new());
-    let code = check(&args, None, &mut out, &mut err).expect("a Vec takes all");
+    let code = check(&args, &mut out, &mut err).expect("a Vec takes all");
     assert_eq!(code, 78);
     assert!(String::from_utf8_lossy(&err).contains("absent.toml: cannot read"));
 }
@@ -161,9 +161,9 @@ fn a_missing_unlock_file_fails_and_a_taken_address_of_the_cluster_is_named() {
     );
     let config = directory.path().join("rustbalance.toml");
     std::fs::write(&config, text).expect("there is room");
-    let args = super::CheckArgs { config: Some(config), onionbalance: None, explain: false };
+    let args = args(config, false);
     let (mut out, mut err) = (Vec::new(), Vec::new());
-    let code = super::check(&args, None, &mut out, &mut err).expect("there is room");
+    let code = super::check(&args, &mut out, &mut err).expect("there is room");
     let said = String::from_utf8(err).expect("it is text");
     assert!(code == 78 && said.contains("gone; correct `unlock`"), "{said}");
     assert!(

@@ -1,25 +1,32 @@
 //! `rustbalance key csr`: prints the request that proves an onion name to a certificate authority.
 
 use std::io::Write;
+use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use rustbalance_vault::{Credentials, MasterKey, certificate_request};
+use rustbalance_vault::certificate_request::{self, CaNonce};
+use rustbalance_vault::unlock::Unlocker;
+use rustbalance_vault::{Credentials, MasterKey};
 
-use super::{one_line, unlocker};
-use crate::args::CsrArgs;
+use super::one_line;
 use crate::limits::CREDENTIALS_FILE_BYTES_MAX;
 
-pub(super) fn execute(args: &CsrArgs, out: &mut impl Write) -> anyhow::Result<()> {
+pub(super) fn print_request(
+    key_file: &Path,
+    nonce: &CaNonce,
+    unlocker: &Unlocker,
+    out: &mut impl Write,
+) -> anyhow::Result<()> {
     // With the limit of credentials, so that they are refused as what they are.
-    let read = unlocker(&args.opening)?.read(&args.key, CREDENTIALS_FILE_BYTES_MAX);
+    let read = unlocker.read(key_file, CREDENTIALS_FILE_BYTES_MAX);
     let (bytes, protection) = read.map_err(one_line)?;
     ensure!(
         !Credentials::is_one(&bytes),
         "{} has credentials, and only the master key can sign the request; run this command where \
          the master key is",
-        args.key.display()
+        key_file.display()
     );
-    let (key, _) = MasterKey::parse(&args.key, &bytes, protection).map_err(one_line)?;
-    let request = certificate_request::sign(&key, &args.nonce);
+    let (key, _) = MasterKey::parse(key_file, &bytes, protection).map_err(one_line)?;
+    let request = certificate_request::sign(&key, nonce);
     out.write_all(request.as_bytes()).context("cannot print the request")
 }

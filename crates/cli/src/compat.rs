@@ -1,0 +1,83 @@
+//! The released shapes of the arguments that have grown since, and the released functions that take
+//! them. Only the forwards in the library's `src/compat/cli.rs` use this module.
+//!
+//! A released type defines no argument and no help text. Its current counterpart in [`crate::args`]
+//! parses the command line, and the result is converted: a later flag is dropped, and a later
+//! subcommand is an error.
+
+#![expect(missing_docs, reason = "fields and variants are documented at their counterparts")]
+
+mod commands;
+mod conversion;
+mod root;
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::process::ExitCode;
+
+use clap::{CommandFactory as _, FromArgMatches as _};
+use rustbalance_config::{Config, ConfigError};
+
+pub use self::commands::{
+    ReleasedCheckArgs, ReleasedClusterArgs, ReleasedClusterCommand, ReleasedDoctorArgs,
+    ReleasedImportArgs, ReleasedImportCommand, ReleasedKeyArgs, ReleasedKeyCommand,
+    ReleasedVaultArgs, ReleasedVaultCommand,
+};
+use self::conversion::Released as _;
+pub use self::root::{ReleasedCli, ReleasedCliCommand};
+use crate::args::{RunArgs, full_configuration, print_error};
+use crate::{check, doctor, import, key};
+
+/// Reads the command line `arguments`, the program's name first.
+///
+/// # Errors
+/// The exit code, after the help or the mistake was printed: 0 for `--help` and `--version`,
+/// [`EXIT_USAGE`](crate::args::EXIT_USAGE) for a wrong command line.
+pub fn parse<I, T>(arguments: I) -> Result<ReleasedCli, u8>
+where
+    I: IntoIterator<Item = T>,
+    T: Into<OsString> + Clone,
+{
+    let matches = ReleasedCli::command().try_get_matches_from(arguments).map_err(print_error)?;
+    ReleasedCli::from_arg_matches(&matches).map_err(print_error)
+}
+
+/// Runs `rustbalance check`.
+pub fn run_check(args: &ReleasedCheckArgs) -> ExitCode {
+    check::run(&args.clone().into_current())
+}
+
+/// Runs `rustbalance doctor`.
+pub fn run_doctor(args: &ReleasedDoctorArgs) -> ExitCode {
+    doctor::run(&args.clone().into_current())
+}
+
+/// Runs `rustbalance import`.
+pub fn run_import(args: &ReleasedImportArgs) -> ExitCode {
+    import::run(&args.clone().into_current())
+}
+
+/// Runs `rustbalance key`.
+pub fn run_key(args: &ReleasedKeyArgs) -> ExitCode {
+    key::run(&args.clone().into_current())
+}
+
+/// Loads the files of `--config` and `--onionbalance` as `run` does; `None` if neither is given. A
+/// key that only a `FullConfig` can carry is an error.
+pub fn configuration(
+    config: Option<&Path>,
+    onionbalance: Option<&Path>,
+) -> Option<Result<Config, ConfigError>> {
+    Some(full_configuration(config, onionbalance)?.and_then(Config::try_from))
+}
+
+impl RunArgs {
+    /// Returns the configuration that these arguments make.
+    ///
+    /// # Errors
+    /// A sentence for each mistake, and for each key that only a `FullConfig` can carry.
+    pub fn config(&self) -> Result<Config, Vec<String>> {
+        let config = Config::try_from(self.full_config()?);
+        config.map_err(|error| error.to_string().lines().map(str::to_owned).collect())
+    }
+}

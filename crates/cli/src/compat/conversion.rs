@@ -1,0 +1,143 @@
+//! Implements clap's traits for a released type by means of its current counterpart.
+
+use clap::error::ErrorKind;
+use clap::{ArgMatches, Command, FromArgMatches};
+
+/// A released type of arguments, which holds a part of what its current counterpart holds.
+pub(super) trait Released: Clone {
+    /// The counterpart in [`crate::args`].
+    type Current: FromArgMatches;
+
+    /// The names of the direct subcommands that the released type can hold.
+    const SUBCOMMANDS: &[&str] = &[];
+
+    /// Drops later flags; returns `None` for a later subcommand.
+    fn from_current(current: Self::Current) -> Option<Self>;
+
+    /// Gives later flags their defaults.
+    fn into_current(self) -> Self::Current;
+}
+
+/// Converts the value that was parsed from `matches`. A later subcommand gets clap's error for an
+/// unknown one.
+pub(super) fn convert<T: Released>(
+    current: T::Current,
+    matches: &ArgMatches,
+) -> Result<T, clap::Error> {
+    T::from_current(current).ok_or_else(|| {
+        let path = std::iter::successors(matches.subcommand(), |(_, inner)| inner.subcommand());
+        let later = path.map(|(name, _)| name).find(|name| !T::SUBCOMMANDS.contains(name));
+        let text = format!("the subcommand '{}' wasn't recognized", later.unwrap_or_default());
+        clap::Error::raw(ErrorKind::InvalidSubcommand, text)
+    })
+}
+
+/// Adds to `parent` the subcommands of `augment` that `T` can hold. The later ones stay out,
+/// because a program that flattens `T` into its own enum may use their names.
+pub(super) fn add_subcommands<T: Released>(
+    parent: Command,
+    augment: fn(Command) -> Command,
+) -> Command {
+    let current = augment(Command::new(""));
+    let released = current.get_subcommands().filter(|sub| T::SUBCOMMANDS.contains(&sub.get_name()));
+    // Without a display order, a subcommand is listed after those that `parent` has.
+    parent.subcommands(released.map(|sub| sub.clone().display_order(None)))
+}
+
+/// Implements `clap::FromArgMatches` and the named trait for a [`Released`] type.
+macro_rules! implement {
+    (Args for $released:ty) => {
+        implement!(FromArgMatches for $released);
+
+        impl clap::Args for $released {
+            fn group_id() -> Option<clap::Id> {
+                <Self as Released>::Current::group_id()
+            }
+
+            fn augment_args(command: clap::Command) -> clap::Command {
+                <Self as Released>::Current::augment_args(command)
+            }
+
+            fn augment_args_for_update(command: clap::Command) -> clap::Command {
+                <Self as Released>::Current::augment_args_for_update(command)
+            }
+        }
+    };
+    (Subcommand for $released:ty) => {
+        implement!(FromArgMatches for $released);
+
+        impl clap::Subcommand for $released {
+            fn augment_subcommands(parent: clap::Command) -> clap::Command {
+                let augment = <Self as Released>::Current::augment_subcommands;
+                $crate::compat::conversion::add_subcommands::<Self>(parent, augment)
+            }
+
+            fn augment_subcommands_for_update(parent: clap::Command) -> clap::Command {
+                let augment = <Self as Released>::Current::augment_subcommands_for_update;
+                $crate::compat::conversion::add_subcommands::<Self>(parent, augment)
+            }
+
+            fn has_subcommand(name: &str) -> bool {
+                Self::SUBCOMMANDS.contains(&name)
+            }
+        }
+    };
+    (FromArgMatches for $released:ty) => {
+        impl clap::FromArgMatches for $released {
+            fn from_arg_matches(matches: &clap::ArgMatches) -> Result<Self, clap::Error> {
+                let current = <Self as Released>::Current::from_arg_matches(matches)?;
+                $crate::compat::conversion::convert(current, matches)
+            }
+
+            fn update_from_arg_matches(
+                &mut self,
+                matches: &clap::ArgMatches,
+            ) -> Result<(), clap::Error> {
+                let mut current = self.clone().into_current();
+                current.update_from_arg_matches(matches)?;
+                *self = $crate::compat::conversion::convert(current, matches)?;
+                Ok(())
+            }
+        }
+    };
+}
+
+/// Declares a released enum whose variants and fields have the names that they have in the current
+/// enum. A line has the subcommand's name, its variant, and after `with` the defaults of later
+/// fields.
+macro_rules! released_subcommands {
+    ($released:ident from $current:ident {
+        $($name:literal => $variant:ident { $($field:ident: $type:ty),* $(,)? }
+            $(with { $($later:ident: $default:expr),* })?,)*
+    }) => {
+        #[derive(Clone, Debug)]
+        pub enum $released {
+            $($variant { $($field: $type),* },)*
+        }
+
+        impl Released for $released {
+            type Current = $current;
+
+            const SUBCOMMANDS: &[&str] = &[$($name),*];
+
+            fn from_current(current: $current) -> Option<Self> {
+                $(if let $current::$variant { $($field,)* .. } = current {
+                    return Some(Self::$variant { $($field),* });
+                })*
+                None
+            }
+
+            fn into_current(self) -> $current {
+                match self {
+                    $(Self::$variant { $($field),* } => {
+                        $current::$variant { $($field,)* $($($later: $default),*)? }
+                    })*
+                }
+            }
+        }
+
+        implement!(Subcommand for $released);
+    };
+}
+
+pub(super) use {implement, released_subcommands};
