@@ -14,3 +14,4 @@ mod reverse_proxy;
 mod starting;
 mod torrc;
 mod tuning;
+mod vault;

@@ -1,0 +1,94 @@
+//! A program locks, unlocks and wipes the sealed keys of its running services.
+
+use rustbalance::{FullConfig, Launch, MasterKey, Passphrase, Running, VaultError};
+use rustbalance_admin::status::KeysState::{self, Locked, Open};
+use rustbalance_vault::file;
+use rustbalance_vault::sealed::{SealTo, seal_with};
+use support::program::{NO_NETWORK, Place};
+
+/// The logarithm of scrypt's work factor: low, so that an unlock takes no second.
+const SCRYPT_LOG: u8 = 10;
+
+fn passphrase(text: &str) -> Passphrase {
+    Passphrase::from_bytes(text.as_bytes()).expect("the passphrase is not empty")
+}
+
+/// Writes a new key to `sealed.key`, and its address beside it, as `rustbalance key seal` does.
+fn write_sealed_key(place: &Place, passphrase: Passphrase) {
+    let key = MasterKey::generate();
+    key.create_new(&place.path("unsealed.key")).expect("the file is new");
+    let bytes = std::fs::read(place.path("unsealed.key")).expect("the file was written");
+    let sealed = seal_with(&bytes, &SealTo::Passphrase(passphrase), SCRYPT_LOG);
+    let path = place.path("sealed.key");
+    file::create_new(&path, &sealed.expect("a key can be sealed")).expect("the file is new");
+    let address = format!("{}\n", key.onion_address());
+    file::create_new(&file::sealed_address_file(&path), address.as_bytes())
+        .expect("the file is new");
+}
+
+/// Starts a service for each name, with the key in `NAME.key`. Sealed keys start locked.
+fn start(place: &Place, names: &[&str]) -> Running {
+    let service = |name: &&str| {
+        format!(
+            "[[service]]\nname = \"{name}\"\nkey = \"{name}.key\"\n\
+             [[service.port]]\nvirtual = 80\nhello = true\n"
+        )
+    };
+    let services: String = names.iter().map(service).collect();
+    place.configure(&format!(
+        "state_dir = \"state\"\n[vault]\nunlock = \"wait\"\n{services}\
+         [turbo]\ninstances = 1\n{NO_NETWORK}"
+    ));
+    let config = FullConfig::load(&place.path("rustbalance.toml")).expect("the file is right");
+    rustbalance::install_crypto();
+    Launch::new_full(config).start(drop).expect("no network is needed")
+}
+
+fn states(running: &Running) -> Vec<KeysState> {
+    running.status().services.iter().map(|service| service.vault.state).collect()
+}
+
+#[test]
+fn a_sealed_key_is_unlocked_locked_and_wiped_and_a_plain_key_is_left_alone() {
+    let place = Place::new();
+    let right = passphrase("correct horse");
+    write_sealed_key(&place, passphrase("correct horse"));
+    MasterKey::generate().create_new(&place.path("plain.key")).expect("the file is new");
+    let running = start(&place, &["sealed", "plain"]);
+    assert_eq!(states(&running), [Locked, Open]);
+
+    let without = running.unlock_keys(None);
+    assert!(matches!(without, Err(VaultError::WantsPassphrase(_))), "{without:?}");
+    let wrong = running.unlock_keys(Some(&passphrase("wrong horse")));
+    assert!(matches!(wrong, Err(VaultError::Key { .. })), "{wrong:?}");
+    assert_eq!(states(&running), [Locked, Open]);
+
+    for all in [false, true] {
+        assert_eq!(running.unlock_keys(Some(&right)).expect("the key is locked"), ["sealed"]);
+        assert_eq!(states(&running), [Open, Open]);
+        assert_eq!(running.lock_keys(all).expect("a key is sealed"), ["sealed"]);
+        assert_eq!(states(&running), [Locked, Open]);
+        assert!(place.path("sealed.key").exists(), "a lock deletes no key");
+    }
+
+    running.unlock_keys(Some(&right)).expect("the key is locked");
+    let again = running.unlock_keys(None);
+    assert!(matches!(again, Err(VaultError::NothingLocked)), "{again:?}");
+
+    let deleted = running.wipe_keys().expect("a key is sealed");
+    assert!(deleted.contains(&place.path("sealed.key")), "{deleted:?}");
+    assert!(deleted.iter().all(|path| !path.exists()), "{deleted:?}");
+    assert!(place.path("plain.key").exists());
+    assert_eq!(states(&running), [Locked, Open]);
+}
+
+#[test]
+fn without_a_sealed_key_nothing_is_locked_or_deleted() {
+    let place = Place::new();
+    MasterKey::generate().create_new(&place.path("plain.key")).expect("the file is new");
+    let running = start(&place, &["plain"]);
+    assert!(matches!(running.lock_keys(true), Err(VaultError::NothingSealed)));
+    assert!(matches!(running.wipe_keys(), Err(VaultError::NothingSealed)));
+    assert!(place.path("plain.key").exists());
+    assert_eq!(states(&running), [Open]);
+}
