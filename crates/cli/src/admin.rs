@@ -10,7 +10,8 @@ use rustbalance_admin::http::token::{
 use rustbalance_config::{Config, DASHBOARD_SERVICE, Overrides};
 use rustbalance_vault::MasterKey;
 
-use crate::args::{AdminArgs, AdminSubcommand, EXIT_FAILED, TokenArgs, full_configuration};
+use crate::args::{AdminArgs, AdminSubcommand, EXIT_FAILED, TokenArgs};
+use crate::configuration;
 use crate::target::{TargetError, locate};
 
 /// Run the command.
@@ -34,7 +35,7 @@ pub fn run(args: &AdminArgs) -> ExitCode {
 }
 
 fn config(args: &TokenArgs) -> Result<Config, TargetError> {
-    let config = full_configuration(args.config.as_deref(), args.onionbalance.as_deref());
+    let config = configuration::from_files(args.config.as_deref(), args.onionbalance.as_deref());
     let config = config.unwrap_or_else(|| Ok(Config::from_backends(&[], true).into()));
     let overrides = Overrides { state_dir: args.state_dir.clone(), ..Overrides::default() };
     let config = config.and_then(|full| full.config.with_overrides(&overrides));

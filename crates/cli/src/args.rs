@@ -37,8 +37,6 @@ mod vault;
 use std::ffi::OsString;
 
 use clap::{Parser, Subcommand};
-use rustbalance_config::address::parse_backend_argument;
-use rustbalance_proxy::config::BackendAddress;
 
 pub use self::admin::{AdminArgs, AdminSubcommand, TokenArgs};
 pub use self::backend::{BackendArgs, BackendCommandArgs, BackendSubcommand};
@@ -63,7 +61,6 @@ pub(crate) use self::service::{AddServiceArgs, ServiceArgs, ServiceSubcommand};
 pub(crate) use self::speed::SpeedArgs;
 pub use self::status::StatusArgs;
 pub use self::target::Target;
-pub(crate) use self::target::full_configuration;
 #[cfg(feature = "top")]
 pub use self::top::TopArgs;
 pub use self::tune::{TuneArgs, TuneSubcommand};
@@ -191,11 +188,6 @@ fn exit_code(error: &clap::Error) -> u8 {
         DisplayHelp | DisplayVersion => 0,
         _ => EXIT_USAGE,
     }
-}
-
-/// `--backend`, of more than one subcommand. The error text lists the valid forms.
-fn backend_address(text: &str) -> Result<BackendAddress, String> {
-    parse_backend_argument(text).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

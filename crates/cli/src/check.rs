@@ -14,7 +14,8 @@ use rustbalance_node::preflight::{self, Lasts, StartProblem};
 use rustbalance_node::state_files::FileProblems;
 use rustbalance_vault::unlock::Unlocker;
 
-use crate::args::{CheckArgs, EXIT_CONFIG, EXIT_FAILED, full_configuration};
+use crate::args::{CheckArgs, EXIT_CONFIG, EXIT_FAILED};
+use crate::configuration;
 
 /// Run the command.
 ///
@@ -30,7 +31,7 @@ pub(crate) fn run(args: &CheckArgs) -> ExitCode {
 
 fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::io::Result<u8> {
     // clap asks for one of them.
-    let config = full_configuration(args.config.as_deref(), args.onionbalance.as_deref());
+    let config = configuration::from_files(args.config.as_deref(), args.onionbalance.as_deref());
     let Some(config) = config else { return Ok(EXIT_CONFIG) };
     let overrides = Overrides { state_dir: args.state_dir.clone(), instances: None };
     let config = match config.and_then(|config| config.with_overrides(&overrides)) {

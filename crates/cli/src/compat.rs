@@ -25,7 +25,8 @@ pub use self::commands::{
 };
 use self::conversion::Released as _;
 pub use self::root::{ReleasedCli, ReleasedCliCommand};
-use crate::args::{RunArgs, full_configuration, print_error};
+use crate::args::{RunArgs, print_error};
+use crate::configuration::{from_files, from_run_args, sentences};
 use crate::{check, doctor, import, key};
 
 /// Reads the command line `arguments`, the program's name first.
@@ -68,7 +69,7 @@ pub fn configuration(
     config: Option<&Path>,
     onionbalance: Option<&Path>,
 ) -> Option<Result<Config, ConfigError>> {
-    Some(full_configuration(config, onionbalance)?.and_then(Config::try_from))
+    Some(from_files(config, onionbalance)?.and_then(Config::try_from))
 }
 
 impl RunArgs {
@@ -77,7 +78,6 @@ impl RunArgs {
     /// # Errors
     /// A sentence for each mistake, and for each key that only a `FullConfig` can carry.
     pub fn config(&self) -> Result<Config, Vec<String>> {
-        let config = Config::try_from(self.full_config()?);
-        config.map_err(|error| error.to_string().lines().map(str::to_owned).collect())
+        Config::try_from(from_run_args(self)?).map_err(sentences)
     }
 }

@@ -17,13 +17,14 @@ use rustbalance_types::clock::rfc3339;
 use rustbalance_vault::Ending;
 use rustbalance_vault::unlock::{Found, Unlocker};
 
-use crate::args::{DoctorArgs, EXIT_FAILED, full_configuration};
+use crate::args::{DoctorArgs, EXIT_FAILED};
+use crate::configuration;
 
 /// Run the command.
 pub(crate) fn run(args: &DoctorArgs) -> ExitCode {
     let mut findings = machine::findings();
     let (config, onionbalance) = (args.config.as_deref(), args.onionbalance.as_deref());
-    let loaded = full_configuration(config, onionbalance).map(|full| Ok(full?.config));
+    let loaded = configuration::from_files(config, onionbalance).map(|full| Ok(full?.config));
     let tuning = machine::tuning(&tune::wanting(loaded.as_ref().and_then(|one| one.as_ref().ok())));
     let defaults = Config::from_backends(&[], true);
     let config = loaded.as_ref().map_or(Some(&defaults), |loaded| loaded.as_ref().ok());

@@ -2,6 +2,7 @@
 //! request for a certificate. Never prints a secret.
 
 mod csr;
+mod error;
 mod service_directory;
 
 use std::io::Write;
@@ -25,6 +26,7 @@ use rustbalance_vault::{
     Window, control_port, file,
 };
 
+use self::error::one_line;
 use self::service_directory::{KEY_FILE, ServiceDirectory};
 use crate::args::{EXIT_FAILED, KeyArgs, KeySubcommand, OpeningArgs, PublishedBy};
 use crate::limits::{CREDENTIALS_FILE_BYTES_MAX, KEY_FILE_BYTES_MAX, LINE_FILE_BYTES_MAX};
@@ -327,11 +329,6 @@ fn print_window(out: &mut impl Write, credentials: &Credentials) -> anyhow::Resu
 /// The onion address on a line of its own, so that a script can take it.
 fn print(out: &mut impl Write, key: &MasterKey) -> anyhow::Result<()> {
     writeln!(out, "{}", key.onion_address()).context("cannot print the onion address")
-}
-
-/// The vault's sentence alone: it has its cause in it already.
-fn one_line(error: KeyError) -> anyhow::Error {
-    anyhow::Error::msg(error.to_string())
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 //! | [`args`] | arguments and help texts |
 //! | [`run`], `process`, `signals`, `systemd`, `passed` | the process around `rustbalance_node` |
 //! | `logging`, `log_*`, `journal`, `event_log` | the log |
+//! | `configuration`, `onionbalance` | load the configuration that the arguments name |
 //! | `target`, `procfs` | find the running process that a command means |
 //! | [`status`], [`turbo`], `top` and others | one subcommand each; most call the admin socket |
 //! | [`compat`] | released shapes of arguments that have grown since; no other module calls it |
@@ -22,6 +23,7 @@ mod client;
 mod cluster;
 pub mod compat;
 pub mod completions;
+mod configuration;
 pub mod ctor;
 pub mod descriptor;
 mod doctor;

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use rustbalance_types::lost_lines;
 
-use crate::journal::{self, Journal};
 use crate::limits;
 
 enum WriterMessage {
@@ -32,7 +31,8 @@ pub(crate) struct LogWriter {
 /// Makes the line that reports lost lines, in the form of the others.
 type SayLost = fn(&str) -> Vec<u8>;
 
-fn lost_line(text: &str) -> Vec<u8> {
+/// Formats the report of lost lines for standard error.
+pub(crate) fn lost_line(text: &str) -> Vec<u8> {
     format!("{text}\n").into_bytes()
 }
 
@@ -55,19 +55,18 @@ impl LogWriter {
         Ok(LogWriter { to_thread, lost })
     }
 
-    /// The process's own, to the journal where one is given, else to standard error; started at
-    /// the first call.
+    /// Returns the process's writer. The first call starts its thread, which writes to `out`.
     ///
     /// # Errors
     /// When the thread cannot be started.
-    pub(crate) fn of_process(journal: Option<Journal>) -> io::Result<&'static LogWriter> {
+    pub(crate) fn of_process(
+        out: impl Write + Send + 'static,
+        say_lost: SayLost,
+    ) -> io::Result<&'static LogWriter> {
         if let Some(writer) = WRITER.get() {
             return Ok(writer);
         }
-        let writer = match journal {
-            Some(journal) => LogWriter::start(journal, journal::lost)?,
-            None => LogWriter::start(io::stderr(), lost_line)?,
-        };
+        let writer = LogWriter::start(out, say_lost)?;
         Ok(WRITER.get_or_init(|| writer))
     }
 

@@ -22,7 +22,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
 
 use crate::event_log::{ENTRIES, EventLayer};
-use crate::journal::{Journal, JournalLayer};
+use crate::journal::{self, Journal, JournalLayer};
 use crate::limits;
 use crate::log_repeats::OneAMinute;
 use crate::log_targets::translate;
@@ -124,9 +124,13 @@ pub(crate) fn init(log: &Log) -> Result<(), String> {
     };
     let for_journal = journal.is_some();
     let for_people = format == LogFormat::Human;
+    let writer = match journal {
+        Some(journal) => LogWriter::of_process(journal, journal::lost),
+        None => LogWriter::of_process(std::io::stderr(), log_writer::lost_line),
+    };
+    let writer = writer.map_err(|error| format!("the log: {error}"))?;
     // The layer would print its own errors by `eprintln!`, which panics if standard error is
     // closed.
-    let writer = LogWriter::of_process(journal).map_err(|error| format!("the log: {error}"))?;
     let lines = || fmt::layer().with_writer(LineWriter(writer)).log_internal_errors(false);
     let layer = match (for_journal, for_people) {
         (true, _) => JournalLayer::new(writer).boxed(),

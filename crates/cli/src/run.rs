@@ -22,7 +22,7 @@ use crate::procfs::ProcessId;
 use crate::signals::{BlockedSignals, SignalCommand, Signals};
 use crate::systemd::{Notifier, feed_watchdog, hung_bound, is_supervised};
 use crate::upgrade::ReportSender;
-use crate::{allocator, log_book, log_writer, passed, passphrase, target};
+use crate::{allocator, configuration, log_book, log_writer, passed, passphrase, target};
 
 enum Failure {
     /// The configuration is wrong: one sentence each.
@@ -64,7 +64,7 @@ fn serve(
         Signals::new().map_err(failed)?
     };
     drop(held);
-    let config = args.full_config().map_err(Failure::Config)?;
+    let config = configuration::from_run_args(args).map_err(Failure::Config)?;
     logging::check(&config.log).map_err(|error| Failure::Config(vec![error]))?;
     check_predecessor(args, &config).map_err(|error| Failure::Config(vec![error]))?;
     logging::init(&config.log).map_err(Failure::Failed)?;
@@ -149,7 +149,7 @@ fn reload(running: &Running, args: &RunArgs) -> bool {
 }
 
 fn read_again(args: &RunArgs) -> Result<FullConfig, Vec<String>> {
-    let config = args.full_config()?;
+    let config = configuration::from_run_args(args)?;
     logging::check(&config.log).map_err(|error| vec![error])?;
     Ok(config)
 }

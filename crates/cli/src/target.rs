@@ -12,7 +12,8 @@ use rustbalance_admin::client::{self, AskError};
 use rustbalance_config::place::default_state_dir;
 use rustbalance_config::{Config, Overrides};
 
-use crate::args::{EXIT_CONFIG, EXIT_FAILED, Target, full_configuration};
+use crate::args::{EXIT_CONFIG, EXIT_FAILED, Target};
+use crate::configuration;
 use crate::procfs::ProcessId;
 
 /// Why a command has no process to act on.
@@ -50,11 +51,11 @@ pub(crate) fn socket(target: &Target) -> Result<PathBuf, TargetError> {
     if let Some(socket) = &target.socket {
         return Ok(socket.clone());
     }
-    let config = match full_configuration(target.config.as_deref(), target.onionbalance.as_deref())
-    {
-        Some(loaded) => loaded.map_err(TargetError::of_configuration)?.config,
-        None => Config::from_backends(&[], true),
-    };
+    let config =
+        match configuration::from_files(target.config.as_deref(), target.onionbalance.as_deref()) {
+            Some(loaded) => loaded.map_err(TargetError::of_configuration)?.config,
+            None => Config::from_backends(&[], true),
+        };
     let located = locate(config).map_err(|error| error.advising("name the process with --socket"));
     Ok(located?.admin_socket())
 }

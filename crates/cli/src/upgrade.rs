@@ -26,7 +26,7 @@ pub(crate) use self::reports::ReportSender;
 use self::reports::{ReportReceiver, UpgradeReport};
 use crate::args::{EXIT_FAILED, UpgradeArgs};
 use crate::procfs::ProcessId;
-use crate::{limits, logging, process, target};
+use crate::{configuration, limits, logging, process, target};
 
 const POLL: Duration = Duration::from_millis(limits::UPGRADE_POLL_MS);
 
@@ -172,7 +172,7 @@ impl Upgrade {
 
 /// Returns the admin socket of a process, by its command line.
 fn socket_of(process: ProcessId) -> Option<PathBuf> {
-    let socket = process.run_args()?.full_config().ok()?.admin_socket();
+    let socket = configuration::from_run_args(&process.run_args()?).ok()?.admin_socket();
     (ProcessId::listening_on(&socket).ok()? == process).then_some(socket)
 }
 

@@ -1,8 +1,10 @@
 //! The arguments and help text of `rustbalance backend`.
 
 use clap::{Args, Subcommand};
+use rustbalance_config::address::parse_backend_argument;
+use rustbalance_proxy::config::BackendAddress;
 
-use super::Target;
+use super::target::Target;
 
 /// Arguments of `backend`.
 #[derive(Clone, Debug, Args)]
@@ -58,4 +60,9 @@ pub struct BackendCommandArgs {
     /// Which running service is meant.
     #[command(flatten)]
     pub target: Target,
+}
+
+/// Parses the value of `--backend` in `run` and `ctor generate`. The error lists the valid forms.
+pub(super) fn backend_address(text: &str) -> Result<BackendAddress, String> {
+    parse_backend_argument(text).map_err(|error| error.to_string())
 }

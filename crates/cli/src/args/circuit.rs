@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use rustbalance_types::stream::CircuitId;
 
-use super::Target;
+use super::target::Target;
 use crate::limits;
 
 /// Arguments of `circuit`.

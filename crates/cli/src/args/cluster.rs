@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use rustbalance_types::clock;
 
-use super::Target;
+use super::target::Target;
 use crate::limits::CLUSTER_TICKET_SECONDS_MAX;
 
 /// `cluster --help` begins with this.

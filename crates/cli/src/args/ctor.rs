@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{ArgGroup, Args, Subcommand};
 use rustbalance_proxy::config::BackendAddress;
 
-use super::backend_address;
+use super::backend::backend_address;
 use crate::limits;
 
 /// Arguments of `ctor`.

@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::Target;
+use super::target::Target;
 use crate::limits;
 
 /// Arguments of `events`.

@@ -2,7 +2,7 @@
 
 use clap::{Args, Subcommand};
 
-use super::Target;
+use super::target::Target;
 
 /// Arguments of `hydra`.
 #[derive(Clone, Debug, Args)]

@@ -3,11 +3,11 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
-use rustbalance_config::{Config, ConfigError, FullConfig, Overrides};
+use rustbalance_config::Overrides;
 use rustbalance_proxy::config::BackendAddress;
 use rustbalance_runtime::IoChoice;
 
-use super::backend_address;
+use super::backend::backend_address;
 use crate::limits::INSTANCES_MAX;
 
 /// `run --help` begins with this.
@@ -77,25 +77,10 @@ pub struct RunArgs {
 }
 
 impl RunArgs {
-    /// The configuration that these arguments make: the file's or the command line's own. An error
-    /// is a sentence for each thing that is wrong.
-    pub(crate) fn full_config(&self) -> Result<FullConfig, Vec<String>> {
-        let config = match (&self.onionbalance, &self.config) {
-            (Some(file), _) => crate::onionbalance::config(file.as_deref(), self)?,
-            (None, Some(file)) => FullConfig::load(file).map_err(lines)?,
-            (None, None) => Config::from_backends(&self.backend, self.hello).into(),
-        };
-        config.with_overrides(&self.overrides()).map_err(lines)
-    }
-
-    /// What these arguments say over a configuration.
+    /// Returns the settings that these arguments override in a configuration.
     pub fn overrides(&self) -> Overrides {
         Overrides { state_dir: self.state_dir.clone(), instances: self.instances }
     }
-}
-
-fn lines(error: ConfigError) -> Vec<String> {
-    error.to_string().lines().map(str::to_owned).collect()
 }
 
 fn instance_count() -> clap::builder::RangedI64ValueParser<u16> {

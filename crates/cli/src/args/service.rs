@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use rustbalance_config::address::parse_backend_argument;
 use rustbalance_proxy::config::BackendAddress;
 
-use super::Target;
+use super::target::Target;
 
 /// Arguments of `service`.
 #[derive(Debug, Args)]

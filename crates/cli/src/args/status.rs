@@ -2,7 +2,7 @@
 
 use clap::Args;
 
-use super::Target;
+use super::target::Target;
 
 /// Arguments of `status`.
 #[derive(Clone, Debug, Args)]

@@ -2,7 +2,7 @@
 
 use clap::{Args, value_parser};
 
-use super::Target;
+use super::target::Target;
 use crate::limits::HANDOVER_SECONDS_MAX;
 
 /// `upgrade --help` begins with this.

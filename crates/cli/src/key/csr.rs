@@ -8,7 +8,7 @@ use rustbalance_vault::certificate_request::{self, CaNonce};
 use rustbalance_vault::unlock::Unlocker;
 use rustbalance_vault::{Credentials, MasterKey};
 
-use super::one_line;
+use super::error::one_line;
 use crate::limits::CREDENTIALS_FILE_BYTES_MAX;
 
 pub(super) fn print_request(

@@ -1,0 +1,68 @@
+//! Loads the configuration that a command line names.
+
+use std::path::Path;
+
+use rustbalance_config::import::onionbalance::OnionBalance;
+use rustbalance_config::{Config, ConfigError, FullConfig};
+
+use crate::args::RunArgs;
+use crate::onionbalance;
+
+/// Returns the configuration of `rustbalance run`: from its files, or else from its flags alone.
+///
+/// # Errors
+/// A sentence for each mistake.
+pub(crate) fn from_run_args(args: &RunArgs) -> Result<FullConfig, Vec<String>> {
+    let config = match (&args.onionbalance, &args.config) {
+        (Some(file), _) => onionbalance::config(file.as_deref(), args)?,
+        (None, Some(file)) => FullConfig::load(file).map_err(sentences)?,
+        (None, None) => Config::from_backends(&args.backend, args.hello).into(),
+    };
+    config.with_overrides(&args.overrides()).map_err(sentences)
+}
+
+/// Loads the files of `--config` and `--onionbalance` together; `None` if neither is given.
+pub(crate) fn from_files(
+    config: Option<&Path>,
+    onionbalance: Option<&Path>,
+) -> Option<Result<FullConfig, ConfigError>> {
+    match (onionbalance, config) {
+        (Some(file), base) => {
+            Some(OnionBalance::load(file).and_then(|found| found.into_full_config(base, None)))
+        }
+        (None, Some(file)) => Some(FullConfig::load(file)),
+        (None, None) => None,
+    }
+}
+
+/// Splits an error into a sentence for each mistake.
+pub(crate) fn sentences(error: ConfigError) -> Vec<String> {
+    error.to_string().lines().map(str::to_owned).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::from_files;
+
+    const INSTANCE: &str = "25njqamcweflpvkl73j4szahhihoc4xt3ktcgjnpaingr5yhkenl5sid.onion";
+
+    /// Proves that a service that runs OnionBalance's file with a base of ours is found by the same
+    /// two files: the base alone is no configuration, as it has no service.
+    #[test]
+    fn the_two_files_of_run_find_its_socket_together() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let (base, yaml) = (directory.path().join("base.toml"), directory.path().join("c.yaml"));
+        std::fs::write(&base, "state_dir = \"here\"\n").expect("the directory is writable");
+        let text = format!("services:\n- key: k\n  instances:\n  - address: {INSTANCE}\n");
+        std::fs::write(&yaml, text).expect("the directory is writable");
+        let socket = |config, onionbalance| {
+            let found = from_files(config, onionbalance).expect("a file is named");
+            found.map(|config| config.admin_socket()).map_err(|error| error.to_string())
+        };
+        let expected = directory.path().join("here/admin.sock");
+        assert_eq!(socket(Some(&*base), Some(&*yaml)), Ok(expected));
+        assert!(socket(Some(&*base), None).expect_err("no service").contains("service"));
+        assert!(socket(None, Some(&*yaml)).is_ok());
+        assert!(from_files(None, None).is_none());
+    }
+}
