@@ -1,5 +1,5 @@
-//! `rustbalance check`: is a configuration right? Reads the file and the keys, and makes the checks
-//! that `run` makes before it starts ([`preflight`]); writes and starts nothing.
+//! `rustbalance check`: validates a configuration. Reads the file and the keys, and makes the
+//! checks that `run` makes before it starts ([`preflight`]); writes and starts nothing.
 
 use std::io::Write;
 use std::path::Path;
@@ -23,23 +23,24 @@ use crate::configuration;
 /// address that is in use, is a warning: the service itself may have it, or systemd may have bound
 /// the address for it.
 pub(crate) fn run(args: &CheckArgs) -> ExitCode {
-    let (mut out, mut err) = (std::io::stdout().lock(), std::io::stderr().lock());
-    // Where the output cannot be written, no report of that is possible either.
+    let mut out = std::io::stdout().lock();
+    let mut err = std::io::stderr().lock();
+    // If the output is closed, the exit code alone reports the error.
     let code = check(args, &mut out, &mut err).unwrap_or(EXIT_FAILED);
     ExitCode::from(code)
 }
 
 fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::io::Result<u8> {
-    // clap asks for one of them.
+    // clap requires one of the two files.
     let config = configuration::from_files(args.config.as_deref(), args.onionbalance.as_deref());
     let Some(config) = config else { return Ok(EXIT_CONFIG) };
     let overrides = Overrides { state_dir: args.state_dir.clone(), instances: None };
     let config = match config.and_then(|config| config.with_overrides(&overrides)) {
         Ok(config) => config,
-        Err(error) => return refuse(&error, args.config.as_deref(), err),
+        Err(error) => return print_error(&error, args.config.as_deref(), err),
     };
     let file = args.onionbalance.iter().chain(&args.config).next().map(|file| file.display());
-    let file = file.expect("one of them was read");
+    let file = file.expect("a configuration was loaded from one of the files");
     let found = preflight::full_problems(&config);
     let mut problems: Vec<String> = crate::logging::check(&config.log).err().into_iter().collect();
     let mut warnings = config.warnings.clone();
@@ -49,7 +50,7 @@ fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::i
         match lasts {
             Lasts::Always => problems.push(text),
             Lasts::ForNow => warnings.push(format!("`run` would fail now: {text}")),
-            // The service itself.
+            // The service is running, which is no mistake of its configuration.
             Lasts::Running => {}
         }
     }
@@ -58,7 +59,7 @@ fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::i
         writeln!(err, "{file}: warning: {warning}")?;
     }
     for problem in &problems {
-        // Those of arti's tables name the file themselves.
+        // A problem in arti's tables already names the file.
         match problem.starts_with(&format!("{file}: ")) {
             true => writeln!(err, "{problem}")?,
             false => writeln!(err, "{file}: {problem}")?,
@@ -92,8 +93,12 @@ fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::i
     Ok(0)
 }
 
-/// Say why there is no configuration, and what converts `file` if that is a torrc.
-fn refuse(error: &ConfigError, file: Option<&Path>, err: &mut impl Write) -> std::io::Result<u8> {
+/// Prints the error, and for a torrc the command that converts it. Returns the exit code.
+fn print_error(
+    error: &ConfigError,
+    file: Option<&Path>,
+    err: &mut impl Write,
+) -> std::io::Result<u8> {
     writeln!(err, "{error}")?;
     if let Some(file) = file.filter(|file| torrc::is_one(file)) {
         let file = shown_path(file);
@@ -103,9 +108,10 @@ fn refuse(error: &ConfigError, file: Option<&Path>, err: &mut impl Write) -> std
     Ok(EXIT_CONFIG)
 }
 
-/// The files that `run` would start without, unless the state directory has a problem already.
+/// Returns warnings about the files without which `run` would start; none if the state directory
+/// itself has a problem.
 fn file_warnings(config: &Config, found: &[StartProblem]) -> Vec<String> {
-    match found.iter().any(|one| one.what == "state_dir") {
+    match found.iter().any(|problem| problem.what == "state_dir") {
         true => Vec::new(),
         false => FileProblems::find(config).warnings,
     }

@@ -19,7 +19,8 @@ pub(crate) fn run(args: ClientArgs) -> ExitCode {
                     (key.into(), Some(private))
                 }
             };
-            let (service, shown) = (target.service.clone(), name.clone());
+            let service = target.service.clone();
+            let shown = name.clone();
             send(&target, &ClientsCommand::Add { service, name, key }, |answer| match private {
                 None => Ok(format!("{shown} is authorized\n")),
                 Some(private) => {
@@ -32,12 +33,13 @@ pub(crate) fn run(args: ClientArgs) -> ExitCode {
             })
         }
         ClientSubcommand::Remove { name, disconnect, target } => {
-            let (service, done) = (target.service.clone(), format!("{name:?} is removed\n"));
+            let service = target.service.clone();
+            let done = format!("{name:?} is removed\n");
             send(&target, &ClientsCommand::Remove { service, name, disconnect }, |_| Ok(done))
         }
         ClientSubcommand::List { json: as_json, target } => {
             send(&target, &ClientsCommand::List { service: target.service.clone() }, |answer| {
-                let clients = answer.clients.iter().map(|one| row([&one.name, &one.key]));
+                let clients = answer.clients.iter().map(|client| row([&client.name, &client.key]));
                 let rows = [row(["NAME", "KEY"])].into_iter().chain(clients).collect();
                 if as_json { json(&answer.clients) } else { Ok(table(&rows)) }
             })
@@ -45,7 +47,7 @@ pub(crate) fn run(args: ClientArgs) -> ExitCode {
     }
 }
 
-/// Send a command, and print its warnings and what `render` makes of the answer.
+/// Sends a command, and prints the warnings of its answer and the text from `render`.
 fn send(
     target: &ClientTarget,
     command: &ClientsCommand,

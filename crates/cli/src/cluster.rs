@@ -42,12 +42,12 @@ pub(crate) fn run(args: &ClusterArgs) -> ExitCode {
                 Grant::Credentials => ClusterGrant::Credentials,
                 Grant::Master => ClusterGrant::Master,
             };
-            let (holder, seconds) = (holder.clone(), ttl.as_secs());
-            let ticket = ClusterCommand::Ticket { holder, seconds, grant };
+            let seconds = ttl.as_secs();
+            let ticket = ClusterCommand::Ticket { holder: holder.clone(), seconds, grant };
             send(target, &ticket, "")
         }
         ClusterSubcommand::Join { ticket, ticket_fd, target } => {
-            let ticket = match ticket_fd.map(read).transpose() {
+            let ticket = match ticket_fd.map(read_ticket).transpose() {
                 Ok(read) => read.or_else(|| ticket.clone()).unwrap_or_default(),
                 Err(error) => {
                     eprintln!("rustbalance: --ticket-fd: {error}");
@@ -82,11 +82,11 @@ pub(crate) fn run(args: &ClusterArgs) -> ExitCode {
     }
 }
 
-/// Whether the running process knows its cluster, and no node of this name or number.
+/// Whether the running process is in a cluster that has no node of this name or number.
 fn is_unknown(target: &Target, node: &str) -> bool {
     let status = socket(target).ok().and_then(|socket| client::status(&socket).ok());
     let members = status.and_then(|status| status.cluster).map(|cluster| cluster.members);
-    let is_meant = |one: &NodeStatus| one.node == node || one.member.to_string() == node;
+    let is_meant = |member: &NodeStatus| member.node == node || member.member.to_string() == node;
     members.is_some_and(|all| !all.is_empty() && !all.iter().any(is_meant))
 }
 
@@ -104,14 +104,14 @@ fn roulette(command: RouletteSubcommand, target: &Target) -> ExitCode {
         RouletteSubcommand::Status => {
             return show(target, client::status, |status| {
                 let first = status.services.first();
-                Ok(first.map_or_else(String::new, |one| drawn(&one.roulette)))
+                Ok(first.map_or_else(String::new, |service| drawn(&service.roulette)))
             });
         }
     };
     send(target, &ClusterCommand::Roulette { level }, done)
 }
 
-/// Which nodes were drawn, for people.
+/// Formats Roulette's state and the nodes that it has drawn.
 fn drawn(roulette: &RouletteStatus) -> String {
     let published = roulette.named.join(", ");
     let next = roulette.next_at.as_deref().unwrap_or("the next draw");
@@ -126,7 +126,7 @@ fn drawn(roulette: &RouletteStatus) -> String {
              flooded; published: {published}\n"
         ),
         RouletteState::Running => {
-            let (epoch, relays) = (roulette.epoch, roulette.relays_today);
+            let RouletteStatus { epoch, relays_today: relays, .. } = roulette;
             format!(
                 "epoch {epoch}, until {next} at the latest; published: {published}; relays that \
                  have seen the first service today: {relays}\n"
@@ -143,8 +143,8 @@ fn send(target: &Target, command: &ClusterCommand, done: &str) -> ExitCode {
     })
 }
 
-/// The ticket in a descriptor that this process was started with.
-fn read(fd: RawFd) -> std::io::Result<String> {
+/// Reads a ticket from an inherited file descriptor.
+fn read_ticket(fd: RawFd) -> std::io::Result<String> {
     let mut text = String::new();
     let file = File::open(format!("/proc/self/fd/{fd}"))?;
     file.take(CLUSTER_TICKET_BYTES_MAX as u64 + 1).read_to_string(&mut text)?;
@@ -152,8 +152,8 @@ fn read(fd: RawFd) -> std::io::Result<String> {
 }
 
 fn status(target: &Target, as_json: bool) -> ExitCode {
-    let is_inside = |status: &Option<ClusterStatus>| {
-        status.as_ref().is_some_and(|one| one.quorum && !lacks_keys(one))
+    let is_healthy = |status: &Option<ClusterStatus>| {
+        status.as_ref().is_some_and(|cluster| cluster.quorum && !lacks_keys(cluster))
     };
     let ask = |socket: &Path| client::status(socket).map(|status| status.cluster);
     let render = |status: &Option<ClusterStatus>| match (as_json, status) {
@@ -167,12 +167,12 @@ fn status(target: &Target, as_json: bool) -> ExitCode {
             Ok("this process is not a cluster node: [cluster] is not enabled\n".to_owned())
         }
     };
-    show_and_judge(target, ask, render, is_inside)
+    show_and_judge(target, ask, render, is_healthy)
 }
 
 /// Whether no node publishes because none that answers has open keys.
 fn lacks_keys(status: &ClusterStatus) -> bool {
-    let mut known = status.members.iter().filter_map(|one| one.keys).peekable();
+    let mut known = status.members.iter().filter_map(|member| member.keys).peekable();
     status.publisher.is_none()
         && known.peek().is_some()
         && known.all(|keys| keys != KeysState::Open)
@@ -217,26 +217,26 @@ fn human(status: &ClusterStatus) -> String {
     };
     let heading = ["NODE", "MEMBER", "STATE", "POINTS", "HEARD", "CLOCK"];
     let mut rows = vec![heading.map(str::to_owned).to_vec()];
-    for one in members {
-        let NodeStatus { node: name, member, points, skew_ms, heard_ms, .. } = one;
+    for peer in members {
+        let NodeStatus { node: name, member, points, skew_ms, heard_ms, .. } = peer;
         let own = Some(*member) == status.member;
-        let told = |value: Option<String>| match own {
+        let for_peers = |value: Option<String>| match own {
             true => "this node".to_owned(),
             false => value.unwrap_or_else(|| "not yet".to_owned()),
         };
         rows.push(vec![
             name.clone(),
             member.to_string(),
-            one.word().to_owned()
-                + if one.named { "" } else { ", stands by" }
-                + if one.flooded { ", flooded" } else { "" },
+            peer.word().to_owned()
+                + if peer.named { "" } else { ", stands by" }
+                + if peer.flooded { ", flooded" } else { "" },
             points.to_string(),
-            told(heard_ms.map(ago)),
+            for_peers(heard_ms.map(ago)),
             skew_ms.map_or_else(String::new, |ms| format!("{ms:+} ms")),
         ]);
     }
     let missing = status.missing_nodes().map(|text| text + "\n").unwrap_or_default();
-    let reason = |one: &NodeStatus| Some(format!("{}: {}\n", one.node, one.reason.as_ref()?));
+    let reason = |peer: &NodeStatus| Some(format!("{}: {}\n", peer.node, peer.reason.as_ref()?));
     let reasons: String = members.iter().filter_map(reason).collect();
     state + &missing + &lost + &away + &table(&rows) + &reasons + &flood(&status.hydra)
 }
@@ -245,7 +245,7 @@ fn ago(ms: u64) -> String {
     if ms < 10_000 { format!("{ms} ms ago") } else { format!("{} s ago", ms / 1000) }
 }
 
-/// Whether nodes are flooded, and what became of them; nothing where all was calm all the time.
+/// Formats Hydra's state and its swaps; empty if no node is flooded and none was ever swapped.
 fn flood(hydra: &NodesHydraStatus) -> String {
     let state = match hydra.state {
         HydraState::Calm if hydra.swaps_total == 0 => return String::new(),
@@ -269,7 +269,7 @@ mod tests {
 
     #[test]
     fn people_read_who_publishes_and_which_node_is_silent() {
-        let one = |node: &str, member, state, heard_ms: Option<u64>| NodeStatus {
+        let member = |node: &str, member, state, heard_ms: Option<u64>| NodeStatus {
             node: node.to_owned(),
             member,
             state,
@@ -284,8 +284,8 @@ mod tests {
             bytes_out_per_second: None,
         };
         let members = vec![
-            one("a", 0, NodeState::Serving, None),
-            one("b", 7, NodeState::Suspect, Some(9000)),
+            member("a", 0, NodeState::Serving, None),
+            member("b", 7, NodeState::Suspect, Some(9000)),
         ];
         let cluster = ClusterStatus {
             node: "a".to_owned(),

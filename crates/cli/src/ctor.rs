@@ -81,7 +81,7 @@ fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<Str
     for warning in &config.warnings {
         warn(warning);
     }
-    let keys = existing_keys(&config, &passphrase::unlocker(&config.vault.unlock))
+    let keys = existing_keys(&config, &passphrase::prompting_unlocker(&config.vault.unlock))
         .map_err(|problems| problems.into_iter().map(|one| one.text).collect())
         .and_then(|keys| masters(&config, keys))
         .map_err(wrong)?;

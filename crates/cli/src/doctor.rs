@@ -23,9 +23,10 @@ use crate::configuration;
 /// Run the command.
 pub(crate) fn run(args: &DoctorArgs) -> ExitCode {
     let mut findings = machine::findings();
-    let (config, onionbalance) = (args.config.as_deref(), args.onionbalance.as_deref());
-    let loaded = configuration::from_files(config, onionbalance).map(|full| Ok(full?.config));
-    let tuning = machine::tuning(&tune::wanting(loaded.as_ref().and_then(|one| one.as_ref().ok())));
+    let loaded = configuration::from_files(args.config.as_deref(), args.onionbalance.as_deref());
+    let loaded = loaded.map(|full| Ok(full?.config));
+    let valid = loaded.as_ref().and_then(|loaded| loaded.as_ref().ok());
+    let tuning = machine::tuning(&tune::wanting(valid));
     let defaults = Config::from_backends(&[], true);
     let config = loaded.as_ref().map_or(Some(&defaults), |loaded| loaded.as_ref().ok());
     let capacity = config.map(|config| {
@@ -34,17 +35,17 @@ pub(crate) fn run(args: &DoctorArgs) -> ExitCode {
         let stacks = turbo.stack_count(turbo.instance_count(cpus));
         capacity::capacity(config, turbo.guard_sets(stacks).into(), args.rate)
     });
-    findings.extend(configured(loaded));
+    findings.extend(configuration_findings(loaded));
     findings.extend(capacity);
     findings.push(tuning);
     let text = render(&findings, args.json);
-    // A reader that has gone wants no more.
+    // A closed output does not change the exit code.
     let _ = std::io::stdout().lock().write_all(text.as_bytes());
     exit_code(&findings)
 }
 
-/// What the configuration names: directories, keys, arti's own settings.
-fn configured(loaded: Option<Result<Config, ConfigError>>) -> Vec<Finding> {
+/// Checks the directories, keys and arti's settings of the configuration, or of the default one.
+fn configuration_findings(loaded: Option<Result<Config, ConfigError>>) -> Vec<Finding> {
     let config = match loaded {
         Some(Ok(config)) => config,
         Some(Err(error)) => return vec![finding(Grade::Fail, "configuration", error.to_string())],
@@ -52,19 +53,19 @@ fn configured(loaded: Option<Result<Config, ConfigError>>) -> Vec<Finding> {
     };
     let problems = preflight::problems(&config);
     let mut findings: Vec<Finding> = problems.iter().map(problem).collect();
-    let fine = |what: &str| problems.iter().all(|one| one.what != what);
-    if fine("state_dir") {
+    let is_fine = |what: &str| problems.iter().all(|problem| problem.what != what);
+    if is_fine("state_dir") {
         let can = if config.state_dir.exists() { "can be used" } else { "can be made" };
         let text = format!("{} {can}", config.state_dir.display());
         findings.push(finding(Grade::Ok, "state_dir", text));
     }
-    if fine("admin socket") {
+    if is_fine("admin socket") {
         let text = format!("{} can be made", config.admin_socket().display());
         findings.push(finding(Grade::Ok, "admin socket", text));
     }
-    if fine("listener") {
-        findings.extend(config.listens.iter().map(|one| {
-            finding(Grade::Ok, "listener", format!("no other process has {}", one.address))
+    if is_fine("listener") {
+        findings.extend(config.listens.iter().map(|listen| {
+            finding(Grade::Ok, "listener", format!("no other process has {}", listen.address))
         }));
     }
     let cluster = preflight::cluster_warning(&config, &problems);
@@ -75,16 +76,16 @@ fn configured(loaded: Option<Result<Config, ConfigError>>) -> Vec<Finding> {
     findings.push(machine::rings(sizing::plan(&config).data.len()));
     let cpus = std::thread::available_parallelism().map_or(1, usize::from);
     findings.push(guards(&sizing::with_auto_counted(&config), cpus));
-    let over_tcp = |one: &ListenConfig| matches!(one.address, BackendAddress::Tcp(_));
+    let over_tcp = |listen: &ListenConfig| matches!(listen.address, BackendAddress::Tcp(_));
     findings.extend(config.listens.iter().any(over_tcp).then(machine::listeners));
     findings
 }
 
-/// How long the credentials of each service last, and which master keys of a node are not sealed.
-/// Files that cannot be read are problems of their own.
+/// Reports when each service's credentials expire, and each unsealed master key of a cluster node.
+/// [`preflight`] reports the files that cannot be read.
 fn credentials(config: &Config) -> Vec<Finding> {
     let keys = preflight::existing_keys(config, &Unlocker::closed()).unwrap_or_default();
-    let one = |(service, keys): (&Service, Option<Found>)| {
+    let check_keys = |(service, keys): (&Service, Option<Found>)| {
         let Some(Found::Keys(keys)) = keys else { return None };
         let Some(until) = keys.until() else {
             return config.cluster.enabled.then(|| unsealed(config, service));
@@ -96,12 +97,13 @@ fn credentials(config: &Config) -> Vec<Finding> {
         };
         Some(finding(grade, "credentials", format!("service {:?}: {text}", service.settings.name)))
     };
-    config.services.iter().zip(keys).filter_map(one).collect()
+    config.services.iter().zip(keys).filter_map(check_keys).collect()
 }
 
-/// How to seal the master key of a node.
+/// Returns the warning about a node's unsealed master key, with the commands that seal it.
 fn unsealed(config: &Config, service: &Service) -> Finding {
-    let (name, file) = (&service.settings.name, config.key_file(service));
+    let name = &service.settings.name;
+    let file = config.key_file(service);
     let text = format!(
         "service {name:?}: the master key is on this node's disk unsealed; run `rustbalance key \
          seal {file} {file}.sealed && shred -u {file} && mv {file}.sealed {file} && mv \
@@ -111,7 +113,7 @@ fn unsealed(config: &Config, service: &Service) -> Finding {
     finding(Grade::Warn, "key", text)
 }
 
-/// A problem that would keep `run` from starting. A running service is only a warning.
+/// Grades a problem that would keep `run` from starting. A running service is only a warning.
 fn problem(found: &StartProblem) -> Finding {
     match found.lasts {
         Lasts::Running => {
@@ -122,21 +124,21 @@ fn problem(found: &StartProblem) -> Finding {
     }
 }
 
-/// The findings for people, or as a JSON list of `{"grade", "what", "text"}`.
+/// Formats the findings as lines, or as a JSON list of `{"grade", "what", "text"}`.
 fn render(findings: &[Finding], json: bool) -> String {
     if json {
         return format!("{}\n", serde_json::json!(findings));
     }
-    let line = |one: &Finding| {
-        let grade = format!("{:?}", one.grade).to_lowercase();
-        format!("{grade:<5} {:<14} {}\n", one.what, one.text)
+    let line = |finding: &Finding| {
+        let grade = format!("{:?}", finding.grade).to_lowercase();
+        format!("{grade:<5} {:<14} {}\n", finding.what, finding.text)
     };
     findings.iter().map(line).collect()
 }
 
-/// 1 where anything fails.
+/// Returns 1 if a check has failed.
 fn exit_code(findings: &[Finding]) -> ExitCode {
-    match findings.iter().map(|one| one.grade).max() {
+    match findings.iter().map(|finding| finding.grade).max() {
         Some(Grade::Fail) => ExitCode::from(EXIT_FAILED),
         _ => ExitCode::SUCCESS,
     }
@@ -149,7 +151,7 @@ mod tests {
 
     use rustbalance_config::Config;
 
-    use super::{Grade, configured, exit_code, finding, render};
+    use super::{Grade, configuration_findings, exit_code, finding, render};
 
     #[test]
     fn only_a_failure_is_a_failure() {
@@ -175,9 +177,9 @@ mod tests {
             let text = format!(
                 "state_dir = {path:?}\n[[service]]\n[[service.port]]\nvirtual = 80\nhello = true\n"
             );
-            std::fs::write(&file, text).expect("it is ours");
-            let findings = configured(Some(Config::load(&file)));
-            let found = findings.iter().find(|one| one.what == "state_dir");
+            std::fs::write(&file, text).expect("the directory is writable");
+            let findings = configuration_findings(Some(Config::load(&file)));
+            let found = findings.iter().find(|finding| finding.what == "state_dir");
             found.unwrap_or_else(|| panic!("{findings:?}")).grade
         };
         let directory = tempfile::tempdir().expect("a temporary directory");
@@ -187,7 +189,7 @@ mod tests {
         std::fs::create_dir(&path).expect("a new directory");
         let chmod = |mode| {
             let permissions = std::fs::Permissions::from_mode(mode);
-            std::fs::set_permissions(&path, permissions).expect("it is ours");
+            std::fs::set_permissions(&path, permissions).expect("the directory is writable");
         };
         chmod(0o755);
         assert_eq!(state_dir(&path), Grade::Fail);
@@ -204,10 +206,10 @@ mod tests {
                 "state_dir = \"state\"\n[[service]]\n[[service.port]]\nvirtual = 80\n\
                  hello = true\n[[listen]]\naddress = \"{address}\"\nvirtual = 80\n"
             );
-            std::fs::write(&file, text).expect("it is ours");
-            let findings = configured(Some(Config::load(&file)));
-            assert!(findings.iter().all(|one| one.what != "configuration"), "{findings:?}");
-            findings.iter().any(|one| one.what == "listeners")
+            std::fs::write(&file, text).expect("the directory is writable");
+            let findings = configuration_findings(Some(Config::load(&file)));
+            assert!(findings.iter().all(|finding| finding.what != "configuration"), "{findings:?}");
+            findings.iter().any(|finding| finding.what == "listeners")
         };
         assert!(checked("127.0.0.1:8090"));
         assert!(!checked("unix:front.sock"));
@@ -215,7 +217,8 @@ mod tests {
 
     #[test]
     fn a_configuration_that_cannot_be_read_is_a_finding() {
-        let findings = configured(Some(Config::load("/nonexistent/rustbalance.toml".as_ref())));
+        let findings =
+            configuration_findings(Some(Config::load("/nonexistent/rustbalance.toml".as_ref())));
         assert_eq!(findings.len(), 1);
         assert_eq!((findings[0].grade, findings[0].what), (Grade::Fail, "configuration"));
     }

@@ -18,13 +18,14 @@ use crate::key::GOBALANCE_LEAKS;
 
 /// Run the command: 0, or 78 where the file cannot be read.
 pub(crate) fn run(args: &ImportArgs) -> ExitCode {
-    let (mut out, mut err) = (std::io::stdout().lock(), std::io::stderr().lock());
-    // Where the output cannot be written, no report of that is possible either.
+    let mut out = std::io::stdout().lock();
+    let mut err = std::io::stderr().lock();
+    // If the output is closed, the exit code alone reports the error.
     let code = import(&args.command, &mut out, &mut err).unwrap_or(EXIT_FAILED);
     ExitCode::from(code)
 }
 
-/// What came of a file: our configuration, and what to say about it.
+/// The converted configuration as TOML, and the warnings about it.
 type Imported = Result<(String, Vec<String>), ConfigError>;
 
 fn import(
@@ -40,7 +41,7 @@ fn import(
     }
 }
 
-/// Print what came of a file; returns the exit code.
+/// Prints the converted configuration and its warnings, or the error. Returns the exit code.
 fn print(
     imported: Result<(String, Vec<String>), impl Display>,
     out: &mut impl Write,
@@ -61,7 +62,7 @@ fn print(
     Ok(0)
 }
 
-/// Stands above what GoBalance's file becomes.
+/// The comment at the top of a configuration that was converted from GoBalance's.
 const GOBALANCE_HEAD: &str = "\
 # GoBalance has published under these keys. It gives a key in tor's form (96 bytes) away: a holder
 # of one of its descriptors can compute it. Make new keys with `rustbalance key new FILE`, and
@@ -69,18 +70,18 @@ const GOBALANCE_HEAD: &str = "\
 #
 ";
 
-/// `import onionbalance` and `import gobalance`: the files are of one form.
+/// `import onionbalance` and `import gobalance`: both files have the same format.
 fn onionbalance(file: &Path, is_gobalance: bool) -> Imported {
     let found = OnionBalance::load(file)?;
     let mut warnings: Vec<String> =
-        found.warnings.iter().map(|one| format!("{}:{one}", file.display())).collect();
+        found.warnings.iter().map(|warning| format!("{}:{warning}", file.display())).collect();
     for service in &found.services {
         warnings.extend(private_service(file, &service.key));
         let loaded = MasterKey::load_with_format(&service.key);
-        // One that cannot be read may be in any form.
+        // A key that cannot be read may be in tor's format, so it gets the warning too.
         if is_gobalance && !matches!(loaded, Ok((_, KeyFormat::Pem))) {
-            let (file, name) = (file.display(), &service.name);
-            warnings.push(format!("{file}: service {name:?}: {GOBALANCE_LEAKS}"));
+            let name = &service.name;
+            warnings.push(format!("{}: service {name:?}: {GOBALANCE_LEAKS}", file.display()));
         }
         match loaded {
             Ok((key, _)) => {
@@ -107,13 +108,13 @@ fn first_rustbalance(path: &Path) -> Imported {
     let found = FirstRustBalance::load(path)?;
     let file = found.file.display();
     let mut warnings: Vec<String> =
-        found.warnings.iter().map(|one| format!("{file}: {one}")).collect();
+        found.warnings.iter().map(|warning| format!("{file}: {warning}")).collect();
     warnings.extend(private_service(&found.file, &found.key));
     let (address, imported) = match MasterKey::load(&found.key) {
         Ok(key) => (Some(key.onion_address()), None),
         Err(KeyError::Format { source: KeyFormatError::BareSeed, .. }) => {
             match MasterKey::load_seed(&found.key) {
-                Ok(key) => (Some(key.onion_address()), Some(beside(&found.key))),
+                Ok(key) => (Some(key.onion_address()), Some(converted_seed_path(&found.key))),
                 Err(error) => {
                     warnings.push(format!("{file}: master.identity_key_path: {error}"));
                     (None, None)
@@ -125,8 +126,8 @@ fn first_rustbalance(path: &Path) -> Imported {
             (None, None)
         }
     };
-    if let (Some(address), Some(told)) = (address, &found.onion)
-        && told.parse::<OnionAddress>().ok() != Some(address)
+    if let (Some(address), Some(configured)) = (address, &found.onion)
+        && configured.parse::<OnionAddress>().ok() != Some(address)
     {
         warnings.push(format!(
             "{file}: master.onion_address: the key in identity_key_path has another address; the \
@@ -141,11 +142,12 @@ fn first_rustbalance(path: &Path) -> Imported {
 
 /// A warning, if C tor serves a key that `file` names to authorized clients only.
 fn private_service(file: &Path, key: &Path) -> Option<String> {
-    AuthorizedClients::beside(key).map(|one| format!("{}: {}", file.display(), one.warning()))
+    AuthorizedClients::beside(key)
+        .map(|clients| format!("{}: {}", file.display(), clients.warning()))
 }
 
-/// Where a seed goes in tor's form: beside itself.
-fn beside(seed: &Path) -> PathBuf {
+/// Returns the path for a seed's copy in tor's format, in the seed's directory.
+fn converted_seed_path(seed: &Path) -> PathBuf {
     seed.with_file_name("hs_ed25519_secret_key")
 }
 

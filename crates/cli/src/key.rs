@@ -34,7 +34,8 @@ use crate::passphrase;
 
 /// Run the command: 0, or 1 with a sentence on stderr.
 pub(crate) fn run(args: &KeyArgs) -> ExitCode {
-    let (mut out, mut err) = (std::io::stdout().lock(), std::io::stderr().lock());
+    let mut out = std::io::stdout().lock();
+    let mut err = std::io::stderr().lock();
     match execute(&args.command, &args.opening, &mut out, &mut err) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
@@ -44,13 +45,13 @@ pub(crate) fn run(args: &KeyArgs) -> ExitCode {
     }
 }
 
-/// Why a key under which GoBalance has published is a secret no more.
+/// The warning about a key in tor's format under which GoBalance has published.
 pub(crate) const GOBALANCE_LEAKS: &str = "GoBalance signs with a nonce that everybody can compute \
     where the key is in tor's form (96 bytes): a holder of one of its descriptors can compute \
     the key, and no other program mends that; make a new key with `rustbalance key new FILE` and \
     move to its address";
 
-/// The same of a key that is not in tor's form.
+/// The warning about a key in PEM under which GoBalance has published.
 const GOBALANCE_AND_PEM: &str = "GoBalance gives keys away that are in tor's form, and not those \
     in PEM, as this one is; if it has ever had this key in tor's form, make a new key with \
     `rustbalance key new FILE` and move to its address";
@@ -62,7 +63,7 @@ fn execute(
     err: &mut impl Write,
 ) -> anyhow::Result<()> {
     let unlocker = || unlocker(opening);
-    if let Some(clients) = copied(command).and_then(AuthorizedClients::beside) {
+    if let Some(clients) = source_file(command).and_then(AuthorizedClients::beside) {
         writeln!(err, "warning: {}", clients.warning()).context("cannot print a warning")?;
     }
     match command {
@@ -106,13 +107,13 @@ fn execute(
 
 fn unlocker(opening: &OpeningArgs) -> anyhow::Result<Unlocker> {
     let unlock = opening.identity.clone().map_or(Unlock::Prompt, Unlock::Identity);
-    passphrase::unlocker_with(&unlock, opening.passphrase_fd)
+    passphrase::unlocker(&unlock, opening.passphrase_fd)
 }
 
-/// The file of keys from which a command makes another, with which a service can be run.
-fn copied(command: &KeySubcommand) -> Option<&Path> {
+/// Returns the key file that the command copies or derives from, without its authorized clients.
+fn source_file(command: &KeySubcommand) -> Option<&Path> {
     match command {
-        // Its clients are copied with the key.
+        // A directory's clients are copied with its key.
         KeySubcommand::Import { source, .. } if source.is_dir() => None,
         KeySubcommand::Import { source, .. }
         | KeySubcommand::Seal { source, .. }
@@ -122,7 +123,7 @@ fn copied(command: &KeySubcommand) -> Option<&Path> {
     }
 }
 
-/// Say whether the descriptors that were published under the key give it away.
+/// Warns if the descriptors that were published under the key may leak it.
 fn warn_of_leak(
     published: Option<PublishedBy>,
     format: Option<KeyFormat>,
@@ -139,10 +140,10 @@ fn warn_of_leak(
 fn new(file: &Path, out: &mut impl Write) -> anyhow::Result<()> {
     let key = MasterKey::generate();
     key.create_new(file).map_err(one_line)?;
-    print(out, &key)
+    print_address(out, &key)
 }
 
-/// `key import`: the form that was found, if it is one that `run` reads.
+/// `key import`. Returns the source's format, if `run` reads that format too.
 fn import(
     source: &Path,
     file: &Path,
@@ -160,12 +161,12 @@ fn import(
     if !source.is_dir() {
         let (key, format) = read_key(source)?;
         key.create_new(file).map_err(one_line)?;
-        print(out, &key)?;
+        print_address(out, &key)?;
         return Ok(format);
     }
     let found = ServiceDirectory::read(source)?;
     found.write(file)?;
-    print(out, &found.key)?;
+    print_address(out, &found.key)?;
     if !found.clients.is_empty() {
         writeln!(
             err,
@@ -179,7 +180,7 @@ fn import(
     Ok(Some(KeyFormat::Tor))
 }
 
-/// The key in a file or on standard input, in any form.
+/// Reads a key in any format from a file, or for `-` from standard input.
 pub(crate) fn read_key(source: &Path) -> anyhow::Result<(MasterKey, Option<KeyFormat>)> {
     let is_input = source == Path::new("-") && source.symlink_metadata().is_err();
     let (bytes, protection) = match is_input {
@@ -234,7 +235,7 @@ fn derive(
     print_window(out, &credentials)
 }
 
-/// What a file is sealed to: these recipients, or a passphrase.
+/// Returns the recipients to seal a file to, or without any a passphrase.
 fn seal_to(recipients: &[String], fd: Option<RawFd>) -> anyhow::Result<SealTo> {
     Ok(match (recipients, fd) {
         ([], None) => SealTo::Passphrase(passphrase::ask_new()?),
@@ -248,9 +249,8 @@ fn seal(source: &Path, file: &Path, to: &SealTo) -> anyhow::Result<()> {
     let (bytes, protection) = file::read(source, CREDENTIALS_FILE_BYTES_MAX).map_err(one_line)?;
     // A file that could not be used later is refused now.
     let address = match Credentials::is_one(&bytes) {
-        true => {
-            Credentials::parse(source, bytes.clone(), protection).map(|one| one.onion_address())
-        }
+        true => Credentials::parse(source, bytes.clone(), protection)
+            .map(|credentials| credentials.onion_address()),
         false => MasterKey::parse(source, &bytes, protection).map(|(key, _)| key.onion_address()),
     };
     create_sealed(file, &bytes, to, address.map_err(one_line)?)
@@ -263,7 +263,8 @@ fn create_sealed(
     to: &SealTo,
     address: OnionAddress,
 ) -> anyhow::Result<()> {
-    let (beside, text) = (file::sealed_address_file(file), format!("{address}\n"));
+    let beside = file::sealed_address_file(file);
+    let text = format!("{address}\n");
     if beside.exists() && read_text(&beside, LINE_FILE_BYTES_MAX).ok().as_ref() != Some(&text) {
         let beside = beside.display();
         anyhow::bail!(
@@ -277,7 +278,7 @@ fn create_sealed(
     }
 }
 
-/// `key show`: the form of a master key; none of credentials.
+/// `key show`. Returns the format of a master key, or `None` for credentials.
 fn show(
     file: &Path,
     unlocker: &Unlocker,
@@ -291,13 +292,13 @@ fn show(
         return Ok(None);
     }
     let (key, format) = MasterKey::parse(file, &bytes, protection).map_err(one_line)?;
-    print(out, &key)?;
+    print_address(out, &key)?;
     writeln!(out, "format: {format}").context("cannot print the format")?;
     print_protection(out, key.guard())?;
     Ok(Some(format))
 }
 
-/// What keeps others from a file, where its permissions do not.
+/// Prints how the file is protected from other users, unless its permissions do that.
 fn print_protection(
     out: &mut impl Write,
     protection: Option<FileProtection>,
@@ -310,7 +311,7 @@ fn print_protection(
     }
 }
 
-/// The address of credentials, and how long they last.
+/// Prints the credentials' address, time periods and expiry.
 fn print_window(out: &mut impl Write, credentials: &Credentials) -> anyhow::Result<()> {
     let window = credentials.window();
     let until = window.until();
@@ -326,8 +327,8 @@ fn print_window(out: &mut impl Write, credentials: &Credentials) -> anyhow::Resu
     .context("cannot print the window")
 }
 
-/// The onion address on a line of its own, so that a script can take it.
-fn print(out: &mut impl Write, key: &MasterKey) -> anyhow::Result<()> {
+/// Prints the onion address on a line of its own, for scripts.
+fn print_address(out: &mut impl Write, key: &MasterKey) -> anyhow::Result<()> {
     writeln!(out, "{}", key.onion_address()).context("cannot print the onion address")
 }
 

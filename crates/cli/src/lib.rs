@@ -68,9 +68,9 @@ pub use rustbalance_runtime::memory::refuse_huge_pages;
 pub use self::allocator::Allocator;
 use self::args::CliCommand;
 
-/// Read the command line and do what it says.
+/// Parses the command line and runs its subcommand.
 pub fn main() -> ExitCode {
-    let held = signals::hold();
+    let blocked_signals = signals::hold();
     let cli = match args::parse(std::env::args_os()) {
         Ok(cli) => cli,
         Err(code) => return ExitCode::from(code),
@@ -81,9 +81,9 @@ pub fn main() -> ExitCode {
         return ExitCode::FAILURE;
     }
     // Only `run` keeps the signals blocked; they end any other command.
-    let held = matches!(cli.command, CliCommand::Run(_)).then_some(held);
+    let blocked_signals = matches!(cli.command, CliCommand::Run(_)).then_some(blocked_signals);
     match cli.command {
-        CliCommand::Run(args) => run::run(&args, held),
+        CliCommand::Run(args) => run::run(&args, blocked_signals),
         CliCommand::Check(args) => check::run(&args),
         CliCommand::Doctor(args) => doctor::run(&args),
         CliCommand::Key(args) => key::run(&args),

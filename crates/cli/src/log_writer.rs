@@ -17,7 +17,7 @@ use crate::limits;
 
 enum WriterMessage {
     Lines(Vec<u8>),
-    /// Say when everything before is written.
+    /// Asks for a reply once all earlier lines are written.
     Flush(SyncSender<()>),
 }
 
@@ -29,7 +29,7 @@ pub(crate) struct LogWriter {
 }
 
 /// Makes the line that reports lost lines, in the form of the others.
-type SayLost = fn(&str) -> Vec<u8>;
+type FormatLost = fn(&str) -> Vec<u8>;
 
 /// Formats the report of lost lines for standard error.
 pub(crate) fn lost_line(text: &str) -> Vec<u8> {
@@ -45,13 +45,13 @@ impl LogWriter {
     /// When it cannot be started.
     pub(crate) fn start(
         out: impl Write + Send + 'static,
-        say_lost: SayLost,
+        format_lost: FormatLost,
     ) -> io::Result<LogWriter> {
         let (to_thread, messages) = sync_channel(limits::LOG_LINES_WAITING_MAX);
         let lost = Arc::new(AtomicU64::new(0));
-        let (name, count) = ("log".to_owned(), Arc::clone(&lost));
-        let thread = std::thread::Builder::new().name(name);
-        thread.spawn(move || write_all(&messages, &count, say_lost, out))?;
+        let count = Arc::clone(&lost);
+        let thread = std::thread::Builder::new().name("log".to_owned());
+        thread.spawn(move || write_all(&messages, &count, format_lost, out))?;
         Ok(LogWriter { to_thread, lost })
     }
 
@@ -61,12 +61,12 @@ impl LogWriter {
     /// When the thread cannot be started.
     pub(crate) fn of_process(
         out: impl Write + Send + 'static,
-        say_lost: SayLost,
+        format_lost: FormatLost,
     ) -> io::Result<&'static LogWriter> {
         if let Some(writer) = WRITER.get() {
             return Ok(writer);
         }
-        let writer = LogWriter::start(out, say_lost)?;
+        let writer = LogWriter::start(out, format_lost)?;
         Ok(WRITER.get_or_init(|| writer))
     }
 
@@ -94,7 +94,7 @@ impl Write for &LogWriter {
     }
 }
 
-/// Have a text for people written among the log's lines.
+/// Queues a message for the operator among the log's lines.
 pub(crate) fn line(text: &dyn std::fmt::Display) {
     if let Some(mut writer) = WRITER.get() {
         // It never fails.
@@ -114,11 +114,11 @@ pub(crate) fn flush() {
 fn write_all(
     messages: &Receiver<WriterMessage>,
     lost: &AtomicU64,
-    say_lost: SayLost,
+    format_lost: FormatLost,
     mut out: impl Write,
 ) {
-    for one in messages {
-        match one {
+    for message in messages {
+        match message {
             WriterMessage::Lines(lines) => {
                 let _ = out.write_all(&lines);
                 let count = lost.swap(0, Ordering::Relaxed);
@@ -126,7 +126,7 @@ fn write_all(
                     let text = format!(
                         "rustbalance: {count} lines of the log are lost: nothing read them"
                     );
-                    let _ = out.write_all(&say_lost(&text));
+                    let _ = out.write_all(&format_lost(&text));
                 }
             }
             WriterMessage::Flush(done) => {

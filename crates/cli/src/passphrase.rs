@@ -15,18 +15,19 @@ use zeroize::Zeroizing;
 
 use crate::limits::KEY_FILE_BYTES_MAX;
 
-/// Opens sealed files as `unlock` says, and may ask on the terminal.
-pub(crate) fn unlocker(unlock: &Unlock) -> Unlocker {
-    Unlocker::new(unlock.clone()).with_prompt(ask)
-}
-
-/// [`unlocker`]; with the passphrase in a descriptor, if one is given.
-pub(crate) fn unlocker_with(unlock: &Unlock, fd: Option<RawFd>) -> anyhow::Result<Unlocker> {
+/// Returns an unlocker that opens sealed files as `unlock` says. It reads a passphrase from `fd`,
+/// or without one prompts on the terminal.
+pub(crate) fn unlocker(unlock: &Unlock, fd: Option<RawFd>) -> anyhow::Result<Unlocker> {
     match fd {
         // A wrong passphrase is an error: the calling program cannot answer a prompt.
         Some(fd) => Ok(Unlocker::new(unlock.clone()).with_passphrase(from_fd(fd)?)),
-        None => Ok(unlocker(unlock)),
+        None => Ok(prompting_unlocker(unlock)),
     }
+}
+
+/// Returns an unlocker that opens sealed files as `unlock` says, and may prompt on the terminal.
+pub(crate) fn prompting_unlocker(unlock: &Unlock) -> Unlocker {
+    Unlocker::new(unlock.clone()).with_prompt(ask)
 }
 
 fn ask(path: &Path) -> Result<Passphrase, SealedError> {

@@ -73,7 +73,7 @@ fn serve(
     }
     crate::process::prepare();
     let drain = config.drain;
-    let unlocker = passphrase::unlocker_with(&config.vault.unlock, args.passphrase_fd)
+    let unlocker = passphrase::unlocker(&config.vault.unlock, args.passphrase_fd)
         .and_then(|unlocker| match keys {
             Some(keys) => unlocker.with_inherited(keys).context("cannot read the open keys"),
             None => Ok(unlocker),

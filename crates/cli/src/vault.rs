@@ -39,14 +39,14 @@ pub(crate) fn run(args: &VaultArgs) -> ExitCode {
 
 /// Lock or wipe all nodes, or approve a node's request. Fails unless every node has obeyed.
 pub(crate) fn send_to_cluster(target: &Target, command: &ClusterVaultCommand) -> ExitCode {
-    let done = match command {
+    let outcome = match command {
         ClusterVaultCommand::Lock { .. } => "locked",
         ClusterVaultCommand::Wipe => "wiped",
         ClusterVaultCommand::Approve { .. } => "has the keys",
     };
     let render = |answer: &ClusterVaultAnswer| {
         let lists = [
-            (&answer.nodes, done),
+            (&answer.nodes, outcome),
             (&answer.unsealed, "has keys that are NOT SEALED, which stay open and on its disk"),
             (&answer.files_left, "locked, but a FILE IS LEFT; its log names the file"),
             (&answer.unreached, "NOT REACHED; the node obeys when it hears of this"),
@@ -55,18 +55,20 @@ pub(crate) fn send_to_cluster(target: &Target, command: &ClusterVaultCommand) ->
             lists.map(|(nodes, text)| nodes.iter().map(move |node| format!("{node}: {text}\n")));
         Ok(lines.into_iter().flatten().collect())
     };
-    let is_whole = |it: &ClusterVaultAnswer| {
-        [&it.unreached, &it.unsealed, &it.files_left].iter().all(|nodes| nodes.is_empty())
+    let all_obeyed = |answer: &ClusterVaultAnswer| {
+        [&answer.unreached, &answer.unsealed, &answer.files_left]
+            .iter()
+            .all(|nodes| nodes.is_empty())
     };
     show_and_judge(
         target,
         |socket| client::command_cluster_vault(socket, command),
         render,
-        is_whole,
+        all_obeyed,
     )
 }
 
-/// Open what is locked: without a passphrase if that is enough, else with one.
+/// Opens the locked keys. Prompts for a passphrase only if the process asks for one.
 fn unlock(target: &Target, fd: Option<RawFd>) -> ExitCode {
     let given = match fd.map(passphrase::text_from_fd).transpose() {
         Ok(given) => given,
@@ -95,12 +97,12 @@ fn unlock(target: &Target, fd: Option<RawFd>) -> ExitCode {
     show_and_judge(target, ask, render, |answer| !answer.wants_passphrase)
 }
 
-/// The services that are so now.
+/// Formats a line with the new `state` for each service of the answer.
 fn changed(state: &str, answer: &VaultAnswer) -> String {
     answer.services.iter().map(|name| format!("{name}: {state}\n")).collect()
 }
 
-/// What is gone, and what cannot be promised.
+/// Lists the removed files, and warns that the disk may keep their bytes.
 fn wiped(answer: &VaultAnswer) -> String {
     let gone = answer.files.iter().map(|file| format!("removed {}\n", file.display()));
     let mut text: String = gone.collect();
@@ -116,7 +118,7 @@ fn status(target: &Target, as_json: bool) -> ExitCode {
         true => {
             let services = status.services.iter();
             let all: serde_json::Map<_, _> = services
-                .map(|one| Ok((one.name.clone(), serde_json::to_value(&one.vault)?)))
+                .map(|service| Ok((service.name.clone(), serde_json::to_value(&service.vault)?)))
                 .collect::<serde_json::Result<_>>()?;
             json(&all)
         }
@@ -125,7 +127,7 @@ fn status(target: &Target, as_json: bool) -> ExitCode {
 }
 
 fn keys(status: &ProcessStatus) -> Vec<(&str, &VaultStatus)> {
-    status.services.iter().map(|one| (one.name.as_str(), &one.vault)).collect()
+    status.services.iter().map(|service| (service.name.as_str(), &service.vault)).collect()
 }
 
 fn human(services: &[(&str, &VaultStatus)]) -> String {

@@ -17,7 +17,7 @@ pub(super) fn print_request(
     unlocker: &Unlocker,
     out: &mut impl Write,
 ) -> anyhow::Result<()> {
-    // With the limit of credentials, so that they are refused as what they are.
+    // The limit is that of credentials, so that they get the error below and not "too large".
     let read = unlocker.read(key_file, CREDENTIALS_FILE_BYTES_MAX);
     let (bytes, protection) = read.map_err(one_line)?;
     ensure!(
