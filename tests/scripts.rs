@@ -119,6 +119,30 @@ fn a_warning_of_the_compiler_or_of_a_lint_fails_each_time() {
     assert!(passes, "{said}");
 }
 
+/// Runs a copy of `.ci/run` without cargo-deny, where `cargo` and `scripts/test` are stand-ins.
+#[test]
+fn ci_fails_if_it_cannot_check_licences() {
+    let run_ci = |cargo: &str| {
+        let directory = Directory::new("licences");
+        let commands = format!(
+            r#"mkdir .ci scripts bin
+            cp "$REPO/.ci/run" .ci/run
+            for name in bash cp dirname timeout; do ln -s "$(command -v "$name")" bin/; done
+            printf '#!/bin/sh\n%s\n' 'echo tested' >scripts/test
+            printf '#!/bin/sh\n%s\n' '{cargo}' >bin/cargo
+            chmod +x scripts/test bin/cargo
+            PATH=$PWD/bin .ci/run"#
+        );
+        bash(directory.path(), &commands)
+    };
+    // The installation fails, or puts the program outside of PATH.
+    for cargo in ["exit 1", "exit 0"] {
+        let (passes, output) = run_ci(cargo);
+        assert!(!passes && output.contains("licences and sources cannot be checked"), "{output}");
+    }
+    assert_eq!(run_ci("cp bin/cargo bin/cargo-deny"), (true, "tested\n".to_owned()));
+}
+
 /// Files below `directory` that a shell runs, by their first line, and what they read in.
 fn shell_scripts(directory: &Path, found: &mut Vec<PathBuf>) {
     for entry in std::fs::read_dir(directory).expect("it is readable").flatten() {
