@@ -13,6 +13,7 @@ mod sponge;
 #[cfg(test)]
 mod tests;
 mod tor1;
+mod uiv_keys;
 mod virtual_hop;
 #[cfg(target_arch = "x86_64")]
 mod x86;

@@ -2,19 +2,23 @@
 //! CREATED cells"). It makes and reads handshake data; the cells around them are the caller's.
 //! [`Introduced`] is the service's side of the handshake with a client.
 
+mod error;
 mod hs_ntor;
 mod ntor;
 mod ntor_v3;
+mod relay_keys;
 #[cfg(test)]
 mod tests;
 mod x25519;
 
 use zeroize::Zeroizing;
 
+pub use self::error::HandshakeError;
 pub use self::hs_ntor::{Introduced, IntroductionKeys, padded_answer};
 use self::ntor::Ntor;
 pub(crate) use self::ntor::answer_ntor;
 use self::ntor_v3::NtorV3;
+pub use self::relay_keys::RelayKeys;
 use self::x25519::Secret;
 pub(crate) use self::x25519::public_key;
 use crate::cell::BODY_BYTES;
@@ -42,17 +46,6 @@ const RELAY_CRYPT_CGO: u8 = 6;
 /// KH: binds a message to the circuit and the hop that it was made for.
 pub type Binding = Zeroizing<[u8; 20]>;
 
-/// What a handshake must know of a relay.
-#[derive(Clone)]
-pub struct RelayKeys {
-    /// Its Ed25519 identity, for ntor-v3.
-    pub ed_identity: [u8; 32],
-    /// The digest of its RSA identity, for ntor.
-    pub rsa_identity: [u8; 20],
-    /// Its onion key.
-    pub ntor_key: [u8; 32],
-}
-
 /// A handshake, and what it asks the relay for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HandshakeKind {
@@ -64,29 +57,6 @@ pub enum HandshakeKind {
     NtorV3Congestion,
     /// ntor-v3 with congestion control and a layer of CGO.
     NtorV3Cgo,
-}
-
-/// Why a handshake gave no layer. Each reason ends the circuit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum HandshakeError {
-    /// The onion key or the key in the reply gives a shared secret of zero.
-    #[error("a key of the relay has small order")]
-    WeakKey,
-    /// The reply or its extensions have a wrong length.
-    #[error("the relay's reply is malformed")]
-    Malformed,
-    /// The reply was not made with the onion key for this request.
-    #[error("the relay's reply is not authentic")]
-    NotAuthentic,
-    /// The reply has an extension that was not asked for, or has one twice.
-    #[error("the relay's reply has an extension that was not requested")]
-    UnrequestedExtension,
-    /// Congestion control was asked for, and the reply does not grant it.
-    #[error("the relay did not grant congestion control")]
-    NoCongestionControl,
-    /// The relay's `sendme_inc` is zero, or differs from the consensus's by more than one.
-    #[error("the relay's sendme_inc does not fit the consensus")]
-    SendmeIncrement,
 }
 
 /// A handshake that waits for its reply. Its secrets are wiped when it is dropped.

@@ -1,7 +1,7 @@
 //! The choice of instructions, made once at run time.
 
-use super::cgo::UivKeys;
 use super::keccak::{Absorb, States, Step};
+use super::uiv_keys::UivKeys;
 #[cfg(target_arch = "x86_64")]
 use super::x86::{Avx512F, Extensions};
 use super::{Block, portable};

@@ -10,34 +10,15 @@
 use std::slice;
 
 use subtle::ConstantTimeEq;
-use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
+use zeroize::{ZeroizeOnDrop, Zeroizing};
 
+use super::uiv_keys::{LEFT_AT, RIGHT_AT, UivKeys};
 use super::{BLOCK_BYTES, Backend, Block, bytes_at, portable};
-use crate::cell::{BODY_AT, CELL_BYTES, Cell};
-
-/// Where a cell's left part begins.
-pub(super) const LEFT_AT: usize = BODY_AT;
-/// Where its right part begins.
-pub(super) const RIGHT_AT: usize = LEFT_AT + BLOCK_BYTES;
+use crate::cell::{CELL_BYTES, Cell};
 /// Blocks of the PRF's output that go to the right part; new keys follow them.
 pub(super) const RIGHT_BLOCKS: usize = (CELL_BYTES - RIGHT_AT).div_ceil(BLOCK_BYTES);
-/// The bits of the PRF's first counter that are zero, so that counting never carries.
-pub(super) const COUNTER_BITS: u8 = 0x3f;
 /// Bytes of the keys and the nonce of one direction.
 pub(super) const SEED_BYTES: usize = 5 * BLOCK_BYTES;
-
-/// The keys of UIV+.
-#[derive(Zeroize)]
-pub(super) struct UivKeys {
-    /// AES, for the left part.
-    pub kb: Block,
-    /// POLYVAL, for the tweak and the right part.
-    pub ku: Block,
-    /// AES, for the PRF.
-    pub k: Block,
-    /// POLYVAL, for the PRF's first counter.
-    pub b: Block,
-}
 
 /// The state of one direction.
 #[derive(ZeroizeOnDrop)]

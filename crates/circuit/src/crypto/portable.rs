@@ -6,8 +6,8 @@ use aes::{Aes128Dec, Aes128Enc, Aes256Enc};
 use polyval::Polyval;
 use polyval::universal_hash::UniversalHash;
 
-use super::cgo::{COUNTER_BITS, LEFT_AT, RIGHT_AT, UivKeys};
 use super::keccak::{States, Step, absorb_each};
+use super::uiv_keys::{COUNTER_BITS, LEFT_AT, RIGHT_AT, UivKeys};
 use super::{BLOCK_BYTES, Block, bytes_at};
 use crate::cell::{BODY_AT, BODY_BYTES, COMMAND_AT, Cell};
 

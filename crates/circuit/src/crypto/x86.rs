@@ -14,14 +14,15 @@ mod keccak;
 mod polyval;
 mod uiv;
 mod vectors;
+mod widths;
 
 use std::is_x86_feature_detected;
 
 use self::polyval::MESSAGE_BLOCKS;
 use self::vectors::Vectors;
 use super::Block;
-use super::cgo::UivKeys;
 use super::keccak::{Absorb, States, Step, absorb_each};
+use super::uiv_keys::UivKeys;
 use crate::cell::Cell;
 
 /// The vector extensions that a back end uses.

@@ -6,8 +6,9 @@ use sha2::Sha256;
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
+use super::error::HandshakeError;
+use super::relay_keys::RelayKeys;
 use super::x25519::{Exchange, Secret, agree, public_key};
-use super::{HandshakeError, RelayKeys};
 
 const PROTOID: &[u8] = b"ntor-curve25519-sha256-1";
 const T_MAC: &[u8] = b"ntor-curve25519-sha256-1:mac";

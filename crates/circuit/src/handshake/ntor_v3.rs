@@ -5,8 +5,9 @@ use sha3::digest::{ExtendableOutput, FixedOutput, Update, XofReader};
 use sha3::{Sha3_256, Shake256};
 use subtle::ConstantTimeEq;
 
+use super::error::HandshakeError;
+use super::relay_keys::RelayKeys;
 use super::x25519::{Exchange, Secret};
-use super::{HandshakeError, RelayKeys};
 use crate::crypto::portable::aes256_ctr;
 
 const PROTOID: &[u8] = b"ntor3-curve25519-sha3_256-1";

@@ -7,7 +7,7 @@ use curve25519_dalek::MontgomeryPoint;
 use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
-use super::HandshakeError;
+use super::error::HandshakeError;
 
 /// A private key, a shared secret, or a key that is derived from one.
 pub(super) type Secret = Zeroizing<[u8; 32]>;

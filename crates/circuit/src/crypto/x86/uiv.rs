@@ -8,7 +8,7 @@ use super::aes::{Decryptor, Encryptor, PARALLEL, Steps};
 use super::polyval::{Factor, MESSAGE_BLOCKS, Products, powers};
 use super::vectors::Vectors;
 use crate::cell::{CELL_BYTES, COMMAND_AT, Cell};
-use crate::crypto::cgo::{COUNTER_BITS, LEFT_AT, RIGHT_AT, UivKeys};
+use crate::crypto::uiv_keys::{COUNTER_BITS, LEFT_AT, RIGHT_AT, UivKeys};
 use crate::crypto::{BLOCK_BYTES, Block, bytes_at};
 
 /// Cells whose single blocks are computed together; a multiple of every vector's blocks.

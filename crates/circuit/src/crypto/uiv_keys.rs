@@ -1,0 +1,29 @@
+//! The keys of UIV+, the wide-block cipher of Counter Galois Onion (proposal 359), and the parts of
+//! a cell that it works on. `cgo` and each back end use them.
+
+use zeroize::Zeroize;
+
+use super::{BLOCK_BYTES, Block};
+use crate::cell::BODY_AT;
+
+/// Where a cell's left part begins.
+pub(super) const LEFT_AT: usize = BODY_AT;
+
+/// Where its right part begins.
+pub(super) const RIGHT_AT: usize = LEFT_AT + BLOCK_BYTES;
+
+/// The bits of the PRF's first counter that are zero, so that counting never carries.
+pub(super) const COUNTER_BITS: u8 = 0x3f;
+
+/// The keys of UIV+.
+#[derive(Zeroize)]
+pub(super) struct UivKeys {
+    /// AES, for the left part.
+    pub kb: Block,
+    /// POLYVAL, for the tweak and the right part.
+    pub ku: Block,
+    /// AES, for the PRF.
+    pub k: Block,
+    /// POLYVAL, for the PRF's first counter.
+    pub b: Block,
+}
