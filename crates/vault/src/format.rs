@@ -8,7 +8,7 @@ use tor_llcrypto::d::Sha512;
 use zeroize::Zeroizing;
 
 use crate::error::KeyFormatError;
-use crate::key::Secret;
+use crate::expanded_key::Secret;
 use crate::pem;
 
 /// First 32 bytes of tor's `hs_ed25519_secret_key`.

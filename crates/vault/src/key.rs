@@ -6,15 +6,16 @@ use std::path::Path;
 use rand::TryRng;
 use rustbalance_types::redact::REDACTED;
 use rustbalance_types::secret::SecretBytes;
-use tor_hscrypto::pk::{HsIdKey, HsIdKeypair};
-use tor_llcrypto::pk::ed25519::ExpandedKeypair;
+use tor_hscrypto::pk::HsIdKey;
 use zeroize::Zeroizing;
 
 use crate::address::OnionAddress;
 use crate::error::{KeyError, KeyFormatError};
+pub use crate::expanded_key::Secret;
+use crate::expanded_key::keypair;
 use crate::file_protection::FileProtection;
 use crate::limits::KEY_FILE_BYTES_MAX;
-use crate::memory::{Protection, SecretMemory};
+use crate::memory::Protection;
 use crate::period::{PeriodCredentials, PublicPeriod, SignError};
 use crate::shield::Shielded;
 use crate::{file, format, stack};
@@ -30,9 +31,6 @@ pub struct MasterKey {
     /// What protects the file that it was read from, if it was read from one.
     guard: Option<FileProtection>,
 }
-
-/// Scalar (32 bytes, little endian) and nonce prefix (32 bytes).
-pub type Secret = SecretMemory<64>;
 
 impl MasterKey {
     /// A new key from the kernel's random numbers.
@@ -171,7 +169,7 @@ impl MasterKey {
 
     /// The key in arti's type, by value: for the vault's tests, which verify signatures.
     #[cfg(test)]
-    pub(crate) fn keypair(&self) -> HsIdKeypair {
+    pub(crate) fn keypair(&self) -> tor_hscrypto::pk::HsIdKeypair {
         self.secret.with(keypair)
     }
 
@@ -186,11 +184,4 @@ impl fmt::Debug for MasterKey {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "MasterKey({REDACTED})")
     }
-}
-
-/// Scalar and nonce prefix together, never one without the other. Moving the value leaves copies on
-/// the stack: call this inside [`stack::wiped`].
-pub(crate) fn keypair(secret: &Secret) -> HsIdKeypair {
-    let pair = ExpandedKeypair::from_secret_key_bytes(*secret.expose());
-    HsIdKeypair::from(pair.expect("every 64 bytes are an expanded key"))
 }

@@ -24,6 +24,7 @@ pub mod control_port;
 mod counter;
 pub mod credentials;
 pub mod error;
+mod expanded_key;
 pub mod file;
 pub mod file_protection;
 mod format;

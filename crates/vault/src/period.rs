@@ -29,7 +29,7 @@ use zeroize::Zeroizing;
 
 use crate::address::OnionAddress;
 use crate::counter::CounterKey;
-use crate::key::{Secret, keypair};
+use crate::expanded_key::{Secret, keypair};
 use crate::limits::DESCRIPTOR_CERT_LIFETIME_SECONDS;
 use crate::memory::SecretBox;
 use crate::stack;
