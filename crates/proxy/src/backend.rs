@@ -18,7 +18,6 @@ use rustbalance_runtime::{self as runtime, net, time};
 use rustbalance_types::stream::{Apart, CircuitId};
 
 use crate::config::BackendAddress;
-use crate::health::CheckError;
 use crate::limits;
 use crate::queue::Queue;
 use crate::reach::{Path, Reach, Way};
@@ -258,8 +257,8 @@ impl Backend {
         }
     }
 
-    /// What the last health check found.
-    pub(crate) fn note_check(&self, found: Result<(), CheckError>) {
+    /// Note the result of a health check.
+    pub(crate) fn note_check(&self, found: Result<(), impl std::fmt::Display>) {
         if found.is_ok() && !self.is_checked_down() {
             self.note_fit();
         }

@@ -28,21 +28,13 @@ use rustbalance_runtime::kernel_socket::KernelSocket;
 use socket2::SockRef;
 
 use crate::buffers::Buffer;
+use crate::circuit::Circuit;
 use crate::gate::GateRefusal;
-use crate::idle::Idle;
-use crate::listener::Circuit;
+use crate::idle::{Idle, Patience};
+use crate::limits;
+use crate::meter::Meter;
 use crate::pipes::LentPipe;
 use crate::stream::StreamOutcome;
-use crate::{Meter, limits};
-
-/// How long a stream may be without bytes.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Patience {
-    /// While both sides may send; `None` for ever.
-    pub(crate) idle: Option<Duration>,
-    /// Once one side has ended.
-    pub(crate) half_close: Duration,
-}
 
 /// Which side failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -42,6 +42,15 @@ impl Idle {
     }
 }
 
+/// How long a stream may be without bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Patience {
+    /// While both sides may send; `None` for ever.
+    pub(crate) idle: Option<Duration>,
+    /// Once one side has ended.
+    pub(crate) half_close: Duration,
+}
+
 #[cfg(test)]
 mod tests {
     use std::future::poll_fn;

@@ -35,18 +35,19 @@
 
 mod backend;
 pub mod buffers;
+mod circuit;
 pub mod config;
 mod forward;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 mod gate;
 pub mod handler;
-pub mod handoff;
 pub mod health;
 mod hello;
 mod idle;
 pub mod limits;
 pub mod listener;
+mod meter;
 mod name;
 pub mod passed;
 mod pipes;
@@ -63,16 +64,17 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use rustbalance_runtime::{self as runtime, net, time};
+use rustbalance_runtime::{net, time};
 use rustbalance_types::counters::{InstanceCounters, OpenGuard};
 use rustbalance_types::stream::{Apart, CircuitId, ClientStream, EndReason, IncomingStream};
 use tokio::sync::watch;
 
 use self::backend::{Backend, BackendPlace, ConnectError};
 use self::config::{BackendAddress, CircuitLimits, PortConfig, PortTarget, Verdict};
-use self::forward::Patience;
 use self::gate::{GateRefusal, Gates, Pass};
-use self::listener::{ListenerClient, ListenerStream};
+use self::idle::Patience;
+pub use self::listener::handoff;
+use self::meter::Meter;
 use self::port::{Choice, Port};
 use self::queue::Waiting;
 use self::reach::{Reach, Way};
@@ -218,16 +220,6 @@ impl Plane {
         self.serve_by::<Relayed, _>(incoming, counters, instance).await
     }
 
-    /// As [`Plane::serve`], for a client at a listener of the calling data core.
-    async fn serve_socket(
-        self: Arc<Plane>,
-        incoming: ListenerStream,
-        counters: &Arc<InstanceCounters>,
-        instance: u16,
-    ) -> StreamOutcome {
-        self.serve_by::<Forwarded, _>(incoming, counters, instance).await
-    }
-
     /// Find the stream's port, apply its circuit's limits, and serve it as `J` joins.
     async fn serve_by<J: Join<I::Stream>, I: IncomingStream>(
         &self,
@@ -347,28 +339,6 @@ struct StreamHold {
     _open: OpenGuard,
 }
 
-/// Where the bytes of a stream are counted.
-struct Meter {
-    /// The counters of its instance or listener.
-    counters: Arc<InstanceCounters>,
-    /// Its circuit.
-    pass: Pass,
-}
-
-impl Meter {
-    /// Bytes came from the client.
-    fn add_in(&self, bytes: usize) -> Result<(), GateRefusal> {
-        self.counters.add_bytes_in(bytes);
-        self.pass.note(bytes)
-    }
-
-    /// Bytes went to the client.
-    fn add_out(&self, bytes: usize) -> Result<(), GateRefusal> {
-        self.counters.add_bytes_out(bytes);
-        self.pass.note(bytes)
-    }
-}
-
 /// What precedes a client's bytes, where they are counted, and how long a stream may be idle.
 type StreamSetup = (Option<Buffer>, Meter, Patience);
 
@@ -400,36 +370,6 @@ impl<C: ClientStream> Join<C> for Relayed {
     ) -> StreamOutcome {
         let _held = held;
         stream::relay(client, connection, preface, meter, patience).await
-    }
-}
-
-/// The client is a kernel socket. The stream continues in a new task, so that an idle stream does
-/// not hold the memory that choosing its backend took.
-struct Forwarded;
-
-impl Join<ListenerClient> for Forwarded {
-    const WAY: Way = Way::Kernel;
-
-    async fn join(
-        client: ListenerClient,
-        connection: net::Stream,
-        (preface, meter, patience): StreamSetup,
-        held: StreamHold,
-    ) -> StreamOutcome {
-        let backend = match connection {
-            net::Stream::Kernel(backend) => backend,
-            other => {
-                let _held = held;
-                return stream::relay(client, other, preface, meter, patience).await;
-            }
-        };
-        let (client, live, circuit) = client.into_parts();
-        runtime::spawn(async move {
-            let _held = (held, live);
-            // What became of the stream is in the counters.
-            let _ = forward::forward(client, &circuit, backend, preface, meter, patience).await;
-        });
-        StreamOutcome::Forwarded
     }
 }
 

@@ -10,38 +10,41 @@
 //!
 //! The kernel spreads connections over the sockets of a TCP address by a hash, which is even only
 //! in the long run. The connections of a unix socket, or of a socket that was passed to this
-//! process ([`crate::passed`]), go to the core that accepts first. [`crate::handoff`] evens out
+//! process ([`crate::passed`]), go to the core that accepts first. [`handoff`] evens out
 //! both.
 //!
 //! A connection that is refused is reset: C tor then tells its client that the stream broke. An
 //! orderly end would look like an empty answer.
 
+mod client;
+pub mod handoff;
 mod place;
 
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use async_trait::async_trait;
-use futures::io::{AsyncRead, AsyncWrite};
 use rustbalance_runtime::kernel_socket::KernelSocket;
 use rustbalance_runtime::net::next_connection;
 use rustbalance_runtime::{self as runtime, ring};
 use rustbalance_types::counters::InstanceCounters;
 use rustbalance_types::repeats::Repeats;
 use rustbalance_types::socket_file::{self, SocketFile};
-use rustbalance_types::stream::{CircuitId, ClientStream, EndReason, IncomingStream, Party};
-use socket2::{SockRef, Socket};
+use rustbalance_types::stream::{CircuitId, Party};
+use socket2::Socket;
 use tokio::sync::{oneshot, watch};
 
+use self::client::{ListenerClient, ListenerStream, reset};
+use self::handoff::{AcceptedConnection, Handoff, StreamGuard};
+pub use self::place::Occupied;
 use self::place::{bind_tcp, can_be_made, is_free, listen_unix, unix_place};
+use crate::circuit::Circuit;
+pub use crate::circuit::CloseCircuit;
 use crate::config::{BackendAddress, ListenConfig};
-use crate::handoff::{AcceptedConnection, Handoff, StreamGuard};
 use crate::passed::PassedSockets;
 use crate::proxy_protocol::read::{self, Extent, HeaderError, HeaderFacts};
 use crate::status::ListenStatus;
@@ -87,15 +90,6 @@ impl std::fmt::Debug for ClientListener {
     }
 }
 
-/// What to do when a process already listens on the address.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Occupied {
-    /// Leave the address to that process, and fail.
-    Refuse,
-    /// Take its place; that process closes its socket. Both share a TCP address until then.
-    Replace,
-}
-
 /// Why a listener cannot be opened.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot listen on {address}: {source}")]
@@ -108,10 +102,6 @@ pub struct ListenerError {
 /// socket that was there before as it was.
 #[derive(Debug)]
 pub struct Prepared(ClientListener);
-
-/// Asks the process that has the circuit with this number to close it. The answer says whether the
-/// circuit was open; without an answer the sender is dropped.
-pub type CloseCircuit = dyn Fn(u32) -> oneshot::Receiver<bool> + Send + Sync;
 
 impl Prepared {
     /// The same listener, with a function that closes its clients' circuits.
@@ -437,115 +427,5 @@ async fn read_header(socket: &KernelSocket) -> Result<HeaderFacts, NoHeader> {
                 socket.wait_for_more();
             }
         }
-    }
-}
-
-/// Have a connection end with a reset when it is dropped.
-fn reset(socket: &KernelSocket) {
-    // A unix socket has no reset: its peer sees an end.
-    let _ = SockRef::from(socket).set_linger(Some(Duration::ZERO));
-}
-
-/// A connection that waits for an answer.
-pub(crate) struct ListenerStream {
-    client: ListenerClient,
-    circuit: CircuitId,
-    /// Its party in a queue.
-    party: Party,
-    virtual_port: u16,
-}
-
-#[async_trait]
-impl IncomingStream for ListenerStream {
-    type Stream = ListenerClient;
-
-    fn virtual_port(&self) -> u16 {
-        self.virtual_port
-    }
-
-    fn circuit_id(&self) -> CircuitId {
-        self.circuit
-    }
-
-    fn party(&self) -> Party {
-        self.party
-    }
-
-    async fn accept(self) -> io::Result<ListenerClient> {
-        Ok(self.client)
-    }
-
-    async fn reject(self, _: EndReason) -> io::Result<()> {
-        reset(&self.client.socket);
-        Ok(())
-    }
-
-    fn close_circuit(self) {
-        self.client.close_circuit();
-    }
-}
-
-pub(crate) struct ListenerClient {
-    socket: KernelSocket,
-    /// Counts it as a stream of its core.
-    live: StreamGuard,
-    circuit: Circuit,
-}
-
-/// A client's circuit, and the function that has it closed, where there is one.
-pub(crate) struct Circuit(Option<(Arc<CloseCircuit>, u32)>);
-
-impl Circuit {
-    /// Ask for it to be closed. The stream ends in any case.
-    pub(crate) fn close(&self) {
-        if let Some((close, serial)) = &self.0 {
-            drop(close(*serial));
-        }
-    }
-}
-
-impl ListenerClient {
-    /// Its connection, what counts it, and its circuit.
-    pub(crate) fn into_parts(self) -> (KernelSocket, StreamGuard, Circuit) {
-        (self.socket, self.live, self.circuit)
-    }
-}
-
-impl ClientStream for ListenerClient {
-    fn abort(self, _: EndReason) {
-        reset(&self.socket);
-    }
-
-    fn close_circuit(self) {
-        reset(&self.socket);
-        self.circuit.close();
-    }
-}
-
-impl AsyncRead for ListenerClient {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        room: &mut [u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.get_mut().socket).poll_read(cx, room)
-    }
-}
-
-impl AsyncWrite for ListenerClient {
-    fn poll_write(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.get_mut().socket).poll_write(cx, bytes)
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().socket).poll_flush(cx)
-    }
-
-    fn poll_close(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().socket).poll_close(cx)
     }
 }

@@ -25,7 +25,7 @@ use crate::buffers::Buffer;
 use crate::config::{
     BackendAddress, BackendConfig, PortConfig, PortTarget, ProxyProtocol, Verdict,
 };
-use crate::forward::Patience;
+use crate::idle::Patience;
 use crate::proxy_protocol;
 use crate::queue::Queue;
 use crate::select::{Selector, Set};

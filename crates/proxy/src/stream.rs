@@ -42,10 +42,10 @@ use rustbalance_types::stream::{ClientStream, EndReason};
 use tokio::io::{AsyncRead as TokioRead, AsyncWrite as TokioWrite, ReadBuf};
 
 use crate::buffers::Buffer;
-use crate::forward::Patience;
 use crate::gate::GateRefusal;
-use crate::idle::Idle;
-use crate::{Meter, limits};
+use crate::idle::{Idle, Patience};
+use crate::limits;
+use crate::meter::Meter;
 
 /// How a stream ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,8 +8,6 @@ use nix::unistd::AccessFlags;
 use rustbalance_types::socket_file::{self, SocketFile};
 use socket2::{Domain, SockAddr, Socket, Type};
 
-use super::Occupied;
-
 /// A TCP socket at an address that all cores share.
 pub(super) fn bind_tcp(address: SocketAddr) -> io::Result<Socket> {
     bind_to(address, true)
@@ -77,4 +75,13 @@ pub(super) fn can_be_made(path: &Path) -> io::Result<()> {
     let directory = path.parent().unwrap_or(Path::new("/"));
     let may = AccessFlags::W_OK | AccessFlags::X_OK;
     Ok(nix::unistd::access(directory, may)?)
+}
+
+/// What to do when a process already listens on the address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Occupied {
+    /// Leave the address to that process, and fail.
+    Refuse,
+    /// Take its place; that process closes its socket. Both share a TCP address until then.
+    Replace,
 }

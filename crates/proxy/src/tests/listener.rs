@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use super::support::{fill_noise, port_80};
 use crate::Plane;
 use crate::config::{BackendAddress, ListenConfig, PortConfig, ProxyProtocol};
-use crate::handoff::Handoff;
+use crate::listener::handoff::Handoff;
 use crate::listener::{ClientListener, Occupied, Prepared};
 use crate::passed::{PassedSocket, PassedSockets};
 use crate::proxy_protocol::header;

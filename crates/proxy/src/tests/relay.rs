@@ -12,10 +12,11 @@ use super::support::{
     send_noise, serve, soon,
 };
 use crate::config::BackendAddress;
-use crate::forward::Patience;
 use crate::gate::Pass;
+use crate::idle::Patience;
+use crate::meter::Meter;
 use crate::stream::{BackendRead, run};
-use crate::{Meter, Plane, StreamOutcome, limits};
+use crate::{Plane, StreamOutcome, limits};
 
 impl BackendRead for tokio::io::ReadHalf<tokio::io::DuplexStream> {}
 impl BackendRead for AnswerThenReset {}

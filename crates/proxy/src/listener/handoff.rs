@@ -12,8 +12,8 @@ use std::sync::{Arc, OnceLock};
 use rand::RngExt as _;
 use rustbalance_runtime::{self as runtime, Full, Mailbox};
 
+use super::ClientListener;
 use crate::limits;
-use crate::listener::ClientListener;
 
 /// With up to this many cores all are compared.
 const COMPARE_ALL_CORES_MAX: usize = 8;
@@ -41,7 +41,7 @@ struct Lane {
     arrivals: Mailbox<(AcceptedConnection, StreamGuard)>,
     /// Streams that it serves, those that were handed to it included.
     live: AtomicU64,
-    /// Those of them that began before [`Handoff::begin_drain`].
+    /// The streams that began before [`Handoff::begin_drain`].
     early: AtomicU64,
     /// Whether it runs.
     up: AtomicBool,
@@ -152,7 +152,8 @@ impl Handoff {
     /// The core that should serve the next stream instead of this one. A core that is not up hands
     /// every stream over.
     pub(crate) fn other_than(&self, core: usize) -> Option<usize> {
-        let (own, reach) = (self.live(core), self.reach.load(Ordering::Relaxed));
+        let own = self.live(core);
+        let reach = self.reach.load(Ordering::Relaxed);
         let up = |other: &usize| *other != core && self.is_up(*other);
         let least = || (0..reach).filter(up).min_by_key(|other| self.live(*other));
         if !self.is_up(core) {
@@ -200,7 +201,8 @@ mod tests {
                 .map(|_| handoff.count(handoff.other_than(0).unwrap_or(0)))
                 .collect();
             let counts: Vec<u64> = (0..cores).map(|core| handoff.live(core)).collect();
-            let (least, most) = (counts.iter().min(), counts.iter().max());
+            let least = counts.iter().min();
+            let most = counts.iter().max();
             assert!(least.zip(most).is_some_and(|(a, b)| b - a <= b / 10), "{counts:?}");
             drop(live);
             assert!((0..cores).all(|core| handoff.live(core) == 0));

@@ -1,0 +1,162 @@
+//! A listener's connection as a stream of the proxy, and how it is joined with its backend.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::io::{AsyncRead, AsyncWrite};
+use rustbalance_runtime as runtime;
+use rustbalance_runtime::kernel_socket::KernelSocket;
+use rustbalance_runtime::net;
+use rustbalance_types::counters::InstanceCounters;
+use rustbalance_types::stream::{CircuitId, ClientStream, EndReason, IncomingStream, Party};
+use socket2::SockRef;
+
+use super::handoff::StreamGuard;
+use crate::circuit::Circuit;
+use crate::reach::Way;
+use crate::stream::StreamOutcome;
+use crate::{Join, Plane, StreamHold, StreamSetup, forward, stream};
+
+/// Have a connection end with a reset when it is dropped.
+pub(super) fn reset(socket: &KernelSocket) {
+    // A unix socket has no reset: its peer sees an end.
+    let _ = SockRef::from(socket).set_linger(Some(Duration::ZERO));
+}
+
+/// A connection that waits for an answer.
+pub(super) struct ListenerStream {
+    pub(super) client: ListenerClient,
+    pub(super) circuit: CircuitId,
+    /// Its party in a queue.
+    pub(super) party: Party,
+    pub(super) virtual_port: u16,
+}
+
+#[async_trait]
+impl IncomingStream for ListenerStream {
+    type Stream = ListenerClient;
+
+    fn virtual_port(&self) -> u16 {
+        self.virtual_port
+    }
+
+    fn circuit_id(&self) -> CircuitId {
+        self.circuit
+    }
+
+    fn party(&self) -> Party {
+        self.party
+    }
+
+    async fn accept(self) -> io::Result<ListenerClient> {
+        Ok(self.client)
+    }
+
+    async fn reject(self, _: EndReason) -> io::Result<()> {
+        reset(&self.client.socket);
+        Ok(())
+    }
+
+    fn close_circuit(self) {
+        self.client.close_circuit();
+    }
+}
+
+pub(super) struct ListenerClient {
+    pub(super) socket: KernelSocket,
+    /// Counts it as a stream of its core.
+    pub(super) live: StreamGuard,
+    pub(super) circuit: Circuit,
+}
+
+impl ListenerClient {
+    /// Its connection, what counts it, and its circuit.
+    pub(super) fn into_parts(self) -> (KernelSocket, StreamGuard, Circuit) {
+        (self.socket, self.live, self.circuit)
+    }
+}
+
+impl ClientStream for ListenerClient {
+    fn abort(self, _: EndReason) {
+        reset(&self.socket);
+    }
+
+    fn close_circuit(self) {
+        reset(&self.socket);
+        self.circuit.close();
+    }
+}
+
+impl AsyncRead for ListenerClient {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        room: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.get_mut().socket).poll_read(cx, room)
+    }
+}
+
+impl AsyncWrite for ListenerClient {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.get_mut().socket).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().socket).poll_flush(cx)
+    }
+
+    fn poll_close(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.get_mut().socket).poll_close(cx)
+    }
+}
+
+impl Plane {
+    /// As [`Plane::serve`], for a client at a listener of the calling data core.
+    pub(super) async fn serve_socket(
+        self: Arc<Plane>,
+        incoming: ListenerStream,
+        counters: &Arc<InstanceCounters>,
+        instance: u16,
+    ) -> StreamOutcome {
+        self.serve_by::<Forwarded, _>(incoming, counters, instance).await
+    }
+}
+
+/// The client is a kernel socket. The stream continues in a new task, so that an idle stream does
+/// not hold the memory that choosing its backend took.
+struct Forwarded;
+
+impl Join<ListenerClient> for Forwarded {
+    const WAY: Way = Way::Kernel;
+
+    async fn join(
+        client: ListenerClient,
+        connection: net::Stream,
+        (preface, meter, patience): StreamSetup,
+        held: StreamHold,
+    ) -> StreamOutcome {
+        let backend = match connection {
+            net::Stream::Kernel(backend) => backend,
+            other => {
+                let _held = held;
+                return stream::relay(client, other, preface, meter, patience).await;
+            }
+        };
+        let (client, live, circuit) = client.into_parts();
+        runtime::spawn(async move {
+            let _held = (held, live);
+            // What became of the stream is in the counters.
+            let _ = forward::forward(client, &circuit, backend, preface, meter, patience).await;
+        });
+        StreamOutcome::Forwarded
+    }
+}
