@@ -10,7 +10,7 @@
 //! * A vault's report counts only as the answer to a call to the machine's stored address.
 
 use crate::protocol::Request;
-use crate::vault::message::VaultCall;
+use crate::protocol::vault::VaultCall;
 
 /// The sender of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

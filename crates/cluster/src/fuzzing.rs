@@ -14,17 +14,18 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::command::{Command, Name32, Outcome, UsedTicket, Written};
-use crate::keys::{NotGiven, Sealed};
+use crate::handed_keys::NotGiven;
+use crate::keys::Sealed;
 use crate::limits::{CLUSTER_MEMBERS_MAX, CLUSTER_TICKET_BYTES_MAX};
 use crate::link::{Identity, LinkError, Route, frame, pkcs8, read_frame};
 use crate::member::STRANGERS_BYTES_MAX;
+use crate::protocol::vault::VaultReport;
 use crate::protocol::{Answer, Committed, Met, Request, Standing};
 use crate::raft::{
     AppendEntriesResponse, SnapshotResponse, TransferLeaderResponse, Types, VoteResponse,
 };
 use crate::state::State;
 use crate::ticket::{Grant, Ticket};
-use crate::vault::message::VaultReport;
 
 /// Where the frames of the entries belong.
 const ROUTE: Route = Route { cluster: [7; 16], from: 3, to: 9 };

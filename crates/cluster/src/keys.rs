@@ -10,7 +10,6 @@
 //! gains none by making a ticket or by writing to the log.
 
 use std::fmt;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -19,31 +18,17 @@ use base64::engine::general_purpose::STANDARD;
 use rustbalance_vault::KeysKind;
 use rustbalance_vault::transfer::{ReceiverKey, TransferError, TransferPurpose, seal};
 use serde::{Deserialize, Serialize};
-use zeroize::Zeroizing;
 
 use crate::command::Name32;
+pub use crate::handed_keys::{Handed, NotGiven};
 use crate::limits::SERVICES_MAX;
 use crate::link::ClusterId;
+use crate::protocol::key_request::KeyRequest;
+use crate::protocol::vault::GrantTerms;
 use crate::services::Configured;
 use crate::state::State;
 use crate::ticket::{Grant, Ticket, TicketError};
 use crate::vault::ClusterVault;
-use crate::vault::message::GrantTerms;
-
-/// The keys of one service: the contents of a key file, or of a file of credentials.
-pub struct Handed {
-    /// The service's name, as in both configurations.
-    pub service: String,
-    /// What they are.
-    pub kind: KeysKind,
-    /// The file's contents.
-    pub contents: Zeroizing<Vec<u8>>,
-}
-
-/// Why a machine gets no keys, in a sentence for the operator of that machine.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-#[error("{0}")]
-pub struct NotGiven(pub String);
 
 /// A member's access to its services and their keys.
 pub trait Keeper: fmt::Debug + Send + Sync {
@@ -82,19 +67,6 @@ pub(crate) enum NotHanded {
     NoGrant,
     #[error("more than {SERVICES_MAX} services are asked for")]
     TooMany,
-}
-
-/// What a machine asks for.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct KeyRequest {
-    ticket: String,
-    /// To what the keys are sealed.
-    to: Name32,
-    nonce: Name32,
-    services: Vec<String>,
-    /// The machine's address, and whether it is strict; `None` if it ignores [`GrantTerms`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) asker: Option<(SocketAddr, bool)>,
 }
 
 /// The keys of one service, sealed to the machine that has asked.
@@ -204,10 +176,8 @@ pub(crate) mod tests {
 
     use zeroize::Zeroizing;
 
-    use super::{
-        Grant, Handed, Keeper, KeysKind, NotGiven, NotHanded, PendingKeyRequest, Sealed, Ticket,
-        hand_out,
-    };
+    use super::{Grant, Keeper, KeysKind, NotHanded, PendingKeyRequest, Sealed, Ticket, hand_out};
+    use crate::handed_keys::{Handed, NotGiven};
     use crate::link::tests::identity;
     use crate::services::Configured;
     use crate::state::State;

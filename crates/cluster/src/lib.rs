@@ -29,6 +29,7 @@ pub mod draw;
 pub mod files;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
+mod handed_keys;
 pub mod keys;
 pub mod ledger;
 pub mod limits;

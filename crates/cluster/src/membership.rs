@@ -21,7 +21,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use self::storing::{Closed, KeptNames, keep, keep_last, keep_rounds, keep_up};
 use crate::command::{DocumentName, Name32, Rejection};
 use crate::files::{FileError, StoredMembership};
-use crate::keys::{Handed, NotGiven};
+use crate::handed_keys::{Handed, NotGiven};
 use crate::ledger::Rounds;
 use crate::limits::CLUSTER_SILENCE_MS;
 use crate::member::{Founding, Host, Member, MemberError, RETRY};

@@ -1,19 +1,22 @@
 //! What machines say to each other on a [`Link`](crate::link): a request, and an answer.
 
+pub(crate) mod key_request;
+pub mod vault;
+
 use std::collections::BTreeMap;
 
 use rustbalance_policy::roulette::Kept;
 use serde::{Deserialize, Serialize};
 
+use self::key_request::KeyRequest;
+use self::vault::VaultCall;
 use crate::command::{MemberId, Name32, Outcome, Written};
-use crate::keys::KeyRequest;
 use crate::link::ClusterId;
 use crate::protections::Protections;
 use crate::raft::Peer;
 use crate::raft::network::RaftQuestion;
 use crate::services::Configured;
 use crate::state::State;
-use crate::vault::message::VaultCall;
 
 /// A member's own status.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -13,7 +13,6 @@
 
 mod commands;
 mod exchange;
-pub mod message;
 pub mod record;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -33,15 +32,15 @@ use tokio::task::{AbortHandle, JoinSet};
 
 pub use self::commands::ClosingCommand;
 pub use self::commands::Reached;
-use self::message::{GrantTerms, KeysRefusal, KeysRequest, VaultReport};
 use self::record::VaultRecord;
 use crate::clock;
 use crate::command::Name32;
 use crate::files::StoredMembership;
-use crate::keys::{Handed, NotGiven};
+use crate::handed_keys::{Handed, NotGiven};
 use crate::limits::{VAULT_HAND_OVERS_MAX, VAULT_PAUSE_SECONDS_MAX, VAULT_POLL_MS};
 use crate::link::Identity;
 use crate::protections::{ComparedNode, PointSupply, ServiceProtections};
+use crate::protocol::vault::{GrantTerms, KeysRefusal, KeysRequest, VaultReport};
 use crate::ticket::Grant;
 
 /// A service of this node.

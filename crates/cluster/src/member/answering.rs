@@ -19,7 +19,8 @@ use super::{Heard, Member, MemberError, PATIENCE, RETRY, STRANGERS_BYTES_MAX, lo
 use crate::access::{Access, Caller, access};
 use crate::clock;
 use crate::command::{Command, MemberId, Name32, Outcome, Rejection, Written};
-use crate::keys::{Keeper, KeyRequest, NotGiven, Sealed, hand_out};
+use crate::handed_keys::NotGiven;
+use crate::keys::{Keeper, Sealed, hand_out};
 use crate::limits::{
     CLUSTER_ACCEPTED_POINTS_MAX, CLUSTER_ADDRESSES_MAX, CLUSTER_COMMAND_BYTES_MAX,
     CLUSTER_FRAME_BYTES_MAX, CLUSTER_LINK_IDLE_SECONDS_MAX, CLUSTER_LINKS_MAX,
@@ -27,6 +28,8 @@ use crate::limits::{
     REFERRALS_AT_ONCE, SERVICES_MAX,
 };
 use crate::link::{Link, LinkError, Route};
+use crate::protocol::key_request::KeyRequest;
+use crate::protocol::vault::VaultCall;
 use crate::protocol::{
     Answer, Arrival, Committed, MemberList, Met, Request, ServedWith, Standing, Welcome,
 };
@@ -35,7 +38,6 @@ use crate::raft::engine::Wrote;
 use crate::services::{Configured, difference};
 use crate::state::State;
 use crate::ticket::Ticket;
-use crate::vault::message::VaultCall;
 
 /// A link on which nothing comes for so long is closed.
 const IDLE: Duration = Duration::from_secs(CLUSTER_LINK_IDLE_SECONDS_MAX);

@@ -4,11 +4,12 @@ use std::net::SocketAddr;
 
 use super::{Member, MemberError, PATIENCE, RETRY, peer};
 use crate::clock;
-use crate::keys::{Handed, NotGiven, PendingKeyRequest, Sealed};
+use crate::handed_keys::{Handed, NotGiven};
+use crate::keys::{PendingKeyRequest, Sealed};
 use crate::protocol::Request;
+use crate::protocol::vault::GrantTerms;
 use crate::state::State;
 use crate::ticket::Ticket;
-use crate::vault::message::GrantTerms;
 
 /// The keys of one service and how they are to be kept, or why there are none.
 pub type Granted = Result<(Handed, GrantTerms), NotGiven>;

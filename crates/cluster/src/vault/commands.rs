@@ -12,12 +12,12 @@ use rustbalance_vault::KeysKind;
 use rustbalance_vault::grant::{MasterSigned, Unlocked};
 
 use super::exchange::is_credible;
-use super::message::{Commands, KeysRefusal, VaultReport};
 use super::record::Applicant;
 use super::{ClusterVault, LocalService, VaultPeer, VaultState};
 use crate::command::Name32;
-use crate::keys::NotGiven;
+use crate::handed_keys::NotGiven;
 use crate::limits::{VAULT_CALL_SECONDS_MAX, VAULT_REPORT_SECONDS};
+use crate::protocol::vault::{Commands, KeysRefusal, VaultReport};
 
 /// A command that closes keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,18 +12,20 @@ use rustbalance_vault::grant::{MasterSigned, NodeGrant};
 use rustbalance_vault::transfer::seal;
 use rustbalance_vault::{KeysKind, ServiceKeys};
 
-use super::message::{GrantTerms, HandOver, KeysRequest, SealedKeys, VaultCall, VaultReport};
 use super::record::Applicant;
 use super::{ClusterVault, LocalService, VaultState};
 use crate::clock;
 use crate::command::Name32;
-use crate::keys::{Handed, NotGiven};
+use crate::handed_keys::{Handed, NotGiven};
 use crate::limits::{
     CLUSTER_TEXT_BYTES_MAX, VAULT_CALL_SECONDS_MAX, VAULT_CLOCK_AHEAD_MS_MAX, VAULT_EVICTIONS_MAX,
     VAULT_HAND_OVERS_MAX, VAULT_PAUSE_SECONDS_MAX, VAULT_POLL_MS, VAULT_REPORT_SECONDS,
 };
 use crate::link::LinkError;
 use crate::protocol::Request;
+use crate::protocol::vault::{
+    GrantTerms, HandOver, KeysRequest, SealedKeys, VaultCall, VaultReport,
+};
 use crate::raft::Peer;
 use crate::raft::network::{Asker, MemberClient};
 use crate::ticket::Grant;

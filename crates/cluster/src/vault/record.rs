@@ -12,10 +12,10 @@ use rustbalance_vault::KeysKind;
 use rustbalance_vault::grant::{MasterSigned, NodeGrant, Unlocked};
 use serde::{Deserialize, Serialize};
 
-use super::message::{Commands, KeysRefusal};
 use crate::command::Name32;
 use crate::limits::VAULT_EVICTIONS_MAX;
 use crate::protections::ServiceProtections;
+use crate::protocol::vault::{Commands, KeysRefusal};
 
 /// The contents of the file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,13 +10,16 @@ use rustbalance_vault::grant::{MasterSigned, NodeGrant};
 use rustbalance_vault::transfer::{ReceiverKey, seal};
 use rustbalance_vault::{KeysKind, Locked, MasterKey, ServiceKeys};
 
-use super::message::{GrantTerms, HandOver, KeysRequest, SealedKeys, VaultCall, VaultReport};
 use super::{ClosingCommand, ClusterVault, LocalKeys, LocalService, VaultHost};
 use crate::clock;
 use crate::command::Name32;
+use crate::handed_keys::{Handed, NotGiven};
+use crate::keys::Keeper;
 use crate::keys::tests::Shop;
-use crate::keys::{Handed, Keeper, NotGiven};
 use crate::protocol::Request;
+use crate::protocol::vault::{
+    GrantTerms, HandOver, KeysRequest, SealedKeys, VaultCall, VaultReport,
+};
 use crate::raft::Peer;
 use crate::raft::network::{Asker, MemberClient};
 use crate::services::Configured;

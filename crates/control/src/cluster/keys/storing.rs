@@ -9,7 +9,7 @@
 use std::sync::Arc;
 
 use rustbalance_cluster::keys::Handed;
-use rustbalance_cluster::vault::message::GrantTerms;
+use rustbalance_cluster::protocol::vault::GrantTerms;
 use rustbalance_types::whole_file;
 use rustbalance_vault::unlock::handed::in_memory_file;
 use rustbalance_vault::unlock::{Found, KeySource, Unlocker, is_in_memory};

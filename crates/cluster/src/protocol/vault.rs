@@ -1,4 +1,4 @@
-//! What the vaults of two nodes say to each other.
+//! The messages between the vaults of two nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -20,82 +20,83 @@ pub(crate) enum VaultCall {
     Keys(HandOver),
 }
 
-/// What a node tells each other node of its vault. Nothing in it is secret.
+/// The state of a node's vault, for each other node. Nothing in it is secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct VaultReport {
-    pub(super) name: String,
-    pub(super) address: SocketAddr,
+    pub(crate) name: String,
+    pub(crate) address: SocketAddr,
     /// Whether it has `[vault] rejoin = "approve"`.
-    pub(super) is_strict: bool,
+    pub(crate) is_strict: bool,
     /// Whether the keys of a service are locked there.
-    pub(super) is_locked: bool,
+    pub(crate) is_locked: bool,
     /// Whether the keys of a service are not sealed there, so that no lock affects them.
-    pub(super) has_plain_keys: bool,
+    pub(crate) has_plain_keys: bool,
     /// Whether its last lock or wipe could not remove a file.
-    pub(super) has_files_left: bool,
+    pub(crate) has_files_left: bool,
     /// The latest time that it has recorded.
-    pub(super) latest_ms: u64,
-    pub(super) grants: Vec<MasterSigned<NodeGrant>>,
-    pub(super) evicted: BTreeMap<Name32, u64>,
-    pub(super) commands: Commands,
+    pub(crate) latest_ms: u64,
+    pub(crate) grants: Vec<MasterSigned<NodeGrant>>,
+    pub(crate) evicted: BTreeMap<Name32, u64>,
+    pub(crate) commands: Commands,
     /// When a command has locked this node.
-    pub(super) locked_ms: Option<u64>,
+    pub(crate) locked_ms: Option<u64>,
     /// When it has last handed keys over, and to which nodes.
-    pub(super) hand_overs: Vec<(u64, String)>,
+    pub(crate) hand_overs: Vec<(u64, String)>,
     /// The authorized clients of each onion address that has any.
     #[serde(default)]
-    pub(super) clients: BTreeMap<String, ClientEntries>,
-    pub(super) request: Option<KeysRequest>,
+    pub(crate) clients: BTreeMap<String, ClientEntries>,
+    pub(crate) request: Option<KeysRequest>,
     /// Why it does not serve the request of the node that it tells.
-    pub(super) refusal: Option<KeysRefusal>,
+    pub(crate) refusal: Option<KeysRefusal>,
 }
 
 /// The last command of each kind for the whole cluster, with its time in milliseconds from 1970.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Commands {
+pub(crate) struct Commands {
     /// `vault lock --cluster`.
-    pub(super) lock: Option<u64>,
+    pub(crate) lock: Option<u64>,
     /// The same with `--all`.
-    pub(super) lock_all: Option<u64>,
+    pub(crate) lock_all: Option<u64>,
     /// `vault wipe --cluster`.
-    pub(super) wipe: Option<u64>,
+    pub(crate) wipe: Option<u64>,
     /// `vault unlock`, for each onion address.
-    pub(super) unlocks: Vec<MasterSigned<Unlocked>>,
+    pub(crate) unlocks: Vec<MasterSigned<Unlocked>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct KeysRequest {
+pub(crate) struct KeysRequest {
     /// The public key, made for this request, to which the answer is sealed.
-    pub(super) to: Name32,
+    pub(crate) to: Name32,
     /// The onion addresses, and what it wants of each.
-    pub(super) wanted: BTreeMap<String, KeysKind>,
+    pub(crate) wanted: BTreeMap<String, KeysKind>,
 }
 
 impl KeysRequest {
-    /// What the operator approves: 80 bits of a digest of the request, the node and its address.
-    pub(super) fn code(&self, machine: Name32, address: SocketAddr) -> String {
+    /// The code for an approval: 80 bits of a digest of the request, the node and its address.
+    pub(crate) fn code(&self, machine: Name32, address: SocketAddr) -> String {
         approval_code(&machine.0, &self.to.0, address)
     }
 
-    /// What binds the keys of one address to this request. No two requests have the same key.
-    pub(super) fn purpose<'a>(
+    /// Binds the keys of one address to this request. No two requests have the same key.
+    pub(crate) fn purpose<'a>(
         &'a self,
         sender: &'a Name32,
         receiver: &'a Name32,
         onion: &'a str,
     ) -> TransferPurpose<'a> {
-        let (sender, receiver) = (&sender.0, &receiver.0);
+        let sender = &sender.0;
+        let receiver = &receiver.0;
         TransferPurpose { cluster: b"vault", sender, receiver, contents: onion, nonce: &self.to.0 }
     }
 }
 
 /// Why a node gets no keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub(super) enum KeysRefusal {
+pub(crate) enum KeysRefusal {
     /// Its grant is older than its eviction, or it is in the cluster no more.
     #[error("the node was evicted")]
     Evicted,
-    /// It has none for what it asks for.
+    /// The node has no grant for the keys that it asks for.
     #[error("the node has no grant for these keys")]
     NoGrant,
     /// Its disk may be stolen.
@@ -115,7 +116,7 @@ pub(super) enum KeysRefusal {
 
 impl KeysRefusal {
     /// Whether `cluster approve` overrides it.
-    pub(super) fn yields_to_approval(self) -> bool {
+    pub(crate) fn yields_to_approval(self) -> bool {
         matches!(self, KeysRefusal::NewAddress | KeysRefusal::Strict | KeysRefusal::Uninformed)
     }
 }
@@ -123,27 +124,27 @@ impl KeysRefusal {
 /// The answer to a request, with what the receiver has to know to answer others.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct HandOver {
-    pub(super) keys: Vec<SealedKeys>,
+    pub(crate) keys: Vec<SealedKeys>,
     /// Whether the sender knows of all evictions.
     pub is_informed: bool,
     /// The newest grants that the sender knows.
-    pub(super) grants: Vec<MasterSigned<NodeGrant>>,
+    pub(crate) grants: Vec<MasterSigned<NodeGrant>>,
     /// The nodes that it knows to be strict.
-    pub(super) strict: BTreeSet<Name32>,
+    pub(crate) strict: BTreeSet<Name32>,
 }
 
 /// The keys of one onion address, sealed to a request.
 #[derive(Serialize, Deserialize)]
-pub(super) struct SealedKeys {
+pub(crate) struct SealedKeys {
     /// The receiver's new grant, which says what they are.
-    pub(super) grant: MasterSigned<NodeGrant>,
+    pub(crate) grant: MasterSigned<NodeGrant>,
     /// Whether they come from a sealed file, and so may not be stored in plain.
-    pub(super) is_from_sealed: bool,
+    pub(crate) is_from_sealed: bool,
     /// The keys, in Base64.
-    pub(super) sealed: String,
+    pub(crate) sealed: String,
 }
 
-/// What comes with the keys that a ticket grants.
+/// The terms that come with the keys which a ticket grants.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct GrantTerms {
     /// The receiver's grant, if the sender has the master key.

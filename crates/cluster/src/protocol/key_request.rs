@@ -1,0 +1,20 @@
+//! The request with which a joining machine asks for the keys that its ticket grants.
+
+use std::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+
+use crate::command::Name32;
+
+/// A joining machine's request for the keys of some services.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct KeyRequest {
+    pub(crate) ticket: String,
+    /// To what the keys are sealed.
+    pub(crate) to: Name32,
+    pub(crate) nonce: Name32,
+    pub(crate) services: Vec<String>,
+    /// The machine's address, and whether it is strict; `None` if it ignores `GrantTerms`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) asker: Option<(SocketAddr, bool)>,
+}
