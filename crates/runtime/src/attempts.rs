@@ -4,10 +4,7 @@
 //! Every core writes it at each connection; `rustbalance_tor::network` and status read it.
 
 use std::io;
-use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, PoisonError};
-
-use crate::core::CoreGroup;
+use std::sync::{Mutex, PoisonError};
 
 /// The result of one connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,24 +70,6 @@ impl Attempts {
     }
 }
 
-/// The meaning of an error of `connect(2)`.
-fn outcome(error: &io::Error) -> ConnectOutcome {
-    match error.kind() {
-        // ENETUNREACH, EHOSTUNREACH, ENETDOWN, and an address that this machine cannot use.
-        io::ErrorKind::NetworkUnreachable
-        | io::ErrorKind::HostUnreachable
-        | io::ErrorKind::NetworkDown
-        | io::ErrorKind::AddrNotAvailable => ConnectOutcome::NoRoute,
-        io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset => {
-            ConnectOutcome::Refused
-        }
-        io::ErrorKind::TimedOut => ConnectOutcome::Silent,
-        // A rule of the packet filter, or of the service manager (`IPAddressDeny`).
-        io::ErrorKind::PermissionDenied => ConnectOutcome::Forbidden,
-        _ => ConnectOutcome::Other,
-    }
-}
-
 /// The attempts of all cores.
 #[derive(Debug, Default)]
 pub(crate) struct Record(Mutex<Attempts>);
@@ -105,30 +84,21 @@ impl Record {
     }
 }
 
-/// A connection that is being made. Dropping it before its end counts as no answer.
-pub(crate) struct Attempt(Option<Arc<CoreGroup>>, Option<SocketAddr>);
-
-impl Attempt {
-    pub(crate) fn begin(group: Option<Arc<CoreGroup>>, peer: SocketAddr) -> Attempt {
-        // A client has chosen the relay of a direct link: its failure says nothing about guards.
-        Attempt(group, Some(peer).filter(|_| !crate::link_owner::opens_direct()))
-    }
-
-    pub(crate) fn end<T>(mut self, result: &io::Result<T>) {
-        if let Some(group) = self.0.take() {
-            let outcome = result.as_ref().map_or_else(outcome, |_| ConnectOutcome::Connected);
-            group.note_attempt(self.1, outcome);
+/// The meaning of an error of `connect(2)`.
+pub(crate) fn outcome(error: &io::Error) -> ConnectOutcome {
+    match error.kind() {
+        // ENETUNREACH, EHOSTUNREACH, ENETDOWN, and an address that this machine cannot use.
+        io::ErrorKind::NetworkUnreachable
+        | io::ErrorKind::HostUnreachable
+        | io::ErrorKind::NetworkDown
+        | io::ErrorKind::AddrNotAvailable => ConnectOutcome::NoRoute,
+        io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset => {
+            ConnectOutcome::Refused
         }
-    }
-}
-
-impl Drop for Attempt {
-    fn drop(&mut self) {
-        if let Some(group) = self.0.take() {
-            // A relay has several addresses: it may have answered at another one. The next
-            // connection that is established clears the count.
-            group.note_attempt(self.1, ConnectOutcome::Silent);
-        }
+        io::ErrorKind::TimedOut => ConnectOutcome::Silent,
+        // A rule of the packet filter, or of the service manager (`IPAddressDeny`).
+        io::ErrorKind::PermissionDenied => ConnectOutcome::Forbidden,
+        _ => ConnectOutcome::Other,
     }
 }
 

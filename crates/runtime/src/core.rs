@@ -9,14 +9,14 @@
 
 use std::cell::RefCell;
 use std::future::Future;
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
 use crate::attempts::{Attempts, ConnectOutcome, Record};
 use crate::executor::{self, RunQueue};
 use crate::first_hop::{GuardHistory, LinkEnds};
-use crate::lag::Lag;
+use crate::lag_record::Lag;
 pub use crate::link_record::LinkRecord;
 use crate::link_record::{LinkBytes, LinkIndex};
 use crate::reachable::ReachableAddrs;
@@ -455,4 +455,15 @@ pub fn circuits_started(stack: u16) -> u64 {
         count.kind == SpawnKind::Circuit && group.stack_of(Some(count.core)) == stack
     });
     counts.map(|count| count.total).sum()
+}
+
+/// Let the calling core's process dial only the addresses of relays that `allows` accepts; through
+/// `proxy`, if there is one. Call before any link opens: the first call holds.
+pub fn restrict_links(
+    allows: impl Fn(&SocketAddr) -> bool + Send + Sync + 'static,
+    proxy: Option<SocketAddr>,
+) {
+    if let Some(group) = current_group() {
+        let _ = group.reachable.set(ReachableAddrs { allows: Box::new(allows), proxy });
+    }
 }

@@ -20,18 +20,10 @@ use std::time::{Duration, Instant};
 
 use crate::busy::IdleTime;
 use crate::executor::{self, Executor, RunQueue};
+pub use crate::ring::io_kind::Io;
 use crate::ring::{self, Ring};
 use crate::timers::{self, Timers};
 use crate::{limits, time};
-
-/// What drives the sockets of data cores.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Io {
-    /// An io_uring for each core.
-    Uring,
-    /// An epoll for each core, and system calls of its own thread.
-    Epoll,
-}
 
 /// What an operator asks for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -68,15 +60,6 @@ pub fn choose(choice: IoChoice, cores: usize) -> Result<Io, ring::ProbeError> {
                 Io::Epoll
             }
         }),
-    }
-}
-
-impl std::fmt::Display for Io {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Io::Uring => "uring",
-            Io::Epoll => "epoll",
-        })
     }
 }
 

@@ -8,29 +8,15 @@
 //! is one empty task a second for each core. That task, the control core and status share a lock,
 //! which nothing else takes.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use nix::time::{ClockId, clock_gettime};
 use nix::unistd::Pid;
-use rustbalance_types::histogram::{Durations, Histogram};
+use rustbalance_types::histogram::Durations;
 
 use crate::core::{CoreGroup, CoreHandle};
 use crate::limits;
-
-/// What is known of one core.
-#[derive(Debug, Default)]
-pub(crate) struct Lag {
-    waits: Histogram,
-    /// When the empty task that still waits was spawned.
-    waiting: Mutex<Option<Instant>>,
-}
-
-impl Lag {
-    fn waiting(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 impl CoreHandle {
     /// Give the core an empty task, and note how long it waits. Does nothing while one waits.

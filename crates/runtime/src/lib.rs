@@ -25,6 +25,7 @@ pub mod fd_passing;
 pub mod first_hop;
 pub mod kernel_socket;
 mod lag;
+mod lag_record;
 pub mod limits;
 pub mod link_owner;
 pub mod link_record;
@@ -47,8 +48,9 @@ pub use self::attempts::{Attempts, Failures};
 pub use self::core::{
     CoreGroup, CoreHandle, CoreId, circuits_started, connect_attempts, current_core, open_links,
 };
-pub use self::driver::{Driver, Io, IoChoice};
+pub use self::driver::{Driver, IoChoice};
 pub use self::executor::spawn;
 pub use self::look_up::LookUpCounts;
 pub use self::mailbox::{Full, Mailbox};
+pub use self::ring::io_kind::Io;
 pub use self::time::{Sleep, sleep, sleep_until, timeout};

@@ -5,6 +5,7 @@
 //! `rustbalance_link` reads and writes it as a stream for the handshakes, and then exchanges whole
 //! vectors with it.
 
+mod attempt;
 mod handover;
 
 use std::io;
@@ -24,8 +25,8 @@ use tokio::io::ReadBuf;
 use tokio::net::{TcpSocket, TcpStream};
 use tor_rtcompat::StreamOps;
 
+use self::attempt::Attempt;
 pub use self::handover::{DialHold, is_dialling};
-use crate::attempts::Attempt;
 use crate::core::{CoreHandle, LinkRecord, current_group};
 use crate::link_owner::{LinkOwner, opens_direct};
 use crate::reachable::requested_address;

@@ -7,28 +7,15 @@
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
-use crate::core::current_group;
-
 /// The rule for the links of one process.
 pub(crate) struct ReachableAddrs {
-    allows: Box<dyn Fn(&SocketAddr) -> bool + Send + Sync>,
-    proxy: Option<SocketAddr>,
+    pub(crate) allows: Box<dyn Fn(&SocketAddr) -> bool + Send + Sync>,
+    pub(crate) proxy: Option<SocketAddr>,
 }
 
 impl std::fmt::Debug for ReachableAddrs {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("ReachableAddrs")
-    }
-}
-
-/// Let the calling core's process dial only the addresses of relays that `allows` accepts; through
-/// `proxy`, if there is one. Call before any link opens: the first call holds.
-pub fn restrict_links(
-    allows: impl Fn(&SocketAddr) -> bool + Send + Sync + 'static,
-    proxy: Option<SocketAddr>,
-) {
-    if let Some(group) = current_group() {
-        let _ = group.reachable.set(ReachableAddrs { allows: Box::new(allows), proxy });
     }
 }
 

@@ -14,6 +14,9 @@
 //! `io_uring_enter(2)` submits all operations of a batch of tasks, waits if there is nothing else
 //! to do, and brings all completions.
 //!
+//! Each kind of socket has three files: its shared state, above that its operations, and above the
+//! ring its handle. Only a handle calls the ring, through [`RemoteQueue`].
+//!
 //! **Ownership.** Memory and descriptors that the kernel uses belong to an operation in a slot
 //! ([`slots`]). A future that is dropped has its operation cancelled, and does not wait for that.
 //!
@@ -28,10 +31,16 @@
 mod accept;
 mod buffers;
 mod bytes;
+mod completion;
 mod connect;
+mod connected_socket;
+mod connecting;
 mod current;
 #[cfg(test)]
 mod faults;
+pub(crate) mod io_kind;
+mod listener;
+mod listening_socket;
 mod op;
 mod outgoing;
 pub mod pool;
@@ -44,9 +53,12 @@ mod slots;
 mod socket;
 #[cfg(test)]
 mod tests;
+mod tick;
 mod uring;
 mod wake;
 mod watch;
+mod watched;
+mod watched_socket;
 
 use std::collections::VecDeque;
 use std::io;
@@ -57,12 +69,15 @@ use std::task::Waker;
 use std::time::{Duration, Instant};
 
 use self::accept::Accept;
-pub use self::accept::Listener;
 use self::buffers::{BufferPools, PoolSize};
-pub(crate) use self::connect::{connect, connect_socket};
+use self::completion::{Completion, Next};
+use self::connected_socket::ConnectedSocket;
+pub(crate) use self::connecting::{connect, connect_socket};
 pub(crate) use self::current::{current_remote_queue, drop_spare, install, turn};
 pub use self::current::{in_flight, received_bytes};
-use self::op::{Completion, Next, Op, Tick};
+use self::io_kind::Io;
+pub use self::listener::Listener;
+use self::op::Op;
 pub use self::probe::{ProbeError, explain, probe, probe_rings};
 use self::readiness::Readiness;
 use self::receive::Receive;
@@ -71,11 +86,11 @@ pub use self::remote::RemoteQueue;
 use self::send::Send;
 use self::slots::{OpKey, OpSlots};
 pub use self::socket::Socket;
+use self::tick::Tick;
 use self::uring::Uring;
 use self::wake::{Bell, Wake};
 use self::watch::Watch;
-pub use self::watch::{Interest, Watched};
-use crate::driver::Io;
+pub use self::watched::{Interest, Watched};
 use crate::limits;
 
 /// What carries out the operations.
@@ -92,10 +107,10 @@ pub(crate) struct Ring {
     poller: Poller,
     slots: OpSlots<Op>,
     /// Sockets that have something to send.
-    dirty: Vec<Arc<socket::ConnectedSocket>>,
+    dirty: Vec<Arc<ConnectedSocket>>,
     buffers: BufferPools,
     /// Sockets without a handle that may still send, and until when; oldest first.
-    lingering: VecDeque<(Instant, Weak<socket::ConnectedSocket>)>,
+    lingering: VecDeque<(Instant, Weak<ConnectedSocket>)>,
     /// Completions that were taken out of the queue. The vector is kept for its memory.
     seen: Vec<(u64, Completion)>,
     /// Cancellations that completions have asked for. Kept for its memory, as the next two.

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 use std::task::Waker;
 use std::time::Duration;
 
+use super::remote::RemoteOperation;
 use super::{Poller, RemoteQueue, Ring, outgoing, pool};
 
 thread_local! {
@@ -68,4 +69,29 @@ pub fn in_flight() -> usize {
 /// Bytes that sockets of the calling thread's ring have received and that are not read yet.
 pub fn received_bytes() -> u64 {
     current_remote_queue().map_or(0, |remote_queue| remote_queue.received.load(Ordering::Relaxed))
+}
+
+impl RemoteQueue {
+    /// Run the operation at once on the ring's thread; on any other thread, queue it.
+    pub(super) fn run(self: &Arc<Self>, operation: RemoteOperation) {
+        let mut operation = Some(operation);
+        // The ring is borrowed only while it takes in completions, which calls no task.
+        let _ = RING.try_with(|ring| {
+            let Ok(mut ring) = ring.try_borrow_mut() else { return };
+            if let Some(ring) = &mut *ring
+                && Arc::ptr_eq(&ring.remote_queue, self)
+                && let Some(operation) = operation.take()
+            {
+                ring.run_remote(operation);
+            }
+        });
+        let Some(operation) = operation else { return };
+        self.operations.push(operation);
+        if self.parking.must_be_woken() {
+            self.bell.ring();
+        }
+        if self.has_ended() {
+            while self.operations.pop().is_some() {}
+        }
+    }
 }

@@ -11,7 +11,8 @@ use std::collections::VecDeque;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::op::{Completion, Op};
+use super::completion::Completion;
+use super::op::Op;
 use super::slots::{OpKey, OpSlots};
 
 /// Operations that have ended whose keys are remembered.

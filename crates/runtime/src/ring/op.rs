@@ -1,17 +1,16 @@
-//! What all operations have in common: their submission, and what follows a completion.
+//! An operation of any kind, as the ring submits and completes it.
 
 use std::os::fd::RawFd;
-use std::task::Waker;
 
-use io_uring::{cqueue, squeue};
+use io_uring::squeue;
 
-use super::RemoteOperation;
 use super::accept::Accept;
-use super::buffers::BufferPools;
+use super::completion::{Completion, Next};
 use super::connect::Connect;
 use super::receive::Receive;
 use super::send::Send;
 use super::slots::OpKey;
+use super::tick::Tick;
 use super::wake::Wake;
 use super::watch::Watch;
 
@@ -26,75 +25,6 @@ pub(super) enum Op {
     Wake(Wake),
     /// Be told when a socket is ready.
     Watch(Watch),
-}
-
-/// What is done with an operation after one of its completions.
-pub(super) enum Next {
-    /// It has ended.
-    Done,
-    /// More completions will come.
-    Wait(Op),
-    /// It is submitted once more.
-    Again(Op),
-}
-
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Completion {
-    /// The result of the system call: a count or a descriptor, or an error number.
-    pub(super) result: Result<u32, i32>,
-    /// Whether the operation goes on.
-    pub(super) more: bool,
-    /// The provided buffer that was used.
-    pub(super) buffer: Option<u16>,
-}
-
-impl Completion {
-    pub(super) fn new(entry: &cqueue::Entry) -> Completion {
-        let result = u32::try_from(entry.result()).map_err(|_| -entry.result());
-        let flags = entry.flags();
-        Completion { result, more: cqueue::more(flags), buffer: cqueue::buffer_select(flags) }
-    }
-
-    pub(super) fn last(result: Result<u32, i32>) -> Completion {
-        Completion { result, more: false, buffer: None }
-    }
-}
-
-/// The result of trying an operation without waiting, where this thread does it itself.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum OpAttempt {
-    WouldWait,
-    Ended(Result<u32, i32>),
-    /// It has done a part and goes on.
-    GoesOn {
-        /// A count or a descriptor.
-        result: u32,
-        /// Whether there was no more to do.
-        all: bool,
-    },
-}
-
-impl OpAttempt {
-    pub(super) fn failed(error: nix::Error) -> OpAttempt {
-        match error {
-            // epoll tells again: the descriptor stays ready.
-            nix::Error::EAGAIN | nix::Error::EINTR => OpAttempt::WouldWait,
-            other => OpAttempt::Ended(Err(other as i32)),
-        }
-    }
-}
-
-/// What is left to do once all completions of a turn have been seen.
-pub(super) struct Tick<'a> {
-    pub(super) buffers: &'a mut BufferPools,
-    pub(super) wake: &'a mut Vec<Waker>,
-    pub(super) cancel: &'a mut Vec<OpKey>,
-    /// The requests to run first: receives that found no buffer.
-    pub(super) starved: &'a mut Vec<RemoteOperation>,
-    /// The requests to run after those of `starved`.
-    pub(super) later: &'a mut Vec<RemoteOperation>,
-    /// Whether the ring has ended: no operation is submitted again.
-    pub(super) ended: bool,
 }
 
 impl Op {
@@ -122,14 +52,21 @@ impl Op {
         }
     }
 
-    pub(super) fn complete(self, key: OpKey, completion: Completion, tick: &mut Tick<'_>) -> Next {
+    pub(super) fn complete(
+        self,
+        key: OpKey,
+        completion: Completion,
+        tick: &mut Tick<'_>,
+    ) -> Next<Op> {
         match self {
-            Op::Accept(accept) => accept.complete(completion, tick),
-            Op::Connect(connect) => connect.complete(completion, tick),
-            Op::Receive(receive) => receive.complete(key, completion, tick),
-            Op::Send(send) => send.complete(completion, tick),
-            Op::Wake(wake) => wake.complete(completion),
-            Op::Watch(watch) => watch.complete(completion, tick),
+            Op::Accept(accept) => accept.complete(completion, tick).map(Op::Accept),
+            Op::Connect(connect) => {
+                connect.complete(completion, tick.wake, tick.ended).map(Op::Connect)
+            }
+            Op::Receive(receive) => receive.complete(key, completion, tick).map(Op::Receive),
+            Op::Send(send) => send.complete(completion, tick).map(Op::Send),
+            Op::Wake(wake) => wake.complete(completion).map(Op::Wake),
+            Op::Watch(watch) => watch.complete(completion, tick).map(Op::Watch),
         }
     }
 

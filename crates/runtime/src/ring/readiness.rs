@@ -13,7 +13,8 @@ use std::time::Duration;
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
 
 use super::buffers::Buffers;
-use super::op::{Completion, Op, OpAttempt};
+use super::completion::{Completion, OpAttempt};
+use super::op::Op;
 use super::slots::{OpKey, OpSlots};
 
 /// Events that one `epoll_wait(2)` brings at most; the next call brings the others.

@@ -32,10 +32,11 @@ use rustbalance_types::overload;
 
 use super::RemoteOperation;
 use super::buffers::{self, Buffers};
-use super::op::{Completion, Next, Op, OpAttempt, Tick};
+use super::completion::{Completion, Next, OpAttempt};
+use super::connected_socket::{ConnectedSocket, ReceiveEnd, SocketState, waiting_max};
 use super::pool;
 use super::slots::OpKey;
-use super::socket::{ConnectedSocket, ReceiveEnd, SocketState};
+use super::tick::Tick;
 use crate::{limits, time};
 
 #[derive(Debug)]
@@ -71,14 +72,6 @@ thread_local! {
     pub(super) static COUNTS: std::cell::Cell<ReceiveCounts> = const {
         std::cell::Cell::new(ReceiveCounts { begun: 0, completed: 0 })
     };
-}
-
-/// Bytes that may wait for a reader.
-pub(super) fn waiting_max() -> usize {
-    match overload::is_scarce() {
-        true => limits::SOCKET_RECEIVED_BYTES_SHORT,
-        false => limits::SOCKET_RECEIVED_BYTES_MAX,
-    }
 }
 
 /// Returns the piece for a reader that has used up its last one.
@@ -149,7 +142,12 @@ impl Receive {
     }
 
     /// The kernel has received bytes, or will receive no more.
-    pub(super) fn complete(self, key: OpKey, completion: Completion, tick: &mut Tick<'_>) -> Next {
+    pub(super) fn complete(
+        self,
+        key: OpKey,
+        completion: Completion,
+        tick: &mut Tick<'_>,
+    ) -> Next<Receive> {
         #[cfg(test)]
         COUNTS.with(|counts| {
             counts.update(|one| ReceiveCounts { completed: one.completed + 1, ..one })
@@ -180,7 +178,7 @@ impl Receive {
                 tick.cancel.push(key);
             }
             drop(state);
-            return Next::Wait(Op::Receive(self));
+            return Next::Wait(self);
         }
         (state.receiving, state.stopping) = (None, false);
         let wanted = state.end.is_none() && !state.closed && !state.is_behind;

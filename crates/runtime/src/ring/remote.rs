@@ -6,13 +6,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crossbeam_queue::SegQueue;
 
-use super::accept::ListeningSocket;
 use super::connect::Connect;
-use super::current::RING;
+use super::connected_socket::ConnectedSocket;
+use super::listening_socket::ListeningSocket;
 use super::slots::OpKey;
-use super::socket::ConnectedSocket;
 use super::wake::Bell;
-use super::watch::WatchedSocket;
+use super::watched_socket::WatchedSocket;
 use crate::limits;
 use crate::park::Parking;
 
@@ -46,7 +45,7 @@ pub struct RemoteQueue {
     /// [`limits::REMOTE_OPERATIONS_PER_SOCKET_MAX`], so the queue needs no other bound.
     pub(super) operations: SegQueue<RemoteOperation>,
     /// Whether the ring's thread waits in the kernel.
-    parking: Parking,
+    pub(super) parking: Parking,
     pub(super) ended: AtomicBool,
     /// Bytes that the sockets have received and that are not read yet.
     pub(super) received: AtomicU64,
@@ -62,29 +61,6 @@ impl RemoteQueue {
             ended: AtomicBool::new(false),
             received: AtomicU64::new(0),
             bell: Arc::clone(bell),
-        }
-    }
-
-    /// Run the operation at once on the ring's thread; on any other thread, queue it.
-    pub(super) fn run(self: &Arc<Self>, operation: RemoteOperation) {
-        let mut operation = Some(operation);
-        // The ring is borrowed only while it takes in completions, which calls no task.
-        let _ = RING.try_with(|ring| {
-            let Ok(mut ring) = ring.try_borrow_mut() else { return };
-            if let Some(ring) = &mut *ring
-                && Arc::ptr_eq(&ring.remote_queue, self)
-                && let Some(operation) = operation.take()
-            {
-                ring.run_remote(operation);
-            }
-        });
-        let Some(operation) = operation else { return };
-        self.operations.push(operation);
-        if self.parking.must_be_woken() {
-            self.bell.ring();
-        }
-        if self.has_ended() {
-            while self.operations.pop().is_some() {}
         }
     }
 

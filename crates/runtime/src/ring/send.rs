@@ -14,10 +14,11 @@ use std::sync::Arc;
 use io_uring::{opcode, squeue, types};
 use nix::sys::socket::{self, MsgFlags};
 
-use super::op::{Completion, Next, Op, OpAttempt, Tick};
+use super::completion::{Completion, Next, OpAttempt};
+use super::connected_socket::ConnectedSocket;
 use super::outgoing::OutgoingBytes;
 use super::slots::OpKey;
-use super::socket::ConnectedSocket;
+use super::tick::Tick;
 
 /// The operation.
 #[derive(Debug)]
@@ -106,7 +107,7 @@ impl Send {
     }
 
     /// The kernel has taken some bytes, or will take no more.
-    pub(super) fn complete(mut self, completion: Completion, tick: &mut Tick<'_>) -> Next {
+    pub(super) fn complete(mut self, completion: Completion, tick: &mut Tick<'_>) -> Next<Send> {
         match completion.result {
             Ok(length) => self.bytes.advance(length as usize),
             Err(libc::EINTR | libc::EAGAIN) => {}
@@ -130,6 +131,6 @@ impl Send {
             self.bytes = next;
         }
         drop(state);
-        Next::Again(Op::Send(Send::new(self.socket, self.bytes)))
+        Next::Again(Send::new(self.socket, self.bytes))
     }
 }

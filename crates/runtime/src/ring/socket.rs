@@ -1,4 +1,4 @@
-//! A connected socket of a ring: the state that its handle and its operations share.
+//! The handle of a connected socket of a ring.
 //!
 //! ```text
 //!                 poll_read               receive.rs
@@ -14,141 +14,25 @@
 use std::io;
 use std::net::Shutdown;
 use std::ops::Range;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::pin::Pin;
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
-use std::time::Instant;
 
 use bytes::Bytes;
 use futures::io::{AsyncRead, AsyncWrite};
 
 use super::bytes::ByteQueue;
+use super::completion::error;
+use super::connected_socket::{ConnectedSocket, ReceiveEnd, SocketState};
 use super::outgoing::OutgoingBytes;
-use super::slots::OpKey;
-use super::{RemoteOperation, RemoteQueue, receive};
-use crate::limits;
-
-#[derive(Clone, Copy, Debug)]
-pub(super) enum ReceiveEnd {
-    /// The peer has sent all it will send.
-    Done,
-    Failed(i32),
-}
-
-/// What handle and operations share.
-#[derive(Debug, Default)]
-pub(super) struct SocketState {
-    /// Received and not read yet.
-    pub(super) received: ByteQueue,
-    /// Whether the ring was asked to receive and has not begun yet.
-    pub(super) asked: bool,
-    /// The operation that receives, while there is one.
-    pub(super) receiving: Option<OpKey>,
-    pub(super) stopping: bool,
-    /// Whether further bytes stay in the kernel, for another process.
-    pub(super) is_given_up: bool,
-    /// Single receives that are left before the next multishot one.
-    pub(super) receives_once: u8,
-    /// Buffers that the multishot receive has filled, in a row.
-    pub(super) full_in_a_row: u8,
-    /// Whether the last receive has filled a long buffer. The next one then waits until the reader
-    /// has read all.
-    pub(super) is_behind: bool,
-    /// When the last receive into a piece began.
-    pub(super) piece_at: Option<Instant>,
-    /// Whether the reader takes whole pieces, as a link does.
-    pub(super) takes_pieces: bool,
-    /// Set when nothing more will be received.
-    pub(super) end: Option<ReceiveEnd>,
-    /// The task that waits for bytes.
-    pub(super) reader: Option<Waker>,
-    /// Written and not given to the kernel yet.
-    pub(super) outgoing: Option<Box<OutgoingBytes>>,
-    /// The operation that sends, while there is one.
-    pub(super) sending: Option<OpKey>,
-    /// Whether the ring knows that there is something to send.
-    pub(super) dirty: bool,
-    /// Set when nothing more can be sent.
-    pub(super) send_failed: Option<i32>,
-    /// The task that waits for room, or for everything to be sent.
-    pub(super) writer: Option<Waker>,
-    /// Whether the handle is gone.
-    pub(super) closed: bool,
-}
-
-impl SocketState {
-    fn is_sent(&self) -> bool {
-        self.outgoing.is_none() && self.sending.is_none()
-    }
-
-    /// Returns how many more bytes may be written.
-    fn room(&self) -> usize {
-        let waiting = self.outgoing.as_ref().map_or(0, |outgoing| outgoing.len());
-        limits::SOCKET_OUTGOING_BYTES_MAX.saturating_sub(waiting)
-    }
-
-    /// Whether the reader has caught up, and no operation receives.
-    fn should_receive(&self) -> bool {
-        let low = if self.is_behind { 0 } else { receive::waiting_max() / 2 };
-        self.received.len() <= low && self.receiving.is_none() && self.end.is_none()
-    }
-
-    /// Whether the caller has to ask the ring for that: once.
-    fn ask_to_receive(&mut self) -> bool {
-        self.should_receive() && !std::mem::replace(&mut self.asked, true)
-    }
-}
-
-/// A socket, without its handle.
-#[derive(Debug)]
-pub(super) struct ConnectedSocket {
-    /// The descriptor; closed when the handle and the last operation are gone.
-    fd: OwnedFd,
-    remote_queue: Arc<RemoteQueue>,
-    state: Mutex<SocketState>,
-}
-
-impl ConnectedSocket {
-    pub(super) fn state(&self) -> MutexGuard<'_, SocketState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// The descriptor, for an operation that keeps this alive.
-    pub(super) fn fd(&self) -> RawFd {
-        self.fd.as_raw_fd()
-    }
-
-    pub(super) fn note_received(&self, bytes: usize) {
-        self.remote_queue.received.fetch_add(bytes as u64, Ordering::Relaxed);
-    }
-
-    /// The reader has taken some bytes, or will take none of them.
-    fn note_read(&self, bytes: usize) {
-        if bytes > 0 {
-            self.remote_queue.received.fetch_sub(bytes as u64, Ordering::Relaxed);
-        }
-    }
-}
-
-impl Drop for ConnectedSocket {
-    fn drop(&mut self) {
-        let left = self.state().received.len();
-        self.note_read(left);
-    }
-}
+use super::{RemoteOperation, RemoteQueue};
 
 /// A handle to a connected socket. Dropping it closes the connection: written bytes are sent before
-/// that, for at most [`limits::SOCKET_LINGER_MS`].
+/// that, for at most [`crate::limits::SOCKET_LINGER_MS`].
 #[derive(Debug)]
 pub struct Socket {
     shared: Arc<ConnectedSocket>,
-}
-
-/// The error of a number, as the kernel gave it.
-pub(super) fn error(number: i32) -> io::Error {
-    io::Error::from_raw_os_error(number)
 }
 
 impl Socket {

@@ -13,8 +13,10 @@ use futures::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, RngExt as _, SeedableRng as _};
 
+use super::Socket;
 use super::buffers::PoolSize;
-use super::{Interest, Listener, Socket, Watched};
+use super::listener::Listener;
+use super::watched::{Interest, Watched};
 use crate::testing::{engines, on_ring};
 use crate::{Driver, Io, limits, sleep, spawn, timeout};
 

@@ -10,7 +10,7 @@ use io_uring::types::{self, SubmitArgs, Timespec};
 use io_uring::{IoUring, Submitter, opcode, squeue};
 
 use super::buffers::BufferPools;
-use super::op::Completion;
+use super::completion::Completion;
 use super::slots::OpKey;
 
 /// An io_uring's queues, and the entries that wait for room in them.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use io_uring::{opcode, squeue, types};
 
-use super::op::{Completion, Next, Op, OpAttempt};
+use super::completion::{Completion, Next, OpAttempt};
 
 /// The eventfd that other threads write to.
 #[derive(Debug)]
@@ -68,11 +68,11 @@ impl Wake {
     }
 
     /// Another thread has rung: the core checks its queues in any case.
-    pub(super) fn complete(self, completion: Completion) -> Next {
+    pub(super) fn complete(self, completion: Completion) -> Next<Wake> {
         match completion.result {
-            _ if completion.more => Next::Wait(Op::Wake(self)),
+            _ if completion.more => Next::Wait(self),
             Err(libc::ECANCELED) => Next::Done,
-            _ => Next::Again(Op::Wake(self)),
+            _ => Next::Again(self),
         }
     }
 }

@@ -136,5 +136,5 @@ fn restrict_links(settings: &ArtiSettings) {
     });
     let patterns = settings.reachable().to_vec();
     let allows = move |relay: &_| patterns.iter().any(|pattern| pattern.matches_sockaddr(relay));
-    runtime::reachable::restrict_links(allows, proxy);
+    runtime::core::restrict_links(allows, proxy);
 }

@@ -1,0 +1,76 @@
+//! The result of an operation, and its next step. Every kind of operation uses them.
+
+use std::io;
+
+use io_uring::cqueue;
+
+/// The next step of an operation after one of its completions.
+pub(super) enum Next<T> {
+    /// The operation has ended.
+    Done,
+    /// More completions will come.
+    Wait(T),
+    /// The operation is submitted once more.
+    Again(T),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Completion {
+    /// The result of the system call: a count or a descriptor, or an error number.
+    pub(super) result: Result<u32, i32>,
+    /// Whether the operation goes on.
+    pub(super) more: bool,
+    /// The provided buffer that was used.
+    pub(super) buffer: Option<u16>,
+}
+
+impl<T> Next<T> {
+    pub(super) fn map<U>(self, wrap: impl FnOnce(T) -> U) -> Next<U> {
+        match self {
+            Next::Done => Next::Done,
+            Next::Wait(operation) => Next::Wait(wrap(operation)),
+            Next::Again(operation) => Next::Again(wrap(operation)),
+        }
+    }
+}
+
+impl Completion {
+    pub(super) fn new(entry: &cqueue::Entry) -> Completion {
+        let result = u32::try_from(entry.result()).map_err(|_| -entry.result());
+        let flags = entry.flags();
+        Completion { result, more: cqueue::more(flags), buffer: cqueue::buffer_select(flags) }
+    }
+
+    pub(super) fn last(result: Result<u32, i32>) -> Completion {
+        Completion { result, more: false, buffer: None }
+    }
+}
+
+/// The result of trying an operation without waiting, where this thread does it itself.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum OpAttempt {
+    WouldWait,
+    Ended(Result<u32, i32>),
+    /// The operation has done a part and goes on.
+    GoesOn {
+        /// A count or a descriptor.
+        result: u32,
+        /// Whether there was no more to do.
+        all: bool,
+    },
+}
+
+impl OpAttempt {
+    pub(super) fn failed(error: nix::Error) -> OpAttempt {
+        match error {
+            // epoll tells again: the descriptor stays ready.
+            nix::Error::EAGAIN | nix::Error::EINTR => OpAttempt::WouldWait,
+            other => OpAttempt::Ended(Err(other as i32)),
+        }
+    }
+}
+
+/// The error of a number, as the kernel gave it.
+pub(super) fn error(number: i32) -> io::Error {
+    io::Error::from_raw_os_error(number)
+}

@@ -1,0 +1,94 @@
+//! The future of a connection that is being made. It asks the ring to connect, and takes the
+//! socket.
+
+use std::io;
+use std::os::fd::OwnedFd;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll};
+
+use socket2::{Domain, SockAddr, Type};
+
+use super::RemoteQueue;
+use super::connect::{Connect, ConnectState};
+use super::remote::RemoteOperation;
+use super::socket::Socket;
+
+/// A connection that is being made. Dropping it cancels it.
+#[derive(Debug)]
+struct Connecting {
+    remote_queue: Arc<RemoteQueue>,
+    state: Arc<Mutex<ConnectState>>,
+}
+
+/// Begin to connect a new socket to `peer`.
+fn begin(remote_queue: &Arc<RemoteQueue>, fd: OwnedFd, peer: SockAddr) -> Connecting {
+    let state: Arc<Mutex<ConnectState>> = Arc::default();
+    let operation = Connect { fd, peer: Box::new(peer), state: Arc::clone(&state) };
+    remote_queue.run(RemoteOperation::Connect(operation));
+    Connecting { remote_queue: Arc::clone(remote_queue), state }
+}
+
+impl Future for Connecting {
+    type Output = io::Result<Socket>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        match state.result.take() {
+            Some(result) => {
+                Poll::Ready(result.map(|fd| Socket::new(fd, Arc::clone(&self.remote_queue))))
+            }
+            None if self.remote_queue.has_ended() => {
+                Poll::Ready(Err(io::ErrorKind::NotConnected.into()))
+            }
+            None => {
+                state.waker = Some(cx.waker().clone());
+                Poll::Pending
+            }
+        }
+    }
+}
+
+impl Drop for Connecting {
+    fn drop(&mut self) {
+        let key = {
+            let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+            state.given_up = true;
+            state.waker = None;
+            state.key
+        };
+        if let Some(key) = key {
+            self.remote_queue.run(RemoteOperation::Cancel(key));
+        }
+    }
+}
+
+/// Connect over TCP or to a unix socket, on the calling thread's ring.
+///
+/// # Errors
+/// What `socket(2)` and `connect(2)` say; for a unix socket `EAGAIN` when the listener's queue is
+/// full.
+pub(crate) async fn connect(remote_queue: Arc<RemoteQueue>, peer: SockAddr) -> io::Result<Socket> {
+    let socket = socket2::Socket::new(Domain::from(i32::from(peer.family())), Type::STREAM, None)?;
+    if peer.is_unix() {
+        // It succeeds or fails at once. A ring would have a kernel thread wait for room in the
+        // listener's queue, without a limit.
+        socket.set_nonblocking(true)?;
+        socket.connect(&peer)?;
+        socket.set_nonblocking(false)?;
+        return Ok(Socket::new(OwnedFd::from(socket), remote_queue));
+    }
+    connect_socket(remote_queue, socket, peer).await
+}
+
+/// Connect an existing socket over TCP, on the calling thread's ring.
+///
+/// # Errors
+/// What `connect(2)` says.
+pub(crate) async fn connect_socket(
+    remote_queue: Arc<RemoteQueue>,
+    socket: socket2::Socket,
+    peer: SockAddr,
+) -> io::Result<Socket> {
+    begin(&remote_queue, OwnedFd::from(socket), peer).await
+}

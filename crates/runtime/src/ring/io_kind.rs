@@ -1,0 +1,19 @@
+//! The two kernel interfaces on which a ring can run.
+
+/// The kernel interface that drives the sockets of data cores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Io {
+    /// An io_uring for each core.
+    Uring,
+    /// An epoll for each core, and system calls of its own thread.
+    Epoll,
+}
+
+impl std::fmt::Display for Io {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Io::Uring => "uring",
+            Io::Epoll => "epoll",
+        })
+    }
+}

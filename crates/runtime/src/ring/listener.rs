@@ -1,0 +1,93 @@
+//! The handle of a listening socket. It asks the ring to accept, and takes the connections.
+
+use std::io;
+use std::os::fd::OwnedFd;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll};
+
+use nix::sys::socket::SockFlag;
+
+use super::RemoteQueue;
+use super::listening_socket::ListeningSocket;
+use super::remote::RemoteOperation;
+use super::socket::Socket;
+
+/// A listening socket of a ring.
+#[derive(Debug)]
+pub struct Listener {
+    shared: Arc<ListeningSocket>,
+    remote_queue: Arc<RemoteQueue>,
+}
+
+impl Listener {
+    /// Take over a listening socket, on the calling thread's ring.
+    ///
+    /// # Errors
+    /// `ENOTCONN` on a thread without a ring; what `fcntl(2)` says.
+    pub fn new(fd: OwnedFd) -> io::Result<Listener> {
+        Listener::with_flags(fd, SockFlag::SOCK_CLOEXEC)
+    }
+
+    /// As [`Listener::new`], for connections that will be watched ([`super::Watched`]) and not
+    /// become sockets of this ring: they are in non-blocking mode.
+    ///
+    /// # Errors
+    /// As [`Listener::new`].
+    pub fn of_watched(fd: OwnedFd) -> io::Result<Listener> {
+        Listener::with_flags(fd, SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK)
+    }
+
+    fn with_flags(fd: OwnedFd, flags: SockFlag) -> io::Result<Listener> {
+        let remote_queue = super::current_remote_queue().ok_or(io::ErrorKind::NotConnected)?;
+        // All cores that share the socket share its mode: in non-blocking mode an io_uring's accept
+        // would not wait; in blocking mode a core that calls accept4(2) itself would.
+        if !super::current::is_readiness() {
+            socket2::SockRef::from(&fd).set_nonblocking(false)?;
+        }
+        let shared = Arc::new(ListeningSocket { fd, flags, state: Mutex::default() });
+        Ok(Listener { shared, remote_queue })
+    }
+
+    /// The next connection, as a socket of this ring.
+    pub fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<Socket>> {
+        self.poll_descriptor(cx).map_ok(|fd| Socket::new(fd, Arc::clone(&self.remote_queue)))
+    }
+
+    /// The next connection's descriptor.
+    pub fn poll_descriptor(&self, cx: &mut Context<'_>) -> Poll<io::Result<OwnedFd>> {
+        let (taken, ask) = {
+            let mut state = self.shared.state();
+            let taken = state.waiting.pop_front();
+            if taken.is_none() {
+                state.waker = Some(cx.waker().clone());
+            }
+            let ask = state.key.is_none() && !state.asked;
+            state.asked |= ask;
+            (taken, ask)
+        };
+        if ask {
+            self.remote_queue.run(RemoteOperation::Accept(Arc::clone(&self.shared)));
+        }
+        match taken {
+            None if self.remote_queue.has_ended() => {
+                Poll::Ready(Err(io::ErrorKind::NotConnected.into()))
+            }
+            Some(fd) => Poll::Ready(fd),
+            None => Poll::Pending,
+        }
+    }
+}
+
+impl Drop for Listener {
+    fn drop(&mut self) {
+        let key = {
+            let mut state = self.shared.state();
+            state.closed = true;
+            state.waiting.clear();
+            state.key
+        };
+        if let Some(key) = key {
+            self.remote_queue.run(RemoteOperation::Cancel(key));
+        }
+    }
+}
