@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use rustbalance_onion::defence::DefenceFinding;
 use rustbalance_onion::defence::outages::{ConnectivityCounts, Outages};
-use rustbalance_tor::engine::path_bias_total;
+use rustbalance_tor::stack::native::path_bias_total;
 
 use crate::components::Components;
 

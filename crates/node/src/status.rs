@@ -24,8 +24,8 @@ use rustbalance_onion::{ExternalInstance, Service};
 use rustbalance_proxy::status::ListenStatus;
 use rustbalance_runtime::core::{LinkRecord, SpawnKind};
 use rustbalance_runtime::{CoreHandle, CoreId, LookUpCounts, net};
-use rustbalance_tor::engine;
 use rustbalance_tor::network::unreachable;
+use rustbalance_tor::stack::native;
 use rustbalance_tor::status::{LinkStatus, NetworkStatus};
 use rustbalance_types::clock::rfc3339;
 use rustbalance_types::lost_lines;
@@ -111,7 +111,7 @@ fn network(cores: &Cores, bootstrap: &Bootstrap, stacks: &Stacks) -> NetworkStat
     };
     let (mut circuits_closed_total, mut begins_refused_total) = Default::default();
     for stack in up.clone() {
-        engine::add_counts(&stack, &mut circuits_closed_total, &mut begins_refused_total);
+        native::add_counts(&stack, &mut circuits_closed_total, &mut begins_refused_total);
     }
     NetworkStatus {
         circuits_closed_total,

@@ -85,7 +85,7 @@ pub(crate) async fn run(
     let local = &context.local;
     let slots = Slots::new(context.settings.rendezvous_building_max, &local.counters);
     let times = Arc::new(BuildTimes::new());
-    if rustbalance_tor::engine::of_pool(pool).is_some() {
+    if rustbalance_tor::stack::native::of_pool(pool).is_some() {
         local.circuits.set_native();
     }
     loop {

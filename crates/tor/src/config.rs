@@ -9,6 +9,7 @@
 //! Keys that only arti's SOCKS client reads are accepted, and listed by `without_effect`.
 
 mod authorities;
+pub(crate) mod queues;
 
 use std::path::{Path, PathBuf};
 
@@ -172,7 +173,7 @@ impl ArtiSettings {
     #[must_use]
     pub fn bounded(mut self, bytes: u64) -> ArtiSettings {
         if !self.memory_is_set
-            && let Some(memory) = crate::quota::quota(bytes, 0)
+            && let Some(memory) = queues::quota(bytes, 0)
         {
             (self.memory, self.queued_bytes_max) = (memory, Some(bytes));
         }

@@ -31,8 +31,8 @@ use tor_netdir::{DirEvent, NetDir, NetDirProvider, Timeliness};
 use tor_netdoc::doc::netstatus::ProtoStatuses;
 
 use self::completed::Completed;
+use crate::error::{StackError, manager};
 use crate::limits;
-use crate::stack::{StackError, manager};
 
 type Manager = DirMgr<CoreRuntime>;
 

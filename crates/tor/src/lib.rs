@@ -11,6 +11,7 @@ pub mod config;
 mod direct;
 mod directory;
 pub mod engine;
+mod error;
 mod guards;
 pub mod limits;
 pub mod load;
@@ -28,8 +29,9 @@ pub mod turns;
 mod visit;
 
 pub use self::config::{ArtiSettings, ArtiSettingsError};
+pub use self::error::StackError;
 pub use self::partition::GuardPlan;
 pub use self::quota::QueueQuota;
-pub use self::stack::{StackError, TorStack};
+pub use self::stack::TorStack;
 pub use self::turns::GuardShare;
 pub use self::visit::OnionClient;

@@ -13,8 +13,8 @@ use tor_netdir::NetDirProvider;
 use tor_netdoc::doc::netstatus::{ProtoStatuses, ProtocolSupportError};
 use tor_protover::Protocols;
 
+use crate::error::StackError;
 use crate::limits;
-use crate::stack::StackError;
 
 /// When arti 0.47 was released, in seconds since the epoch (2026-10-01). An earlier consensus may
 /// require what has been abolished since, and is not obeyed (proposal 297).

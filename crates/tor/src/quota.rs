@@ -10,8 +10,9 @@ use std::sync::Arc;
 
 use rustbalance_link::CoreRuntime;
 use tor_config::Reconfigure;
-use tor_memquota::{Config, ConfigBuilder, MemoryQuotaTracker, StartupError};
+use tor_memquota::{MemoryQuotaTracker, StartupError};
 
+use crate::config::queues::quota;
 use crate::config::{ArtiSettings, report};
 use crate::limits;
 
@@ -47,16 +48,6 @@ impl QueueQuota {
     }
 }
 
-/// The quota for `data_bytes_max` in queues, beside so many bytes of `advances`; `None` if arti
-/// takes none that is so small.
-pub(crate) fn quota(data_bytes_max: u64, advances: u64) -> Option<Config> {
-    let low_water = (data_bytes_max / 4 * 3).saturating_add(advances);
-    // arti wants the mark 2 % below the quota at least, and reads `usize::MAX` as no quota.
-    let max = data_bytes_max.saturating_add(advances).max(low_water.saturating_add(low_water / 32));
-    let size = |bytes: u64| usize::try_from(bytes).ok().filter(|bytes| *bytes < usize::MAX);
-    ConfigBuilder::default().max(size(max)?).low_water(size(low_water)?).build().ok()
-}
-
 #[cfg(test)]
 mod tests {
     use futures::executor::LocalPool;
@@ -66,7 +57,8 @@ mod tests {
     use tor_memquota::{Account, EnabledToken, HasMemoryCost, MemoryQuotaTracker};
     use tor_rtcompat::DynTimeProvider;
 
-    use super::{QueueQuota, quota};
+    use super::QueueQuota;
+    use crate::config::queues::quota;
 
     /// What queues may hold here.
     const DATA_BYTES_MAX: u64 = 4_000_000;

@@ -15,8 +15,8 @@
 
 mod inherited;
 mod managers;
+pub mod native;
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -38,6 +38,8 @@ use self::managers::Managers;
 use crate::config::{ArtiSettings, report};
 use crate::directory::Directory;
 use crate::engine::{CoreEngine, StackPaths};
+pub use crate::error::StackError;
+use crate::error::manager;
 use crate::guards::PoolTaskDirectory;
 use crate::load::Load;
 use crate::network::{self, DirectoryReport};
@@ -48,44 +50,6 @@ use crate::sharing::AdvanceBuilds;
 use crate::skew::{FastProof, Skews};
 use crate::turns::GuardShare;
 use crate::{limits, protocols};
-
-/// Why a Tor stack could not be made or started.
-#[derive(Debug, thiserror::Error)]
-pub enum StackError {
-    /// arti's state below the state directory cannot be used.
-    #[error("cannot use the Tor state in {path}: {problem}")]
-    State {
-        /// The directory.
-        path: PathBuf,
-        /// arti's own words.
-        problem: String,
-    },
-    /// Another process holds arti's state.
-    #[error("another process uses the Tor state in {path}")]
-    Locked {
-        /// The directory.
-        path: PathBuf,
-    },
-    /// A manager could not be made.
-    #[error("cannot {action}: {problem}")]
-    Manager {
-        /// What was done.
-        action: &'static str,
-        /// arti's own words.
-        problem: String,
-    },
-    /// The directory cannot be fetched at all.
-    #[error("cannot get a Tor directory: {problem}")]
-    Bootstrap {
-        /// arti's own words.
-        problem: String,
-    },
-}
-
-/// Turn an error of arti's into [`StackError::Manager`].
-pub(crate) fn manager<E: std::error::Error>(action: &'static str) -> impl FnOnce(E) -> StackError {
-    move |error| StackError::Manager { action, problem: report(&error) }
-}
 
 /// A Tor stack: the one that all cores share, or one of several.
 pub struct TorStack {

@@ -26,8 +26,9 @@ use tor_netdir::{DirEvent, Timeliness};
 use tor_proto::client::stream::{DataWriter, StreamParameters};
 
 use crate::config::{ArtiSettings, report};
+use crate::error::StackError;
 use crate::guards::PoolTaskDirectory;
-use crate::stack::{CircuitPool, StackError};
+use crate::stack::CircuitPool;
 
 /// Opens streams to other onion services. Used on the core of its pool.
 pub struct OnionClient {

@@ -3,10 +3,10 @@
 //! A guard has failed only if no link to it opens. What clients can cause is not held against it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
-use rustbalance_circuit::{CloseCause, Hop, LinkKey};
+use rustbalance_circuit::{CloseCause, Hop};
 use rustbalance_link::shared::SharedLink;
 use rustbalance_runtime::core::note_circuit_started;
 use rustbalance_runtime::{self as runtime, time};
@@ -18,10 +18,13 @@ use tor_netdir::{NetDir, Relay, Timeliness};
 use tor_proto::channel::Channel;
 
 use super::driver::EngineDriver;
+use super::error::NativeError;
 use super::guard_choice::{GuardChoice, NO_GUARD, primary_guard};
+use super::held_link::HeldLink;
+use super::mutex::lock;
 use super::paths::StemKind;
 use super::point_paths::{PathSlot, PointPath};
-use super::{NativeCircuit, NativeError, StackPaths, relays};
+use super::{NativeCircuit, StackPaths, relays};
 use crate::direct::NoTimeouts;
 use crate::guards::GuardAccess;
 use crate::limits;
@@ -30,23 +33,6 @@ use crate::limits;
 const LINK_POLL: Duration = Duration::from_millis(2);
 /// How long a relay may take to answer.
 const ANSWER_TIME: Duration = Duration::from_millis(limits::GUARD_ANSWER_MS_MAX);
-
-/// A link that arti keeps open while a core has circuits on it.
-pub(super) struct HeldLink {
-    /// The link's key in the core's engine.
-    pub(super) key: LinkKey,
-    driver: Arc<EngineDriver>,
-    /// arti's end.
-    pub(super) channel: Arc<Channel>,
-    /// A circuit of arti's that is never created: arti closes a link without any after minutes.
-    _reserved: Mutex<Box<dyn Send>>,
-}
-
-impl Drop for HeldLink {
-    fn drop(&mut self) {
-        self.driver.detach(self.key);
-    }
-}
 
 /// A circuit up to the hop before its point.
 pub(super) struct Stem {
@@ -76,11 +62,6 @@ pub(super) struct StemBuilder {
     links: Mutex<BTreeMap<Ed25519Identity, Weak<HeldLink>>>,
     /// Relays to which the last extensions have failed or were late: how many, and when the last.
     failures: Mutex<BTreeMap<Ed25519Identity, (u32, Instant)>>,
-}
-
-/// Lock what only this core uses.
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl StemBuilder {

@@ -18,9 +18,10 @@ use tokio::sync::Notify;
 use tor_netdir::params::NetParameters;
 use tor_proto::channel::Channel;
 
-use super::build::HeldLink;
 use super::driver::{DrivenEngine, EngineDriver, StreamSide};
-use super::{NativeError, relays};
+use super::error::NativeError;
+use super::held_link::HeldLink;
+use super::relays;
 use crate::load::CountedCircuit;
 
 /// What the engine has reported of one circuit. As a waker it wakes every task that waits for more.

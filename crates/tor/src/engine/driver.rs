@@ -24,8 +24,8 @@ use rustbalance_link::limits::BATCH_CELLS_MAX;
 use rustbalance_link::shared::{LinkPort, SharedLink};
 use rustbalance_runtime::{self as runtime, Sleep, time};
 
-use super::EngineCounts;
 use super::circuit::CircuitNews;
+use super::counts::EngineCounts;
 use crate::limits;
 
 thread_local! {

@@ -18,8 +18,9 @@ use tor_linkspec::{HasRelayIds as _, RelayIdSet};
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 use tor_netdir::NetDir;
 
+use super::StackPaths;
+use super::error::NativeError;
 use super::paths::StemKind;
-use super::{NativeError, StackPaths};
 use crate::guards::{GuardKeeper, is_primary};
 use crate::limits::guards as limits;
 

@@ -10,12 +10,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 
-use super::build::lock;
+use super::mutex::lock;
 use crate::limits;
 
 /// The counts of one stack. Every core writes them, once for each stem.
 #[derive(Debug, Default)]
-pub(super) struct PathBias {
+pub(crate) struct PathBias {
     guards: Mutex<BTreeMap<Ed25519Identity, StemOutcomes>>,
     findings_total: AtomicU64,
 }
@@ -46,7 +46,7 @@ impl PathBias {
         }
     }
 
-    pub(super) fn findings_total(&self) -> u64 {
+    pub(crate) fn findings_total(&self) -> u64 {
         self.findings_total.load(Ordering::Relaxed)
     }
 }

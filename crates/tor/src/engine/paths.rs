@@ -25,16 +25,17 @@ use tor_netdir::params::NetParameters;
 use tor_netdir::{FamilyRules, NetDir, NetDirProvider, Relay, SubnetConfig, WeightRole};
 use tor_relay_selection::{LowLevelRelayPredicate as _, RelayUsage};
 
-use super::build::lock;
+use super::counts::EngineCounts;
+use super::error::NativeError;
+use super::mutex::lock;
 use super::substitutes::Substitutes;
 use super::vanguards::{StoredVanguard, StoredVanguards};
-use super::{EngineCounts, NativeError};
 use crate::config::ArtiSettings;
 use crate::direct::DirectLinks;
+use crate::error::StackError;
 use crate::guards::GuardKeeper;
 use crate::limits;
 use crate::load::Load;
-use crate::stack::StackError;
 
 /// Draws for a middle hop before all relays are searched for one that may be it.
 const DRAWS_MAX: usize = 64;
@@ -48,7 +49,7 @@ pub(crate) struct StackPaths {
     pub(crate) direct: Option<Arc<DirectLinks>>,
     pub(super) load: Arc<Load>,
     pub(super) directory: Arc<dyn NetDirProvider>,
-    pub(super) counts: Arc<EngineCounts>,
+    pub(crate) counts: Arc<EngineCounts>,
     /// Bytes that the engines of the process may hold.
     pub(super) memory_bytes_max: u64,
     has_reduced_padding: bool,

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, Weak};
 
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 
-use super::build::lock;
+use super::mutex::lock;
 
 /// The relays of a stem. A point's circuit holds them while it lives.
 pub(crate) type PointPath = Arc<[Ed25519Identity]>;

@@ -21,10 +21,12 @@ use rustbalance_runtime::{self as runtime, time};
 use tor_linkspec::{CircTarget, RelayIds};
 use tor_netdir::{NetDir, Timeliness};
 
-use super::build::{Stem, StemBuilder, lock};
+use super::build::{Stem, StemBuilder};
 use super::driver::EngineDriver;
+use super::error::NativeError;
+use super::mutex::lock;
 use super::point_paths::{PathSlot, PointPath};
-use super::{NativeCircuit, NativeError, StackPaths, relays};
+use super::{NativeCircuit, StackPaths, relays};
 use crate::limits;
 
 /// How often an introduction point checks whether the vanguards are chosen.

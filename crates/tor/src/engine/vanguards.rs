@@ -17,7 +17,7 @@ use tor_linkspec::RelayIds;
 use tor_netdir::NetDirProvider;
 use tor_persist::{Error, LockStatus, StateMgr};
 
-use crate::stack::{StackError, manager};
+use crate::error::{StackError, manager};
 
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct VanguardSets {

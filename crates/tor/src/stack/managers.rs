@@ -14,9 +14,10 @@ use tor_persist::{FsStateMgr, StateMgr};
 use tor_proto::channel::Channel;
 use tor_rtcompat::scheduler::TaskHandle;
 
-use super::{StackError, inherited, manager};
+use super::inherited;
 use crate::config::{ArtiSettings, report};
 use crate::engine::StackPaths;
+use crate::error::{StackError, manager};
 use crate::guards::GuardKeeper;
 use crate::load::Load;
 use crate::partition::GuardPlan;

@@ -16,9 +16,9 @@ use std::sync::Arc;
 
 use futures::StreamExt as _;
 use rustbalance_tor::circuits::{CircuitError, padded_answer};
-use rustbalance_tor::engine::{self, Introduced, IntroductionKeys, NativeCircuit, NativeError};
+use rustbalance_tor::engine::{Introduced, IntroductionKeys, NativeCircuit, NativeError};
 use rustbalance_tor::load::CountedCircuit;
-use rustbalance_tor::stack::CircuitPool;
+use rustbalance_tor::stack::{CircuitPool, native};
 use tokio::sync::Semaphore;
 use tor_bytes::SecretBuf;
 use tor_cell::relaycell::RelayCmd;
@@ -183,7 +183,7 @@ impl RendezvousCircuit {
         netdir: &Arc<NetDir>,
         target: &VerbatimLinkSpecCircTarget<OwnedCircTarget>,
     ) -> Result<RendezvousCircuit, MeetingError> {
-        if let Some(engine) = engine::of_pool(pool) {
+        if let Some(engine) = native::of_pool(pool) {
             let circuit = engine.circuit_to(netdir, target).await?;
             return Ok(RendezvousCircuit::Native(circuit, Arc::clone(netdir)));
         }
@@ -201,7 +201,7 @@ impl RendezvousCircuit {
         netdir: &Arc<NetDir>,
         target: &VerbatimLinkSpecCircTarget<OwnedCircTarget>,
     ) -> Option<Result<RendezvousCircuit, MeetingError>> {
-        let built = engine::of_pool(pool)?.direct_circuit_to(netdir, target).await?;
+        let built = native::of_pool(pool)?.direct_circuit_to(netdir, target).await?;
         Some(
             built.map(|one| RendezvousCircuit::Native(one, Arc::clone(netdir))).map_err(Into::into),
         )

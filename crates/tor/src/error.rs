@@ -1,0 +1,43 @@
+//! The error of a Tor stack, which its directory, managers and engine all return.
+
+use std::path::PathBuf;
+
+use crate::config::report;
+
+/// Why a Tor stack could not be made or started.
+#[derive(Debug, thiserror::Error)]
+pub enum StackError {
+    /// arti's state below the state directory cannot be used.
+    #[error("cannot use the Tor state in {path}: {problem}")]
+    State {
+        /// The directory.
+        path: PathBuf,
+        /// arti's own words.
+        problem: String,
+    },
+    /// Another process holds arti's state.
+    #[error("another process uses the Tor state in {path}")]
+    Locked {
+        /// The directory.
+        path: PathBuf,
+    },
+    /// A manager could not be made.
+    #[error("cannot {action}: {problem}")]
+    Manager {
+        /// The action that failed.
+        action: &'static str,
+        /// arti's own words.
+        problem: String,
+    },
+    /// The directory cannot be fetched at all.
+    #[error("cannot get a Tor directory: {problem}")]
+    Bootstrap {
+        /// arti's own words.
+        problem: String,
+    },
+}
+
+/// Turn an error of arti's into [`StackError::Manager`].
+pub(crate) fn manager<E: std::error::Error>(action: &'static str) -> impl FnOnce(E) -> StackError {
+    move |error| StackError::Manager { action, problem: report(&error) }
+}
