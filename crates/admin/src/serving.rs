@@ -15,6 +15,7 @@ mod deprecated_lines;
 pub mod http;
 pub mod metrics;
 pub mod onionbalance;
+mod requests;
 pub mod revocations;
 mod server;
 pub mod services;
@@ -26,84 +27,16 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
 use rustbalance_onion::service::clients::ClientsUpdate;
 
+pub use self::requests::{BackendRequest, VaultAnswer, VaultCommand, VaultRefused, VerdictRequest};
 pub use self::server::{AdminError, PathState, check, serve, serve_through_upgrades};
 use crate::status::{self, PublishedDescriptor, PublishedStatus, VerifiedStatus};
 use crate::{
-    BackendCommand, CircuitId, ClientsAnswer, ClientsCommand, ClientsRefused, ClusterAnswer,
-    ClusterCommand, ClusterRefused, ClusterVaultAnswer, ClusterVaultCommand, LevelRefused,
-    SecretText, SwapAnswer, SwapRefused, SwapRequest, TurboCommand, TurboRefused, Verdict,
+    CircuitId, ClientsAnswer, ClientsCommand, ClientsRefused, ClusterAnswer, ClusterCommand,
+    ClusterRefused, ClusterVaultAnswer, ClusterVaultCommand, LevelRefused, SwapAnswer, SwapRefused,
+    SwapRequest, TurboCommand, TurboRefused,
 };
 
 const NOT_A_NODE: &str = "this process is not a cluster node";
-
-/// A command to backends, and the backends that it applies to.
-#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize, utoipa::ToSchema)]
-pub struct BackendRequest {
-    /// The backend's address, as in the status.
-    pub address: String,
-    /// The service; `None`: every one.
-    #[serde(default)]
-    pub service: Option<String>,
-    /// The virtual port; `None`: every one.
-    #[serde(default)]
-    #[schema(maximum = 65535)]
-    pub port: Option<u16>,
-    /// The command.
-    pub order: BackendCommand,
-}
-
-/// A verdict on a client's circuit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct VerdictRequest {
-    /// Which circuit.
-    pub circuit: CircuitId,
-    /// The verdict.
-    pub verdict: Verdict,
-    /// How long the verdict holds.
-    pub lifetime: std::time::Duration,
-}
-
-/// A command about sealed keys.
-#[derive(Debug, serde::Serialize, serde::Deserialize, utoipa::ToSchema)]
-#[serde(tag = "order", rename_all = "lowercase", deny_unknown_fields)]
-#[schema(as = VaultOrder)]
-pub enum VaultCommand {
-    /// Wipe the keys from memory.
-    Lock {
-        /// Also wipe the keys of the time periods that are published now.
-        #[serde(default)]
-        all: bool,
-    },
-    /// Unlock the keys.
-    Unlock {
-        /// Without a passphrase, `[vault] unlock` applies. The passphrase never goes through HTTP.
-        #[serde(skip)]
-        passphrase: Option<SecretText>,
-    },
-    /// Lock the keys, and remove their files.
-    Wipe,
-}
-
-/// The result of a command about sealed keys.
-#[derive(
-    Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize, utoipa::ToSchema,
-)]
-pub struct VaultAnswer {
-    /// The services whose keys have changed state.
-    pub services: Vec<String>,
-    /// The files that were removed.
-    #[serde(default)]
-    #[schema(value_type = Vec<String>)]
-    pub files: Vec<std::path::PathBuf>,
-    /// Nothing was unlocked, because the keys need a passphrase.
-    #[serde(default)]
-    pub wants_passphrase: bool,
-}
-
-/// Why a command about sealed keys was refused; nothing has changed.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct VaultRefused(pub String);
 
 /// The running process, as the admin socket, the API, the dashboard and the metrics see it.
 pub trait StatusSource: Send + Sync + 'static {

@@ -11,14 +11,14 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
+use super::requests::{BackendRequest, VaultAnswer, VaultCommand, VerdictRequest};
 use super::status::{
     EventStatus, FullStatus, ProcessStatus, PublishedStatus, TurboStatus, VerifiedStatus,
 };
-use super::{
-    BackendRequest, CircuitId, ClusterAnswer, ClusterCommand, SecretText, SwapAnswer, SwapRequest,
-    TurboCommand, VaultAnswer, VaultCommand, VerdictRequest,
+use super::{CircuitId, ClusterAnswer, ClusterCommand, SwapAnswer, SwapRequest, TurboCommand};
+use crate::{
+    ClientsAnswer, ClientsCommand, ClusterVaultAnswer, ClusterVaultCommand, SecretText, limits,
 };
-use crate::{ClientsAnswer, ClientsCommand, ClusterVaultAnswer, ClusterVaultCommand, limits};
 
 /// More headers than any answer has.
 const HEADERS_MAX: usize = 32;

@@ -9,10 +9,11 @@ use std::time::Duration;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
+use super::requests::{BackendRequest, VerdictRequest};
 use super::revocations::{self, Unreached};
-use super::{BackendRequest, CircuitId, StatusSource, Verdict, VerdictRequest};
-use crate::limits;
+use super::{CircuitId, StatusSource};
 use crate::status::HeldState;
+use crate::{Verdict, limits};
 
 /// The command of any line.
 #[derive(Deserialize)]

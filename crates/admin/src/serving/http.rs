@@ -22,30 +22,30 @@ mod actions;
 mod api;
 mod connections;
 mod frame;
+mod guesses;
 mod live;
+mod live_view;
 pub(crate) mod local;
 mod logins;
 pub mod pages;
+mod paths;
 mod refusal;
 mod routes;
+mod site;
 pub mod token;
 
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::sync::Arc;
 
 use rustbalance_types::socket_file::{self, SocketFile};
 use tokio::net::{TcpListener, UnixListener};
 
-use self::access::Guesses;
 use self::connections::{HttpListener, OpenConnections};
 use self::frame::Entrance;
-use self::live::LiveView;
-use self::logins::Logins;
-use self::pages::History;
-use self::token::{ADMIN_TOKEN, METRICS_TOKEN, Token, TokenError};
+use self::site::Site;
+use self::token::TokenError;
 use super::StatusSource;
 use crate::limits;
 
@@ -76,58 +76,6 @@ pub enum HttpError {
         #[source]
         source: io::Error,
     },
-}
-
-/// What all requests share. Only the control core uses it.
-struct Site {
-    source: Arc<dyn StatusSource>,
-    /// The listening address, which a request's `Host` has to match.
-    address: SocketAddr,
-    /// Further names that `Host` may have.
-    hosts: Vec<String>,
-    /// Opens everything.
-    admin_token: Token,
-    /// Opens the metrics.
-    metrics_token: Token,
-    logins: Logins,
-    guesses: Guesses,
-    live: LiveView,
-    /// The last hour, for charts.
-    history: Mutex<History>,
-    /// Whether every service is ready, and when that was checked.
-    ready: Mutex<Option<(Instant, bool)>>,
-}
-
-impl Site {
-    /// What requests on the admin socket share. No client knows its tokens, which are random.
-    fn local(source: Arc<dyn StatusSource>) -> Site {
-        Site {
-            source,
-            address: SocketAddr::from(([127, 0, 0, 1], 0)),
-            hosts: Vec::new(),
-            admin_token: Token::random(),
-            metrics_token: Token::random(),
-            logins: Logins::default(),
-            guesses: Guesses::default(),
-            live: LiveView::default(),
-            history: Mutex::new(History::new()),
-            ready: Mutex::default(),
-        }
-    }
-
-    /// What requests at `address` share, with the tokens in `state_dir`.
-    fn new(
-        address: SocketAddr,
-        state_dir: &Path,
-        source: Arc<dyn StatusSource>,
-    ) -> Result<Site, TokenError> {
-        Ok(Site {
-            address,
-            admin_token: Token::load_or_make(&state_dir.join(ADMIN_TOKEN))?,
-            metrics_token: Token::load_or_make(&state_dir.join(METRICS_TOKEN))?,
-            ..Site::local(source)
-        })
-    }
 }
 
 /// Whether a process can listen at `address`. The address is left free.

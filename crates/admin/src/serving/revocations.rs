@@ -30,9 +30,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWrite};
 
+use super::requests::VerdictRequest;
 use super::succession::say;
-use super::{CircuitId, StatusSource, Verdict, VerdictRequest};
-use crate::limits;
+use super::{CircuitId, StatusSource};
+use crate::{Verdict, limits};
 
 /// Why a revocation is in force in the new process alone.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

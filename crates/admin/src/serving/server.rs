@@ -16,10 +16,9 @@ use tokio::sync::{Semaphore, watch};
 use zeroize::Zeroizing;
 
 use super::http::local;
-use super::{
-    SecretText, StatusSource, VaultCommand, deprecated_lines, revocations, services, succession,
-};
-use crate::limits;
+use super::requests::VaultCommand;
+use super::{StatusSource, deprecated_lines, revocations, services, succession};
+use crate::{SecretText, limits};
 
 /// Why there is no admin socket.
 #[derive(Debug, thiserror::Error)]

@@ -16,6 +16,7 @@ use rustbalance_proxy::status::{BackendCommand, BackendState, BackendStatus};
 use rustbalance_tor::status::LinkStatus;
 
 use super::client::{self, AskError};
+use super::requests::{BackendRequest, VaultAnswer, VaultCommand, VaultRefused, VerdictRequest};
 use super::status::{
     ClusterStatus, DaemonStatus, DescriptorStatus, EventStatus, HydraStatus, InstanceState,
     InstanceStatus, LookUpsStatus, MemoryStatus, NodeRole, NodeState, NodeStatus, NodesHydraStatus,
@@ -23,11 +24,10 @@ use super::status::{
     VerifiedStatus,
 };
 use super::{
-    AdminError, BackendRequest, CircuitId, ClusterCommand, LevelRefused, PathState, SecretText,
-    StatusSource, TurboCommand, TurboRefused, VaultAnswer, VaultCommand, VaultRefused, Verdict,
-    VerdictRequest, serve,
+    AdminError, CircuitId, ClusterCommand, LevelRefused, PathState, StatusSource, TurboCommand,
+    TurboRefused, serve,
 };
-use crate::limits;
+use crate::{SecretText, Verdict, limits};
 
 /// Says always the same.
 struct Sample;

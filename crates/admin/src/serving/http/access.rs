@@ -5,19 +5,17 @@
 //! and [`LocalRequest`] for what is taken on the admin socket alone.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Instant;
 
 use axum::extract::{Form, FromRequest, FromRequestParts, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse as _, Redirect, Response};
 
-use super::Site;
-use super::local::LocalRequest;
 use super::refusal::Refusal;
+use super::site::Site;
 use super::token::Token;
-use crate::limits;
 
 /// The header with the CSRF token; a form sends [`CSRF_FIELD`] instead.
 const CSRF_HEADER: &str = "x-csrf-token";
@@ -179,42 +177,21 @@ impl Site {
     }
 }
 
-/// Rate limit for wrong tokens. A token cannot be guessed; the limit only keeps guesses from
-/// filling the log and costing time. It never delays the correct token.
-#[derive(Default)]
-pub(super) struct Guesses {
-    /// When the next answer is due; `None` before the first wrong token.
-    due: Mutex<Option<Instant>>,
-}
+/// A request that came over the admin socket.
+///
+/// A handler with this extractor refuses every other request: the token opens the dashboard, and an
+/// attacker who has stolen it shall not get the keys with it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LocalRequest;
 
-impl Guesses {
-    /// The answer to a wrong token, after its delay.
-    pub(super) async fn answer(&self) -> Refusal {
-        match self.wait(Instant::now()) {
-            Some(wait) => {
-                tokio::time::sleep(wait).await;
-                tracing::debug!("a wrong token was shown to the dashboard");
-                Refusal::unauthorized()
-            }
-            None => {
-                let detail = "too many wrong tokens: try again in a few seconds";
-                Refusal::new(StatusCode::TOO_MANY_REQUESTS, detail)
-            }
-        }
-    }
+impl FromRequestParts<Arc<Site>> for LocalRequest {
+    type Rejection = Refusal;
 
-    /// How long the answer to a wrong token waits; `None` where that would be too long.
-    fn wait(&self, now: Instant) -> Option<Duration> {
-        let interval = Duration::from_millis(limits::HTTP_GUESS_INTERVAL_MS);
-        let free = interval * limits::HTTP_GUESSES_BURST;
-        let mut due = self.due.lock().unwrap_or_else(PoisonError::into_inner);
-        let next = due.unwrap_or(now).max(now) + interval;
-        let wait = next.saturating_duration_since(now + free);
-        let longest = Duration::from_millis(limits::HTTP_GUESS_WAIT_MS_MAX);
-        (wait <= longest).then(|| {
-            *due = Some(next);
-            wait
-        })
+    async fn from_request_parts(parts: &mut Parts, site: &Arc<Site>) -> Result<Self, Refusal> {
+        Operator::from_request_parts(parts, site).await?;
+        let detail = "only the admin socket accepts this request";
+        let local = parts.extensions.get::<LocalRequest>().copied();
+        local.ok_or_else(|| Refusal::new(StatusCode::FORBIDDEN, detail))
     }
 }
 
@@ -222,8 +199,8 @@ impl Guesses {
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::Guesses;
     use crate::limits;
+    use crate::serving::http::guesses::Guesses;
 
     #[test]
     fn wrong_tokens_wait_longer_and_longer_and_time_makes_good() {

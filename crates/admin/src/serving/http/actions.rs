@@ -7,9 +7,9 @@ use std::time::Instant;
 use axum::extract::State;
 use axum::response::{Html, IntoResponse as _, Redirect, Response};
 
-use super::Site;
 use super::access::FormFields;
 use super::pages::{self, ActionNotice, Confirmation};
+use super::site::Site;
 use crate::status::{RouletteLevel, TurboStatus};
 use crate::{
     BackendCommand, BackendRequest, ClusterCommand, SwapRequest, TurboCommand, TurboRefused,

@@ -6,6 +6,7 @@
 mod document;
 mod hydra;
 mod keys;
+mod schemas;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,21 +20,16 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 pub(super) use self::document::routes;
-use self::document::{PublishedDocument, Refusals, StatusDocument, VerifiedDocument};
-pub(super) use self::keys::{CLUSTER, CLUSTER_VAULT, VAULT};
-use super::Site;
-use super::access::Operator;
-use super::local::LocalRequest;
+use self::schemas::{PublishedDocument, Refusals, StatusDocument, VerifiedDocument};
+use super::access::{LocalRequest, Operator};
 use super::refusal::Refusal;
+use super::site::Site;
 use crate::revocations::{self, Unreached};
 use crate::status::{EventStatus, FullStatus, PublishedStatus, TurboStatus, VerifiedStatus};
 use crate::{
     BackendRequest, CircuitId, LevelRefused, TurboCommand, TurboRefused, Verdict, VerdictRequest,
     limits,
 };
-
-/// The route that queries HSDirs; it has the longest time limit.
-pub(super) const VERIFY: &str = "/api/v1/descriptors/verify";
 
 type SiteState = State<Arc<Site>>;
 

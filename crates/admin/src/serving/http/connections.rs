@@ -29,7 +29,7 @@ use tokio_io_timeout::TimeoutStream;
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 
-use super::routes::LOGIN;
+use super::paths::LOGIN;
 use crate::limits;
 
 /// Marks a streaming answer: its connection never counts as idle.

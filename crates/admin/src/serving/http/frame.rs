@@ -14,9 +14,10 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse as _, Response};
 
+use super::paths::{CLUSTER, CLUSTER_VAULT, VAULT, VERIFY};
 use super::refusal::Refusal;
+use super::site::Site;
 use super::token::LOCAL_NAME;
-use super::{Site, api};
 use crate::limits;
 
 /// The Content-Security-Policy: only files of this server, and nothing inline.
@@ -60,9 +61,9 @@ pub(super) async fn around(
 /// Run a request within its route's time limit.
 pub(super) async fn in_time(request: Request, next: Next) -> Response {
     let seconds = match request.uri().path() {
-        api::VERIFY => limits::HTTP_VERIFY_SECONDS_MAX,
-        api::CLUSTER | api::CLUSTER_VAULT => limits::CLUSTER_COMMAND_SECONDS_MAX,
-        api::VAULT => limits::UNLOCK_SECONDS_MAX,
+        VERIFY => limits::HTTP_VERIFY_SECONDS_MAX,
+        CLUSTER | CLUSTER_VAULT => limits::CLUSTER_COMMAND_SECONDS_MAX,
+        VAULT => limits::UNLOCK_SECONDS_MAX,
         _ => limits::HTTP_REQUEST_SECONDS_MAX,
     };
     let answered = tokio::time::timeout(Duration::from_secs(seconds), next.run(request));

@@ -15,40 +15,16 @@ use axum::body::{Body, Bytes};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::MissedTickBehavior;
-use tokio_util::sync::CancellationToken;
 
 use super::access::Operator;
 use super::connections::EndlessBody;
+use super::pages;
 use super::refusal::Refusal;
+use super::site::Site;
 use super::token::Token;
-use super::{Site, pages};
 use crate::limits;
-
-/// The state that all open pages share.
-pub(super) struct LiveView {
-    /// The newest snapshot, as it goes to the pages. [`keep`] writes it.
-    newest: watch::Sender<Bytes>,
-    /// Bounds the number of streams.
-    slots: Arc<Semaphore>,
-    /// Ends all streams.
-    end: CancellationToken,
-}
-
-impl LiveView {
-    /// End the streams of all pages, and begin none.
-    pub(super) fn end(&self) {
-        self.end.cancel();
-    }
-}
-
-impl Default for LiveView {
-    fn default() -> LiveView {
-        let slots = Arc::new(Semaphore::new(limits::HTTP_EVENT_STREAMS_MAX));
-        LiveView { newest: watch::Sender::new(Bytes::new()), slots, end: CancellationToken::new() }
-    }
-}
 
 /// Make snapshots for open pages and points for charts, for as long as the future is polled.
 pub(super) async fn keep(site: &Site) {

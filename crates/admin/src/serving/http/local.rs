@@ -13,9 +13,8 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, FromRequestParts, Request};
+use axum::extract::{DefaultBodyLimit, Request};
 use axum::http::StatusCode;
-use axum::http::request::Parts;
 use axum::middleware::{Next, from_fn};
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -24,29 +23,12 @@ use nix::sys::socket::{MsgFlags, recv};
 use tokio::io::Interest;
 use tokio::net::UnixStream;
 
-use super::access::Operator;
+use super::access::LocalRequest;
 use super::connections::read_in_time;
 use super::refusal::Refusal;
-use super::{Site, api, frame, routes};
+use super::site::Site;
+use super::{api, frame, routes};
 use crate::{StatusSource, limits};
-
-/// A request that came over the admin socket.
-///
-/// A handler with this extractor refuses every other request: the token opens the dashboard, and an
-/// attacker who has stolen it shall not get the keys with it.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct LocalRequest;
-
-impl FromRequestParts<Arc<Site>> for LocalRequest {
-    type Rejection = Refusal;
-
-    async fn from_request_parts(parts: &mut Parts, site: &Arc<Site>) -> Result<Self, Refusal> {
-        Operator::from_request_parts(parts, site).await?;
-        let detail = "only the admin socket accepts this request";
-        let local = parts.extensions.get::<LocalRequest>().copied();
-        local.ok_or_else(|| Refusal::new(StatusCode::FORBIDDEN, detail))
-    }
-}
 
 /// The routes of the admin socket. Built once, since the API's document is made with it.
 static ROUTES: LazyLock<Router<Arc<Site>>> = LazyLock::new(|| {

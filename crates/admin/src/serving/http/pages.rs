@@ -12,19 +12,22 @@
 
 mod charts;
 mod cluster;
+mod csrf;
 mod descriptor;
 mod history;
 mod process;
 mod service;
 mod turbo;
+mod view;
 mod words;
 
 use std::time::SystemTime;
 
 use maud::{DOCTYPE, Markup, html};
 
+use self::csrf::token;
 pub use self::history::History;
-use crate::status::{EventStatus, ProcessStatus, PublishedStatus};
+pub use self::view::PageView;
 
 /// The style sheet, served at `/style.css`.
 pub const STYLE: &str = include_str!("pages/style.css");
@@ -37,19 +40,6 @@ pub const ICON: &str = include_str!("pages/icon.svg");
 
 /// Seconds after which a browser without JavaScript reloads [`watch`].
 const RELOAD_SECONDS: u32 = 30;
-
-/// What the dashboard shows.
-#[derive(Clone, Copy, Debug)]
-pub struct PageView<'a> {
-    /// The status document.
-    pub status: &'a ProcessStatus,
-    /// The published descriptors, HSDir by HSDir.
-    pub published: &'a [PublishedStatus],
-    /// The last hour.
-    pub history: &'a History,
-    /// The newest events, the oldest first.
-    pub events: &'a [EventStatus],
-}
 
 /// What became of the last action.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -196,11 +186,6 @@ fn page(title: &str, head: &Markup, body: &Markup) -> Markup {
 
 fn brand() -> Markup {
     html! { h1 .brand { "RustBalance" } }
-}
-
-/// The CSRF token of a form. The script fills in an empty one.
-fn token(csrf: &str) -> Markup {
-    html! { input type="hidden" name="csrf" value=(csrf); }
 }
 
 fn content(view: &PageView<'_>, csrf: &str, now: SystemTime) -> Markup {

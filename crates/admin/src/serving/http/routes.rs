@@ -15,12 +15,12 @@ use futures::FutureExt as _;
 use super::access::{Browser, FormFields, form};
 use super::frame::{self, Entrance};
 use super::pages::{self, PageView};
+use super::paths::LOGIN;
 use super::refusal::Refusal;
+use super::site::Site;
 use super::token::Token;
-use super::{Site, actions, api, live};
+use super::{actions, api, live};
 use crate::{limits, metrics};
-
-pub(super) const LOGIN: &str = "/login";
 
 pub(super) const WRONG_METHOD: &str = "this method is not allowed here";
 

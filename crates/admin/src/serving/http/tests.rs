@@ -15,7 +15,8 @@ use futures::future::BoxFuture;
 use tokio::net::TcpListener;
 
 use super::connections::HttpListener;
-use super::{Site, listen_for_onion, serve_on};
+use super::site::Site;
+use super::{listen_for_onion, serve_on};
 use crate::serving::tests::sample;
 use crate::status::{EventStatus, ProcessStatus, TurboStatus, VerifiedStatus};
 use crate::{BackendRequest, CircuitId, StatusSource, TurboCommand, TurboRefused, VerdictRequest};

@@ -4,7 +4,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 
-use super::document::Refusals;
+use super::schemas::Refusals;
 use super::{JsonBody, JsonResult, SiteState};
 use crate::http::access::Operator;
 use crate::http::refusal::Refusal;

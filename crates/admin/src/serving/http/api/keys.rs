@@ -4,23 +4,14 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 
-use super::document::Refusals;
+use super::schemas::Refusals;
 use super::{JsonBody, JsonResult, SiteState};
-use crate::http::local::LocalRequest;
 use crate::http::refusal::Refusal;
+use crate::serving::http::access::LocalRequest;
 use crate::{
     ClientsAnswer, ClientsCommand, ClusterAnswer, ClusterCommand, ClusterVaultAnswer,
     ClusterVaultCommand, VaultAnswer, VaultCommand,
 };
-
-/// Has a longer time limit: unlocking takes seconds for each key.
-pub(in super::super) const VAULT: &str = "/api/v1/vault/order";
-
-/// Has a longer time limit: a joining node waits for the other nodes.
-pub(in super::super) const CLUSTER: &str = "/api/v1/cluster/order";
-
-/// Has a longer time limit: the command waits for all nodes.
-pub(in super::super) const CLUSTER_VAULT: &str = "/api/v1/cluster/vault";
 
 /// Lock, open or remove sealed keys.
 ///

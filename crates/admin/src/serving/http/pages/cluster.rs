@@ -4,8 +4,8 @@ use std::time::{Duration, SystemTime};
 
 use maud::{Markup, html};
 
+use super::csrf::token;
 use super::service::swaps;
-use super::token;
 use super::words::{Tone, UNKNOWN, ahead, count, cut, known, length, pace, state};
 use crate::status::{
     HydraState, NodeRole, NodeState, NodeStatus, NodesHydraStatus, ProcessStatus, RouletteLevel,

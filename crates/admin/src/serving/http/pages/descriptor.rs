@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use maud::{Markup, html};
 
-use super::PageView;
+use super::view::PageView;
 use super::words::{Tone, UNKNOWN, ago, ahead, bytes, count, cut, state};
 use crate::status::{
     DescriptorStatus, PublishedDescriptor, ServiceStatus, Share, UploadState, UploadStatus,

@@ -5,8 +5,8 @@ use std::time::SystemTime;
 use maud::{Markup, html};
 use rustbalance_tor::status::LinkStatus;
 
-use super::PageView;
 use super::history::{Series, SeriesKind};
+use super::view::PageView;
 use super::words::{Tone, UNKNOWN, ahead, bytes, count, cut, known, plural, state};
 use crate::limits;
 use crate::status::{ClusterStatus, EventStatus, ProcessStatus, ServiceState};

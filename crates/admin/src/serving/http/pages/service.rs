@@ -5,8 +5,10 @@ use std::time::SystemTime;
 use maud::{Markup, html};
 use rustbalance_proxy::status::{BackendState, BackendStatus};
 
+use super::csrf::token;
+use super::view::PageView;
 use super::words::{Tone, UNKNOWN, ago, ahead, count, cut, known, pace, plural, state};
-use super::{PageView, charts, descriptor, token, turbo};
+use super::{charts, descriptor, turbo};
 use crate::limits;
 use crate::status::{
     Engine, HydraMode, HydraState, HydraStatus, InstanceRole, InstanceState, InstanceStatus,

@@ -5,9 +5,9 @@ use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 
+use super::view::PageView;
 use super::{
-    ActionNotice, Confirmation, History, PageView, SCRIPT, STYLE, confirm, dashboard, live, login,
-    watch,
+    ActionNotice, Confirmation, History, SCRIPT, STYLE, confirm, dashboard, live, login, watch,
 };
 use crate::limits;
 use crate::status::{EventStatus, ProcessStatus, PublishedStatus};

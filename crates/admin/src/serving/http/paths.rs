@@ -1,0 +1,15 @@
+//! The paths of requests that have limits of their own, which `connections` and `frame` apply.
+
+pub(super) const LOGIN: &str = "/login";
+
+/// The route that queries HSDirs; it has the longest time limit.
+pub(super) const VERIFY: &str = "/api/v1/descriptors/verify";
+
+/// Has a longer time limit: unlocking takes seconds for each key.
+pub(super) const VAULT: &str = "/api/v1/vault/order";
+
+/// Has a longer time limit: a joining node waits for the other nodes.
+pub(super) const CLUSTER: &str = "/api/v1/cluster/order";
+
+/// Has a longer time limit: the command waits for all nodes.
+pub(super) const CLUSTER_VAULT: &str = "/api/v1/cluster/vault";
