@@ -18,7 +18,7 @@
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use rustbalance_admin::status::{ClusterStatus, RouletteStatus};
@@ -30,19 +30,22 @@ use rustbalance_cluster::node::{Node, Waits};
 use rustbalance_cluster::pace::Pace;
 use rustbalance_cluster::protocol::{Arrival, Served, Unable};
 use rustbalance_cluster::vault::{ClusterVault, VaultHost};
-use rustbalance_config::{Cluster as Config, ClusterPace, DASHBOARD_SERVICE, HydraMode};
+use rustbalance_config::{Cluster as Config, ClusterPace};
+use rustbalance_onion::Service;
 use rustbalance_onion::external::point_text;
 use rustbalance_onion::publish::fence::Fence;
 use rustbalance_onion::publish::permit::Reason;
-use rustbalance_onion::{OwnPoints, Service};
 use rustbalance_policy::roulette::grace::Grace;
 use rustbalance_runtime as runtime;
-use tokio::runtime::{Builder, Handle};
+use tokio::runtime::Builder;
 use tokio::sync::watch;
 
 use self::fence::NodeFence;
 use self::keys::Keys;
+use self::local_node::{LocalNode, POLL};
+use self::offer::{offered_points, unable};
 use self::peers::PeerNodes;
+use self::sharing::is_shared;
 use crate::changing::Changing;
 use crate::from_cluster::FromCluster;
 use crate::hydra::Hydra;
@@ -54,48 +57,17 @@ use crate::vault::Vault;
 mod commands;
 mod fence;
 mod keys;
+mod local_node;
+mod offer;
 mod peers;
 mod protections;
 mod referring;
 mod selection;
+mod sharing;
 mod status;
-
-/// How often permits and points are checked. A new permit is noticed at once.
-const POLL: Duration = Duration::from_millis(limits::CLUSTER_POLL_MS);
 
 /// A node of a cluster, or none.
 pub struct Cluster(Option<Arc<LocalNode>>);
-
-/// The state of this node, shared by the cluster's thread and the control core.
-struct LocalNode {
-    membership: Membership,
-    /// The address for other nodes.
-    listen: SocketAddr,
-    /// Whether this process should be a member.
-    wanted: watch::Sender<bool>,
-    /// Whether this process is no member, and the address is free.
-    rests: watch::Sender<bool>,
-    /// The runtime of the cluster's thread.
-    thread: OnceLock<Handle>,
-    keys: Arc<Keys>,
-    /// The vaults of all nodes.
-    vault: Arc<ClusterVault>,
-    /// Whether another process of this machine, or this one, was the node until a moment ago.
-    takes_over: AtomicBool,
-    /// Why the address cannot be bound, once the failure has lasted.
-    trouble: watch::Sender<Option<String>>,
-    /// Whether the warning about a node with other services was logged.
-    warned: AtomicBool,
-    /// Whether swaps are off, manual or automatic.
-    hydra_mode: HydraMode,
-    /// What becomes of this node's introduction points after its turn.
-    grace: Grace,
-}
-
-/// Lock a mutex. No code that can panic runs under these locks.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 fn host_name() -> String {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
@@ -407,24 +379,6 @@ pub fn address_problem(config: &Config) -> Option<String> {
     TcpListener::bind(address).err().map(|error| cannot_listen(address, &error))
 }
 
-/// Whether all nodes serve this service. The dashboard's has its own key on each node.
-fn is_shared(service: &ServiceShared) -> bool {
-    service.name() != DASHBOARD_SERVICE
-}
-
-/// This node's points of a service: none while it has no timely directory. With one, its cores know
-/// the subcredentials of all periods that are published, hours before clients use them.
-fn offered_points(service: &ServiceShared) -> OwnPoints {
-    match unable(service) {
-        Some(Unable::Offline) => OwnPoints::default(),
-        // Points that are about to close cannot take another node's place.
-        _ if selection::is_closing(service) => {
-            OwnPoints { percent: 0, ..service.service.own_points() }
-        }
-        _ => service.service.own_points(),
-    }
-}
-
 /// What this node serves of a service. The result has at most `bytes_max` bytes.
 fn served(service: &Arc<ServiceShared>, hydra: &Hydra, bytes_max: usize) -> Served {
     let own = offered_points(service);
@@ -469,21 +423,6 @@ fn is_behind(node: &Node, services: &[Arc<ServiceShared>]) -> bool {
     let skews = services.iter().map(|one| one.publisher.borrow().clock_skew_ms);
     node.member().clocks().values().any(|(_, ahead_ms)| is_far(*ahead_ms))
         && skews.flatten().any(is_far)
-}
-
-/// Why this node could not publish a service, if it could not.
-fn unable(service: &ServiceShared) -> Option<Unable> {
-    let (publisher, permit) = (service.publisher.borrow(), &service.service.publish_right);
-    let is_lately = |at: Instant| at.elapsed().as_secs() < limits::CLUSTER_DISK_SECONDS;
-    match () {
-        () if publisher.live.is_none() || permit.is_withheld(Reason::Offline) => {
-            Some(Unable::Offline)
-        }
-        () if permit.is_withheld(Reason::Clock) => Some(Unable::Clock),
-        () if publisher.lacks_a_period => Some(Unable::NoCredentials),
-        () if publisher.unwritten_at.is_some_and(is_lately) => Some(Unable::Disk),
-        () => None,
-    }
 }
 
 impl LocalNode {

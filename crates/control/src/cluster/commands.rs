@@ -9,13 +9,17 @@ use rustbalance_admin::status::RouletteLevel;
 use rustbalance_admin::{ClusterAnswer, ClusterCommand, ClusterRefused};
 #[cfg(feature = "admin")]
 use rustbalance_admin::{ClusterVaultAnswer, ClusterVaultCommand};
-use rustbalance_cluster::command::Name32;
+use rustbalance_cluster::command::{Name32, Rejection};
 use rustbalance_cluster::member::MemberError;
+use rustbalance_cluster::member::granted::Granted;
 use rustbalance_cluster::membership::CommandError;
+use rustbalance_cluster::ticket::{Grant, Ticket};
 #[cfg(feature = "admin")]
 use rustbalance_cluster::vault::{ClosingCommand, Reached};
 
-use super::{Cluster, LocalNode, POLL, selection};
+use super::keys::NotTaken;
+use super::local_node::{LocalNode, POLL};
+use super::{Cluster, selection};
 use crate::limits;
 
 type Answered<T> = BoxFuture<'static, Result<T, ClusterRefused>>;
@@ -119,5 +123,47 @@ impl LocalNode {
             }
         };
         Ok(ClusterAnswer { text })
+    }
+}
+
+impl LocalNode {
+    /// Join the cluster of a ticket, and get the keys that it grants. A member only gets the keys.
+    /// Returns a line for each service on how its keys are stored.
+    pub(super) async fn join(&self, ticket: &str) -> Result<Vec<String>, CommandError> {
+        let (read, ticket) = (Ticket::read(ticket)?, &Ticket::unwrapped(ticket));
+        let grants = read.grant != Grant::None;
+        let mut was_used = false;
+        match self.membership.join_cluster(ticket).await {
+            Err(CommandError::Inside) if grants => {
+                was_used = self.membership.check_ticket(&read)?
+            }
+            joined => joined?,
+        }
+        let services = self.keys.names();
+        if !grants || services.is_empty() {
+            let used = || CommandError::Member(Rejection::TicketUsed.into());
+            return if was_used { Err(used()) } else { Ok(Vec::new()) };
+        }
+        let locked_ms = self.vault.locked_ms();
+        let granted =
+            self.membership.new_node().await?.member().ask_for_grants(ticket, services).await?;
+        let (keys, shared) = (Arc::clone(&self.keys), Arc::clone(&self.vault));
+        let taken = tokio::task::spawn_blocking(move || {
+            let take = |one: Granted| {
+                let (one, terms) = one.map_err(|why| why.0)?;
+                let taken = keys.take(&one, &terms, &|| shared.locked_ms() <= locked_ms);
+                if matches!(taken, Ok(_) | Err(NotTaken::NotLonger)) {
+                    shared.note_granted(&terms);
+                }
+                taken.map_err(|error| format!("service {:?}: {error}", one.service))
+            };
+            granted.into_iter().map(take).collect::<Vec<_>>()
+        });
+        let taken = taken.await.unwrap_or_else(|error| vec![Err(error.to_string())]);
+        let failed: Vec<String> = taken.iter().filter_map(|one| one.clone().err()).collect();
+        match failed.is_empty() {
+            true => Ok(taken.into_iter().flatten().flatten().collect()),
+            false => Err(CommandError::Member(MemberError::NoKeys(failed.join("; ")))),
+        }
     }
 }

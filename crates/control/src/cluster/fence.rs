@@ -11,7 +11,7 @@ use rustbalance_cluster::node::Node;
 use rustbalance_onion::Service;
 use rustbalance_onion::publish::fence::{Announced, Fence, NotAnnounced};
 
-use super::LocalNode;
+use super::local_node::LocalNode;
 
 pub(super) struct NodeFence {
     pub(super) local_node: Arc<LocalNode>,

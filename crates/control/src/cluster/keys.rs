@@ -10,36 +10,31 @@
 //! read them from their files. A key that is sealed at its source is stored sealed, and credentials
 //! from such a key stay in memory.
 
+mod error;
 mod storing;
 
-use std::path::PathBuf;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
 use rustbalance_admin::ClusterGrant;
-use rustbalance_cluster::command::Rejection;
 use rustbalance_cluster::keys::{Handed, Keeper, NotGiven};
 use rustbalance_cluster::member::MemberError;
-use rustbalance_cluster::member::granted::Granted;
 use rustbalance_cluster::membership::CommandError;
 use rustbalance_cluster::protocol::vault::GrantTerms;
 use rustbalance_cluster::services::Configured;
-use rustbalance_cluster::ticket::{Grant, Ticket};
+use rustbalance_cluster::ticket::Grant;
 use rustbalance_cluster::vault::{ClosingCommand, ClusterVault, LocalKeys, LocalService};
 use rustbalance_onion::ServiceSettings;
-use rustbalance_onion::publish::revision::RevisionError;
-use rustbalance_proxy::listener::ListenerError;
+use rustbalance_onion::rendezvous::referral::Taken;
 use rustbalance_vault::client_keys::ClientEntries;
-use rustbalance_vault::{
-    Credentials, CredentialsError, KeyError, KeyFormatError, KeysKind, MasterKey, ServiceKeys,
-    Window,
-};
+use rustbalance_vault::{Credentials, KeysKind, MasterKey, ServiceKeys, Window};
 use zeroize::Zeroizing;
 
+pub(super) use self::error::NotTaken;
 use self::storing::store;
-use super::{LocalNode, is_shared, lock, referring};
-use crate::changing::{ChangeError, Changing};
+use super::sharing::is_shared;
+use crate::changing::Changing;
 use crate::from_cluster::FromCluster;
 use crate::limits::{CLUSTER_CREDENTIALS_PERIODS, CLUSTER_RENEWAL_PERIODS};
 use crate::listeners::Listeners;
@@ -49,36 +44,6 @@ use crate::vault::{Vault, VaultError, VaultObserver};
 /// How long a request for keys waits for this node's first Tor directory.
 const DIRECTORY_WAIT: Duration = Duration::from_secs(15);
 
-/// Why received keys were not accepted.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum NotTaken {
-    #[error("the other node sent an invalid key: {0}")]
-    Master(#[from] KeyFormatError),
-    #[error("the other node sent invalid credentials: {0}")]
-    Credentials(#[from] CredentialsError),
-    #[error("{file} has the keys of another onion address", file = .0.display())]
-    OtherKey(PathBuf),
-    #[error("this node serves the service under another onion address")]
-    OtherAddress,
-    #[error("service {0:?} has this onion address already")]
-    SameAddress(String),
-    #[error("the other node's credentials expire no later than this node's")]
-    NotLonger,
-    /// The operator has locked this node.
-    #[error(transparent)]
-    Vault(#[from] VaultError),
-    #[error(transparent)]
-    Key(#[from] KeyError),
-    #[error("cannot keep the credentials: {0}")]
-    Io(#[from] std::io::Error),
-    #[error(transparent)]
-    Change(#[from] ChangeError),
-    #[error(transparent)]
-    Revisions(#[from] RevisionError),
-    #[error(transparent)]
-    Listener(#[from] ListenerError),
-}
-
 /// The keys that this node sends and receives.
 pub(super) struct Keys {
     registry: Arc<ServiceRegistry>,
@@ -87,7 +52,7 @@ pub(super) struct Keys {
     listeners: Arc<Listeners>,
     /// The services with `key = "cluster"`, including those whose keys have arrived.
     wanted: Mutex<Vec<FromCluster>>,
-    vault: Arc<Vault>,
+    pub(super) vault: Arc<Vault>,
     /// The vaults of the other nodes.
     shared: OnceLock<Weak<ClusterVault>>,
 }
@@ -210,7 +175,7 @@ impl Keeper for Keys {
     }
 
     fn serve(&self, onion: &str, client: &str) -> bool {
-        referring::serve(&self.registry, &self.changing, onion, client)
+        serve(&self.registry, &self.changing, onion, client)
     }
 
     fn services(&self) -> Vec<Configured> {
@@ -363,7 +328,7 @@ impl Keys {
 
     /// Store a service's keys and serve with them, unless `is_wanted` says no. Returns a sentence
     /// on how they are stored, if they are better than the previous ones. Blocks.
-    fn take(
+    pub(super) fn take(
         &self,
         handed: &Handed,
         terms: &GrantTerms,
@@ -418,46 +383,23 @@ impl Keys {
     }
 }
 
-impl LocalNode {
-    /// Join the cluster of a ticket, and get the keys that it grants. A member only gets the keys.
-    /// Returns a line for each service on how its keys are stored.
-    pub(super) async fn join(&self, ticket: &str) -> Result<Vec<String>, CommandError> {
-        let (read, ticket) = (Ticket::read(ticket)?, &Ticket::unwrapped(ticket));
-        let grants = read.grant != Grant::None;
-        let mut was_used = false;
-        match self.membership.join_cluster(ticket).await {
-            Err(CommandError::Inside) if grants => {
-                was_used = self.membership.check_ticket(&read)?
-            }
-            joined => joined?,
-        }
-        let services = self.keys.names();
-        if !grants || services.is_empty() {
-            let used = || CommandError::Member(Rejection::TicketUsed.into());
-            return if was_used { Err(used()) } else { Ok(Vec::new()) };
-        }
-        let locked_ms = self.vault.locked_ms();
-        let granted =
-            self.membership.new_node().await?.member().ask_for_grants(ticket, services).await?;
-        let (keys, shared) = (Arc::clone(&self.keys), Arc::clone(&self.vault));
-        let taken = tokio::task::spawn_blocking(move || {
-            let take = |one: Granted| {
-                let (one, terms) = one.map_err(|why| why.0)?;
-                let taken = keys.take(&one, &terms, &|| shared.locked_ms() <= locked_ms);
-                if matches!(taken, Ok(_) | Err(NotTaken::NotLonger)) {
-                    shared.note_granted(&terms);
-                }
-                taken.map_err(|error| format!("service {:?}: {error}", one.service))
-            };
-            granted.into_iter().map(take).collect::<Vec<_>>()
-        });
-        let taken = taken.await.unwrap_or_else(|error| vec![Err(error.to_string())]);
-        let failed: Vec<String> = taken.iter().filter_map(|one| one.clone().err()).collect();
-        match failed.is_empty() {
-            true => Ok(taken.into_iter().flatten().flatten().collect()),
-            false => Err(CommandError::Member(MemberError::NoKeys(failed.join("; ")))),
-        }
-    }
+/// Lock a mutex. No code that can panic runs under these locks.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Serve a client that another node has referred; returns whether it was accepted. A process that
+/// is ending accepts none.
+pub(super) fn serve(
+    registry: &ServiceRegistry,
+    changing: &Changing,
+    onion: &str,
+    client: &str,
+) -> bool {
+    let served = registry.served();
+    let mut services = served.iter().filter(|one| is_shared(one) && one.onion == onion);
+    let service = services.next().filter(|_| !changing.is_ending());
+    service.is_some_and(|one| one.service.take_referral(client) != Taken::Unable)
 }
 
 #[cfg(test)]

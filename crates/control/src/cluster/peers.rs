@@ -14,7 +14,8 @@ use rustbalance_onion::external::point_text;
 use rustbalance_onion::status::Engine;
 use rustbalance_onion::{ExternalConfig, ExternalInstance};
 
-use super::{LocalNode, protections, selection};
+use super::local_node::LocalNode;
+use super::{protections, selection};
 use crate::registry::ServiceShared;
 
 pub(super) type PeerNodes = BTreeMap<MemberId, PeerNode>;

@@ -10,7 +10,9 @@ use rustbalance_cluster::protocol::Served;
 use rustbalance_onion::Service;
 use rustbalance_onion::table::ClusterTerms;
 
-use super::{LocalNode, is_shared, offered_points};
+use super::local_node::LocalNode;
+use super::offer::offered_points;
+use super::sharing::is_shared;
 use crate::registry::ServiceShared;
 
 /// Status of a node of an earlier release, where other nodes have a protection.

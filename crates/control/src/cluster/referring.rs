@@ -1,12 +1,10 @@
 //! Clients that this node cannot serve go to other nodes, and those of other nodes come here.
 
 use rustbalance_onion::Service;
-use rustbalance_onion::rendezvous::referral::Taken;
 
-use super::{LocalNode, is_shared};
-use crate::changing::Changing;
+use super::local_node::LocalNode;
 use crate::limits::REFERRALS_AT_ONCE;
-use crate::registry::{ServiceRegistry, ServiceShared};
+use crate::registry::ServiceShared;
 
 /// On drop, takes back the clients that still wait for another node.
 struct ReferralGuard<'a>(&'a Service);
@@ -36,18 +34,4 @@ impl LocalNode {
             left.iter().for_each(|client| service.service.take_back(client));
         }
     }
-}
-
-/// Serve a client that another node has referred; returns whether it was accepted. A process that
-/// is ending accepts none.
-pub(super) fn serve(
-    registry: &ServiceRegistry,
-    changing: &Changing,
-    onion: &str,
-    client: &str,
-) -> bool {
-    let served = registry.served();
-    let mut services = served.iter().filter(|one| is_shared(one) && one.onion == onion);
-    let service = services.next().filter(|_| !changing.is_ending());
-    service.is_some_and(|one| one.service.take_referral(client) != Taken::Unable)
 }

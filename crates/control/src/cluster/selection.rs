@@ -19,7 +19,7 @@ use rustbalance_policy::roulette::{Kept, Level, Rules};
 use rustbalance_types::clock::rfc3339;
 use rustbalance_types::role::Role;
 
-use super::{LocalNode, POLL};
+use super::local_node::{LocalNode, POLL};
 use crate::registry::ServiceShared;
 use crate::{hydra, limits};
 

@@ -15,7 +15,8 @@ use rustbalance_cluster::vault::LocalKeys as _;
 use rustbalance_types::clock::rfc3339;
 use rustbalance_vault::ServiceKeys;
 
-use super::{LocalNode, selection};
+use super::local_node::LocalNode;
+use super::selection;
 use crate::registry::ServiceShared;
 
 /// The name of the node that holds the publish permit, unless it can sign nothing.

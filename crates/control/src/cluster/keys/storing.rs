@@ -15,7 +15,7 @@ use rustbalance_vault::unlock::handed::in_memory_file;
 use rustbalance_vault::unlock::{Found, KeySource, Unlocker, is_in_memory};
 use rustbalance_vault::{KeyError, KeysKind, ServiceKeys, file};
 
-use super::NotTaken;
+use super::error::NotTaken;
 use crate::from_cluster::FromCluster;
 use crate::vault::Vault;
 

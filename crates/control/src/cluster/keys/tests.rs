@@ -14,7 +14,8 @@ use rustbalance_vault::{Credentials, KeysKind, MasterKey, Window};
 use tokio::sync::watch;
 use zeroize::Zeroizing;
 
-use super::{FromCluster, GrantTerms, Keys, NotTaken, Vault};
+use super::error::NotTaken;
+use super::{FromCluster, GrantTerms, Keys, Vault};
 use crate::changing::Changing;
 use crate::command::RunCommand;
 use crate::daemons::{DaemonOptions, Daemons};

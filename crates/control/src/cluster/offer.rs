@@ -1,0 +1,40 @@
+//! The introduction points that this node offers to the other nodes, and whether it can publish.
+
+use std::time::Instant;
+
+use rustbalance_cluster::protocol::Unable;
+use rustbalance_onion::OwnPoints;
+use rustbalance_onion::publish::permit::Reason;
+
+use super::selection;
+use crate::limits;
+use crate::registry::ServiceShared;
+
+/// This node's points of a service: none while it has no timely directory. With one, its cores know
+/// the subcredentials of all periods that are published, hours before clients use them.
+pub(super) fn offered_points(service: &ServiceShared) -> OwnPoints {
+    match unable(service) {
+        Some(Unable::Offline) => OwnPoints::default(),
+        // Points that are about to close cannot take another node's place.
+        _ if selection::is_closing(service) => {
+            OwnPoints { percent: 0, ..service.service.own_points() }
+        }
+        _ => service.service.own_points(),
+    }
+}
+
+/// Why this node could not publish a service, if it could not.
+pub(super) fn unable(service: &ServiceShared) -> Option<Unable> {
+    let publisher = service.publisher.borrow();
+    let permit = &service.service.publish_right;
+    let is_lately = |at: Instant| at.elapsed().as_secs() < limits::CLUSTER_DISK_SECONDS;
+    match () {
+        () if publisher.live.is_none() || permit.is_withheld(Reason::Offline) => {
+            Some(Unable::Offline)
+        }
+        () if permit.is_withheld(Reason::Clock) => Some(Unable::Clock),
+        () if publisher.lacks_a_period => Some(Unable::NoCredentials),
+        () if publisher.unwritten_at.is_some_and(is_lately) => Some(Unable::Disk),
+        () => None,
+    }
+}
