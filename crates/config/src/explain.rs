@@ -5,88 +5,19 @@
 //! the tables, and the values of more than one line.
 
 use std::fmt::Write;
-use std::path::Path;
-use std::time::Duration;
 
-use rustbalance_proxy::config::{BackendAddress, PortConfig, PortTarget, ProxyProtocol};
+use rustbalance_proxy::config::ProxyProtocol;
 use rustbalance_types::redact::REDACTED;
 
-use crate::checked::{Config, Service};
 use crate::full::{FullConfig, FullPort, FullService};
 use crate::keys::{
-    RawAdmin, RawBackend, RawCheck, RawClients, RawCluster, RawClusterHydra, RawConfig, RawControl,
-    RawCtor, RawDefence, RawHydra, RawListen, RawLog, RawPort, RawPow, RawRemote, RawRoulette,
-    RawService, RawSingleOnion, RawTurbo, RawVault,
+    RawAdmin, RawCheck, RawClients, RawCluster, RawClusterHydra, RawConfig, RawControl, RawCtor,
+    RawDefence, RawHydra, RawListen, RawLog, RawPort, RawPow, RawRemote, RawRoulette, RawService,
+    RawSingleOnion, RawTurbo, RawVault,
 };
-use crate::schema::RawTable;
-
-/// What is printed of a key.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Shown {
-    /// `key = value`, with the value as TOML has it.
-    Value(String),
-    /// That it is not set, and what holds then.
-    Unset,
-    /// Nothing: tables stand for it, or another key makes it useless.
-    Nothing,
-}
-
-impl Shown {
-    /// Its value, or nothing.
-    pub(crate) fn if_there<T>(value: Option<T>) -> Shown
-    where
-        Shown: From<T>,
-    {
-        value.map_or(Shown::Nothing, Shown::from)
-    }
-}
-
-impl<T> From<Option<T>> for Shown
-where
-    Shown: From<T>,
-{
-    fn from(value: Option<T>) -> Shown {
-        value.map_or(Shown::Unset, Shown::from)
-    }
-}
-
-/// Values that TOML writes as Rust does.
-macro_rules! shown_as_it_is {
-    ($($value:ty),*) => {
-        $(impl From<$value> for Shown {
-            fn from(value: $value) -> Shown {
-                Shown::Value(value.to_string())
-            }
-        })*
-    };
-}
-
-shown_as_it_is!(bool, u8, u16, u32, u64, u128);
-
-impl From<&str> for Shown {
-    fn from(text: &str) -> Shown {
-        Shown::Value(quoted(text))
-    }
-}
-
-impl From<String> for Shown {
-    fn from(text: String) -> Shown {
-        Shown::Value(quoted(&text))
-    }
-}
-
-impl From<&Path> for Shown {
-    fn from(path: &Path) -> Shown {
-        Shown::Value(quoted_path(path))
-    }
-}
-
-/// In seconds: a key with another unit shows the number itself.
-impl From<Duration> for Shown {
-    fn from(duration: Duration) -> Shown {
-        Shown::from(duration.as_secs())
-    }
-}
+use crate::kinds::RawTable;
+use crate::settings::{Config, Service};
+use crate::shown::{Shown, quoted_path};
 
 /// As [`explain_full`], with the defaults of the keys that `config` cannot carry.
 pub fn explain(config: &Config) -> String {
@@ -178,52 +109,6 @@ fn write_keys<T: RawTable>(table: &T::Means, out: &mut String) -> std::fmt::Resu
         }
     }
     Ok(())
-}
-
-/// The backends of a port, each in its long form.
-pub(crate) fn backends(port: &PortConfig) -> Shown {
-    let PortTarget::Backends(backends) = &port.target else { return Shown::Nothing };
-    let mut list = "[\n".to_owned();
-    for backend in backends {
-        let keys = RawBackend::TABLE.keys.iter().zip(RawBackend::SHOWN);
-        let values = keys.filter_map(|(key, shown)| match shown(backend) {
-            Shown::Value(value) => Some(format!("{} = {value}", key.name)),
-            Shown::Unset | Shown::Nothing => None,
-        });
-        list.push_str(&format!("    {{ {} }},\n", values.collect::<Vec<_>>().join(", ")));
-    }
-    list.push(']');
-    Shown::Value(list)
-}
-
-/// Names of backends that are looked up, where there are some.
-pub(crate) fn names(port: &PortConfig) -> Shown {
-    let PortTarget::Backends(backends) = &port.target else { return Shown::Nothing };
-    let name = |address: &BackendAddress| match address {
-        BackendAddress::Name { host, .. } => Some(quoted(host)),
-        _ => None,
-    };
-    let names: Vec<String> = backends.iter().filter_map(|one| name(&one.address)).collect();
-    match names.is_empty() {
-        true => Shown::Nothing,
-        false => Shown::Value(format!("[{}]", names.join(", "))),
-    }
-}
-
-/// The word that stands for a value in the configuration.
-pub(crate) fn word<T: PartialEq>(words: &[(&'static str, T)], value: &T) -> &'static str {
-    let found = words.iter().find(|(_, other)| other == value);
-    found.map(|(word, _)| *word).expect("each value has a word")
-}
-
-/// A text in TOML's quotes.
-pub(crate) fn quoted(text: &str) -> String {
-    toml::Value::String(text.to_owned()).to_string()
-}
-
-/// A path in TOML's quotes.
-pub(crate) fn quoted_path(path: &Path) -> String {
-    quoted(&path.to_string_lossy())
 }
 
 /// Take bridge lines and passwords in URLs out of arti's tables.

@@ -10,18 +10,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use rustbalance_onion::config::{DefenceSettings, SingleOnion};
 use rustbalance_proxy::config::{BackendAddress, PortConfig};
 use rustbalance_torcontrol::HashedPassword;
-use toml::Value;
 
-use crate::checked::{Config, Overrides, Service, from_raw, read_file};
-use crate::explain::explain_full;
 use crate::limits::ADDED_SERVICES_DEFAULT;
-use crate::problem::{ConfigError, Problem};
-use crate::raw;
+use crate::problem::ConfigError;
+use crate::settings::{Config, Overrides, Service};
 
 /// A checked configuration that can carry every key of the file, also those of later versions.
 ///
@@ -104,47 +101,6 @@ pub(crate) struct FullPort {
 }
 
 impl FullConfig {
-    /// Read and check a TOML file. Relative paths in it start at the file's directory.
-    ///
-    /// # Errors
-    /// [`ConfigError`]: the file cannot be read, is larger than 1 MiB, or has problems.
-    pub fn load(file: &Path) -> Result<FullConfig, ConfigError> {
-        FullConfig::from_text(&read_file(file)?, file)
-    }
-
-    /// Check a value that serializes to the tables of a file. Relative paths in it start at `base`.
-    ///
-    /// # Errors
-    /// [`ConfigError::Wrong`] with every problem. Line numbers refer to the value written as TOML.
-    pub fn from_value(
-        value: &impl serde::Serialize,
-        base: &Path,
-    ) -> Result<FullConfig, ConfigError> {
-        let file = base.join("configuration of the program");
-        match toml::to_string(value) {
-            Ok(text) => FullConfig::from_text(&text, &file),
-            Err(error) => {
-                let reason = format!("this cannot be written as TOML ({error})");
-                let problem = Problem::nowhere("", reason, "give tables, lists, texts and numbers");
-                Err(ConfigError::wrong(&file, vec![problem]))
-            }
-        }
-    }
-
-    /// Check TOML text. `file` is not read: errors name it, and relative paths start at its
-    /// directory.
-    ///
-    /// # Errors
-    /// [`ConfigError::Wrong`] with every problem.
-    pub fn from_text(text: &str, file: &Path) -> Result<FullConfig, ConfigError> {
-        let (raw, problems) = raw::read(text);
-        let syntax_failed = problems.iter().any(|problem| problem.key.is_empty());
-        if syntax_failed {
-            return Err(ConfigError::wrong(file, problems));
-        }
-        from_raw(raw, file, problems)
-    }
-
     /// Single onion mode, if the process is in it.
     pub fn single_onion(&self) -> Option<&SingleOnion> {
         let without_services = self.extension.single_onion.as_ref();
@@ -197,60 +153,6 @@ impl fmt::Display for ControlAddress {
 impl From<Config> for FullConfig {
     fn from(config: Config) -> FullConfig {
         FullConfig { config, extension: ConfigExtension::default() }
-    }
-}
-
-impl TryFrom<FullConfig> for Config {
-    type Error = ConfigError;
-
-    /// Fails with a problem for each key that a `Config` would lose.
-    fn try_from(full: FullConfig) -> Result<Config, ConfigError> {
-        if full.services.is_empty() {
-            let fix = "add a [[service]], or change the program to `FullConfig`";
-            let problems = vec![Problem::nowhere("service", "there is no service", fix)];
-            return Err(ConfigError::wrong(
-                full.file.as_deref().unwrap_or(Path::new("")),
-                problems,
-            ));
-        }
-        if full.extension == ConfigExtension::default() {
-            return Ok(full.config);
-        }
-        // `check --explain` prints every key, so the lost keys are those that it prints otherwise.
-        let printed = |config: &FullConfig| {
-            explain_full(config).parse().map_or(Value::Boolean(false), Value::Table)
-        };
-        let carried = FullConfig::from(full.config.clone());
-        let mut keys = differing_keys("", &printed(&full), Some(&printed(&carried)));
-        if keys.is_empty() {
-            keys.push(String::new());
-        }
-        let reason = "the program reads its configuration as `Config`, which cannot carry this";
-        let fix = "remove the setting, or change the program to `FullConfig`";
-        let problems = keys.iter().map(|key| Problem::nowhere(key, reason, fix)).collect();
-        Err(ConfigError::wrong(full.file.as_deref().unwrap_or(Path::new("")), problems))
-    }
-}
-
-/// The paths of the keys below `path` whose value in `full` is not that in `carried`.
-fn differing_keys(path: &str, full: &Value, carried: Option<&Value>) -> Vec<String> {
-    match full {
-        _ if Some(full) == carried => Vec::new(),
-        Value::Table(table) => {
-            let below = |(name, value): (&String, &Value)| {
-                let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
-                differing_keys(&path, value, carried.and_then(|table| table.get(name)))
-            };
-            table.iter().flat_map(below).collect()
-        }
-        Value::Array(tables) if tables.iter().any(Value::is_table) => {
-            let below = |(index, value): (usize, &Value)| {
-                let carried = carried.and_then(|tables| tables.get(index));
-                differing_keys(&format!("{path}[{index}]"), value, carried)
-            };
-            tables.iter().enumerate().flat_map(below).collect()
-        }
-        _ => vec![path.to_owned()],
     }
 }
 

@@ -22,10 +22,10 @@ pub(crate) use self::cluster::{RawCluster, RawClusterHydra, RawRoulette};
 pub(crate) use self::control::RawControl;
 pub(crate) use self::defence::RawDefence;
 pub(crate) use self::hydra::RawHydra;
-pub(crate) use self::port::{RawBackend, RawCheck, RawPort};
+pub(crate) use self::port::{LANES, PROXY_PROTOCOLS, RawBackend, RawCheck, RawPort, TOR_LINE};
 pub(crate) use self::pow::RawPow;
 pub(crate) use self::process::{
     RawAdmin, RawConfig, RawCtor, RawListen, RawLog, RawTurbo, RawVault,
 };
-pub(crate) use self::service::{RawClients, RawRemote, RawService};
+pub(crate) use self::service::{CLUSTERS_KEY, OVER_LIMIT, RawClients, RawRemote, RawService};
 pub(crate) use self::single_onion::RawSingleOnion;

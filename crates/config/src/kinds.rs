@@ -1,9 +1,12 @@
 //! The types that a key may have, and how the value of each is read.
 
+use std::fmt;
+
 use toml::de::DeValue;
 
 use crate::reader::{At, Document, TableReader};
-use crate::schema::{KeyType, RawTable, Table};
+use crate::schema::Table;
+use crate::shown::Shown;
 
 /// A value of the simple types.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -191,4 +194,31 @@ fn integer(value: &At<&DeValue<'_>>) -> Option<At<i64>> {
     let beyond = if number.as_str().starts_with('-') { i64::MIN } else { i64::MAX };
     let parsed = i64::from_str_radix(number.as_str(), number.radix()).unwrap_or(beyond);
     Some(value.with(parsed))
+}
+
+/// A table as it was typed. [`crate::declaration::table`] implements this for each declaration.
+pub(crate) trait RawTable: Sized {
+    /// What it becomes when it is checked.
+    type Means: 'static;
+
+    /// What may be written.
+    const TABLE: &'static Table;
+
+    /// For each key of [`RawTable::TABLE`], its value in what was checked.
+    const SHOWN: &'static [fn(&Self::Means) -> Shown];
+
+    /// Take its values out of a document.
+    fn take<'i>(table: &TableReader<'_, 'i>, document: &mut Document<'i>) -> Self;
+}
+
+/// The type of a key: how its value is read.
+pub(crate) trait KeyType {
+    /// What was typed, with its line; or nothing.
+    type Raw: fmt::Debug + Default;
+
+    /// The table that stands under the key.
+    const INNER: Option<&'static Table> = None;
+
+    /// Take the value of `name` out of a table, noting a wrong type.
+    fn read<'i>(table: &TableReader<'_, 'i>, name: &str, document: &mut Document<'i>) -> Self::Raw;
 }

@@ -20,6 +20,7 @@ pub mod builder;
 mod characters;
 pub mod checked;
 mod compat;
+mod declaration;
 pub mod explain;
 pub mod full;
 #[cfg(feature = "import")]
@@ -31,6 +32,7 @@ pub mod import;
 mod keys;
 mod kinds;
 pub mod limits;
+mod load;
 pub mod memory;
 pub mod place;
 pub mod problem;
@@ -38,15 +40,18 @@ mod raw;
 mod reader;
 pub mod restart;
 mod schema;
+mod settings;
+mod shown;
 mod value;
 
 #[cfg(test)]
 mod tests;
 
-pub use self::checked::{
-    Admin, CircuitEngine, Cluster, ClusterHydra, ClusterPace, Config, Ctor, DASHBOARD_SERVICE,
-    DASHBOARD_SOCKET, Hydra, HydraMode, InstanceCount, Log, LogFormat, Overrides, Roulette,
-    RouletteLevel, Service, StackCount, Turbo,
-};
+pub use self::checked::{Hydra, HydraMode};
 pub use self::full::FullConfig;
 pub use self::problem::{ConfigError, Problem};
+pub use self::settings::{
+    Admin, CircuitEngine, Cluster, ClusterHydra, ClusterPace, Config, Ctor, DASHBOARD_SERVICE,
+    DASHBOARD_SOCKET, InstanceCount, Log, LogFormat, Overrides, Roulette, RouletteLevel, Service,
+    StackCount, Turbo,
+};

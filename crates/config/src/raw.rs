@@ -4,13 +4,13 @@ use toml::de::DeTable;
 
 use crate::characters::lookalike;
 use crate::keys::RawConfig;
+use crate::kinds::RawTable as _;
 use crate::problem::Problem;
 use crate::reader::{Document, TableReader};
-use crate::schema::RawTable as _;
 
 /// Read a file's text: what could be read, and all that is wrong with syntax, types and keys.
 pub(crate) fn read(text: &str) -> (RawConfig, Vec<Problem>) {
-    let mut document = Document::new(text);
+    let mut document = Document::new(text, RawConfig::TABLE);
     let (parsed, errors) = DeTable::parse_recoverable(text);
     let line_of = |error: &toml::de::Error| error.span().map(|span| document.line(span.start));
     let mut errors: Vec<_> = errors.into_iter().map(|error| (line_of(&error), error)).collect();

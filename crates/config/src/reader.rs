@@ -4,9 +4,8 @@
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
-use crate::keys::RawConfig;
 use crate::problem::Problem;
-use crate::schema::{self, RawTable as _, Table};
+use crate::schema::{self, Table};
 
 /// A value with the place where it stands.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,6 +34,8 @@ impl<T> At<T> {
 pub(crate) struct Document<'i> {
     /// The file's contents.
     pub text: &'i str,
+    /// The keys at the top of the file, with all tables below them.
+    top: &'static Table,
     /// The byte at which each line begins.
     line_starts: Vec<usize>,
     /// What is wrong, in the order found.
@@ -43,10 +44,10 @@ pub(crate) struct Document<'i> {
 
 impl<'i> Document<'i> {
     /// A document with no problems found yet.
-    pub(crate) fn new(text: &'i str) -> Document<'i> {
+    pub(crate) fn new(text: &'i str, top: &'static Table) -> Document<'i> {
         let after_breaks = text.match_indices('\n').map(|(at, _)| at + 1);
         let line_starts = std::iter::once(0).chain(after_breaks).collect();
-        Document { text, line_starts, problems: Vec::new() }
+        Document { text, top, line_starts, problems: Vec::new() }
     }
 
     /// The line, from 1, at a byte of the text.
@@ -81,7 +82,7 @@ pub(crate) struct TableReader<'t, 'i> {
 
 impl<'t, 'i> TableReader<'t, 'i> {
     pub(crate) fn top(table: &'t DeTable<'i>, document: &mut Document<'i>) -> TableReader<'t, 'i> {
-        TableReader::new(table, RawConfig::TABLE, String::new(), 1, document)
+        TableReader::new(table, document.top, String::new(), 1, document)
     }
 
     /// A table; its unknown keys are noted at once.
@@ -97,7 +98,7 @@ impl<'t, 'i> TableReader<'t, 'i> {
             let text: &str = name.get_ref();
             if !schema.has(text) {
                 let line = document.line(name.span().start);
-                let advice = schema::advice(schema, text);
+                let advice = schema::advice(document.top, schema, text);
                 let problem = Problem::at(line, &reader.path(text), "there is no such key", advice);
                 document.problems.push(problem);
             }

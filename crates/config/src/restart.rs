@@ -1,12 +1,13 @@
 //! The settings that a running process keeps until its next start; SIGHUP reports their changes.
 
-use crate::checked::Config;
 use crate::full::FullConfig;
 use crate::keys::{
     RawAdmin, RawCluster, RawClusterHydra, RawConfig, RawCtor, RawHydra, RawLog, RawRoulette,
     RawSingleOnion, RawTurbo, RawVault,
 };
-use crate::schema::{Effect, ExampleLine, Key, RawTable, Table};
+use crate::kinds::RawTable;
+use crate::schema::{Effect, ExampleLine, Key, Table};
+use crate::settings::Config;
 
 /// As [`full_differences`], with the defaults of the keys that a `Config` cannot carry.
 pub fn differences(before: &Config, now: &Config) -> Vec<String> {

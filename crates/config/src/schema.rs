@@ -1,11 +1,9 @@
-//! The parts of a key's declaration ([`crate::keys`] has all of them), the macro that turns
-//! declarations into readers, and the advice for a misspelt key.
+//! The parts of a key's declaration ([`crate::keys`] has all of them), and the advice for a
+//! misspelt key.
 
 use std::fmt;
 
-use crate::explain::{Shown, quoted};
-use crate::keys::RawConfig;
-use crate::reader::{Document, TableReader};
+use crate::shown::quoted;
 
 /// One table of the configuration.
 #[derive(Debug)]
@@ -171,156 +169,13 @@ impl Table {
     }
 }
 
-/// What [`table`] makes of a declaration: the table as it was typed.
-pub(crate) trait RawTable: Sized {
-    /// What it becomes when it is checked.
-    type Means: 'static;
-
-    /// What may be written.
-    const TABLE: &'static Table;
-
-    /// For each key of [`RawTable::TABLE`], its value in what was checked.
-    const SHOWN: &'static [fn(&Self::Means) -> Shown];
-
-    /// Take its values out of a document.
-    fn take<'i>(table: &TableReader<'_, 'i>, document: &mut Document<'i>) -> Self;
-}
-
-/// The type of a key: how its value is read.
-pub(crate) trait KeyType {
-    /// What was typed, with its line; or nothing.
-    type Raw: fmt::Debug + Default;
-
-    /// The table that stands under the key.
-    const INNER: Option<&'static Table> = None;
-
-    /// Take the value of `name` out of a table, noting a wrong type.
-    fn read<'i>(table: &TableReader<'_, 'i>, name: &str, document: &mut Document<'i>) -> Self::Raw;
-}
-
-/// Declares a table and its keys:
-///
-/// ```text
-/// table! {
-///     /// What it is for: stands in the example.
-///     RawTurbo "[turbo]", Open, of FullConfig {
-///         /// What the key is for: stands in the example and in the reference.
-///         ///
-///         /// More about it: stands in the reference.
-///         queue_max: Number = number(1024), "streams", Reload, |port| port.queue_max;
-///     }
-/// }
-/// ```
-///
-/// makes the struct `RawTurbo` with a field for each key, which reads itself ([`RawTable`]). A
-/// field is named as its key, unless `as "key"` follows. Behind `=` stand the default, the unit
-/// where the name has none, [`Effect`], and the value in the checked configuration, which
-/// `check --explain` prints. With `[place]` behind the name, it knows where it stands in the file.
-/// A method named as the field gives the typed value or the default ([`crate::value`]).
-macro_rules! table {
-    (
-        $(#[doc = $about:literal])*
-        $raw:ident $([$place:ident])? $heading:literal, $form:ident, of $means:ty {
-            $(
-                $(#[doc = $text:literal])*
-                $field:ident $(as $name:literal)?: $kind:ty =
-                    $how:ident $default:tt $(.or_rather $words:tt)?,
-                    $($unit:literal,)? $effect:ident, |$part:pat_param| $shown:expr;
-            )*
-        }
-    ) => {
-        #[doc = concat!("`", $heading, "`, as it was typed.")]
-        #[derive(Debug, Default)]
-        pub(crate) struct $raw {
-            $(
-                /// Where the table stands.
-                pub $place: $crate::reader::At<()>,
-            )?
-            $(
-                #[doc = concat!("`", $crate::schema::name!($field $($name)?), "`")]
-                pub $field: <$kind as $crate::schema::KeyType>::Raw,
-            )*
-        }
-
-        impl $raw {
-            $($crate::value::method!($field: $kind = $how $default $($words)?);)*
-        }
-
-        impl $crate::schema::RawTable for $raw {
-            type Means = $means;
-
-            const TABLE: &'static $crate::schema::Table = &$crate::schema::Table {
-                heading: $heading,
-                about: concat!($($about, "\n"),*),
-                form: $crate::schema::Form::$form,
-                keys: &[$($crate::schema::Key {
-                    name: $crate::schema::name!($field $($name)?),
-                    default: $how $default $(.or_rather $words)?,
-                    unit: concat!($($unit)?),
-                    effect: $crate::schema::Effect::$effect,
-                    text: concat!($($text, "\n"),*),
-                    inner: <$kind as $crate::schema::KeyType>::INNER,
-                }),*],
-            };
-
-            const SHOWN: &'static [fn(&$means) -> $crate::explain::Shown] =
-                &[$(|$part| $crate::explain::Shown::from($shown)),*];
-
-            fn take<'i>(
-                table: &$crate::reader::TableReader<'_, 'i>,
-                document: &mut $crate::reader::Document<'i>,
-            ) -> $raw {
-                $raw {
-                    $($place: table.place(),)?
-                    $($field: <$kind as $crate::schema::KeyType>::read(
-                        table,
-                        $crate::schema::name!($field $($name)?),
-                        document,
-                    ),)*
-                }
-            }
-        }
-
-        /// A single table; if it is absent, its keys have their defaults.
-        impl $crate::schema::KeyType for $raw {
-            type Raw = $raw;
-
-            const INNER: Option<&'static $crate::schema::Table> =
-                Some(<$raw as $crate::schema::RawTable>::TABLE);
-
-            fn read<'i>(
-                table: &$crate::reader::TableReader<'_, 'i>,
-                name: &str,
-                document: &mut $crate::reader::Document<'i>,
-            ) -> $raw {
-                let inner = <$raw as $crate::schema::RawTable>::TABLE;
-                let table = table.table(name, inner, document);
-                table.map(|table| $crate::schema::RawTable::take(&table, document))
-                    .unwrap_or_default()
-            }
-        }
-    };
-}
-
-/// The name of a key: that of its field, unless there is another.
-macro_rules! name {
-    ($field:ident) => {
-        stringify!($field)
-    };
-    ($field:ident $name:literal) => {
-        $name
-    };
-}
-
-pub(crate) use {name, table};
-
-/// The fix for an operator who wrote `unknown` in `table`.
-pub(crate) fn advice(table: &Table, unknown: &str) -> String {
+/// The fix for an operator who wrote `unknown` in `table`; `top` is the top of the file.
+pub(crate) fn advice(top: &'static Table, table: &Table, unknown: &str) -> String {
     if let Some(near) = nearest(table, unknown) {
         return format!("did you mean `{near}`?");
     }
     // The top itself has no heading.
-    let owner = RawConfig::TABLE.all().into_iter().skip(1).find(|other| other.has(unknown));
+    let owner = top.all().into_iter().skip(1).find(|other| other.has(unknown));
     if let Some(other) = owner {
         return format!("it belongs to {}", other.heading);
     }
@@ -341,16 +196,18 @@ fn nearest(table: &Table, unknown: &str) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use super::{RawTable, advice};
+    use super::advice;
     use crate::keys::{RawConfig, RawPort, RawService, RawTurbo};
+    use crate::kinds::RawTable;
 
     #[test]
     fn advice_names_the_nearest_key_or_the_right_table() {
-        let (top, turbo) = (RawConfig::TABLE, RawTurbo::TABLE);
-        assert_eq!(advice(top, "sate_dir"), "did you mean `state_dir`?");
-        assert_eq!(advice(RawPort::TABLE, "backend"), "did you mean `backends`?");
-        assert_eq!(advice(turbo, "enabeld"), "did you mean `enabled`?");
-        assert_eq!(advice(RawService::TABLE, "virtual"), "it belongs to [[service.port]]");
-        assert!(advice(turbo, "zzz").starts_with("remove it; the keys here are enabled,"));
+        let top = RawConfig::TABLE;
+        let turbo = RawTurbo::TABLE;
+        assert_eq!(advice(top, top, "sate_dir"), "did you mean `state_dir`?");
+        assert_eq!(advice(top, RawPort::TABLE, "backend"), "did you mean `backends`?");
+        assert_eq!(advice(top, turbo, "enabeld"), "did you mean `enabled`?");
+        assert_eq!(advice(top, RawService::TABLE, "virtual"), "it belongs to [[service.port]]");
+        assert!(advice(top, turbo, "zzz").starts_with("remove it; the keys here are enabled,"));
     }
 }

@@ -1,9 +1,9 @@
 //! The value of a key that has a default: what was typed, or what its declaration says.
 //!
-//! [`crate::schema::table`] makes a method for each such key. The compiler reports a method that is
-//! not called, so no check in [`crate::checked`] can have a default of its own.
+//! [`crate::declaration::table`] makes a method for each such key. The compiler reports a method
+//! that is not called, so no check in [`crate::checked`] can have a default of its own.
 
-use crate::kinds::Scalar;
+use crate::kinds::{KeyType, Scalar};
 use crate::reader::At;
 
 /// A key's value, together with its default.
@@ -97,4 +97,4 @@ macro_rules! method {
 pub(crate) use method;
 
 /// The value of a key of the type `K`.
-pub(crate) type ValueOf<K> = KeyValue<<<K as crate::schema::KeyType>::Raw as OneValue>::Value>;
+pub(crate) type ValueOf<K> = KeyValue<<<K as KeyType>::Raw as OneValue>::Value>;

@@ -4,10 +4,11 @@ use std::path::Path;
 
 use toml::{Table, Value};
 
-use super::check::Checker;
-use super::{DASHBOARD_SERVICE, Service, admin, arti};
+use super::checker::Checker;
+use super::{admin, arti};
 use crate::full::{ConfigExtension, FullConfig, ServiceExtension};
 use crate::problem::{ConfigError, Problem};
+use crate::settings::{DASHBOARD_SERVICE, Service};
 
 /// Keys that would put the identity of such a service on a disk, or on another machine.
 const KEYS_REFUSED: [&str; 4] = ["key", "credentials", "hostname_file", "remote"];

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 
 use rustbalance_proxy::config::{BackendAddress, PortConfig, PortTarget};
 
-use super::check::{Checker, has_instances};
-use super::{ADMIN_SOCKET_DEFAULT, Admin, DASHBOARD_SERVICE, DASHBOARD_SOCKET, Service};
+use super::checker::{Checker, has_instances};
 use crate::address;
 use crate::keys::{RawAdmin, RawConfig};
 use crate::problem::Problem;
 use crate::reader::At;
+use crate::settings::{ADMIN_SOCKET_DEFAULT, Admin, DASHBOARD_SERVICE, DASHBOARD_SOCKET, Service};
 
 pub(super) fn check_admin(raw: &RawAdmin, state_dir: &Path, checker: &mut Checker<'_>) -> Admin {
     if let (None, Err(error)) =

@@ -2,8 +2,8 @@
 
 use rustbalance_tor::config::without_effect;
 
-use super::{Config, Service};
 use crate::problem::Problem;
+use crate::settings::{Config, Service};
 
 /// A warning for each key of `[arti]` without effect, and each parameter of the circuit timeout.
 pub(super) fn warnings(arti: &toml::Table) -> impl Iterator<Item = String> {

@@ -2,27 +2,23 @@
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
-use std::ops::RangeInclusive;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use rustbalance_onion::config::{DefenceSettings, SingleOnion};
-use rustbalance_proxy::config::BackendAddress;
 use rustbalance_vault::config::Unlock;
 
 use super::admin::{self, check_admin};
+use super::checker::{Checker, has_instances};
 use super::cluster::check_cluster;
 use super::control::check_control;
 use super::defence::check_defence;
 use super::hydra::{check_hydra, join_thresholds};
-use super::service::{CLUSTERS_KEY, check_service};
+use super::listen;
+use super::service::check_service;
 use super::single_onion::check_single_onion;
-use super::{
-    CircuitEngine, Config, InstanceCount, LOG_LEVEL_DEFAULT, Log, LogFormat, Service, StackCount,
-    Turbo, Vault, listen,
-};
 use crate::full::{ConfigExtension, FullConfig};
-use crate::keys::{RawConfig, RawLog, RawTurbo, RawVault};
+use crate::keys::{CLUSTERS_KEY, RawConfig, RawLog, RawTurbo, RawVault};
 use crate::kinds::Scalar;
 use crate::limits::{
     ADDED_SERVICES_DEFAULT, ADDED_SERVICES_MAX, CPU_NUMBER_MAX, CREDENTIALS_WARN_DAYS_MAX,
@@ -30,97 +26,13 @@ use crate::limits::{
     STORED_PERIODS_MAX,
 };
 use crate::memory::MemoryMax;
+use crate::place;
 use crate::problem::Problem;
 use crate::reader::At;
-use crate::value::KeyValue;
-use crate::{address, place};
-
-/// What the checks of all tables share.
-pub(super) struct Checker<'a> {
-    /// The directory of the configuration file.
-    pub base: PathBuf,
-    /// What is wrong so far.
-    pub problems: &'a mut Vec<Problem>,
-    /// What looks wrong so far.
-    pub warnings: Vec<String>,
-    /// Whether clients come to this machine: then every service needs a port.
-    pub serves: bool,
-    /// The checked keys for which `Config` has no field.
-    pub extension: ConfigExtension,
-}
-
-impl Checker<'_> {
-    /// A key's number, in its range.
-    pub(super) fn within<T>(&mut self, key: KeyValue<i64>, range: RangeInclusive<T>) -> T
-    where
-        T: Copy + PartialOrd + TryFrom<i64> + std::fmt::Display,
-    {
-        // After a problem the check goes on with the default, which causes no further one.
-        let default = T::try_from(key.default).unwrap_or(*range.start());
-        self.number(Some(&key.at), range, default)
-    }
-
-    /// A number in its range, or `default` where none was typed.
-    pub(super) fn number<T>(
-        &mut self,
-        typed: Option<&At<i64>>,
-        range: RangeInclusive<T>,
-        default: T,
-    ) -> T
-    where
-        T: Copy + PartialOrd + TryFrom<i64> + std::fmt::Display,
-    {
-        let Some(typed) = typed else { return default };
-        match T::try_from(typed.value) {
-            Ok(number) if range.contains(&number) => number,
-            _ => {
-                self.problems.push(typed.problem(
-                    format!("{} is out of range", typed.value),
-                    format!("write a number from {} to {}", range.start(), range.end()),
-                ));
-                default
-            }
-        }
-    }
-
-    /// Whether this key, or one below it, has a problem already: then it is not reported as missing
-    /// too.
-    pub(super) fn reported(&self, key: &str) -> bool {
-        // Among so many, one more would not be printed; and the search would be quadratic.
-        self.problems.len() > crate::limits::PROBLEMS_PRINTED_MAX
-            || self.problems.iter().any(|problem| problem.key.starts_with(key))
-    }
-
-    /// An address to connect to or listen at, below the configuration file's directory where it is
-    /// a relative path; a host name only where it is `allowed`.
-    pub(super) fn address(
-        &mut self,
-        typed: &At<String>,
-        allowed: &[String],
-    ) -> Option<BackendAddress> {
-        match address::parse_backend(&typed.value, &self.base, allowed) {
-            Ok(address) => Some(address),
-            Err(error) => {
-                let typed_text = typed.value.escape_debug();
-                let reason = format!("\"{typed_text}\": {}", error.reason());
-                self.problems.push(typed.problem(reason, error.fix()));
-                None
-            }
-        }
-    }
-
-    /// A path below the configuration file's directory, where it is relative.
-    pub(super) fn path(&mut self, typed: &At<String>) -> PathBuf {
-        if typed.value.is_empty() {
-            let fix = "write a path or remove the key";
-            self.problems.push(typed.problem("the path is empty", fix));
-        }
-        if typed.value.contains(char::is_control) {
-            self.problems.push(typed.problem("the path has a control character", "remove it"));
-        }
-        self.base.join(&typed.value)
-    }
-}
+use crate::settings::{
+    CircuitEngine, Config, InstanceCount, LOG_LEVEL_DEFAULT, Log, LogFormat, Service, StackCount,
+    Turbo, Vault,
+};
 
 /// Check a whole file; `None` where a problem left nothing to go on with.
 pub(super) fn check(
@@ -247,14 +159,6 @@ fn refuse_clusters_keys(raw: &RawConfig, checker: &mut Checker<'_>) {
 /// Whether there is an instance on this machine, or a listener.
 fn serves(raw: &RawConfig) -> bool {
     has_instances(raw) || !raw.listens.is_empty()
-}
-
-/// Whether there is an instance on this machine.
-pub(super) fn has_instances(raw: &RawConfig) -> bool {
-    // Without turbo there is one instance, whatever else is written.
-    let single = !raw.turbo.enabled().value();
-    let in_process = single || raw.turbo.instances().value() != Scalar::Integer(0);
-    in_process || raw.ctor.instances().value() != 0
 }
 
 fn check_memory(typed: &At<String>, checker: &mut Checker<'_>) -> MemoryMax {

@@ -3,9 +3,8 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use super::check::Checker;
+use super::checker::Checker;
 use super::hydra::{check_mode, check_swaps};
-use super::{Cluster, ClusterPace, HydraMode, PACES};
 use crate::keys::{RawCluster, RawRoulette};
 use crate::limits::{
     CLUSTER_MEMBERS_MAX, CLUSTER_ROTATION_SECONDS_MAX, CLUSTER_ROTATION_SECONDS_MIN,
@@ -13,52 +12,7 @@ use crate::limits::{
     ROULETTE_EPOCH_SECONDS_MIN,
 };
 use crate::reader::At;
-
-/// Nodes that stand by.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ClusterHydra {
-    /// Whether swaps are off, manual or automatic.
-    pub mode: HydraMode,
-    /// How many.
-    pub standby: u16,
-    /// Flooded nodes that are replaced in an hour at most.
-    pub swaps_per_hour: u32,
-}
-
-/// Roulette: the selection of published nodes changes every few minutes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Roulette {
-    /// The level, until the operator sets another.
-    pub level: RouletteLevel,
-    /// Nodes that are published at a time.
-    pub draw: u16,
-    /// How long one selection lasts at the level `Calm`.
-    pub epoch: Duration,
-    /// Whether a node keeps its introduction points for its next turn.
-    pub reuse_points: bool,
-    /// How long points that are not used again still answer; `None`: the level decides.
-    pub grace: Option<Duration>,
-}
-
-/// How often the selection changes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RouletteLevel {
-    /// Never.
-    Off,
-    /// After each epoch.
-    Calm,
-    /// As often as clients can follow.
-    Panic,
-}
-
-impl RouletteLevel {
-    /// All of them, with their names.
-    pub const ALL: [(&'static str, RouletteLevel); 3] = [
-        ("off", RouletteLevel::Off),
-        ("calm", RouletteLevel::Calm),
-        ("panic", RouletteLevel::Panic),
-    ];
-}
+use crate::settings::{Cluster, ClusterHydra, ClusterPace, PACES, Roulette, RouletteLevel};
 
 /// Letters of a node's name.
 const NAME_CHARS_MAX: usize = 64;

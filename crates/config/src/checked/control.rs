@@ -4,11 +4,11 @@ use std::path::Path;
 
 use rustbalance_proxy::config::BackendAddress;
 
-use super::check::Checker;
-use super::{Admin, DASHBOARD_SOCKET};
+use super::checker::Checker;
 use crate::full::{ControlAddress, ControlKeys};
 use crate::keys::RawControl;
 use crate::reader::At;
+use crate::settings::{Admin, DASHBOARD_SOCKET};
 
 pub(super) fn check_control(
     raw: &RawControl,

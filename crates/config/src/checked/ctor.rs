@@ -2,11 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use super::check::Checker;
-use super::{Ctor, Service};
+use super::checker::Checker;
 use crate::address::{self, AddressError};
 use crate::keys::RawCtor;
 use crate::limits::{CTOR_INSTANCES_MAX, SOCKET_SUFFIX_BYTES_MAX};
+use crate::settings::{Ctor, Service};
 
 /// Check the table. Where daemons have their sockets depends on `state_dir`.
 pub(super) fn check_ctor(

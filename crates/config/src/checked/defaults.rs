@@ -4,11 +4,12 @@
 use std::path::{Path, PathBuf};
 
 use super::admin::check_admin;
-use super::check::{Checker, check_log, check_turbo, check_vault};
+use super::check::{check_log, check_turbo, check_vault};
+use super::checker::Checker;
 use super::cluster::check_cluster;
 use super::ctor::check_ctor;
-use super::{Admin, Cluster, ClusterHydra, Ctor, Log, Roulette, Turbo, Vault};
 use crate::full::ConfigExtension;
+use crate::settings::{Admin, Cluster, ClusterHydra, Ctor, Log, Roulette, Turbo, Vault};
 
 /// What `check` makes of an empty table.
 fn of_empty<R: Default, T>(check: impl FnOnce(&R, &mut Checker<'_>) -> T) -> T {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rustbalance_onion::config::DefenceSettings;
 
-use super::check::Checker;
+use super::checker::Checker;
 use crate::keys::RawDefence;
 use crate::limits::DEFENCE_SECONDS_MAX;
 

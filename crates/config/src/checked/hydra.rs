@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-pub use rustbalance_policy::hydra::{Hydra, HydraMode};
+use rustbalance_policy::hydra::{Hydra, HydraMode};
 
-use super::check::Checker;
-use super::{InstanceCount, Turbo};
+use super::checker::Checker;
 use crate::keys::{RawConfig, RawHydra};
 use crate::limits::{
     HYDRA_HALF_LIFE_SECONDS_MAX, HYDRA_HALF_LIFE_SECONDS_MIN, HYDRA_HOLD_SECONDS_MAX,
@@ -13,6 +12,7 @@ use crate::limits::{
     HYDRA_SWAPS_PER_HOUR_MAX, INSTANCES_MAX,
 };
 use crate::reader::At;
+use crate::settings::{InstanceCount, Turbo};
 use crate::value::KeyValue;
 
 /// `swaps_per_hour`, of `[hydra]` and of `[cluster.hydra]`.

@@ -2,10 +2,10 @@
 
 use rustbalance_proxy::config::{BackendAddress, ListenConfig};
 
-use super::Service;
-use super::check::Checker;
+use super::checker::Checker;
 use crate::keys::{RawConfig, RawListen};
 use crate::limits::{LISTEN_BACKLOG_MAX, LISTENS_MAX};
+use crate::settings::Service;
 
 /// All listeners, each of which leads to a port of one of `services`.
 pub(super) fn check_listens(

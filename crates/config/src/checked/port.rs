@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use rustbalance_proxy::config::{
     BackendAddress, BackendConfig, Balance, CheckConfig, CheckRequest, PortConfig, PortTarget,
-    ProxyProtocol, Verdict,
+    Verdict,
 };
 
 use super::address;
-use super::check::Checker;
-use crate::keys::{RawBackend, RawCheck, RawPort};
+use super::checker::Checker;
+use crate::keys::{LANES, PROXY_PROTOCOLS, RawBackend, RawCheck, RawPort};
 use crate::kinds::Scalar;
 use crate::limits::{
     ALLOWED_NAMES_MAX, BACKEND_CONNECT_SECONDS_MAX, BACKEND_CONNECTIONS_MAX, BACKEND_QUEUE_MAX,
@@ -178,21 +178,6 @@ fn check_backends(
     }
     complete.then_some(backends)
 }
-
-/// Whose streams a backend gets.
-pub(crate) const LANES: [(&str, Verdict); 3] =
-    [("normal", Verdict::Normal), ("preferred", Verdict::Preferred), ("banned", Verdict::Banned)];
-
-/// The word for C tor's form of version 1, which a released `PortConfig` cannot tell from `"v1"`.
-pub(crate) const TOR_LINE: &str = "tor";
-
-/// The header before a client's first byte.
-pub(crate) const PROXY_PROTOCOLS: [(&str, Option<ProxyProtocol>); 4] = [
-    ("v1", Some(ProxyProtocol::V1)),
-    ("v2", Some(ProxyProtocol::V2)),
-    (TOR_LINE, Some(ProxyProtocol::V1)),
-    ("", None),
-];
 
 fn check_backend(
     raw: &RawBackend,

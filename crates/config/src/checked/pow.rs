@@ -2,7 +2,7 @@
 
 use rustbalance_onion::config::PowSettings;
 
-use super::check::Checker;
+use super::checker::Checker;
 use crate::keys::{RawConfig, RawService};
 use crate::kinds::Scalar;
 use crate::limits::{POW_QUEUE_BURST_SECONDS, POW_QUEUE_RATE_DEFAULT, POW_QUEUE_RATE_MAX};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rustbalance_onion::config::{RemoteConfig, RemoteInterval};
 
-use super::check::Checker;
+use super::checker::Checker;
 use crate::address;
 use crate::keys::{RawRemote, RawService};
 use crate::limits::{

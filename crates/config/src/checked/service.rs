@@ -5,24 +5,21 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use rustbalance_onion::config::{IntroDos, ServiceSettings};
-use rustbalance_proxy::config::{CircuitLimits, OverLimit, PortConfig, Rate};
+use rustbalance_proxy::config::{CircuitLimits, PortConfig, Rate};
 
-use super::Service;
-use super::check::Checker;
+use super::checker::Checker;
 use super::port::{self, check_choice};
 use super::remote::{check_interval, check_remotes};
 use crate::full::ServiceExtension;
-use crate::keys::RawService;
+use crate::keys::{CLUSTERS_KEY, OVER_LIMIT, RawService, TOR_LINE};
 use crate::limits::{
     CIRCUIT_RATE_MAX, INSTANCES_MAX, INTRO_DOS_BURST_DEFAULT, INTRO_DOS_MAX, INTRO_POINTS_MAX,
     PORTS_PER_SERVICE_MAX, SERVICE_NAME_CHARS_MAX, STREAMS_PER_CIRCUIT_MAX,
     THEFT_CHECK_SECONDS_MAX, THEFT_CHECK_SECONDS_MIN, VERIFY_SECONDS_MAX, VERIFY_SECONDS_MIN,
 };
 use crate::reader::At;
+use crate::settings::Service;
 use crate::value::KeyValue;
-
-/// The value of `key` for a key that comes from another node of the cluster.
-pub(crate) const CLUSTERS_KEY: &str = "cluster";
 
 impl Service {
     /// A service with one port, and with the defaults for everything else.
@@ -115,7 +112,7 @@ fn check_ports_and_extension(
     let ports = check_ports(raw, checker);
     let tor_line_ports = raw.ports.iter().zip(ports.iter().flatten());
     let tor_line_ports = tor_line_ports
-        .filter(|(raw, _)| raw.proxy_protocol().at.value == port::TOR_LINE)
+        .filter(|(raw, _)| raw.proxy_protocol().at.value == TOR_LINE)
         .map(|(_, port)| port.virtual_first)
         .collect();
     let is_queue_rate_auto = super::pow::is_rate_auto(raw);
@@ -168,10 +165,6 @@ fn check_interval_or_0(
 ) -> Option<Duration> {
     (key.at.value != 0).then(|| Duration::from_secs(checker.within(key, range)))
 }
-
-/// What follows when a circuit goes over a limit.
-pub(crate) const OVER_LIMIT: [(&str, OverLimit); 2] =
-    [("end", OverLimit::End), ("close", OverLimit::Close)];
 
 /// A rate; the default burst is ten seconds' worth.
 fn check_rate(

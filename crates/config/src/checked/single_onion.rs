@@ -2,9 +2,9 @@
 
 use rustbalance_onion::config::SingleOnion;
 
-use super::check::Checker;
-use super::{CircuitEngine, Config, Turbo};
+use super::checker::Checker;
 use crate::keys::RawConfig;
+use crate::settings::{CircuitEngine, Config, Turbo};
 
 /// `[single_onion]`; `None` for anonymous services.
 pub(super) fn check_single_onion(

@@ -21,10 +21,10 @@ use toml::{Table, Value};
 use super::beside;
 use super::escape::{shell_word, shown_path};
 use crate::address::{onion_alone, parse_backend_argument};
-use crate::checked::read_file;
-use crate::explain::{quoted, quoted_path};
 use crate::limits::{BACKEND_CONNECT_SECONDS_MAX, INTRO_POINTS_MAX, REMOTES_MAX};
+use crate::load::read_file;
 use crate::problem::{ConfigError, Problem};
+use crate::shown::{quoted, quoted_path};
 
 mod fates;
 #[cfg(test)]

@@ -20,13 +20,14 @@ use rustbalance_proxy::config::BackendAddress;
 use super::beside;
 use super::yaml::{self, MapEntry, YamlNode, YamlValue};
 use crate::address::onion_alone;
-use crate::checked::{self, Config, read_file};
-use crate::explain::{quoted, quoted_path};
+use crate::checked;
 use crate::full::FullConfig;
 use crate::keys::RawConfig;
 use crate::limits::{REMOTES_MAX, SERVICE_NAME_CHARS_MAX, SERVICES_MAX};
+use crate::load::read_file;
 use crate::problem::{ConfigError, Problem};
 use crate::raw;
+use crate::settings::Config;
 
 #[cfg(test)]
 mod tests;

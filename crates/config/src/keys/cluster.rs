@@ -1,7 +1,8 @@
 //! The keys of `[cluster]`, `[cluster.hydra]` and `[cluster.roulette]`.
 
-use crate::checked::{HydraMode, PACES, RouletteLevel};
-use crate::explain::{Shown, word};
+use rustbalance_policy::hydra::HydraMode;
+
+use crate::declaration::table;
 use crate::full::FullConfig;
 use crate::kinds::{Number, Switch, Text};
 use crate::limits::{
@@ -9,7 +10,9 @@ use crate::limits::{
     CLUSTER_ROTATION_SECONDS_DEFAULT, HYDRA_SWAPS_PER_HOUR_DEFAULT, ROULETTE_DRAW_DEFAULT,
     ROULETTE_EPOCH_SECONDS_DEFAULT,
 };
-use crate::schema::{absent, number, switch, table, text, unset};
+use crate::schema::{absent, number, switch, text, unset};
+use crate::settings::{PACES, RouletteLevel};
+use crate::shown::{Shown, word};
 
 table! {
     /// Several machines with one onion address. Each has this table, and the same `[[service]]`

@@ -2,9 +2,10 @@
 
 use rustbalance_types::redact::REDACTED;
 
+use crate::declaration::table;
 use crate::full::FullConfig;
 use crate::kinds::Text;
-use crate::schema::{table, text, unset};
+use crate::schema::{text, unset};
 
 table! {
     /// The part of tor's control protocol that adds services and closes circuits.

@@ -1,12 +1,13 @@
 //! The checks against guard discovery: `[defence]`.
 
+use crate::declaration::table;
 use crate::full::FullConfig;
 use crate::kinds::{Number, Switch};
 use crate::limits::{
     CIRCUIT_AGE_SECONDS_DEFAULT, CIRCUITS_FAILING_SECONDS_DEFAULT, HSDIR_ANSWER_BYTES_DEFAULT,
     NO_LINK_SECONDS_DEFAULT, RENDEZVOUS_USE_RATIO_DEFAULT,
 };
-use crate::schema::{number, switch, table};
+use crate::schema::{number, switch};
 
 table! {
     /// The checks of the vanguards add-on, for every service. A value of 0 switches a check off.

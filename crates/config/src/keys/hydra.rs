@@ -1,7 +1,8 @@
 //! What becomes of an instance that is flooded: `[hydra]`.
 
-use crate::checked::HydraMode;
-use crate::explain::word;
+use rustbalance_policy::hydra::HydraMode;
+
+use crate::declaration::table;
 use crate::full::FullConfig;
 use crate::kinds::{Number, Text};
 use crate::limits::{
@@ -9,7 +10,8 @@ use crate::limits::{
     HYDRA_HOLD_SECONDS_DEFAULT, HYDRA_RATE_FACTOR_DEFAULT, HYDRA_RATE_FLOOR_DEFAULT,
     HYDRA_RENDEZVOUS_FLOOR_DEFAULT, HYDRA_SWAPS_PER_HOUR_DEFAULT,
 };
-use crate::schema::{number, table, text};
+use crate::schema::{number, text};
+use crate::shown::word;
 
 table! {
     /// Hydra: an instance whose introduction points are flooded leaves the descriptor, and a

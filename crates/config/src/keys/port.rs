@@ -1,18 +1,21 @@
 //! The keys of `[[service.port]]`, its backends and its health checks.
 
-use rustbalance_proxy::config::{BackendConfig, CheckConfig, CheckRequest, PortTarget, Verdict};
+use rustbalance_proxy::config::{
+    BackendAddress, BackendConfig, CheckConfig, CheckRequest, PortConfig, PortTarget,
+    ProxyProtocol, Verdict,
+};
 
-use crate::checked::{LANES, PROXY_PROTOCOLS, TOR_LINE};
-use crate::explain::{Shown, backends, names, word};
+use crate::declaration::table;
 use crate::full::FullPort;
-use crate::kinds::{Number, PortOrRange, Switch, Text, Texts};
+use crate::kinds::{KeyType, Number, PortOrRange, RawTable, Switch, Text, Texts};
 use crate::limits::{
     BACKEND_CONNECT_SECONDS_DEFAULT, BACKEND_QUEUE_DEFAULT, BACKEND_QUEUE_SECONDS_DEFAULT,
     CHECK_FALL_DEFAULT, CHECK_INTERVAL_SECONDS_DEFAULT, CHECK_RISE_DEFAULT,
     CHECK_TIMEOUT_SECONDS_DEFAULT, HALF_CLOSE_SECONDS_DEFAULT, RESOLVE_SECONDS_DEFAULT,
 };
 use crate::reader::{At, Document, TableReader, TextOrTable};
-use crate::schema::{KeyType, RawTable, Table, absent, needed, number, switch, table, text, unset};
+use crate::schema::{Table, absent, needed, number, switch, text, unset};
+use crate::shown::{Shown, quoted, word};
 
 table! {
     /// A virtual port is one that clients ask for: `http://<address>.onion:80`.
@@ -216,3 +219,48 @@ impl KeyType for Backends {
         Some(At { value: backends.collect(), line: list.line, key: list.key })
     }
 }
+
+/// The backends of a port, each in its long form.
+fn backends(port: &PortConfig) -> Shown {
+    let PortTarget::Backends(backends) = &port.target else { return Shown::Nothing };
+    let mut list = "[\n".to_owned();
+    for backend in backends {
+        let keys = RawBackend::TABLE.keys.iter().zip(RawBackend::SHOWN);
+        let values = keys.filter_map(|(key, shown)| match shown(backend) {
+            Shown::Value(value) => Some(format!("{} = {value}", key.name)),
+            Shown::Unset | Shown::Nothing => None,
+        });
+        list.push_str(&format!("    {{ {} }},\n", values.collect::<Vec<_>>().join(", ")));
+    }
+    list.push(']');
+    Shown::Value(list)
+}
+
+/// Names of backends that are looked up, where there are some.
+fn names(port: &PortConfig) -> Shown {
+    let PortTarget::Backends(backends) = &port.target else { return Shown::Nothing };
+    let name = |address: &BackendAddress| match address {
+        BackendAddress::Name { host, .. } => Some(quoted(host)),
+        _ => None,
+    };
+    let names: Vec<String> = backends.iter().filter_map(|backend| name(&backend.address)).collect();
+    match names.is_empty() {
+        true => Shown::Nothing,
+        false => Shown::Value(format!("[{}]", names.join(", "))),
+    }
+}
+
+/// Whose streams a backend gets.
+pub(crate) const LANES: [(&str, Verdict); 3] =
+    [("normal", Verdict::Normal), ("preferred", Verdict::Preferred), ("banned", Verdict::Banned)];
+
+/// The word for C tor's form of version 1, which a released `PortConfig` cannot tell from `"v1"`.
+pub(crate) const TOR_LINE: &str = "tor";
+
+/// The header before a client's first byte.
+pub(crate) const PROXY_PROTOCOLS: [(&str, Option<ProxyProtocol>); 4] = [
+    ("v1", Some(ProxyProtocol::V1)),
+    ("v2", Some(ProxyProtocol::V2)),
+    (TOR_LINE, Some(ProxyProtocol::V1)),
+    ("", None),
+];

@@ -1,10 +1,11 @@
 //! Proof of work of one service: `[service.pow]`.
 
-use crate::explain::Shown;
+use crate::declaration::table;
 use crate::full::FullService;
 use crate::kinds::{Number, NumberOrAuto, Switch};
 use crate::limits::POW_QUEUE_RATE_DEFAULT;
-use crate::schema::{number, switch, table, unset};
+use crate::schema::{number, switch, unset};
+use crate::shown::Shown;
 
 table! {
     /// Proof of work: under a flood of introductions, clients that solve a puzzle are served first.

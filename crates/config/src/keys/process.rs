@@ -6,10 +6,7 @@ use std::path::Path;
 use rustbalance_proxy::config::ListenConfig;
 
 use super::{RawCluster, RawControl, RawDefence, RawHydra, RawService, RawSingleOnion};
-use crate::checked::{
-    ADMIN_SOCKET_DEFAULT, InstanceCount, LOG_LEVEL_DEFAULT, LogFormat, StackCount,
-};
-use crate::explain::{Shown, word};
+use crate::declaration::table;
 use crate::full::FullConfig;
 use crate::kinds::{
     Number, NumberOrAuto, NumberOrPerInstance, Numbers, OpaqueTable, Switch, Text, Texts,
@@ -18,7 +15,11 @@ use crate::limits::{
     ADDED_SERVICES_DEFAULT, CREDENTIALS_WARN_DAYS_DEFAULT, DRAIN_SECONDS_DEFAULT,
     LISTEN_BACKLOG_DEFAULT,
 };
-use crate::schema::{absent, foreign, needed, number, switch, table, text, unset, written};
+use crate::schema::{absent, foreign, needed, number, switch, text, unset, written};
+use crate::settings::{
+    ADMIN_SOCKET_DEFAULT, InstanceCount, LOG_LEVEL_DEFAULT, LogFormat, StackCount,
+};
+use crate::shown::{Shown, word};
 
 table! {
     RawConfig "", Open, of FullConfig {

@@ -1,18 +1,19 @@
 //! The keys of `[[service]]`, `[service.clients]` and `[[service.remote]]`.
 
 use rustbalance_onion::config::RemoteConfig;
-use rustbalance_proxy::config::Rate;
+use rustbalance_proxy::config::{OverLimit, Rate};
 
 use super::{RawPort, RawPow};
-use crate::checked::{CLUSTERS_KEY, OVER_LIMIT, SERVICE_NAME_DEFAULT, Service};
-use crate::explain::{Shown, word};
+use crate::declaration::table;
 use crate::full::FullService;
 use crate::kinds::{Number, Switch, Text};
 use crate::limits::{
     INTRO_POINTS_DEFAULT, INTRO_POINTS_PER_INSTANCE_DEFAULT, REMOTE_INTERVAL_SECONDS_MAX_DEFAULT,
     REMOTE_INTERVAL_SECONDS_MIN_DEFAULT, STREAMS_PER_CIRCUIT_DEFAULT, THEFT_CHECK_SECONDS_DEFAULT,
 };
-use crate::schema::{absent, needed, number, switch, table, text, unset};
+use crate::schema::{absent, needed, number, switch, text, unset};
+use crate::settings::{SERVICE_NAME_DEFAULT, Service};
+use crate::shown::{Shown, word};
 
 table! {
     /// One service is one onion address. There may be several of them.
@@ -219,3 +220,10 @@ fn burst(rate: Option<Rate>) -> Shown {
 fn of_remotes(service: &Service, interval: std::time::Duration) -> Shown {
     Shown::if_there((!service.settings.remotes.is_empty()).then_some(interval))
 }
+
+/// The value of `key` for a key that comes from another node of the cluster.
+pub(crate) const CLUSTERS_KEY: &str = "cluster";
+
+/// What follows when a circuit goes over a limit.
+pub(crate) const OVER_LIMIT: [(&str, OverLimit); 2] =
+    [("end", OverLimit::End), ("close", OverLimit::Close)];

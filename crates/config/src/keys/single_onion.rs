@@ -1,9 +1,10 @@
 //! Services that do not hide where they run: `[single_onion]`.
 
-use crate::explain::Shown;
+use crate::declaration::table;
 use crate::full::FullConfig;
 use crate::kinds::{Switch, Texts};
-use crate::schema::{switch, table, written};
+use crate::schema::{switch, written};
+use crate::shown::Shown;
 
 table! {
     /// Single onion mode: circuits to clients have one hop, so no guard limits the rate. **Any

@@ -5,7 +5,8 @@
 use super::{EXAMPLE, MINIMAL, good, read};
 use crate::explain::explain_full;
 use crate::keys::{RawBackend, RawConfig};
-use crate::schema::{Effect, ExampleLine, Form, Key, RawTable, Table};
+use crate::kinds::RawTable;
+use crate::schema::{Effect, ExampleLine, Form, Key, Table};
 use crate::{FullConfig, restart};
 
 /// What the example begins with.

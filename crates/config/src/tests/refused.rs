@@ -2,7 +2,8 @@
 
 use super::{MINIMAL, good, problem, problems, read};
 use crate::keys::RawConfig;
-use crate::schema::{RawTable as _, Table};
+use crate::kinds::RawTable as _;
+use crate::schema::Table;
 
 /// From C tor's own tests.
 const ONION: &str = "25njqamcweflpvkl73j4szahhihoc4xt3ktcgjnpaingr5yhkenl5sid.onion";

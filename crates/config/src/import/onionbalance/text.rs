@@ -2,7 +2,8 @@
 
 use std::fmt::Write as _;
 
-use super::{Frontend, InProcess, LocalPorts, OnionBalance, quoted, quoted_path};
+use super::{Frontend, InProcess, LocalPorts, OnionBalance};
+use crate::shown::{quoted, quoted_path};
 
 /// What every reader of the file has to know.
 const HEAD: &str = "\
