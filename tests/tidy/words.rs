@@ -42,7 +42,12 @@ const BANNED_IN_TESTS: &[Ban] = &[
 
 /// The publisher's `apply` and all that it calls get the time and the random numbers as arguments,
 /// so a test drives days of publishing by events. Its loop reads the clocks (`outside.rs`).
-const PUBLISHER: &[&str] = &["crates/onion/src/publish/"];
+const PUBLISHER: &[&str] = &[
+    "crates/onion/src/publish/",
+    "crates/onion/src/descriptor",
+    "crates/onion/src/service/permit.rs",
+    "crates/onion/src/service/check_requests.rs",
+];
 
 /// The publisher's loop, and the transfers that it starts.
 const MAY_READ_CLOCKS: &[&str] =

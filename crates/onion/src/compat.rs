@@ -9,7 +9,7 @@ use rustbalance_types::role::Role;
 use rustbalance_types::stream::CircuitId;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
-use crate::publish::permit::Reason;
+use crate::service::permit::Reason;
 use crate::status::ExternalState;
 use crate::table::{LocalInstance, OwnPoints};
 use crate::{ExternalConfig, ExternalInstance, InstanceEntry, Instances, Service, ServiceSettings};

@@ -16,7 +16,7 @@ use tor_netdir::NetDir;
 
 use self::rendezvous_uses::RendezvousUses;
 use crate::limits;
-use crate::rendezvous::open::now_ms;
+use crate::open_circuits::now_ms;
 
 /// What a check has found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -20,19 +20,19 @@ use tor_netdir::testprovider::TestNetDirProvider;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use self::author::{AuthoredDescriptor, REVISION_DEFAULT};
+use crate::descriptor::download::is_padded;
+use crate::descriptor::period::PeriodKeys;
+use crate::descriptor::{
+    Descriptor, DescriptorError, Offer, build, point_name, point_text, public_lines,
+};
 use crate::external::foreign::{Foreign, ForeignKeys};
 use crate::external::managed::ManagedReader;
-use crate::external::point_text;
 use crate::intro::accept;
 use crate::intro::pow::PowDefence;
 use crate::limits::{INTRO_POINTS_MAX, LINK_SPECIFIERS_MAX};
-use crate::publish::descriptor::{
-    Descriptor, DescriptorError, Offer, build, point_name, public_lines,
-};
 use crate::publish::hsdir::{self, Held};
-use crate::publish::period::PeriodKeys;
 use crate::rendezvous::referral;
-use crate::rendezvous::session::ClientHandshake;
+use crate::rendezvous_request::handshake::ClientHandshake;
 
 /// The bytes by which a proof of work names the service's seed.
 const SEED_HEAD: [u8; 4] = *b"seed";
@@ -104,7 +104,7 @@ pub fn descriptor(data: &[u8]) -> bool {
     let forged = String::from_utf8_lossy(data);
     let (held, foreign) = read_descriptor(&forged);
     assert!(matches!(held, Held::Unreadable(_)) && foreign.is_none(), "a forgery is accepted");
-    assert_eq!(hsdir::is_padded(data, &keys.public.blinded.id(), 0), !data.is_empty());
+    assert_eq!(is_padded(data, &keys.public.blinded.id(), 0), !data.is_empty());
     let opened = public_lines::open(&forged, &keys.public, REVISION_DEFAULT);
     assert!(opened.is_none_or(|(head, layer)| head.len() + layer.len() < forged.len()));
 
@@ -113,7 +113,7 @@ pub fn descriptor(data: &[u8]) -> bool {
     if authored.has_default_outer_layer {
         let Held::Descriptor(held) = held else { panic!("the outer layer is valid: {held:?}") };
         assert_eq!(held.revision, Some(REVISION_DEFAULT));
-        assert!(!hsdir::is_padded(authored.text.as_bytes(), &keys.public.blinded.id(), 0));
+        assert!(!is_padded(authored.text.as_bytes(), &keys.public.blinded.id(), 0));
         let opened = public_lines::open(&authored.text, &keys.public, REVISION_DEFAULT);
         let (_, layer) = opened.expect("the first layer is text");
         assert_eq!(layer, authored.first_layer.trim_end_matches('\0'));
@@ -202,10 +202,12 @@ mod tests {
     use tor_linkspec::{EncodedLinkSpec, LinkSpecType};
 
     use super::IntroPointDesc;
-    use crate::external::point_text;
-    use crate::publish::descriptor::tests::point_by;
-    use crate::rendezvous::session::{ANSWER_BYTES, ClientHandshake, HOP_KEY_BYTES};
-    use crate::rendezvous::{RendezvousPoint, RendezvousRequest, referral};
+    use crate::descriptor::point_text;
+    use crate::descriptor::tests::point_by;
+    use crate::rendezvous::referral;
+    use crate::rendezvous_request::RendezvousRequest;
+    use crate::rendezvous_request::handshake::{ANSWER_BYTES, ClientHandshake, HOP_KEY_BYTES};
+    use crate::rendezvous_request::point::RendezvousPoint;
 
     #[test]
     fn the_corpus_of_introductions_breaks_no_invariant() {
@@ -250,7 +252,7 @@ mod tests {
 
     #[test]
     fn any_point_is_read_as_it_was_written() {
-        use crate::external::foreign::is_small;
+        use crate::descriptor::point_text::is_small;
 
         let mut random = seeded();
         for _ in 0..200 {

@@ -15,8 +15,8 @@ use rustbalance_tor::stack::CircuitPool;
 use rustbalance_types::role::Role;
 
 use crate::intro::accept;
-use crate::intro::backlog::Backlog;
 use crate::intro::points::Points;
+use crate::intro_point::backlog::Backlog;
 use crate::limits;
 use crate::rendezvous::session::ServeStream;
 use crate::rendezvous::{self, RendezvousContext};

@@ -32,9 +32,9 @@ use tokio::sync::watch;
 
 use crate::config::ServiceSettings;
 use crate::defence::Defence;
-use crate::external::ExternalConfig;
 use crate::limits;
 use crate::service::Service;
+use crate::table::external_instance::ExternalConfig;
 use crate::table::{InstanceEntry, InstanceTable, Stage};
 
 /// Why instances could not be changed.

@@ -16,12 +16,15 @@
 //! | question | module |
 //! |---|---|
 //! | Where is an introduction verified (replay, MAC, proof of work)? | [`intro::accept`] |
-//! | How do points outlive a core, a reload and the process? | `intro::store` |
+//! | How do points outlive a core, a reload and the process? | `intro_point::store` |
 //! | Which core serves a client, and over which circuit? | [`rendezvous`] |
-//! | What does a descriptor say, and when is it uploaded? | [`publish`] |
+//! | What does a descriptor say, and when is it uploaded? | [`descriptor`], [`publish`] |
 //! | Which instances has a service, and whose points are published? | [`table`] |
 //! | What do the cores of a service share? | [`service`] |
 //! | How are instances added and removed, and how does one run? | [`instances`], [`instance`] |
+//!
+//! Each folder imports only those after it: `publish`, `external`, `service`, `intro`,
+//! `rendezvous`, `table`, `rendezvous_request`, `intro_point`, `descriptor`, `puzzle`.
 //!
 //! In-process instances have no onion address: each makes its introduction points' keys itself, and
 //! the master key signs the only descriptor. [External instances](external) report points with keys
@@ -30,15 +33,20 @@
 mod compat;
 pub mod config;
 pub mod defence;
+pub mod descriptor;
 pub mod external;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 pub mod instance;
 pub mod instances;
 pub mod intro;
+pub mod intro_point;
 pub mod limits;
+mod open_circuits;
 pub mod publish;
+mod puzzle;
 pub mod rendezvous;
+mod rendezvous_request;
 pub mod service;
 pub mod speed;
 pub mod status;
@@ -48,12 +56,12 @@ pub use rustbalance_types::role::Role;
 
 pub use self::config::ServiceSettings;
 pub use self::external::managed::{ManagedError, ManagedPoints, ManagedReader};
-pub use self::external::{ExternalConfig, ExternalInstance};
 pub use self::instance::Instance;
 pub use self::instances::{Instances, InstancesError};
-pub use self::intro::store::erase_unused_points;
-pub use self::publish::permit::PublishPermit;
+pub use self::intro_point::store::erase_unused_points;
 pub use self::publish::publisher::Publisher;
 pub use self::rendezvous::session::{ServeStream, SessionStream};
 pub use self::service::Service;
+pub use self::service::permit::PublishPermit;
+pub use self::table::external_instance::{ExternalConfig, ExternalInstance};
 pub use self::table::{InstanceEntry, OwnPoints, Stage};

@@ -5,17 +5,15 @@
 //!                                                                      hash_ring --^
 //! ```
 
-pub(crate) mod check_requests;
-pub mod descriptor;
 pub mod fence;
-pub mod hash_ring;
 pub mod hsdir;
 pub mod notice;
-pub mod period;
-pub mod permit;
 mod published;
 pub mod publisher;
 #[cfg(test)]
 mod released;
 pub mod revision;
-pub(crate) mod spread;
+
+// The paths by which the crates above name these modules.
+pub use crate::descriptor::{self, period};
+pub use crate::service::permit;

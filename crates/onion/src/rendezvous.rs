@@ -12,11 +12,7 @@
 mod attempts;
 mod core_choice;
 pub(crate) mod dispatch;
-pub mod eviction;
-pub(crate) mod open;
-mod point;
 pub mod referral;
-pub(crate) mod request;
 pub mod session;
 mod slots;
 
@@ -34,13 +30,13 @@ use tor_netdir::{NetDir, Timeliness};
 
 use self::attempts::{BuildTimes, CircuitAttempts};
 use self::dispatch::Dispatcher;
-pub(crate) use self::point::RendezvousPoint;
-pub use self::request::RendezvousRequest;
 use self::session::{MeetingError, RendezvousCircuit, ServeStream, Session};
 use self::slots::{Slot, Slots};
 use crate::config::ServiceSettings;
 use crate::defence::Defence;
 use crate::limits;
+pub use crate::rendezvous_request::RendezvousRequest;
+pub use crate::service::eviction;
 use crate::table::LocalInstance;
 
 /// What the rendezvous tasks of one instance share.
@@ -255,7 +251,8 @@ async fn build(
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::{Mailbox, RendezvousRequest, skip_late};
+    use super::{Mailbox, skip_late};
+    use crate::rendezvous_request::RendezvousRequest;
     use crate::service::tests::Clients;
 
     #[test]

@@ -14,7 +14,10 @@
 //! [`Service`] only holds the components, and none of them knows it. It dereferences to its table.
 //! No lock in them is held across an await, and none is taken for each byte or cell.
 
+pub(crate) mod check_requests;
 pub mod clients;
+pub mod eviction;
+pub mod permit;
 mod stored_points;
 
 use std::ops::Deref;
@@ -25,15 +28,15 @@ use std::time::Instant;
 use rustbalance_types::overload::Overload;
 use rustbalance_vault::client_keys::{ClientEntries, ClientKey};
 
+use self::check_requests::CheckRequests;
 use self::clients::{ClientsError, ClientsUpdate, ServiceClients};
+use self::permit::PublishPermit;
 use crate::config::ServiceSettings;
 use crate::defence::Defence;
 use crate::intro::accept::IntroAcceptor;
 use crate::intro::pow::PowDefence;
 use crate::intro::reservations::RelayReservations;
 use crate::intro::subcredentials::Subcredentials;
-use crate::publish::check_requests::CheckRequests;
-use crate::publish::permit::PublishPermit;
 use crate::rendezvous::dispatch::Dispatcher;
 use crate::rendezvous::referral::{Referrals, Taken};
 use crate::table::InstanceTable;

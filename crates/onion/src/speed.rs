@@ -12,12 +12,13 @@ use tor_hscrypto::Subcredential;
 use tor_linkspec::{EncodedLinkSpec, LinkSpecType};
 
 use crate::config::PowSettings;
-use crate::intro::accept::{IntroductionError, accept};
-use crate::intro::backlog::Backlog;
-use crate::intro::point::{Introduction, PointKeys};
+use crate::intro::accept::accept;
+use crate::intro::client::IntroductionError;
+use crate::intro_point::backlog::Backlog;
+use crate::intro_point::{Introduction, PointKeys};
 use crate::limits::POW_QUEUE_MIN;
-use crate::rendezvous::RendezvousPoint;
 use crate::rendezvous::session::{introduce2, parsed};
+use crate::rendezvous_request::point::RendezvousPoint;
 use crate::{Instances, Service, ServiceSettings};
 
 /// The subcredentials of two live periods. No key here is secret.

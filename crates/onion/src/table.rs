@@ -13,6 +13,7 @@ mod accepted;
 mod cluster_terms;
 mod entry;
 mod essential;
+pub(crate) mod external_instance;
 mod externals;
 mod holders;
 mod local;
@@ -22,7 +23,7 @@ mod selection;
 use std::num::NonZeroU8;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
-use std::time::Instant;
+use std::time::{Instant, SystemTime};
 
 use rustbalance_types::role::Role;
 use rustbalance_types::stream::CircuitId;
@@ -31,20 +32,19 @@ use tor_netdir::params::NetParameters;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use self::accepted::AcceptedPoints;
-pub(crate) use self::accepted::short_name;
 pub use self::cluster_terms::ClusterTerms;
 pub use self::entry::{InstanceEntry, Stage};
+use self::external_instance::{ExternalConfig, ExternalInstance};
 pub use self::externals::OwnPoints;
 use self::holders::HolderLimit;
 pub use self::local::LocalInstance;
 use self::relays::DailyRelays;
 use self::selection::UnpublishedKeys;
 use crate::config::ServiceSettings;
-use crate::external::{ExternalConfig, ExternalInstance};
-use crate::intro::points::WearTurns;
-use crate::intro::store::FormPoints;
-use crate::publish::descriptor::{Offer, sendme_increment};
-use crate::publish::spread::InstancePoints;
+use crate::descriptor::spread::InstancePoints;
+use crate::descriptor::{Offer, relay_of, sendme_increment};
+use crate::intro_point::store::FormPoints;
+use crate::intro_point::wear::WearTurns;
 use crate::status::{Engine, ExternalState};
 
 /// The local and external instances of one service, with their points and shares.
@@ -345,5 +345,46 @@ impl InstanceTable {
     pub fn has_points(&self) -> bool {
         self.local_instances().iter().any(|local| !local.points().is_empty())
             || self.external_instances().iter().any(|external| !external.points().is_empty())
+    }
+
+    /// The terms that were set last.
+    pub fn cluster_terms(&self) -> ClusterTerms {
+        *self.cluster_terms.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Set the terms, before the points of the nodes that they are for. For the control core alone.
+    pub fn set_cluster_terms(&self, terms: ClusterTerms) {
+        let mut current = self.cluster_terms.lock().unwrap_or_else(PoisonError::into_inner);
+        if std::mem::replace(&mut *current, terms) != terms {
+            self.wake_publisher();
+        }
+    }
+
+    /// Relays at which the service had an introduction point since midnight (UTC), or since this
+    /// process was started: also those of other nodes, and points that were never published.
+    pub fn relays_today(&self) -> usize {
+        self.note_relays(SystemTime::now())
+    }
+
+    /// Record the relays of the current points; returns the number of relays of this day.
+    fn note_relays(&self, now: SystemTime) -> usize {
+        let instance_points = self.instance_points();
+        let points = instance_points.iter().flat_map(|instance| instance.points.iter());
+        self.relays.note(points.filter_map(relay_of).collect(), now)
+    }
+
+    /// The instances that keep introduction points, or stand by with some.
+    #[doc(hidden)]
+    pub fn point_holders(&self) -> Vec<Arc<LocalInstance>> {
+        let mut locals = self.local_instances().to_vec();
+        locals.retain(|local| local.is_point_holder());
+        locals
+    }
+
+    /// Choose holders until there are enough; they get `role`. The caller holds the owner's lock.
+    pub(crate) fn choose_holders(&self, role: Role) {
+        if let Some(limit) = self.holder_limit {
+            limit.choose(&self.local_instances(), role);
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! Encrypts the stored record of an introduction point, for `onion::intro::store`.
+//! Encrypts the stored record of an introduction point, for `onion::intro_point::store`.
 //!
 //! | bytes | what |
 //! |---|---|

@@ -9,7 +9,6 @@ use std::num::NonZeroU8;
 use std::time::SystemTime;
 
 use rustbalance_vault::OnionAddress;
-use tor_bytes::Writer as _;
 use tor_checkable::Timebound as _;
 use tor_hscrypto::Subcredential;
 use tor_hscrypto::pk::{HsBlindId, HsIdKey};
@@ -17,8 +16,9 @@ use tor_hscrypto::time::TimePeriod;
 use tor_netdir::NetDir;
 use tor_netdoc::doc::hsdesc::{HsDesc, IntroPointDesc};
 
+use crate::descriptor::offered_congestion_control;
+use crate::descriptor::point_text::is_small;
 use crate::limits;
-use crate::publish::descriptor::offered_congestion_control;
 
 /// Why a descriptor cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -96,7 +96,7 @@ impl ForeignKeys {
         netdir: &NetDir,
         now: SystemTime,
     ) -> Result<Foreign, ForeignError> {
-        let client = client.map(crate::publish::period::client_keypair);
+        let client = client.map(crate::descriptor::period::client_keypair);
         let document = HsDesc::parse_decrypt_validate(
             text,
             &self.blinded,
@@ -136,16 +136,6 @@ fn usable(
     }
     usable.truncate(usize::from(limits::INTRO_POINTS_MAX));
     usable
-}
-
-/// Whether a point's link specifiers are no longer than those of real relays: longer ones would
-/// take room from other points in our descriptor.
-pub(crate) fn is_small(point: &IntroPointDesc) -> bool {
-    let mut encoded = Vec::new();
-    let specifiers = point.link_specifiers();
-    specifiers.len() <= limits::LINK_SPECIFIERS_MAX
-        && specifiers.iter().all(|one| encoded.write(one).is_ok())
-        && encoded.len() <= limits::LINK_SPECIFIERS_BYTES_MAX
 }
 
 #[cfg(test)]

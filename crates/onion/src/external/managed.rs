@@ -16,8 +16,8 @@ use tor_hscrypto::time::TimePeriod;
 use tor_netdir::{NetDir, Timeliness};
 use tor_netdoc::doc::hsdesc::{HsDesc, IntroPointDesc};
 
+use crate::descriptor::offered_congestion_control;
 use crate::limits;
-use crate::publish::descriptor::offered_congestion_control;
 
 /// Why a daemon's descriptor cannot be used.
 #[derive(Debug, thiserror::Error)]

@@ -40,14 +40,14 @@ use tor_netdir::{NetDir, Timeliness};
 
 use self::timing::{Timing, jittered};
 use self::view::RemoteView;
-use super::ExternalInstance;
 use super::foreign::{Foreign, ForeignError, ForeignKeys};
 use crate::config::RemoteConfig;
+use crate::descriptor::download::download;
+use crate::descriptor::hash_ring::asked_hsdirs;
 use crate::limits;
-use crate::publish::hash_ring::asked_hsdirs;
-use crate::publish::hsdir;
 use crate::service::Service;
 use crate::status::{Engine, ExternalState};
+use crate::table::external_instance::ExternalInstance;
 
 #[derive(Debug, thiserror::Error)]
 enum FetchError {
@@ -163,18 +163,17 @@ impl Remote {
             (&self.service.defence, self.service.settings.defence.hsdir_bytes_max);
         let mut failed = FetchError::NoHsDirs;
         for hsdir in hsdirs.into_iter().take(limits::REMOTE_HSDIRS_TRIED_MAX) {
-            let text =
-                match hsdir::download(&self.pool, defence, bytes_max, hsdir, keys.blinded).await {
-                    Ok(Some(text)) => text,
-                    Ok(None) => {
-                        failed = worse(failed, FetchError::NotFound);
-                        continue;
-                    }
-                    Err(error) => {
-                        failed = worse(failed, FetchError::Hsdir(Box::new(error)));
-                        continue;
-                    }
-                };
+            let text = match download(&self.pool, defence, bytes_max, hsdir, keys.blinded).await {
+                Ok(Some(text)) => text,
+                Ok(None) => {
+                    failed = worse(failed, FetchError::NotFound);
+                    continue;
+                }
+                Err(error) => {
+                    failed = worse(failed, FetchError::Hsdir(Box::new(error)));
+                    continue;
+                }
+            };
             match keys.read_as(client.as_deref().copied(), &text, &netdir, SystemTime::now()) {
                 Ok(found) if known.is_some_and(|known| known > found.revision) => {
                     failed = FetchError::Stale;

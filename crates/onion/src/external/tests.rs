@@ -7,10 +7,10 @@ use futures::FutureExt as _;
 use tor_netdir::params::NetParameters;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
-use super::ExternalConfig;
-use crate::publish::descriptor::tests::point;
-use crate::publish::spread::{Board, spread};
+use crate::descriptor::spread::{Board, spread};
+use crate::descriptor::tests::point;
 use crate::status::{Engine, ExternalState};
+use crate::table::external_instance::ExternalConfig;
 use crate::{ExternalInstance, Service, ServiceSettings};
 
 /// A service with so many local and two external instances, of weights 1 and 3.

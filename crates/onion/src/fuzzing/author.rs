@@ -27,7 +27,7 @@ use tor_llcrypto::d::{Sha3_256, Shake256};
 use tor_llcrypto::pk::ed25519;
 use tor_llcrypto::pk::keymanip::convert_curve25519_to_ed25519_public;
 
-use crate::publish::period::PeriodKeys;
+use crate::descriptor::period::PeriodKeys;
 
 /// The revision counter of [`OUTER_LAYER`].
 pub(super) const REVISION_DEFAULT: u64 = 7;

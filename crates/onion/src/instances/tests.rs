@@ -10,7 +10,7 @@ use rustbalance_types::stream::CircuitId;
 use tokio::sync::Semaphore;
 
 use super::{Instances, InstancesError, Stage};
-use crate::publish::descriptor::tests::point;
+use crate::descriptor::tests::point;
 use crate::status::Engine;
 use crate::table::LocalInstance;
 use crate::{ExternalConfig, Service, ServiceSettings, limits};

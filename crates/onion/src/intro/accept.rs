@@ -16,7 +16,6 @@
 //! handler no undecoded message. A panic there would cost the point, which is then established
 //! again.
 
-use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -27,14 +26,15 @@ use tor_bytes::Reader;
 use tor_cell::relaycell::hs::intro_payload::{IntroduceHandshakePayload, OnionKey};
 use tor_netdir::{NetDirProvider, Timeliness};
 
-use super::backlog::Backlog;
-use super::point::{Introduction, PointKeys};
+use super::client::{DecryptedClient, IntroductionError, PointCheck, count_failure};
 use super::pow::PowDefence;
-use super::replay::MessageMac;
 use super::subcredentials::Subcredentials;
+use crate::intro_point::Introduction;
+use crate::intro_point::backlog::Backlog;
 use crate::rendezvous::dispatch::Dispatcher;
-use crate::rendezvous::session::ClientHandshake;
-use crate::rendezvous::{RendezvousPoint, RendezvousRequest};
+use crate::rendezvous_request::RendezvousRequest;
+use crate::rendezvous_request::handshake::ClientHandshake;
+use crate::rendezvous_request::point::RendezvousPoint;
 use crate::table::LocalInstance;
 
 /// The components of a service that verify an introduction and pass it on.
@@ -43,47 +43,6 @@ pub(crate) struct IntroAcceptor<'a> {
     pub(crate) subcredentials: &'a Subcredentials,
     pub(crate) pow: Option<&'a PowDefence>,
     pub(crate) dispatcher: &'a Dispatcher,
-}
-
-/// Why an INTRODUCE2 led to nothing. All of these are counted. None but a panic is logged above
-/// debug, since any client of an introduction point can cause them at will.
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum IntroductionError {
-    #[error("replayed INTRODUCE2")]
-    Replay,
-    #[error("rendezvous cookie seen before")]
-    CookieSeen,
-    /// It does not decrypt under any live subcredential, or its contents make no sense.
-    #[error("INTRODUCE2 does not decrypt")]
-    Invalid,
-    #[error("INTRODUCE2 with a wrong proof of work")]
-    WrongSolution,
-    /// It asks for a key type or a capability that we did not advertise.
-    #[error("INTRODUCE2 asks for what we did not advertise")]
-    Unsupported,
-    #[error("unusable rendezvous point")]
-    BadTarget,
-    #[error("no usable directory")]
-    NoDirectory,
-    #[error("memory is short: no new client is served")]
-    NoMemory,
-    #[error("no core can take another client")]
-    Overloaded,
-    #[error("the introduction's code panicked")]
-    Panicked,
-}
-
-/// Refuses a rendezvous point at which no circuit can end.
-pub(crate) type PointCheck<'a> =
-    &'a (dyn Fn(&RendezvousPoint) -> Result<(), IntroductionError> + Sync);
-
-/// A client whose INTRODUCE2 has decrypted, and whose rendezvous has not begun.
-pub(crate) struct DecryptedClient {
-    /// The number of the instance through whose point the message came.
-    pub(crate) instance: usize,
-    pub(crate) request: RendezvousRequest,
-    keys: Arc<PointKeys>,
-    mac: MessageMac,
 }
 
 /// Decrypt what arrives through one core's points, for as long as the future is polled.
@@ -131,39 +90,6 @@ async fn take_all(
     }
 }
 
-/// Accept one introduction, and count a failure or a panic.
-pub(crate) fn count_failure(
-    counters: &InstanceCounters,
-    accept: impl FnOnce() -> Result<(), IntroductionError>,
-) {
-    // A panic leaves no state of ours half changed: what is shared is behind locks that outlive it.
-    let accepted = std::panic::catch_unwind(AssertUnwindSafe(accept));
-    if let Err(error) = accepted.unwrap_or(Err(IntroductionError::Panicked)) {
-        count(&error, counters);
-    }
-}
-
-fn count(error: &IntroductionError, counters: &InstanceCounters) {
-    use IntroductionError as E;
-    tracing::debug!("introduction: {error}");
-    match error {
-        E::Replay | E::CookieSeen => counters.note_replay_refused(),
-        // `Overload::refuses` has counted it.
-        E::NoMemory => {}
-        E::Overloaded => counters.note_queue_full(),
-        E::NoDirectory => counters.note_introduction_no_directory(),
-        E::Panicked => {
-            counters.note_introduction_panicked();
-            tracing::error!(
-                "internal error: handling an introduction panicked; other clients are not affected"
-            );
-        }
-        E::Invalid | E::WrongSolution | E::Unsupported | E::BadTarget => {
-            counters.note_introduction_invalid()
-        }
-    }
-}
-
 /// Verify one INTRODUCE2, and queue its request for a core or by effort. Waits for nothing.
 pub(crate) fn accept(
     IntroAcceptor { subcredentials, pow, dispatcher }: IntroAcceptor<'_>,
@@ -202,37 +128,6 @@ pub(crate) fn accept(
         // `refuses` counts the refusal.
         None if dispatcher.overload.refuses() => Err(E::NoMemory),
         None => Err(E::Overloaded),
-    }
-}
-
-impl DecryptedClient {
-    /// Remember the message and its cookie, and hand the request to a core or another node. Returns
-    /// whether one has taken it.
-    ///
-    /// # Errors
-    /// The message or the cookie came before, or the rendezvous point is unusable.
-    pub(crate) fn begin(
-        self,
-        dispatcher: &Dispatcher,
-        check: PointCheck<'_>,
-        now: Instant,
-    ) -> Result<bool, IntroductionError> {
-        let DecryptedClient { instance, request, keys, mac } = self;
-        check(&request.point)?;
-        let cookie = request.cookie.into();
-        if !dispatcher.cookies.insert(cookie, now) {
-            return Err(IntroductionError::CookieSeen);
-        }
-        if !keys.seen.insert(&mac) {
-            dispatcher.cookies.forget(&cookie);
-            return Err(IntroductionError::Replay);
-        }
-        keys.count_introduction();
-        let is_placed = dispatcher.place(instance, request, !dispatcher.overload.is_short());
-        if !is_placed {
-            dispatcher.cookies.forget(&cookie);
-        }
-        Ok(is_placed)
     }
 }
 

@@ -29,7 +29,6 @@ mod lingering;
 mod relays;
 mod retry;
 mod shown;
-mod wear;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -46,14 +45,14 @@ use self::lingering::LingeringPoints;
 use self::relays::{Relays, Reserved};
 use self::retry::{PointEvent, RetryState};
 use self::shown::ShownPoints;
-pub(crate) use self::wear::WearTurns;
-use super::backlog::Backlog;
-use super::point::{EstablishedPoint, PointKeys};
 use super::reservations::RelayReservations;
-use super::store::{FormPhase, FormPoints, KnownPoint, PointClaim, PointPlace};
 use crate::config::{IntroDos, ServiceSettings};
+use crate::descriptor::short_name;
+use crate::intro_point::backlog::Backlog;
+use crate::intro_point::store::{FormPhase, FormPoints, KnownPoint, PointClaim, PointPlace};
+use crate::intro_point::{EstablishedPoint, PointKeys};
 use crate::limits;
-use crate::table::{InstanceTable, LocalInstance, short_name};
+use crate::table::{InstanceTable, LocalInstance};
 
 /// What the slots of one instance share; all on one core.
 pub(crate) struct Points {

@@ -28,8 +28,6 @@ mod rate;
 mod renewal;
 mod seeds;
 mod stored_effort;
-#[cfg_attr(not(feature = "pow"), path = "pow/no_v1.rs")]
-mod v1;
 
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
@@ -47,14 +45,13 @@ pub(crate) use self::control::PowControl;
 use self::nonces::NonceKey;
 use self::queue::{Priority, SharedEffortQueue};
 use self::seeds::LiveSeed;
-pub(crate) use self::seeds::Puzzle;
-use self::v1::ClaimedProof;
-pub(crate) use self::v1::sign_with;
-use super::accept::{DecryptedClient, IntroductionError, PointCheck, count_failure};
+use super::client::{DecryptedClient, IntroductionError, PointCheck, count_failure};
 use crate::config::PowSettings;
 use crate::limits::{
     POW_EFFORT_MAX, POW_HANDED_MAX, POW_QUEUE_TURNS_MAX, POW_RENEWAL_CLOSING_SECONDS, POW_RETRY_MS,
 };
+use crate::puzzle::v1;
+use crate::puzzle::v1::ClaimedProof;
 use crate::rendezvous::dispatch::Dispatcher;
 use crate::status::PowStatus;
 use crate::table::LocalInstance;
@@ -133,7 +130,7 @@ impl PowDefence {
     /// A defence with one seed, which solutions name by `head`.
     #[cfg(any(test, fuzzing))]
     pub(crate) fn with_seed(
-        keys: &crate::publish::period::PeriodKeys,
+        keys: &crate::descriptor::period::PeriodKeys,
         head: [u8; 4],
     ) -> Option<PowDefence> {
         let defence = PowDefence::new(PowSettings { enabled: true, ..PowSettings::default() })?;

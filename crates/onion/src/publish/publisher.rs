@@ -29,13 +29,18 @@
 //! returns what is to be done. No other part of the publisher reads a clock or builds a circuit, so
 //! a test can drive days of publishing by events.
 
+mod action;
+mod announcement;
 mod announcing;
 mod asking;
 mod keys;
 mod live;
+mod network_view;
+mod now;
 mod outside;
 pub mod pacing;
 mod partition_probe;
+mod probe_request;
 mod protections;
 mod puzzles;
 mod queued;
@@ -52,10 +57,13 @@ use rustbalance_types::repeats::Repeats;
 use rustbalance_vault::ServiceKeys;
 use tokio::sync::{Semaphore, watch};
 
-use self::announcing::AnnouncementDone;
+use self::action::PublisherAction;
+use self::announcement::AnnouncementDone;
 use self::live::Periods;
-use self::outside::{NetworkView, Now, PublisherAction, in_words};
-use self::partition_probe::{PartitionProbe, ProbeResult};
+use self::network_view::{NetworkView, in_words};
+use self::now::Now;
+use self::partition_probe::PartitionProbe;
+use self::probe_request::ProbeResult;
 use self::protections::StatedProtections;
 use self::queued::QueuedUploads;
 use self::round::{Round, UploadDone};
@@ -63,12 +71,12 @@ use self::timetable::Urgency;
 use self::verification::{HsdirAnswer, Verifier};
 use super::fence::Fence;
 use super::notice::UploadObserver;
-use super::permit::Reason;
 use super::published::Published;
 use super::revision::Revisions;
 use crate::intro::pow::PowControl;
 use crate::limits;
 use crate::service::Service;
+use crate::service::permit::Reason;
 use crate::status::{DescriptorStatus, PublisherStatus, ServiceState, UploadCounts};
 
 /// Publishes the descriptors of one service.

@@ -14,10 +14,10 @@ use rustbalance_types::overload::Overload;
 
 use super::core_choice;
 use super::referral::{Referrals, Taken, read, write};
-use super::request::RendezvousRequest;
 use crate::config::ServiceSettings;
-use crate::intro::replay::SeenCookies;
+use crate::intro_point::replay::SeenCookies;
 use crate::limits::{REFERRAL_AGE_MS_MAX, REFERRALS_AT_ONCE, RENDEZVOUS_WAITING_MAX};
+use crate::rendezvous_request::RendezvousRequest;
 use crate::table::{InstanceTable, LocalInstance};
 
 /// Puts the rendezvous requests of one service into the queues of its instances.

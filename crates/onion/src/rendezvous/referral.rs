@@ -22,10 +22,11 @@ use tor_bytes::Reader;
 use tor_llcrypto::pk::curve25519;
 use zeroize::Zeroizing;
 
-use super::session::{ANSWER_BYTES, ClientHandshake, HOP_KEY_BYTES};
-use super::{RendezvousPoint, RendezvousRequest};
-use crate::external::point_text::{read_specifiers, write_specifiers};
+use crate::descriptor::point_text::{read_specifiers, write_specifiers};
 use crate::limits::REFERRALS_WAITING_MAX;
+use crate::rendezvous_request::RendezvousRequest;
+use crate::rendezvous_request::handshake::{ANSWER_BYTES, ClientHandshake, HOP_KEY_BYTES};
+use crate::rendezvous_request::point::RendezvousPoint;
 
 /// The clients of one service that wait to be referred. Clones share one queue.
 #[derive(Clone, Debug)]

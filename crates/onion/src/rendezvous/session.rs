@@ -26,13 +26,11 @@ use self::carrier::{AcceptedStream, BegunStream, BegunStreams, ClientCircuit};
 pub(crate) use self::meeting::client::{introduce2, parsed};
 #[cfg(test)]
 pub(crate) use self::meeting::tests::handshake;
-pub(crate) use self::meeting::{
-    ANSWER_BYTES, ClientHandshake, HOP_KEY_BYTES, MeetingError, RendezvousCircuit,
-};
-use super::open::{Flow, OpenCircuit as Circuit, now_ms};
+pub(crate) use self::meeting::{MeetingError, RendezvousCircuit};
 use crate::config::DefenceSettings;
 use crate::defence::{CircuitBudget, Defence, DefenceFinding};
 use crate::limits;
+use crate::open_circuits::{Flow, OpenCircuit as Circuit, now_ms};
 use crate::table::LocalInstance;
 
 /// Serves the streams of clients; `node` wires it to the proxy.

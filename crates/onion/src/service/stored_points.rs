@@ -1,14 +1,17 @@
-//! The calls with which `control` and `node` pass a service's introduction points on.
+//! The calls with which `control` and `node` pass a service's introduction points on, and the
+//! service's side of the writer that stores them.
 
 use std::io;
 use std::path::Path;
-use std::sync::PoisonError;
+use std::sync::{Arc, PoisonError};
 
 use rustbalance_types::role::Role;
 use rustbalance_vault::ServiceKeys;
+use tokio::sync::watch;
 
 use super::Service;
-use crate::intro::store::{PointFiles, points_directory};
+use super::permit::Reason;
+use crate::intro_point::store::{PointFiles, PointOwner, PointWriter, points_directory};
 
 #[doc(hidden)]
 impl Service {
@@ -54,5 +57,38 @@ impl Service {
     /// End the points of a removed service, and erase their files. Blocks.
     pub fn end_points(&self) -> io::Result<()> {
         self.form_points().erase(true)
+    }
+}
+
+impl Service {
+    /// Put this form in charge of its address's points, and return their writer.
+    pub(crate) fn begin_point_writer(
+        self: &Arc<Self>,
+        keys: watch::Receiver<Arc<ServiceKeys>>,
+        is_node: bool,
+    ) -> PointWriter {
+        PointWriter::begin(Arc::<Service>::clone(self), self.form_points(), keys, is_node)
+    }
+}
+
+impl PointOwner for Service {
+    fn service_name(&self) -> &str {
+        &self.settings.name
+    }
+
+    fn is_handed_over(&self) -> bool {
+        self.publish_right.is_withheld(Reason::HandedOver)
+    }
+
+    fn hand_overs(&self) -> watch::Receiver<()> {
+        self.publish_right.hand_overs()
+    }
+
+    fn clients_digest(&self) -> [u8; 32] {
+        self.clients.digest()
+    }
+
+    fn is_private(&self) -> bool {
+        Service::is_private(self)
     }
 }

@@ -5,16 +5,10 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use tor_hscrypto::pk::HsIntroPtSessionIdKey;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::{InstanceTable, LocalInstance};
-
-/// The first four bytes of a point's key. Two equal ones only keep a point open for longer.
-pub(crate) fn short_name(key: &HsIntroPtSessionIdKey) -> u32 {
-    let [a, b, c, d, ..] = *key.as_bytes();
-    u32::from_be_bytes([a, b, c, d])
-}
+use crate::descriptor::short_name;
 
 /// The short names of the points in the latest descriptors, once HSDirs have taken those. A list is
 /// empty during an upload, and while its node does not publish. For the control core alone.
@@ -83,8 +77,8 @@ fn short_names(points: &[IntroPointDesc]) -> Vec<u32> {
 
 #[cfg(test)]
 mod tests {
-    use super::short_name;
-    use crate::publish::descriptor::tests::point;
+    use crate::descriptor::short_name;
+    use crate::descriptor::tests::point;
     use crate::service::tests::service;
 
     #[test]

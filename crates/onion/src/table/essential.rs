@@ -37,7 +37,7 @@ impl InstanceTable {
 
 #[cfg(test)]
 mod tests {
-    use crate::publish::descriptor::tests::point;
+    use crate::descriptor::tests::point;
     use crate::service::tests::service;
 
     #[test]

@@ -5,10 +5,10 @@ use std::sync::{Arc, PoisonError};
 
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
+use super::external_instance::{ExternalConfig, ExternalInstance};
 use super::{InstanceTable, LocalInstance};
-use crate::external::{ExternalConfig, ExternalInstance};
+use crate::descriptor::{at_same_relay, point_name};
 use crate::limits;
-use crate::publish::descriptor::{at_same_relay, point_name};
 use crate::status::{Engine, ExternalState};
 
 /// What the instances on one machine serve.

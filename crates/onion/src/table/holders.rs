@@ -10,7 +10,7 @@ use digest::Digest as _;
 use rustbalance_types::role::Role;
 use tor_llcrypto::d::Sha3_256;
 
-use super::{InstanceTable, LocalInstance};
+use super::LocalInstance;
 
 /// The bound on the holders of one service.
 #[derive(Clone, Copy, Debug)]
@@ -27,27 +27,16 @@ impl HolderLimit {
         let first = u16::from_be_bytes([digest[0], digest[1]]).into();
         HolderLimit { instances: instances.into(), first }
     }
-}
 
-impl InstanceTable {
-    /// The instances that keep introduction points, or stand by with some.
-    #[doc(hidden)]
-    pub fn point_holders(&self) -> Vec<Arc<LocalInstance>> {
-        let mut locals = self.local_instances().to_vec();
-        locals.retain(|local| local.is_point_holder());
-        locals
-    }
-
-    /// Choose holders until there are enough; they get `role`. The caller holds the owner's lock.
-    pub(crate) fn choose_holders(&self, role: Role) {
-        let Some(limit) = self.holder_limit else { return };
-        let mut serving = self.local_instances().to_vec();
+    /// Make holders of `locals` until there are enough; they get `role`.
+    pub(super) fn choose(self, locals: &[Arc<LocalInstance>], role: Role) {
+        let mut serving = locals.to_vec();
         serving.retain(|local| !local.is_draining());
-        let first = limit.first.checked_rem(serving.len()).unwrap_or(0);
+        let first = self.first.checked_rem(serving.len()).unwrap_or(0);
         serving.rotate_left(first);
         let (holders, others): (Vec<_>, Vec<_>) =
             serving.into_iter().partition(|local| local.is_point_holder());
-        for local in others.iter().take(limit.instances.saturating_sub(holders.len())) {
+        for local in others.iter().take(self.instances.saturating_sub(holders.len())) {
             local.is_point_holder.store(true, Ordering::Relaxed);
             local.role.send_replace(role);
         }

@@ -11,8 +11,8 @@ use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::entry::{InstanceEntry, Stage};
 use crate::limits;
-use crate::rendezvous::open::OpenCircuits;
-use crate::rendezvous::request::RendezvousRequest;
+use crate::open_circuits::OpenCircuits;
+use crate::rendezvous_request::RendezvousRequest;
 
 /// The shared state of one in-process instance of one service.
 #[derive(Debug)]

@@ -6,9 +6,7 @@ use std::time::SystemTime;
 
 use tor_linkspec::RelayIds;
 
-use super::InstanceTable;
 use crate::limits;
-use crate::publish::descriptor::relay_of;
 
 #[derive(Debug, Default)]
 pub(super) struct DailyRelays(Mutex<Day>);
@@ -22,21 +20,12 @@ struct Day {
     now: BTreeSet<RelayIds>,
 }
 
-impl InstanceTable {
-    /// Relays at which the service had an introduction point since midnight (UTC), or since this
-    /// process was started: also those of other nodes, and points that were never published.
-    pub fn relays_today(&self) -> usize {
-        self.note_relays(SystemTime::now())
-    }
-
-    /// Record the relays of the current points; returns the number of relays of this day.
-    pub(super) fn note_relays(&self, now: SystemTime) -> usize {
-        let instance_points = self.instance_points();
-        let points = instance_points.iter().flat_map(|one| one.points.iter());
-        let present: BTreeSet<RelayIds> = points.filter_map(relay_of).collect();
+impl DailyRelays {
+    /// Record the relays that have points `now`; returns the number of relays of this day.
+    pub(super) fn note(&self, present: BTreeSet<RelayIds>, now: SystemTime) -> usize {
         let since = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let number = since.as_secs() / (24 * 3600);
-        let mut day = self.relays.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut day = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if std::mem::replace(&mut day.number, number) != number {
             // They had points until now.
             day.seen = std::mem::take(&mut day.now);
@@ -56,7 +45,7 @@ mod tests {
     use tor_linkspec::OwnedCircTarget;
     use tor_netdir::testnet::construct_netdir;
 
-    use crate::intro::point::{PointKeys, describe};
+    use crate::intro_point::{PointKeys, describe};
     use crate::service::tests::service;
 
     #[test]

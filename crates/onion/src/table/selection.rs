@@ -7,9 +7,9 @@ use std::time::Instant;
 use rustbalance_types::role::Role;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
+use super::external_instance::ExternalInstance;
 use super::{InstanceTable, LocalInstance};
-use crate::external::ExternalInstance;
-use crate::intro::point::PointKeys;
+use crate::intro_point::PointKeys;
 use crate::status::Engine;
 
 /// Keys of points that are up and were never published. No client knows such a point: an
@@ -161,8 +161,8 @@ mod tests {
     use tor_linkspec::OwnedCircTarget;
     use tor_netdir::testnet::construct_netdir;
 
-    use crate::intro::point::{PointKeys, describe};
-    use crate::publish::descriptor::tests::point;
+    use crate::descriptor::tests::point;
+    use crate::intro_point::{PointKeys, describe};
     use crate::service::tests::service;
 
     #[test]

@@ -9,9 +9,9 @@ use tor_netdir::testnet::construct_netdir;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::{ForeignError, ForeignKeys, usable};
-use crate::publish::descriptor::tests::{period, point};
-use crate::publish::descriptor::{Offer, build};
-use crate::publish::period::PeriodKeys;
+use crate::descriptor::period::PeriodKeys;
+use crate::descriptor::tests::{period, point};
+use crate::descriptor::{Offer, build};
 
 /// `point` with other link specifiers.
 fn with(point: &IntroPointDesc, specifiers: Vec<EncodedLinkSpec>) -> IntroPointDesc {

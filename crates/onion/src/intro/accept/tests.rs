@@ -15,10 +15,13 @@ use tor_netdir::NetDir;
 use tor_netdir::testnet::construct_netdir;
 use tor_netdir::testprovider::TestNetDirProvider;
 
-use super::{Backlog, Introduction, IntroductionError, accept, check_point, count, take_all};
-use crate::intro::point::PointKeys;
+use super::{accept, check_point, take_all};
+use crate::intro::client::{IntroductionError, count};
+use crate::intro_point::backlog::Backlog;
+use crate::intro_point::{Introduction, PointKeys};
 use crate::rendezvous::session::{introduce2, parsed};
-use crate::rendezvous::{RendezvousPoint, RendezvousRequest};
+use crate::rendezvous_request::RendezvousRequest;
+use crate::rendezvous_request::point::RendezvousPoint;
 use crate::service::tests::service;
 use crate::{Service, limits};
 

@@ -9,8 +9,8 @@ use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::Points;
 use super::retry::PointEvent;
-use crate::intro::point::{self, EstablishedPoint, IntroError};
-use crate::intro::store::{FormPhase, PointClaim};
+use crate::intro_point::store::{FormPhase, PointClaim};
+use crate::intro_point::{self, EstablishedPoint, IntroError};
 
 impl Points {
     /// Returns a point's relay as the directory has it now.
@@ -50,12 +50,13 @@ impl Points {
         let is_essential =
             slot.is_some_and(|slot| self.table.is_essential(&self.local, slot.into()));
         let purpose = if is_essential { Purpose::Point } else { Purpose::Look };
-        let description = point::describe(relay, &claim.keys).map_err(failed)?;
+        let description = intro_point::describe(relay, &claim.keys).map_err(failed)?;
         let path = self.paths.slot(slot);
         let built = self.pool.build_point_circuit(purpose, self.is_direct, relay, path).await;
         let built = built.map_err(|error| failed(error.into()))?;
         self.wait_until_active(slot, claim, &description).await?;
-        let point = point::establish(built, relay, &claim.keys, self.dos, &self.introductions);
+        let point =
+            intro_point::establish(built, relay, &claim.keys, self.dos, &self.introductions);
         let point = Arc::new(point.await.map_err(failed)?);
         claim.set_established(core, &point);
         self.table.note_point_up();

@@ -9,7 +9,7 @@ use rustbalance_types::role::Role;
 
 use super::Points;
 use super::retry::{PointEvent, RetryState};
-use crate::intro::store::{FormPhase, PointClaim, PointPlace};
+use crate::intro_point::store::{FormPhase, PointClaim, PointPlace};
 
 impl Points {
     /// Establish such points, for as long as the future is polled. The slots claim theirs first.

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use tor_hscrypto::pk::HsIntroPtSessionIdKey;
 
-use crate::intro::point::PointKeys;
+use crate::intro_point::PointKeys;
 use crate::limits;
 
 /// One of them; `C` is its circuit, which closes when it is dropped.
@@ -94,7 +94,7 @@ mod tests {
     use std::time::{Duration, Instant};
 
     use super::LingeringPoints;
-    use crate::intro::point::PointKeys;
+    use crate::intro_point::PointKeys;
     use crate::limits;
 
     /// A circuit that closes when the other handle says so, and is open while both exist.

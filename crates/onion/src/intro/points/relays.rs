@@ -13,8 +13,8 @@ use tor_linkspec::{HasRelayIds as _, OwnedCircTarget, RelayIds};
 use tor_netdir::{NetDir, NetDirProvider, Timeliness};
 use tor_relay_selection::{RelayExclusion, RelaySelector, RelayUsage};
 
+use crate::descriptor::relay_of;
 use crate::intro::reservations::RelayReservations;
-use crate::publish::descriptor::relay_of;
 use crate::table::InstanceTable;
 
 /// The relays of one instance's points, without those of lingering points.

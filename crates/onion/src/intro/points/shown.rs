@@ -63,8 +63,8 @@ mod tests {
 
     use super::ShownPoints;
     use crate::Service;
-    use crate::publish::descriptor::point_name;
-    use crate::publish::descriptor::tests::point;
+    use crate::descriptor::point_name;
+    use crate::descriptor::tests::point;
     use crate::service::tests::service;
 
     /// Whether the publisher has been woken since the last call.

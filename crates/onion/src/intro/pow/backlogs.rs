@@ -8,8 +8,8 @@ use std::time::Instant;
 use rustbalance_types::counters::InstanceCounters;
 use tokio::sync::Notify;
 
-use crate::intro::backlog::Backlog;
-use crate::intro::point::Introduction;
+use crate::intro_point::Introduction;
+use crate::intro_point::backlog::Backlog;
 use crate::limits::POW_BATCH;
 
 /// The backlogs of all instances of a service.

@@ -15,12 +15,14 @@ use tor_hscrypto::pk::HsBlindId;
 use super::PowDefence;
 use super::flood::FloodControl;
 use super::nonces::NonceFile;
-use super::seeds::{LiveSeed, Puzzle, SlotSeed};
+use super::seeds::{LiveSeed, SlotSeed};
 use super::stored_effort::StoredEffort;
-use crate::Service;
-use crate::intro::store::FormPhase;
+use crate::config::ServiceSettings;
+use crate::descriptor::period::PeriodKeys;
+use crate::intro_point::store::FormPhase;
 use crate::limits::POW_SYNC_MS;
-use crate::publish::period::PeriodKeys;
+use crate::puzzle::Puzzle;
+use crate::table::InstanceTable;
 
 /// Keeps the seeds and the effort of one service. Writes the last nonces when it is dropped.
 pub(crate) struct PowControl {
@@ -63,12 +65,13 @@ impl PowControl {
     /// Points are renewed only while the service `has_all_keys` of its live periods.
     pub(crate) fn poll(
         &mut self,
-        service: &Service,
+        settings: &ServiceSettings,
+        table: &InstanceTable,
+        pow: &PowDefence,
         has_all_keys: bool,
         now: Instant,
         now_seconds: u64,
     ) {
-        let Some(pow) = &service.pow else { return };
         if self.poll_at.is_some_and(|at| now < at) {
             return;
         }
@@ -87,8 +90,8 @@ impl PowControl {
             self.stored = StoredEffort::read(&self.directory, now_seconds);
             FloodControl::resume(pow, self.stored, now)
         });
-        let is_active = service.form_points().phase() == FormPhase::Active;
-        flood.poll(service, pow, is_active && has_all_keys, now);
+        let is_active = table.form_points().phase() == FormPhase::Active;
+        flood.poll(settings, table, pow, is_active && has_all_keys, now);
         let current = flood.to_stored(pow, now_seconds);
         if is_active {
             self.store(current, now);

@@ -9,8 +9,9 @@ use super::effort::{EffortControl, QueueLoad};
 use super::rate::{self, Completions};
 use super::renewal::{FloodSigns, PointRenewal};
 use super::stored_effort::StoredEffort;
-use crate::Service;
+use crate::config::ServiceSettings;
 use crate::limits::POW_UPDATE_SECONDS;
+use crate::table::InstanceTable;
 
 /// The state of these decisions.
 pub(super) struct FloodControl {
@@ -49,17 +50,18 @@ impl FloodControl {
     /// Close superseded points if HSDirs have their successors, and decide anew if that is due.
     pub(super) fn poll(
         &mut self,
-        service: &Service,
+        settings: &ServiceSettings,
+        table: &InstanceTable,
         pow: &PowDefence,
         may_change_points: bool,
         now: Instant,
     ) {
-        let points = service.form_points();
+        let points = table.form_points();
         let superseded = points.superseded();
         if !superseded.is_empty() {
             *pow.renewing_at() = Some(now);
-            if may_change_points && service.have_hsdirs_replaced(&superseded) {
-                let service = &service.settings.name;
+            if may_change_points && table.have_hsdirs_replaced(&superseded) {
+                let service = &settings.name;
                 tracing::info!(
                     service,
                     "HSDirs have the renewed introduction points: the old ones close"
@@ -72,16 +74,16 @@ impl FloodControl {
         }
         self.updated_at = now;
         let load = pow.queue.with(|queue| queue.take_load(pow.suggested_effort(), now));
-        self.update_rate(service, pow, load, now);
-        self.update_effort(service, pow, load, now);
+        self.update_rate(settings, table, pow, load, now);
+        self.update_effort(settings, pow, load, now);
         let signs = FloodSigns {
             suggested: pow.suggested_effort(),
             outbid: load.outbid,
-            can_renew: may_change_points && superseded.is_empty() && service.is_accepted(),
-            swapped_at: service.swapped_at(),
+            can_renew: may_change_points && superseded.is_empty() && table.is_accepted(),
+            swapped_at: table.swapped_at(),
         };
         if self.renewal.is_due(signs, now) {
-            let service = &service.settings.name;
+            let service = &settings.name;
             tracing::info!(
                 service,
                 "renewing introduction points, so that clients fetch the puzzle"
@@ -91,9 +93,16 @@ impl FloodControl {
         }
     }
 
-    fn update_rate(&mut self, service: &Service, pow: &PowDefence, load: QueueLoad, now: Instant) {
+    fn update_rate(
+        &mut self,
+        settings: &ServiceSettings,
+        table: &InstanceTable,
+        pow: &PowDefence,
+        load: QueueLoad,
+        now: Instant,
+    ) {
         let mut totals = Completions::default();
-        for counters in service.local_instances().iter().map(|local| &local.counters) {
+        for counters in table.local_instances().iter().map(|local| &local.counters) {
             totals.completed += counters.rendezvous_total();
             totals.lost +=
                 counters.rendezvous_braked_total() + counters.rendezvous_given_up_total();
@@ -112,7 +121,7 @@ impl FloodControl {
         pow.queue.with(|queue| {
             let rate = match pow.is_rate_auto.load(Relaxed) {
                 true => rate::next_auto(queue.rate(), completions),
-                false => service.settings.pow.queue_rate,
+                false => settings.pow.queue_rate,
             };
             queue.set_rate(rate, now);
         });
@@ -120,13 +129,13 @@ impl FloodControl {
 
     fn update_effort(
         &mut self,
-        service: &Service,
+        settings: &ServiceSettings,
         pow: &PowDefence,
         load: QueueLoad,
         now: Instant,
     ) {
         let effort = self.effort.update(pow.suggested_effort(), load, now);
-        let service = &service.settings.name;
+        let service = &settings.name;
         match (pow.own_effort.swap(effort, Relaxed), effort) {
             (0, 1..) => {
                 tracing::warn!(service, "introductions are backing up: clients must solve a puzzle")

@@ -15,18 +15,10 @@ use rustbalance_vault::PeriodCredentials;
 use tor_hscrypto::pk::HsBlindId;
 
 use super::nonces::SpentNonces;
-use super::v1::SeedVerifier;
+use crate::descriptor::period::PeriodKeys;
 use crate::limits::{POW_EFFORT_MAX, POW_SEED_OVERLAP_SECONDS, POW_SEED_SECONDS};
-use crate::publish::period::PeriodKeys;
-
-/// What the line `pow-params` of a descriptor says.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Puzzle {
-    pub(super) seed: [u8; 32],
-    /// When it expires, in seconds since the epoch.
-    pub(super) expires_seconds: u64,
-    pub(crate) effort: u32,
-}
+use crate::puzzle::Puzzle;
+use crate::puzzle::v1::SeedVerifier;
 
 impl Puzzle {
     /// The puzzle that every node has for a period at this time; `None` without credentials.

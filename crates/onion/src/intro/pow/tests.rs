@@ -23,17 +23,19 @@ use tor_netdir::testprovider::TestNetDirProvider;
 use tor_netdoc::doc::hsdesc::pow::PowParams;
 
 use super::backlogs::SharedBacklogs;
-use super::{PowControl, PowDefence, Puzzle, v1};
+use super::{PowControl, PowDefence};
 use crate::config::PowSettings;
-use crate::intro::accept::{IntroductionError, accept, check_point};
-use crate::intro::backlog::Backlog;
-use crate::intro::point::{Introduction, PointKeys};
+use crate::descriptor::period::PeriodKeys;
+use crate::descriptor::tests::{keys, point};
+use crate::descriptor::{Offer, build};
+use crate::intro::accept::{accept, check_point};
+use crate::intro::client::IntroductionError;
+use crate::intro_point::backlog::Backlog;
+use crate::intro_point::{Introduction, PointKeys};
 use crate::limits::{POW_BATCH, POW_QUEUE_MIN, POW_SEED_OVERLAP_SECONDS, POW_SEED_SECONDS};
-use crate::publish::descriptor::tests::{keys, point};
-use crate::publish::descriptor::{Offer, build};
-use crate::publish::period::PeriodKeys;
-use crate::rendezvous::RendezvousPoint;
+use crate::puzzle::{Puzzle, v1};
 use crate::rendezvous::session::{introduce2, parsed};
+use crate::rendezvous_request::point::RendezvousPoint;
 use crate::{Service, ServiceSettings};
 
 /// The time of the tests, in seconds since the epoch.
@@ -86,7 +88,14 @@ impl<'a> PowProcess<'a> {
     fn poll(&mut self, seconds: u64) -> Puzzle {
         self.now += Duration::from_secs(1);
         let pow = self.service.pow.as_ref().expect("it is on");
-        self.control.poll(&self.service, true, self.now, seconds);
+        self.control.poll(
+            &self.service.settings,
+            &self.service.table,
+            pow,
+            true,
+            self.now,
+            seconds,
+        );
         let puzzles = self.control.puzzles(pow, [self.period].into_iter(), self.now, seconds);
         puzzles[0].expect("the period has credentials")
     }

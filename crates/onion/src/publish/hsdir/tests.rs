@@ -6,11 +6,11 @@ use tor_hscrypto::Subcredential;
 use tor_netdir::params::NetParameters;
 
 use super::{Held, outer_revision, read};
-use crate::limits;
-use crate::publish::descriptor;
-use crate::publish::descriptor::tests::{keys, point};
-use crate::publish::period::{PeriodKeys, ReadKeys};
+use crate::descriptor::download::is_padded;
+use crate::descriptor::period::{PeriodKeys, ReadKeys};
+use crate::descriptor::tests::{keys, point};
 use crate::publish::published::Digest;
+use crate::{descriptor, limits};
 
 /// A document of ours with two points.
 fn document(keys: &PeriodKeys, revision: u64) -> String {
@@ -73,7 +73,7 @@ fn the_counter_is_the_documents_and_not_what_stands_before_it() {
 fn only_a_signed_descriptor_may_exceed_the_bound_on_bytes() {
     let keys = keys();
     let (text, padding) = (document(&keys, 7), "@x\n".repeat(100));
-    let is_padded = |text: &str| super::is_padded(text.as_bytes(), &keys.read_keys().blinded, 200);
+    let is_padded = |text: &str| is_padded(text.as_bytes(), &keys.read_keys().blinded, 200);
     assert!(!is_padded(&text) && !is_padded("404 not here\n"));
     assert!(is_padded(&padding) && is_padded(&(padding.clone() + &text)));
     assert!(is_padded(&(text + &padding)));

@@ -4,38 +4,15 @@
 use std::time::{Duration, Instant};
 
 use super::Publisher;
+use super::action::PublisherAction;
+use super::announcement::{AnnouncementDone, Announcing};
 use super::live::Live;
-use super::outside::{Now, PublisherAction};
+use super::now::Now;
 use super::round::Round;
 use crate::limits;
 use crate::publish::fence::NotAnnounced;
-use crate::publish::permit::Reason;
 use crate::publish::published::Digest;
-
-#[derive(Clone, Debug)]
-pub(super) struct Announcement {
-    pub(super) round: u64,
-    pub(super) key: [u8; 32],
-    /// The counter of all its documents.
-    pub(super) counter: u64,
-    pub(super) documents: Vec<u128>,
-}
-
-#[derive(Clone, Debug)]
-pub(super) struct AnnouncementDone {
-    pub(super) round: u64,
-    pub(super) end: Result<(), NotAnnounced>,
-}
-
-/// How far the announcement of a round is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Announcing {
-    /// To be made at this time.
-    Waiting(Instant),
-    Running,
-    /// Made, or not needed: the round is uploaded.
-    Done,
-}
+use crate::service::permit::Reason;
 
 impl Publisher {
     pub(super) fn take_announcements(&mut self, now: Instant) -> Vec<PublisherAction> {

@@ -6,7 +6,9 @@ use rand::CryptoRng;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::Publisher;
-use super::outside::{NetworkView, Now, PublisherAction};
+use super::action::PublisherAction;
+use super::network_view::NetworkView;
+use super::now::Now;
 use super::round::Round;
 use super::verification::{HsdirAnswer, Remedy};
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use rustbalance_vault::{Ending, NoCredentials, ServiceKeys};
 
 use super::Publisher;
-use super::outside::Now;
+use super::now::Now;
 use crate::limits::CREDENTIALS_WARN_SECONDS;
 use crate::status::{KeysState, KeysStatus, ServiceState};
 

@@ -10,12 +10,12 @@ use tor_hscrypto::Subcredential;
 use tor_hscrypto::pk::HsBlindId;
 use tor_netdir::NetDir;
 
-use super::outside::Now;
+use super::now::Now;
 use super::round::{DueUpload, FollowUp, Round, RoundError, UploadDone};
 use super::timetable::{Timetable, Urgency};
+use crate::descriptor::hash_ring::live_rings;
+use crate::descriptor::period::{Period, PeriodError};
 use crate::limits;
-use crate::publish::hash_ring::live_rings;
-use crate::publish::period::{Period, PeriodError};
 use crate::status::DescriptorStatus;
 
 pub(super) struct Live {

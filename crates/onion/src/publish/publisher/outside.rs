@@ -18,95 +18,32 @@ use rustbalance_runtime::{self as runtime, Mailbox};
 use rustbalance_tor::stack::{CircuitPool, TorStack};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tor_linkspec::OwnedCircTarget;
-use tor_netdir::{NetDir, Timeliness};
+use tor_netdir::Timeliness;
 
-use super::announcing::{Announcement, AnnouncementDone};
-use super::partition_probe::{ProbeRequest, ProbeResult};
+use super::action::PublisherAction;
+use super::announcement::{Announcement, AnnouncementDone};
+use super::network_view::NetworkView;
+use super::now::Now;
+use super::probe_request::{ProbeRequest, ProbeResult};
 use super::queued::QueuedUpload;
 use super::round::{DueUpload, UploadDone, UploadEnd};
 use super::verification::{HsdirAnswer, Question};
 use super::{Event, Publisher};
+use crate::descriptor::period::ReadKeys;
 use crate::external::remote::probe::{Presence, probe};
-use crate::intro::store::PointWriter;
 use crate::limits;
 use crate::publish::fence::Fence;
 use crate::publish::hsdir::{self, Held, UploadError};
 use crate::publish::notice::{UploadNotice, UploadObserver, UploadStep};
-use crate::publish::period::ReadKeys;
 use crate::service::Service;
 
 /// How often the loop polls what sends no event: the clock and links.
 const POLL: Duration = Duration::from_secs(limits::PUBLISHER_POLL_SECONDS);
 
-/// The time, by both clocks.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Now {
-    /// By the monotonic clock: waits use it.
-    pub(super) instant: Instant,
-    /// By the wall clock, which the Tor network uses.
-    pub(super) wall: SystemTime,
-}
-
 impl Now {
     fn read() -> Now {
         Now { instant: Instant::now(), wall: SystemTime::now() }
     }
-
-    pub(super) fn seconds(self) -> u64 {
-        let since = self.wall.duration_since(SystemTime::UNIX_EPOCH);
-        since.map_or(0, |since| since.as_secs())
-    }
-}
-
-/// The state of Tor's network when an event is taken in.
-#[derive(Clone, Default)]
-pub(super) struct NetworkView {
-    pub(super) netdir: Option<Arc<NetDir>>,
-    /// How far our clock is off, as relays report: positive when it is behind theirs.
-    pub(super) clock_skew_ms: Option<i64>,
-    /// The proof that our clock is too fast to publish with, in words, if there is one.
-    pub(super) proof_of_fast_clock: Option<String>,
-    /// Why no relay can be reached, in words, if none can.
-    pub(super) unreachable: Option<String>,
-    pub(super) is_refused_circuits: bool,
-}
-
-/// A skew of our clock in words; positive when it is behind.
-pub(super) fn in_words(skew_ms: i64) -> String {
-    let side = if skew_ms > 0 { "slow" } else { "fast" };
-    format!("{} s {side}", skew_ms.unsigned_abs() / 1000)
-}
-
-impl NetworkView {
-    /// Why our clock is too fast to publish with, if it is.
-    pub(super) fn fast_clock(&self) -> Option<String> {
-        let (skew, proof) = (in_words(self.clock_skew_ms?), self.proof_of_fast_clock.as_ref()?);
-        Some(format!(
-            "this machine's clock is {skew}, as {proof}: nothing is published until it is set"
-        ))
-    }
-
-    /// An obstacle, with the reason why no relay can be reached, if there is one.
-    pub(super) fn explained(&self, obstacle: &str) -> String {
-        match &self.unreachable {
-            Some(why) => format!("{obstacle}: {why}"),
-            None => obstacle.to_owned(),
-        }
-    }
-}
-
-/// Turns what an HSDir holds into the answer to its question.
-pub(super) type ToAnswer = Box<dyn FnOnce(Held) -> HsdirAnswer + Send>;
-
-/// What the publisher has decided to do now; its end comes back as an [`Event`].
-pub(super) enum PublisherAction {
-    Announce(Announcement),
-    /// Ask an HSDir what clients get from it.
-    Probe(ProbeRequest),
-    /// Upload a descriptor to an HSDir. The permit is given back when the upload has ended.
-    Upload(QueuedUpload, OwnedSemaphorePermit),
-    /// Ask an HSDir what it holds. The permit is given back when it has answered.
-    Ask(Box<Question>, ToAnswer, OwnedSemaphorePermit),
 }
 
 /// Tor's network, as the loop uses it.
@@ -149,7 +86,7 @@ impl Publisher {
         // Clients come to inherited points before any upload.
         self.note_directory(&network.view(), Instant::now());
         self.follow_puzzles(Now::read());
-        let mut writer = PointWriter::begin(&self.service, self.keys.clone(), self.fence.is_some());
+        let mut writer = self.service.begin_point_writer(self.keys.clone(), self.fence.is_some());
         tokio::join!(self.follow_events(network), writer.run());
     }
 

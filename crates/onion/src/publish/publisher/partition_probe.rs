@@ -24,42 +24,16 @@ use tor_linkspec::OwnedCircTarget;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::Publisher;
+use super::action::PublisherAction;
 use super::live::Live;
-use super::outside::{NetworkView, Now, PublisherAction};
+use super::network_view::NetworkView;
+use super::now::Now;
+use super::probe_request::{ProbeRequest, ProbeResult};
 use super::round::Round;
+use crate::descriptor::hash_ring::RingPosition;
 use crate::limits;
-use crate::publish::hash_ring::RingPosition;
 use crate::publish::hsdir::Held;
-use crate::publish::period::ReadKeys;
-use crate::publish::permit::Reason;
-
-/// Which relays are asked, and what, for the probe with this number.
-#[expect(clippy::large_enum_variant, reason = "a few are made in a minute")]
-pub(super) enum ProbeRequest {
-    /// An HSDir: what clients get from it.
-    Hsdir {
-        number: u64,
-        hsdir: OwnedCircTarget,
-        /// The keys to ask with, and to read the answer.
-        keys: ReadKeys,
-    },
-    /// The relays of introduction points of other machines: whether these are there.
-    Points { number: u64, points: Vec<IntroPointDesc> },
-}
-
-/// What relays have answered for the probe with this number.
-pub(super) enum ProbeResult {
-    Hsdir {
-        number: u64,
-        key: HsBlindId,
-        held: Held,
-    },
-    Points {
-        number: u64,
-        /// Whether each of them has said that it has no such point.
-        are_gone: bool,
-    },
-}
+use crate::service::permit::Reason;
 
 /// The probes of a machine that is alone.
 #[derive(Default)]

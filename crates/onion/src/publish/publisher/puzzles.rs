@@ -2,9 +2,9 @@
 //! effort, also where only other nodes of the cluster have proof of work.
 
 use super::Publisher;
-use super::outside::Now;
+use super::now::Now;
 use super::timetable::Urgency;
-use crate::intro::pow::Puzzle;
+use crate::puzzle::Puzzle;
 
 impl Publisher {
     /// Give each live period its puzzle, and want a round where that has changed.
@@ -35,7 +35,14 @@ impl Publisher {
     fn own_puzzles(&mut self, now: Now) -> Option<Vec<Option<Puzzle>>> {
         let pow = self.service.pow.as_ref()?;
         let has_all_keys = self.periods.lacks().is_none();
-        self.pow.poll(&self.service, has_all_keys, now.instant, now.seconds());
+        self.pow.poll(
+            &self.service.settings,
+            &self.service.table,
+            pow,
+            has_all_keys,
+            now.instant,
+            now.seconds(),
+        );
         let periods = self.periods.live.iter().map(|live| &live.period.keys);
         Some(self.pow.puzzles(pow, periods, now.instant, now.seconds()))
     }

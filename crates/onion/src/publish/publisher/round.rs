@@ -16,17 +16,17 @@ use tor_linkspec::{HasRelayIds as _, OwnedCircTarget, RelayIds};
 use tor_netdir::NetDir;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
-use super::announcing::{Announcement, Announcing};
-use super::outside::Now;
+use super::announcement::{Announcement, Announcing};
+use super::now::Now;
 use super::verification::Question;
+use crate::descriptor::hash_ring::RingPosition;
+use crate::descriptor::period::{Period, PeriodError, ReadKeys};
+use crate::descriptor::spread::Spread;
+use crate::descriptor::{self, Descriptor, DescriptorError, DescriptorTerms, point_name};
 use crate::limits;
-use crate::publish::descriptor::{self, Descriptor, DescriptorError, DescriptorTerms, point_name};
-use crate::publish::hash_ring::RingPosition;
 use crate::publish::hsdir::HeldDescriptor;
-use crate::publish::period::{Period, PeriodError, ReadKeys};
 use crate::publish::published::Digest;
 use crate::publish::revision::{RevisionError, Revisions};
-use crate::publish::spread::Spread;
 use crate::status::{DescriptorStatus, Position, Share, UploadState, UploadStatus, VariantStatus};
 
 /// Why a round could not be built; then nothing was published.

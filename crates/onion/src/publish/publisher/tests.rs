@@ -18,9 +18,9 @@ use rustbalance_vault::{Locked, ServiceKeys};
 
 use self::world::{Begun, DAY, HOUR, MINUTE, QUIET, SECOND, STORM, World, seed};
 use super::Event;
-use super::outside::NetworkView;
+use super::network_view::NetworkView;
 use crate::limits;
-use crate::publish::permit::Reason;
+use crate::service::permit::Reason;
 use crate::status::{KeysState, PublisherStatus, ServiceState};
 
 impl World {

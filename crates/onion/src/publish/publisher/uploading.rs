@@ -9,16 +9,17 @@ use tor_hscrypto::pk::HsBlindId;
 use tor_netdir::NetDir;
 
 use super::Publisher;
-use super::announcing::Announcing;
+use super::action::PublisherAction;
+use super::announcement::Announcing;
 use super::live::SuspectHsDir;
-use super::outside::{NetworkView, Now, PublisherAction};
+use super::network_view::NetworkView;
+use super::now::Now;
 use super::round::{Round, RoundError, UploadDone, UploadEnd, next_revision};
+use crate::descriptor::spread::{Board, spread};
+use crate::descriptor::{self, DescriptorError, short_name};
 use crate::limits::{ACCEPTED_BY_ALL_SECONDS_MAX, DESCRIPTOR_BYTES_GOOD_MAX};
-use crate::publish::descriptor::{self, DescriptorError};
 use crate::publish::hsdir::HeldDescriptor;
-use crate::publish::spread::{Board, spread};
 use crate::status::DescriptorStatus;
-use crate::table::short_name;
 
 impl Publisher {
     pub(super) fn begin_rounds(&mut self, view: &NetworkView, now: Now, rng: &mut dyn CryptoRng) {

@@ -31,11 +31,11 @@ use tor_hscrypto::pk::HsBlindId;
 use tor_linkspec::OwnedCircTarget;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
-use super::outside::Now;
+use super::now::Now;
 use super::round::UploadName;
+use crate::descriptor::period::ReadKeys;
 use crate::limits;
 use crate::publish::hsdir::{Held, HeldDescriptor};
-use crate::publish::period::ReadKeys;
 use crate::publish::published::Published;
 use crate::status::{HeldState, HeldStatus, Position, Share, Verification};
 

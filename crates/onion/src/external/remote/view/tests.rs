@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::{Foreign, LIFETIME, Presence, RemoteView};
+use crate::descriptor::tests::point;
 use crate::limits;
-use crate::publish::descriptor::tests::point;
 
 /// A descriptor with these points.
 fn found(revision: u64, points: &[IntroPointDesc]) -> Foreign {

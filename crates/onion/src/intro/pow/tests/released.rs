@@ -9,7 +9,7 @@ use tor_hscrypto::pow::v1::Seed;
 use tor_hscrypto::time::TimePeriod;
 
 use super::{PowProcess, START, state};
-use crate::publish::period::PeriodKeys;
+use crate::descriptor::period::PeriodKeys;
 
 fn fixture(name: &str) -> PathBuf {
     rustbalance_lab::repository().join("tests/no_network/released/stored").join(name)

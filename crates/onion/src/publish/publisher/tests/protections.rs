@@ -8,12 +8,12 @@ use tor_checkable::Timebound as _;
 use tor_netdoc::doc::hsdesc::HsDesc;
 
 use super::world::{HOUR, MINUTE, QUIET, World, seed};
-use crate::external::ExternalConfig;
-use crate::publish::descriptor::tests::point;
-use crate::publish::period::ReadKeys;
+use crate::descriptor::period::ReadKeys;
+use crate::descriptor::tests::point;
 use crate::publish::publisher::Event;
 use crate::status::Engine;
 use crate::table::ClusterTerms;
+use crate::table::external_instance::ExternalConfig;
 use crate::{Instances, ServiceSettings};
 
 impl World {

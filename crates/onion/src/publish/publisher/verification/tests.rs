@@ -9,19 +9,19 @@ use tor_netdir::testnet::{construct_custom_netdir_with_params, simple_net_func};
 use tor_netdoc::doc::netstatus::Lifetime;
 
 use super::{Question, Remedy, Scope, Verifier};
+use crate::descriptor::Offer;
+use crate::descriptor::hash_ring::live_rings;
+use crate::descriptor::period::Period;
+use crate::descriptor::spread::{Board, InstancePoints, spread};
+use crate::descriptor::tests::point;
 use crate::limits;
-use crate::publish::descriptor::Offer;
-use crate::publish::descriptor::tests::point;
-use crate::publish::hash_ring::live_rings;
 use crate::publish::hsdir::{Held, HeldDescriptor};
-use crate::publish::period::Period;
 use crate::publish::published::{Digest, Published};
-use crate::publish::publisher::outside::Now;
+use crate::publish::publisher::now::Now;
 use crate::publish::publisher::round::{
     FollowUp, Round, UploadDone, UploadEnd, UploadName, next_revision,
 };
 use crate::publish::revision::Revisions;
-use crate::publish::spread::{Board, InstancePoints, spread};
 use crate::status::HeldState;
 
 /// This moment, by both clocks.

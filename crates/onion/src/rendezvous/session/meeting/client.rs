@@ -6,7 +6,7 @@ use tor_cell::relaycell::msg::{Body as _, Introduce1, Introduce2};
 use tor_hscrypto::Subcredential;
 use tor_proto::client::circuit::handshake::hs_ntor::{HsNtorClientState, HsNtorServiceInfo};
 
-use crate::intro::point::PointKeys;
+use crate::intro_point::PointKeys;
 
 /// A client that has the point from a descriptor of the period with this subcredential.
 pub(super) fn client(point: &PointKeys, subcredential: Subcredential) -> HsNtorClientState {

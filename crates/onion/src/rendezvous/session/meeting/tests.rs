@@ -5,9 +5,9 @@ use std::sync::Arc;
 use tor_hscrypto::Subcredential;
 use tor_proto::client::circuit::handshake::KeyGenerator as _;
 
-use super::ClientHandshake;
 use super::client::{client, introduce2, parsed, passed_on};
-use crate::intro::point::PointKeys;
+use crate::intro_point::PointKeys;
+use crate::rendezvous_request::handshake::{ClientHandshake, HOP_KEY_BYTES};
 
 /// A handshake with a new client.
 pub(crate) fn handshake() -> ClientHandshake {
@@ -29,7 +29,7 @@ fn both_ends_have_the_same_keys_in_every_live_period() {
         assert!(plaintext.starts_with(b"hello"));
         let (ours, answer) = ours.into_parts().expect("the client's key is sound");
         let theirs = client.client_receive_rend(&answer).expect("the answer is ours");
-        let theirs = theirs.expand(super::HOP_KEY_BYTES).expect("there are so many");
+        let theirs = theirs.expand(HOP_KEY_BYTES).expect("there are so many");
         assert_eq!(ours[..], theirs[..]);
     }
 }

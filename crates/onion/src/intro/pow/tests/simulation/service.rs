@@ -11,18 +11,18 @@ use tor_linkspec::RelayIds;
 
 use super::clients::VisitAttempt;
 use crate::config::PowSettings;
-use crate::intro::point::PointKeys;
+use crate::descriptor::short_name;
 use crate::intro::pow::effort::EffortControl;
 use crate::intro::pow::nonces::{NonceKey, SpentNonces};
 use crate::intro::pow::queue::{Priority, SharedEffortQueue};
 use crate::intro::pow::renewal::{FloodSigns, PointRenewal};
-use crate::intro::store::{FormPoints, KnownPoint, PointClaim, PointPlace};
+use crate::intro_point::PointKeys;
+use crate::intro_point::store::{FormPoints, KnownPoint, PointClaim, PointPlace};
 use crate::limits::{
     INTRO_POINTS_DEFAULT, INTRODUCTIONS_PER_POINT_MAX, INTRODUCTIONS_PER_POINT_MIN,
     POW_SEED_OVERLAP_SECONDS, POW_SEED_SECONDS, POW_UPDATE_SECONDS,
 };
 use crate::publish::publisher::pacing::Pacing;
-use crate::table::short_name;
 
 /// The times of a new point's circuit, of an upload, and of closing the old points.
 const ESTABLISHING: Duration = Duration::from_secs(3);

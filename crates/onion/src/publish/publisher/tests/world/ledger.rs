@@ -9,14 +9,14 @@ use futures::future::BoxFuture;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::{Happening, Kept, MINUTE, World, name, relay};
+use crate::descriptor::hash_ring::live_rings;
+use crate::descriptor::period::Period;
 use crate::publish::fence::{Announced, Fence, NotAnnounced};
-use crate::publish::hash_ring::live_rings;
 use crate::publish::hsdir::{Held, HeldDescriptor};
-use crate::publish::period::Period;
-use crate::publish::permit::Reason;
 use crate::publish::publisher::Event;
-use crate::publish::publisher::announcing::{Announcement, AnnouncementDone};
-use crate::publish::publisher::partition_probe::{ProbeRequest, ProbeResult};
+use crate::publish::publisher::announcement::{Announcement, AnnouncementDone};
+use crate::publish::publisher::probe_request::{ProbeRequest, ProbeResult};
+use crate::service::permit::Reason;
 
 /// What is announced under each blinded key.
 type Announcements = BTreeMap<[u8; 32], Announced>;

@@ -1,0 +1,261 @@
+//! Builds and signs the descriptor.
+//!
+//! The signing key and its certificate by the blinded key are the period's credentials, which the
+//! vault provides; the signing key is the same for all descriptors of a period, as C tor's. arti's
+//! builder makes the points' certificates from their public keys. A descriptor names at most
+//! [`limits::INTRO_POINTS_MAX`] points: C tor clients reject the whole descriptor above that, and
+//! arti's builder does not check it. See rend-spec-v3, section 2.4.
+
+pub(crate) mod download;
+pub mod hash_ring;
+pub mod period;
+pub mod point_text;
+pub(crate) mod public_lines;
+pub(crate) mod spread;
+
+use std::num::NonZeroU8;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use rand::seq::SliceRandom as _;
+use rand::{CryptoRng, RngExt as _};
+use rustbalance_vault::client_keys::ClientKey;
+use rustbalance_vault::{NoCredentials, PeriodCredentials, SignError};
+use tor_cell::chancell::msg::HandshakeType;
+use tor_hscrypto::RevisionCounter;
+use tor_hscrypto::pk::HsIntroPtSessionIdKey;
+use tor_linkspec::decode::Strictness;
+use tor_linkspec::{OwnedChanTargetBuilder, RelayIds};
+use tor_llcrypto::pk::curve25519;
+use tor_netdir::params::NetParameters;
+use tor_netdoc::NetdocBuilder as _;
+use tor_netdoc::doc::hsdesc::{HsDesc, HsDescBuilder, IntroPointDesc};
+use tor_protover::{Protocols, named};
+use tor_units::IntegerMinutes;
+
+use self::period::{PeriodKeys, client_keypair};
+use crate::limits;
+use crate::puzzle::v1::sign_with;
+
+/// Why a descriptor could not be built.
+#[derive(Debug, thiserror::Error)]
+pub enum DescriptorError {
+    /// More points than clients accept.
+    #[error("{count} introduction points are more than the {max} that clients accept")]
+    TooManyPoints {
+        /// How many there were.
+        count: usize,
+        /// How many there may be.
+        max: u8,
+    },
+    /// There are no credentials for the period.
+    #[error(transparent)]
+    NoCredentials(#[from] NoCredentials),
+    /// The signing key's certificate could not be made.
+    #[error(transparent)]
+    Certificate(#[from] SignError),
+    /// The document could not be encoded.
+    #[error("cannot encode the descriptor: {0}")]
+    Encode(String),
+    /// The document is larger than clients should have to fetch, or than HSDirs accept.
+    #[error("a descriptor with {points} points has {bytes} bytes; the limit is {max}")]
+    TooLarge {
+        /// Introduction points in it.
+        points: usize,
+        /// Its size.
+        bytes: usize,
+        /// The size that it may have.
+        max: usize,
+    },
+}
+
+/// The features that a descriptor offers its clients: those that every instance with points in it
+/// supports. The instance table makes it once for a round; it is the same for all of the round's
+/// documents.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Offer {
+    /// Congestion control with this `cc_sendme_inc`; `None`: an instance has none, or another
+    /// value.
+    pub congestion_control: Option<u8>,
+}
+
+/// The contents that all descriptors of a round have besides their points.
+#[derive(Clone, Copy)]
+pub(crate) struct DescriptorTerms<'a> {
+    /// The features that the instances support.
+    pub(crate) offer: &'a Offer,
+    /// The clients that can read them; `None` for everybody.
+    pub(crate) clients: Option<&'a [ClientKey]>,
+    pub(crate) is_single_onion: bool,
+}
+
+impl<'a> From<&'a Offer> for DescriptorTerms<'a> {
+    fn from(offer: &'a Offer) -> DescriptorTerms<'a> {
+        DescriptorTerms { offer, clients: None, is_single_onion: false }
+    }
+}
+
+/// A signed descriptor, ready for upload.
+#[derive(Clone, Debug)]
+pub struct Descriptor {
+    pub(crate) text: Arc<str>,
+}
+
+/// Whether two points are at one relay: then one descriptor must not name both
+/// (`super::spread`).
+pub(crate) fn at_same_relay(point: &IntroPointDesc, other: &IntroPointDesc) -> bool {
+    point.link_specifiers().iter().any(|specifier| other.link_specifiers().contains(specifier))
+}
+
+/// The identities of a point's relay; `None` when they are not well-formed.
+pub(crate) fn relay_of(point: &IntroPointDesc) -> Option<RelayIds> {
+    let specifiers = point.link_specifiers();
+    let relay = OwnedChanTargetBuilder::from_encoded_linkspecs(Strictness::Standard, specifiers);
+    Some(RelayIds::from_relay_ids(&relay.ok()?.build().ok()?))
+}
+
+/// The consensus's `cc_sendme_inc`, which instances with congestion control use.
+pub(crate) fn sendme_increment(params: &NetParameters) -> u8 {
+    params.cc_sendme_inc.into()
+}
+
+/// The `cc_sendme_inc` of the congestion control that another publisher's descriptor offers.
+pub(crate) fn offered_congestion_control(document: &HsDesc) -> Option<NonZeroU8> {
+    let offered = document.flow_control();
+    offered
+        .filter(|(protocols, _)| protocols.supports_named_subver(named::FLOWCTRL_CC))
+        .map(|(_, increment)| increment)
+}
+
+/// The flow control that we offer: authenticated SENDMEs and congestion control, which doubles a
+/// client's throughput.
+fn flow_control(increment: u8) -> (Protocols, u8) {
+    use tor_protover::named::{FLOWCTRL_AUTH_SENDME, FLOWCTRL_CC};
+    ([FLOWCTRL_AUTH_SENDME, FLOWCTRL_CC].into_iter().collect(), increment)
+}
+
+impl Descriptor {
+    /// The document as HSDirs get it.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+}
+
+/// The largest size of a descriptor with so many points: what HSDirs accept, and, up to the default
+/// number of points, also what clients with the vanguards add-on accept.
+fn size_max(points: usize, params: &NetParameters) -> usize {
+    let accepted = usize::try_from(params.hsdir_max_desc_size.get()).unwrap_or(usize::MAX);
+    match points <= usize::from(limits::INTRO_POINTS_DEFAULT) {
+        true => accepted.min(limits::DESCRIPTOR_BYTES_GOOD_MAX),
+        false => accepted,
+    }
+}
+
+/// A point's unique name: the key under which its relay knows it.
+pub(crate) fn point_name(point: &IntroPointDesc) -> [u8; 32] {
+    let key: &tor_llcrypto::pk::ed25519::PublicKey = point.ipt_sid_key().as_ref();
+    *key.as_bytes()
+}
+
+/// The points in the order of their keys: the order tells nothing about instances, and does not
+/// change while the points do not.
+fn shuffled(points: &[(usize, IntroPointDesc)]) -> Vec<IntroPointDesc> {
+    let mut points: Vec<IntroPointDesc> = points.iter().map(|(_, point)| point.clone()).collect();
+    points.sort_by_cached_key(point_name);
+    points
+}
+
+/// The keys of the `auth-client` lines: the clients', the service's own and random ones, shuffled.
+fn line_keys(
+    clients: &[ClientKey],
+    credentials: &PeriodCredentials,
+    rng: &mut dyn CryptoRng,
+) -> Vec<curve25519::PublicKey> {
+    let own = *client_keypair(credentials.reader_key()).public().as_bytes();
+    let mut keys: Vec<[u8; 32]> = clients.iter().map(|key| key.0).chain([own]).collect();
+    keys.resize_with(keys.len().next_multiple_of(limits::AUTH_LINES_MULTIPLE), || rng.random());
+    keys.shuffle(rng);
+    keys.into_iter().map(curve25519::PublicKey::from).collect()
+}
+
+/// Build and sign the descriptor of one period, with the period's credentials. `points` come with
+/// the numbers of their instances, at most [`limits::INTRO_POINTS_MAX`] of them. `rng` makes the
+/// keys of the encrypted layers.
+///
+/// # Errors
+/// [`DescriptorError`].
+pub fn build(
+    period: &PeriodKeys,
+    points: &[(usize, IntroPointDesc)],
+    revision: u64,
+    offer: &Offer,
+    params: &NetParameters,
+    now: SystemTime,
+    rng: &mut dyn CryptoRng,
+) -> Result<Descriptor, DescriptorError> {
+    build_for(period, points, revision, offer.into(), params, now, rng)
+}
+
+/// [`build`], on these terms.
+pub(crate) fn build_for(
+    period: &PeriodKeys,
+    points: &[(usize, IntroPointDesc)],
+    revision: u64,
+    DescriptorTerms { offer, clients, is_single_onion }: DescriptorTerms<'_>,
+    params: &NetParameters,
+    now: SystemTime,
+    mut rng: &mut dyn CryptoRng,
+) -> Result<Descriptor, DescriptorError> {
+    let count = points.len();
+    if count > usize::from(limits::INTRO_POINTS_MAX) {
+        return Err(DescriptorError::TooManyPoints { count, max: limits::INTRO_POINTS_MAX });
+    }
+    let credentials = period.credentials.as_ref().map_err(NoCredentials::clone)?;
+    let points = shuffled(points);
+    let expiry = now + Duration::from_secs(limits::DESCRIPTOR_CERT_LIFETIME_SECONDS);
+    let line_keys = clients.map(|clients| line_keys(clients, credentials, rng));
+    let builder = HsDescBuilder::default()
+        .blinded_id(&period.public.blinded)
+        .hs_desc_sign(credentials.signing_key())
+        .hs_desc_sign_cert(credentials.certificate(now)?)
+        .create2_formats(&[HandshakeType::NTOR])
+        .auth_required(None)
+        .is_single_onion_service(is_single_onion)
+        .intro_points(&points)
+        .intro_auth_key_cert_expiry(expiry)
+        .intro_enc_key_cert_expiry(expiry)
+        .flow_control(offer.congestion_control.map(flow_control))
+        .lifetime(IntegerMinutes::new(limits::DESCRIPTOR_LIFETIME_MINUTES))
+        .revision_counter(RevisionCounter::from(revision))
+        .subcredential(period.public.subcredential)
+        .auth_clients(line_keys.as_deref())
+        // No limit here: the size is checked below, with an error that says what to do.
+        .max_generated_len(usize::MAX);
+    let text = sign_with(builder, period.puzzle.as_ref(), |whole| whole.build_sign(&mut rng))
+        .map_err(|error| DescriptorError::Encode(error.to_string()))?;
+    let (text, max) = match clients {
+        // Their lines take room that fewer points would not give back.
+        Some(_) => (Some(text), size_max(usize::MAX, params)),
+        None => {
+            let signing = credentials.signing_key();
+            let padded = public_lines::padded(&text, &period.public, revision, signing, rng);
+            (padded, size_max(count, params))
+        }
+    };
+    let text =
+        text.ok_or_else(|| DescriptorError::Encode("its first layer is unreadable".into()))?;
+    let bytes = text.len();
+    if bytes > max {
+        return Err(DescriptorError::TooLarge { points: count, bytes, max });
+    }
+    Ok(Descriptor { text: text.into() })
+}
+
+/// The first four bytes of a point's key. Two equal ones only keep a point open for longer.
+pub(crate) fn short_name(key: &HsIntroPtSessionIdKey) -> u32 {
+    let [a, b, c, d, ..] = *key.as_bytes();
+    u32::from_be_bytes([a, b, c, d])
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

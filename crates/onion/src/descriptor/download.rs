@@ -1,0 +1,58 @@
+//! One download of a descriptor from one HSDir (rend-spec-v3, section 2.2.6). The publisher reads
+//! its own descriptors with it, and `external::remote` those of other instances.
+
+use rustbalance_tor::circuits::{DirCircuit, RequestError};
+use rustbalance_tor::stack::CircuitPool;
+use rustbalance_tor::turns::Purpose;
+use tor_checkable::SelfSigned as _;
+use tor_dirclient::request::HsDescDownloadRequest;
+use tor_hscrypto::pk::HsBlindId;
+use tor_linkspec::OwnedCircTarget;
+use tor_netdoc::doc::hsdesc::HsDesc;
+
+use crate::defence::{Defence, DefenceFinding};
+
+/// Fetch what an HSDir holds under a blinded key, once. `None`: it holds nothing. `defence` counts
+/// an answer above `bytes_max` that is no signed descriptor.
+///
+/// # Errors
+/// [`RequestError`].
+pub(crate) async fn download(
+    pool: &CircuitPool,
+    defence: &Defence,
+    bytes_max: u64,
+    hsdir: OwnedCircTarget,
+    blinded: HsBlindId,
+) -> Result<Option<String>, RequestError> {
+    pool.turn(Purpose::Look).await?;
+    let request = HsDescDownloadRequest::new(blinded);
+    let answer = pool.ask_hsdir(hsdir, DirCircuit::Client, &request).await;
+    let is_too_large = match &answer {
+        Ok(response) => is_padded(response.output_unchecked(), &blinded, bytes_max),
+        Err(RequestError::Failed(error)) => matches!(
+            &**error,
+            tor_dirclient::Error::RequestFailed(failed)
+                if matches!(failed.error, tor_dirclient::RequestError::ResponseTooLong(_))
+        ),
+        Err(_) => false,
+    };
+    if is_too_large && bytes_max > 0 {
+        defence.note(DefenceFinding::HsdirBytes);
+    }
+    let response = answer?;
+    if response.status_code() == 404 {
+        return Ok(None);
+    }
+    let text = response.into_output_string();
+    text.map(Some).map_err(|error| RequestError::Answer(Box::new(error)))
+}
+
+/// Whether an answer has more than `bytes_max`, and is anything but a descriptor that the blinded
+/// key has signed: the size of that one is the service's choice.
+pub(crate) fn is_padded(answer: &[u8], blinded: &HsBlindId, bytes_max: u64) -> bool {
+    let is_signed = |text: &str| {
+        text.starts_with("hs-descriptor ")
+            && HsDesc::parse(text, blinded).is_ok_and(|parsed| parsed.check_signature().is_ok())
+    };
+    answer.len() as u64 > bytes_max && !str::from_utf8(answer).is_ok_and(is_signed)
+}

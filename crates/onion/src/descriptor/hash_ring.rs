@@ -1,0 +1,255 @@
+//! The ring of HSDirs of one time period (rend-spec-v3, sections 2.2.1 to 2.2.3).
+//!
+//! arti names the current period, and neighbouring periods for which the consensus has a shared
+//! random value. A service always publishes for one neighbour: where the authorities made no value,
+//! C tor (client and service) uses the *disaster value* instead, and so do we (`live_rings`).
+//! Otherwise clients that see a period begin earlier than we do would find no descriptor.
+//!
+//! arti's own rings are not used: it computes them once, from the microdescriptors that are there
+//! when a consensus becomes usable, and so leaves out HSDirs that clients ask. Here a ring is
+//! computed from each state of the directory, once for all services.
+
+use std::cell::RefCell;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, SystemTime};
+
+use digest::Digest as _;
+use tor_hscrypto::pk::HsBlindId;
+use tor_hscrypto::time::TimePeriod;
+use tor_linkspec::OwnedCircTarget;
+use tor_llcrypto::d::Sha3_256;
+use tor_llcrypto::pk::rsa::RsaIdentity;
+use tor_netdir::{HsDirParams, NetDir, Relay};
+
+/// Rounds of one run of the shared random protocol (srv-spec): a run lasts as long as a period.
+const ROUNDS_PER_RUN: u32 = 24;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum HashRing {
+    /// arti has the period's parameters.
+    Directory(HsDirParams),
+    /// The consensus has no shared random value for this period.
+    Disaster(TimePeriod),
+}
+
+/// The rings of all periods that a service publishes for, by the consensus `netdir`.
+pub(crate) fn live_rings(netdir: &NetDir) -> Vec<HashRing> {
+    let mut rings: Vec<HashRing> =
+        netdir.hs_all_time_periods().into_iter().map(HashRing::Directory).collect();
+    let lifetime = netdir.lifetime();
+    let neighbour =
+        neighbour(netdir.hs_time_period(), lifetime.valid_after(), lifetime.voting_period());
+    if let Some(neighbour) = neighbour
+        && !rings.iter().any(|ring| ring.time_period() == neighbour)
+    {
+        rings.push(HashRing::Disaster(neighbour));
+    }
+    rings
+}
+
+/// The period to publish for beside `current`: the one before it until the next shared random value
+/// is published, then the one after it. (A period begins in the middle of a shared random run; C
+/// tor, `hs_in_period_between_tp_and_srv`.)
+fn neighbour(
+    current: TimePeriod,
+    valid_after: SystemTime,
+    voting_period: Duration,
+) -> Option<TimePeriod> {
+    let run = u64::from(ROUNDS_PER_RUN) * voting_period.as_secs();
+    let now = valid_after.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_secs();
+    let run_began = SystemTime::UNIX_EPOCH + Duration::from_secs(now - now.checked_rem(run)?);
+    match current.range().ok()?.contains(&run_began) {
+        true => current.next(),
+        false => current.prev(),
+    }
+}
+
+impl HashRing {
+    pub(crate) fn time_period(&self) -> TimePeriod {
+        match self {
+            HashRing::Directory(params) => params.time_period(),
+            HashRing::Disaster(period) => *period,
+        }
+    }
+
+    /// Seconds from the start of the period's shared random run to `now`, from which revision
+    /// counters are made. `None` before the run has begun.
+    pub(crate) fn seconds_into_run(&self, now: SystemTime) -> Option<u32> {
+        let began = match self {
+            HashRing::Directory(params) => params.start_of_shard_rand_period(),
+            HashRing::Disaster(period) => {
+                // The run began half a period before the period.
+                let half = Duration::from_secs(u64::from(period.length().as_minutes()) * 30);
+                period.range().ok()?.start.checked_sub(half)?
+            }
+        };
+        u32::try_from(now.duration_since(began).ok()?.as_secs()).ok()
+    }
+
+    /// The HSDirs that store the descriptor of `blinded`, or `None` when arti does not know the
+    /// period, or not any more.
+    pub(crate) fn hsdirs(
+        &self,
+        netdir: &Arc<NetDir>,
+        blinded: HsBlindId,
+    ) -> Option<Vec<OwnedCircTarget>> {
+        let period = self.time_period();
+        let shared_random = match self {
+            HashRing::Directory(_) => shared_random(netdir, period)?,
+            HashRing::Disaster(_) => disaster_value(period),
+        };
+        let spread = netdir.params().hsdir_spread_store.get();
+        Some(responsible(netdir, (period, shared_random), &blinded, spread))
+    }
+}
+
+/// The HSDirs that clients ask for the descriptor of `blinded` in the current period.
+pub(crate) fn asked_hsdirs(
+    netdir: &Arc<NetDir>,
+    blinded: HsBlindId,
+) -> Option<Vec<OwnedCircTarget>> {
+    let period = netdir.hs_time_period();
+    let spread = netdir.params().hsdir_spread_fetch.get();
+    Some(responsible(netdir, (period, shared_random(netdir, period)?), &blinded, spread))
+}
+
+/// The shared random value that arti has chosen for a period.
+///
+/// arti 0.47 shows it only in the `Debug` text of [`HsDirParams`], and gives out neither the
+/// consensus nor its text. The version is pinned, and the tests that compare rings fail if the text
+/// changes.
+fn shared_random(netdir: &NetDir, period: TimePeriod) -> Option<[u8; 32]> {
+    let params =
+        netdir.hs_all_time_periods().into_iter().find(|params| params.time_period() == period)?;
+    let text = format!("{params:?}");
+    let (bytes, _) = text.split_once("SharedRandVal([")?.1.split_once(']')?;
+    let bytes: Option<Vec<u8>> = bytes.split(',').map(|byte| byte.trim().parse().ok()).collect();
+    bytes?.try_into().ok()
+}
+
+/// An index on the ring: `hsdir_index` or `hs_index`.
+type RingIndex = [u8; 32];
+
+/// The period and its shared random value, which fix the places of HSDirs on a ring.
+type RingKey = (TimePeriod, [u8; 32]);
+
+/// Every HSDir with its index on a ring, in order.
+type Sorted = Arc<[(RingIndex, RsaIdentity)]>;
+
+/// A directory, and the rings that were computed from it.
+type Computed = (Weak<NetDir>, Vec<(RingKey, Sorted)>);
+
+thread_local! {
+    /// The rings of the directory that this thread was last asked about: two or three. A directory
+    /// that gets a microdescriptor is another `Arc`.
+    static COMPUTED: RefCell<Computed> = RefCell::default();
+}
+
+/// Where an HSDir stands among those that are responsible.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RingPosition {
+    /// The replica, from 1.
+    pub(crate) replica: u8,
+    /// Which HSDir after the replica's index on the ring, from 1.
+    pub(crate) position: u8,
+    /// Whether clients ask it. (Where the HSDirs of two replicas overlap, as in a network of a few
+    /// relays, clients may ask the first replica's last one instead.)
+    pub(crate) asked: bool,
+}
+
+impl RingPosition {
+    /// The position of the HSDir at this index of [`HashRing::hsdirs`].
+    pub(crate) fn of(index: usize, netdir: &NetDir) -> RingPosition {
+        let number = |value: i32| usize::try_from(value).unwrap_or(1).max(1);
+        let store = number(netdir.params().hsdir_spread_store.get());
+        let fetch = number(netdir.params().hsdir_spread_fetch.get());
+        let small = |value: usize| u8::try_from(value + 1).unwrap_or(u8::MAX);
+        RingPosition {
+            replica: small(index / store),
+            position: small(index % store),
+            asked: index % store < fetch,
+        }
+    }
+}
+
+/// The HSDirs of a ring; computed only if this thread has not got them for this directory.
+fn relays_by_index(netdir: &Arc<NetDir>, key: RingKey) -> Sorted {
+    COMPUTED.with_borrow_mut(|(of, rings)| {
+        if of.as_ptr() != Arc::as_ptr(netdir) {
+            (*of, *rings) = (Arc::downgrade(netdir), Vec::new());
+        }
+        if let Some((_, relays)) = rings.iter().find(|(other, _)| *other == key) {
+            return Arc::clone(relays);
+        }
+        let (period, shared_random) = key;
+        let place = |relay: Relay<'_>| {
+            (hsdir_index(period, relay.id().as_bytes(), &shared_random), *relay.rsa_id())
+        };
+        let hsdirs = netdir.relays().filter(|relay| relay.rs().is_flagged_hsdir());
+        let mut relays: Vec<_> = hsdirs.map(place).collect();
+        relays.sort_unstable_by_key(|(index, _)| *index);
+        let relays = Sorted::from(relays);
+        rings.push((key, Arc::clone(&relays)));
+        relays
+    })
+}
+
+/// The first `spread` HSDirs from each replica's index on, none of them twice.
+fn responsible(
+    netdir: &Arc<NetDir>,
+    key: RingKey,
+    blinded: &HsBlindId,
+    spread: i32,
+) -> Vec<OwnedCircTarget> {
+    let relays = relays_by_index(netdir, key);
+    let (period, _) = key;
+    let replicas = u64::try_from(netdir.params().hsdir_n_replicas.get()).unwrap_or(0);
+    let spread = usize::try_from(spread).unwrap_or(0);
+    let mut chosen: Vec<usize> = Vec::new();
+    for replica in 1..=replicas {
+        let from = hs_index(period, blinded.as_ref(), replica);
+        let start = relays.partition_point(|(index, _)| *index < from);
+        let around = (start..relays.len()).chain(0..start);
+        let free: Vec<usize> =
+            around.filter(|index| !chosen.contains(index)).take(spread).collect();
+        chosen.extend(free);
+    }
+    let chosen = chosen.into_iter().filter_map(|index| netdir.by_id(&relays[index].1));
+    chosen.map(|relay| OwnedCircTarget::from_circ_target(&relay)).collect()
+}
+
+/// The value that replaces a shared random value that the authorities did not make.
+fn disaster_value(period: TimePeriod) -> [u8; 32] {
+    Sha3_256::new()
+        .chain_update(b"shared-random-disaster")
+        .chain_update(u64::from(period.length().as_minutes()).to_be_bytes())
+        .chain_update(period.interval_num().to_be_bytes())
+        .finalize()
+        .into()
+}
+
+fn hsdir_index(period: TimePeriod, identity: &[u8], shared_random: &[u8; 32]) -> RingIndex {
+    Sha3_256::new()
+        .chain_update(b"node-idx")
+        .chain_update(identity)
+        .chain_update(shared_random)
+        .chain_update(period.interval_num().to_be_bytes())
+        .chain_update(u64::from(period.length().as_minutes()).to_be_bytes())
+        .finalize()
+        .into()
+}
+
+/// Where a replica of a descriptor is on the ring.
+fn hs_index(period: TimePeriod, blinded: &[u8], replica: u64) -> RingIndex {
+    Sha3_256::new()
+        .chain_update(b"store-at-idx")
+        .chain_update(blinded)
+        .chain_update(replica.to_be_bytes())
+        .chain_update(u64::from(period.length().as_minutes()).to_be_bytes())
+        .chain_update(period.interval_num().to_be_bytes())
+        .finalize()
+        .into()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,121 @@
+//! One time period of a service: blinded keys, subcredential, and the responsible HSDirs.
+//!
+//! See rend-spec-v3, sections 2.2.1 (time periods) and A.2 (key blinding). Made on the control core
+//! of what the vault provides; only the subcredential goes to the data cores.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use rustbalance_vault::{NoCredentials, PeriodCredentials, PublicPeriod, ServiceKeys, SignError};
+use tor_checkable::timed::TimeRangeBound;
+use tor_hscrypto::Subcredential;
+use tor_hscrypto::pk::{HsBlindId, HsClientDescEncKeypair};
+use tor_hscrypto::time::TimePeriod;
+use tor_linkspec::OwnedCircTarget;
+use tor_llcrypto::pk::curve25519;
+use tor_netdir::NetDir;
+use tor_netdoc::doc::hsdesc::{HsDesc, HsDescError};
+
+use super::hash_ring::HashRing;
+use crate::puzzle::Puzzle;
+
+/// Why a period's keys could not be derived.
+#[derive(Debug, thiserror::Error)]
+pub enum PeriodError {
+    /// The vault cannot blind the key (a probability of one in 2^250).
+    #[error(transparent)]
+    Vault(#[from] SignError),
+    /// The directory does not know the period, or not any more.
+    #[error("cannot choose the HSDirs: the directory has no ring for this period")]
+    HsDirs,
+}
+
+pub(crate) struct Period {
+    pub(crate) ring: HashRing,
+    pub(crate) keys: PeriodKeys,
+}
+
+/// The keys of one time period.
+pub struct PeriodKeys {
+    pub(crate) public: PublicPeriod,
+    /// The keys that sign the period's descriptors, or why there are none.
+    pub(crate) credentials: Result<PeriodCredentials, NoCredentials>,
+    /// The puzzle that its descriptors name, where the service has proof of work.
+    pub(crate) puzzle: Option<Puzzle>,
+}
+
+/// The blinded key to ask an HSDir with for one period's descriptor, and the subcredential to
+/// decrypt the answer, as a client does.
+#[derive(Clone, Copy)]
+pub struct ReadKeys {
+    pub(crate) blinded: HsBlindId,
+    pub(crate) subcredential: Subcredential,
+    /// The service's own key among those of its authorized clients.
+    pub(crate) reader: Option<[u8; 32]>,
+}
+
+pub(crate) fn client_keypair(secret: [u8; 32]) -> HsClientDescEncKeypair {
+    let secret = curve25519::StaticSecret::from(secret);
+    HsClientDescEncKeypair::new(curve25519::PublicKey::from(&secret).into(), secret.into())
+}
+
+impl ReadKeys {
+    /// All layers of a descriptor, with their signatures checked.
+    pub(crate) fn decrypt(&self, text: &str) -> Result<TimeRangeBound<HsDesc>, HsDescError> {
+        let reader = self.reader.map(client_keypair);
+        HsDesc::parse_decrypt_validate(text, &self.blinded, &self.subcredential, reader.as_ref())
+    }
+}
+
+impl PeriodKeys {
+    /// The keys of one period. Without credentials there is still what clients' introductions need.
+    ///
+    /// # Errors
+    /// [`PeriodError::Vault`], with a probability of one in 2^250.
+    pub fn derive(keys: &ServiceKeys, time_period: TimePeriod) -> Result<PeriodKeys, PeriodError> {
+        let public = keys.public_period(time_period)?;
+        let credentials = keys.period(public.clone());
+        Ok(PeriodKeys { public, credentials, puzzle: None })
+    }
+
+    /// The keys to ask for the period's descriptor, and to read it.
+    pub(crate) fn read_keys(&self) -> ReadKeys {
+        let reader = self.credentials.as_ref().ok().map(PeriodCredentials::reader_key);
+        ReadKeys {
+            blinded: self.public.blinded.id(),
+            subcredential: self.public.subcredential,
+            reader,
+        }
+    }
+}
+
+impl Period {
+    /// The period of this ring, with what `keys` have for it.
+    pub(crate) fn derive(keys: &ServiceKeys, ring: HashRing) -> Result<Period, PeriodError> {
+        let keys = PeriodKeys::derive(keys, ring.time_period())?;
+        Ok(Period { ring, keys })
+    }
+
+    pub(crate) fn time_period(&self) -> TimePeriod {
+        self.ring.time_period()
+    }
+
+    pub(crate) fn blinded_id(&self) -> HsBlindId {
+        self.keys.public.blinded.id()
+    }
+
+    /// The revision counter that C tor would use at `now`, by the period's credentials. `None`
+    /// before the period's shared random run has begun: then our clock or the consensus is wrong.
+    pub(crate) fn counter_at(
+        &self,
+        now: SystemTime,
+        credentials: &PeriodCredentials,
+    ) -> Option<u64> {
+        self.ring.seconds_into_run(now).map(|seconds| credentials.counter(seconds))
+    }
+
+    /// The responsible HSDirs of this period's descriptor, by the consensus `netdir`.
+    pub(crate) fn hsdirs(&self, netdir: &Arc<NetDir>) -> Result<Vec<OwnedCircTarget>, PeriodError> {
+        self.ring.hsdirs(netdir, self.blinded_id()).ok_or(PeriodError::HsDirs)
+    }
+}

@@ -1,0 +1,222 @@
+//! Which introduction points go into which descriptor.
+//!
+//! While all points fit into one descriptor, every HSDir gets the same one. When they do not, the
+//! HSDirs that clients ask get different ones: on the public network three positions of each of two
+//! replicas, so six documents of 16 points, 96 in all. A client asks one of these HSDirs at random,
+//! and chooses one of the points at random.
+//!
+//! ```text
+//!   replica 1:  [set 0] [set 1] [set 2] (spare)      replica 2:  [set 3] [set 4] [set 5] (spare)
+//!                  '----- every instance, in turns -----'           '----- every instance again
+//! ```
+//!
+//! Points are dealt in passes, for each replica on its own: one of every instance, then another of
+//! every instance (of those with half a share, every second time), until its sets are full. So
+//! * an instance is in sets of both replicas as long as there are no more instances than places in
+//!   one replica's sets, and in one set as long as there are no more than places in all sets;
+//! * instances are chosen as often as their shares say, as far as they have points;
+//! * an instance's places depend on its own number, and little on other instances: sets stay the
+//!   same while the points do, and change a little when a few points change.
+//!
+//! No set names a point or a relay twice. C tor's client finds a point by its relay (`hs_client.c`,
+//! `find_desc_intro_point_by_legacy_id`), so of two at one relay it uses only the first; once that
+//! one is gone, the client tries it again and again, since the second one never fails, and does not
+//! fetch the next descriptor. Pure: knows nothing about documents or HSDirs.
+
+use std::sync::Arc;
+
+/// One instance and what is dealt of it.
+#[derive(Clone, Debug)]
+pub(crate) struct InstancePoints<T> {
+    pub(crate) instance: usize,
+    pub(crate) points: Arc<Vec<T>>,
+    /// How often clients are to choose it beside the others; 0: only if there is no other.
+    pub(crate) share: u32,
+}
+
+/// Size and number of the sets that clients can meet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Board {
+    /// Replicas of a descriptor (`hsdir_n_replicas`).
+    pub(crate) replicas: usize,
+    /// Positions of each replica that clients ask (`hsdir_spread_fetch`).
+    pub(crate) asked: usize,
+    pub(crate) points_max: usize,
+    /// Whether sets may differ.
+    pub(crate) may_differ: bool,
+}
+
+/// The sets, with the numbers of the points' instances.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Spread<T> {
+    /// The different sets; none is empty, unless there are no points.
+    pub(crate) sets: Vec<Vec<(usize, T)>>,
+    /// How many positions of a replica have a set of their own.
+    asked: usize,
+}
+
+impl<T> Spread<T> {
+    /// The set for a position (from 1) of a replica (from 1).
+    pub(crate) fn set_for(&self, replica: usize, position: usize) -> usize {
+        let replicas = self.sets.len() / self.asked.max(1);
+        if self.asked == 0 || replicas == 0 {
+            return 0;
+        }
+        let replica = replica.saturating_sub(1);
+        let position = position.saturating_sub(1);
+        if position < self.asked {
+            return (replica % replicas) * self.asked + position;
+        }
+        // Where the HSDirs of two replicas overlap on a ring of few relays, clients ask the first
+        // replica's spare instead of the second one's last.
+        match replica + 1 < replicas {
+            true if position == self.asked => (replica + 2) * self.asked - 1,
+            _ => (replica % replicas) * self.asked + position % self.asked,
+        }
+    }
+}
+
+/// Deal the points. `same_relay` tells whether two points must not be in one set.
+pub(crate) fn spread<T: Clone>(
+    owners: &[InstancePoints<T>],
+    board: Board,
+    same_relay: impl Fn(&T, &T) -> bool,
+) -> Spread<T> {
+    let has_points = |owner: &&InstancePoints<T>| !owner.points.is_empty();
+    let wanted = owners.iter().filter(has_points).any(|owner| owner.share > 0);
+    let owners: Vec<&InstancePoints<T>> =
+        owners.iter().filter(has_points).filter(|owner| owner.share > 0 || !wanted).collect();
+    let trimmed: Vec<InstancePoints<T>> = owners.iter().map(|owner| trim(owner, &owners)).collect();
+    let all: usize = trimmed.iter().map(|owner| owner.points.len()).sum();
+    let differ = board.may_differ && board.replicas * board.asked > 1;
+    if all <= board.points_max || !differ {
+        let trimmed: Vec<&InstancePoints<T>> = trimmed.iter().collect();
+        let single = Replica::deal(&trimmed, 0, 0, 1, board.points_max, &same_relay);
+        return Spread { sets: single.sets, asked: 0 };
+    }
+    let sets = (0..board.replicas).flat_map(|replica| {
+        // Each replica begins with another instance, so that the places left over at the end go to
+        // different instances.
+        let first = owners.get(replica * owners.len() / board.replicas);
+        let first = first.map_or(0, |owner| owner.instance);
+        Replica::deal(&owners, replica, first, board.asked, board.points_max, &same_relay).sets
+    });
+    Spread { sets: sets.collect(), asked: board.asked }
+}
+
+/// The points of an instance in the one set that all instances share: as many of its points, in
+/// proportion, as its share is of the largest share; at least one.
+fn trim<T: Clone>(owner: &InstancePoints<T>, all: &[&InstancePoints<T>]) -> InstancePoints<T> {
+    let most = all.iter().map(|owner| u64::from(owner.share)).max().unwrap_or(0);
+    if u64::from(owner.share) == most {
+        return owner.clone();
+    }
+    let count = (owner.points.len() as u64 * u64::from(owner.share)).div_ceil(most).max(1);
+    let kept = usize::try_from(count).unwrap_or(usize::MAX);
+    InstancePoints {
+        points: Arc::new(owner.points.iter().take(kept).cloned().collect()),
+        ..owner.clone()
+    }
+}
+
+/// The sets of one replica, as they fill.
+struct Replica<'relay, T> {
+    sets: Vec<Vec<(usize, T)>>,
+    /// For each set: instance, and index of the point among the instance's points.
+    dealt: Vec<Vec<(usize, usize)>>,
+    points_max: usize,
+    /// Which replica it is, from 0: each begins with other points of an instance.
+    turn: usize,
+    /// Whether two points must not be in one set.
+    same_relay: &'relay dyn Fn(&T, &T) -> bool,
+}
+
+struct Contributor<'points, T> {
+    owner: &'points InstancePoints<T>,
+    /// How many of its points were dealt.
+    given: usize,
+    /// Its credit: one point is dealt each time that this reaches the largest share.
+    credit: i64,
+}
+
+impl<'relay, T: Clone> Replica<'relay, T> {
+    /// Deal to the `count` sets of a replica, beginning with the first instance whose number is at
+    /// least `first`.
+    fn deal<'points>(
+        owners: &[&'points InstancePoints<T>],
+        turn: usize,
+        first: usize,
+        count: usize,
+        points_max: usize,
+        same_relay: &'relay dyn Fn(&T, &T) -> bool,
+    ) -> Replica<'relay, T> {
+        let mut replica = Replica {
+            sets: vec![Vec::new(); count],
+            dealt: vec![Vec::new(); count],
+            points_max,
+            turn,
+            same_relay,
+        };
+        let begin = owners.iter().position(|owner| owner.instance >= first).unwrap_or(0);
+        let order = owners[begin..].iter().chain(&owners[..begin]);
+        let most = owners.iter().map(|owner| i64::from(owner.share)).max().unwrap_or(0).max(1);
+        // In the first pass every instance has credit for one point.
+        let contributor =
+            |owner: &&'points InstancePoints<T>| Contributor { owner, given: 0, credit: most };
+        let mut contributors: Vec<Contributor<'_, T>> = order.map(contributor).collect();
+        while !contributors.is_empty() && replica.has_room() {
+            // An instance that can place no further point leaves.
+            contributors.retain_mut(|contributor| {
+                if contributor.credit < most {
+                    contributor.credit += i64::from(contributor.owner.share.max(1));
+                }
+                match contributor.credit >= most {
+                    true => {
+                        contributor.credit -= most;
+                        replica.take_from(contributor)
+                    }
+                    false => true,
+                }
+            });
+        }
+        replica
+    }
+
+    fn has_room(&self) -> bool {
+        self.sets.iter().any(|set| set.len() < self.points_max)
+    }
+
+    /// Put one more point of an instance into a set: first tried is the set given by its number and
+    /// by how many points it has placed, then the next sets. Returns whether a set took one.
+    fn take_from(&mut self, contributor: &mut Contributor<'_, T>) -> bool {
+        let Contributor { owner, given, .. } = contributor;
+        let sets = self.sets.len();
+        let points = owner.points.len();
+        for try_set in 0..sets {
+            let set = (owner.instance + *given + try_set) % sets;
+            if self.sets[set].len() >= self.points_max {
+                continue;
+            }
+            for try_point in 0..points {
+                let index = (self.turn + *given + *given / sets + try_point) % points;
+                if self.takes(set, owner, index) {
+                    self.sets[set].push((owner.instance, owner.points[index].clone()));
+                    self.dealt[set].push((owner.instance, index));
+                    *given += 1;
+                    return true;
+                }
+            }
+        }
+        false
+    }
+
+    /// Whether a set takes this point: the set has neither the point nor its relay.
+    fn takes(&self, set: usize, owner: &InstancePoints<T>, index: usize) -> bool {
+        let point = &owner.points[index];
+        !self.dealt[set].contains(&(owner.instance, index))
+            && !self.sets[set].iter().any(|(_, other)| (self.same_relay)(other, point))
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,123 @@
+//! A client between the decryption of its introduction and its rendezvous, and the reasons to
+//! refuse one. `accept` begins its rendezvous at once, `pow` after its wait in the queue.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::Arc;
+use std::time::Instant;
+
+use rustbalance_types::counters::InstanceCounters;
+
+use crate::intro_point::PointKeys;
+use crate::intro_point::replay::MessageMac;
+use crate::rendezvous::dispatch::Dispatcher;
+use crate::rendezvous_request::RendezvousRequest;
+use crate::rendezvous_request::point::RendezvousPoint;
+
+/// Refused introductions are logged where they are verified, also after a wait in the queue.
+const LOG_TARGET: &str = "rustbalance_onion::intro::accept";
+
+/// Why an INTRODUCE2 led to nothing. All of these are counted. None but a panic is logged above
+/// debug, since any client of an introduction point can cause them at will.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum IntroductionError {
+    #[error("replayed INTRODUCE2")]
+    Replay,
+    #[error("rendezvous cookie seen before")]
+    CookieSeen,
+    /// The message does not decrypt under any live subcredential, or its contents make no sense.
+    #[error("INTRODUCE2 does not decrypt")]
+    Invalid,
+    #[error("INTRODUCE2 with a wrong proof of work")]
+    WrongSolution,
+    /// The client asks for a key type or a capability that we did not advertise.
+    #[error("INTRODUCE2 asks for what we did not advertise")]
+    Unsupported,
+    #[error("unusable rendezvous point")]
+    BadTarget,
+    #[error("no usable directory")]
+    NoDirectory,
+    #[error("memory is short: no new client is served")]
+    NoMemory,
+    #[error("no core can take another client")]
+    Overloaded,
+    #[error("the introduction's code panicked")]
+    Panicked,
+}
+
+/// Refuses a rendezvous point at which no circuit can end.
+pub(crate) type PointCheck<'a> =
+    &'a (dyn Fn(&RendezvousPoint) -> Result<(), IntroductionError> + Sync);
+
+/// A client whose INTRODUCE2 has decrypted, and whose rendezvous has not begun.
+pub(crate) struct DecryptedClient {
+    /// The number of the instance through whose point the message came.
+    pub(crate) instance: usize,
+    pub(crate) request: RendezvousRequest,
+    pub(super) keys: Arc<PointKeys>,
+    pub(super) mac: MessageMac,
+}
+
+/// Accept one introduction, and count a failure or a panic.
+pub(crate) fn count_failure(
+    counters: &InstanceCounters,
+    accept: impl FnOnce() -> Result<(), IntroductionError>,
+) {
+    // A panic leaves no state of ours half changed: what is shared is behind locks that outlive it.
+    let accepted = std::panic::catch_unwind(AssertUnwindSafe(accept));
+    if let Err(error) = accepted.unwrap_or(Err(IntroductionError::Panicked)) {
+        count(&error, counters);
+    }
+}
+
+pub(super) fn count(error: &IntroductionError, counters: &InstanceCounters) {
+    use IntroductionError as E;
+    tracing::debug!(target: LOG_TARGET, "introduction: {error}");
+    match error {
+        E::Replay | E::CookieSeen => counters.note_replay_refused(),
+        // `Overload::refuses` has counted it.
+        E::NoMemory => {}
+        E::Overloaded => counters.note_queue_full(),
+        E::NoDirectory => counters.note_introduction_no_directory(),
+        E::Panicked => {
+            counters.note_introduction_panicked();
+            tracing::error!(
+                target: LOG_TARGET,
+                "internal error: handling an introduction panicked; other clients are not affected"
+            );
+        }
+        E::Invalid | E::WrongSolution | E::Unsupported | E::BadTarget => {
+            counters.note_introduction_invalid()
+        }
+    }
+}
+
+impl DecryptedClient {
+    /// Remember the message and its cookie, and hand the request to a core or another node. Returns
+    /// whether one has taken it.
+    ///
+    /// # Errors
+    /// The message or the cookie came before, or the rendezvous point is unusable.
+    pub(crate) fn begin(
+        self,
+        dispatcher: &Dispatcher,
+        check: PointCheck<'_>,
+        now: Instant,
+    ) -> Result<bool, IntroductionError> {
+        let DecryptedClient { instance, request, keys, mac } = self;
+        check(&request.point)?;
+        let cookie = request.cookie.into();
+        if !dispatcher.cookies.insert(cookie, now) {
+            return Err(IntroductionError::CookieSeen);
+        }
+        if !keys.seen.insert(&mac) {
+            dispatcher.cookies.forget(&cookie);
+            return Err(IntroductionError::Replay);
+        }
+        keys.count_introduction();
+        let is_placed = dispatcher.place(instance, request, !dispatcher.overload.is_short());
+        if !is_placed {
+            dispatcher.cookies.forget(&cookie);
+        }
+        Ok(is_placed)
+    }
+}

@@ -1,0 +1,259 @@
+//! One introduction point: its keys, and how it is established at a relay.
+//!
+//! The circuit's handler only counts each message that arrives, and adds it to the instance's
+//! backlog. See rend-spec-v3, sections 3.1 and 3.2.
+
+pub(crate) mod backlog;
+pub mod replay;
+pub(crate) mod store;
+pub(crate) mod wear;
+
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Instant;
+
+use digest::Digest as _;
+use rand::{Rng as _, RngExt as _};
+use rustbalance_tor::circuits::{BuiltPointCircuit, CircuitError, PointCircuit};
+use rustbalance_types::secret::SecretBytes;
+use tokio::sync::{Notify, watch};
+use tor_cell::relaycell::hs::est_intro::DosParams;
+use tor_cell::relaycell::msg::Introduce2;
+use tor_hscrypto::pk::{HsIntroPtSessionIdKey, HsSvcNtorKeypair};
+use tor_linkspec::{CircTarget as _, OwnedCircTarget};
+use tor_llcrypto::d::Sha3_256;
+use tor_llcrypto::pk::{curve25519, ed25519};
+use tor_netdoc::doc::hsdesc::IntroPointDesc;
+
+use self::backlog::Backlog;
+use self::replay::{ReplayLog, SeenMessages};
+use crate::config::IntroDos;
+use crate::limits;
+
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum IntroError {
+    /// The circuit failed, or the relay did not establish the point.
+    #[error(transparent)]
+    Circuit(#[from] CircuitError),
+    #[error("cannot describe the relay: {0}")]
+    Describe(String),
+}
+
+impl IntroError {
+    /// Whether the cause is local: the relay was not contacted.
+    pub(crate) fn is_ours(&self) -> bool {
+        matches!(self, IntroError::Circuit(error) if error.is_ours())
+    }
+}
+
+/// The keys of one introduction point, and what belongs to them. Each point has new ones.
+pub(crate) struct PointKeys {
+    /// Gives all other keys. Leaves the process only in the point's encrypted record.
+    pub(crate) seed: SecretBytes<32>,
+    /// Names the point to its relay, and signs ESTABLISH_INTRO.
+    session_id: ed25519::Keypair,
+    /// Decrypts INTRODUCE2.
+    pub(crate) ntor: HsSvcNtorKeypair,
+    pub(crate) seen: SeenMessages,
+    introductions: AtomicU32,
+    /// After so many the point is replaced.
+    pub(crate) introductions_max: u32,
+    /// Notified once when [`limits::WEAR_WATCHED_PERCENT`] of them were accepted.
+    nearly_worn_out: Notify,
+    /// Notified once when so many were accepted.
+    pub(crate) worn_out: Notify,
+    /// Whether a descriptor has ever listed the point.
+    is_published: AtomicBool,
+    /// From when on its INTRODUCE2 are dropped, if it was retired. Its circuit closes later.
+    ends: Mutex<Option<Instant>>,
+}
+
+impl std::fmt::Debug for PointKeys {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("PointKeys([redacted])")
+    }
+}
+
+impl PointKeys {
+    pub(crate) fn generate() -> Arc<PointKeys> {
+        let bounds = limits::INTRODUCTIONS_PER_POINT_MIN..=limits::INTRODUCTIONS_PER_POINT_MAX;
+        PointKeys::lasting(rand::rng().random_range(bounds))
+    }
+
+    pub(crate) fn lasting(introductions_max: u32) -> Arc<PointKeys> {
+        let mut seed = SecretBytes::zeroed();
+        rand::rng().fill_bytes(seed.expose_mut());
+        PointKeys::from_seed(seed, introductions_max)
+    }
+
+    pub(crate) fn from_seed(seed: SecretBytes<32>, introductions_max: u32) -> Arc<PointKeys> {
+        let ntor = curve25519::StaticSecret::from(derive(&seed, "ntor"));
+        Arc::new(PointKeys {
+            session_id: ed25519::Keypair::from_bytes(&derive(&seed, "session")),
+            ntor: HsSvcNtorKeypair::from_secret_key(ntor.into()),
+            seen: SeenMessages::new(derive(&seed, "replay")),
+            seed,
+            introductions: AtomicU32::new(0),
+            introductions_max,
+            nearly_worn_out: Notify::new(),
+            worn_out: Notify::new(),
+            is_published: AtomicBool::new(false),
+            ends: Mutex::new(None),
+        })
+    }
+
+    /// Go on with the replay log of another process, and with the wear that the log shows.
+    pub(crate) fn resume(&self, log: ReplayLog) -> std::io::Result<()> {
+        self.seen.attach(log)?;
+        let count = u32::try_from(self.seen.count()).unwrap_or(u32::MAX);
+        self.introductions.fetch_max(count, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Returns a name that no descriptor shows.
+    pub(crate) fn file_name(&self) -> String {
+        derive(&self.seed, "file")[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
+    pub(crate) fn session_id(&self) -> HsIntroPtSessionIdKey {
+        HsIntroPtSessionIdKey::from(self.session_id.verifying_key())
+    }
+
+    pub(crate) fn is_published(&self) -> bool {
+        self.is_published.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_published(&self) {
+        self.is_published.store(true, Ordering::Relaxed);
+    }
+
+    /// Drop INTRODUCE2 from `end` on, unless an earlier end is set.
+    pub(crate) fn end_by(&self, end: Instant) {
+        let mut ends = self.ends.lock().unwrap_or_else(PoisonError::into_inner);
+        *ends = Some(ends.map_or(end, |ends| ends.min(end)));
+    }
+
+    pub(crate) fn is_retired(&self) -> bool {
+        self.ends.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+    }
+
+    /// Whether the point was retired, and its grace is over.
+    pub(crate) fn has_ended(&self, now: Instant) -> bool {
+        self.ends.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|ends| ends <= now)
+    }
+
+    /// Count an INTRODUCE2; notify `worn_out` at the last one for these keys.
+    pub(crate) fn count_introduction(&self) {
+        let before = self.introductions.fetch_add(1, Ordering::Relaxed);
+        if before.saturating_add(1) == self.introductions_watched() {
+            self.nearly_worn_out.notify_one();
+        }
+        if before.saturating_add(1) == self.introductions_max {
+            self.worn_out.notify_one();
+        }
+    }
+
+    /// INTRODUCE2 until the point is worn out.
+    pub(crate) fn introductions_left(&self) -> u32 {
+        self.introductions_max.saturating_sub(self.introductions.load(Ordering::Relaxed))
+    }
+
+    /// Wait until most of its INTRODUCE2 are used up.
+    pub(crate) async fn nearly_worn_out(&self) {
+        if self.introductions.load(Ordering::Relaxed) < self.introductions_watched() {
+            self.nearly_worn_out.notified().await;
+        }
+    }
+
+    fn introductions_watched(&self) -> u32 {
+        self.introductions_max / 100 * limits::WEAR_WATCHED_PERCENT
+    }
+}
+
+fn derive(seed: &SecretBytes<32>, label: &str) -> [u8; 32] {
+    Sha3_256::new().chain_update(seed.expose()).chain_update(label).finalize().into()
+}
+
+/// An INTRODUCE2 on its way to decryption.
+pub(crate) struct Introduction {
+    pub(crate) keys: Arc<PointKeys>,
+    pub(crate) message: Introduce2,
+    pub(crate) arrived: Instant,
+}
+
+/// A point that is up. Dropping it closes its circuit.
+pub(crate) struct EstablishedPoint {
+    pub(crate) circuit: PointCircuit,
+    /// The point's entry in a descriptor.
+    pub(crate) description: IntroPointDesc,
+    /// The limits that the relay was given.
+    pub(crate) dos: Option<IntroDos>,
+    /// Where its INTRODUCE2 go. A reload changes that, and keeps the circuit.
+    backlog: watch::Sender<Arc<Backlog>>,
+}
+
+impl EstablishedPoint {
+    pub(crate) fn deliver_to(&self, backlog: &Arc<Backlog>) {
+        self.backlog.send_replace(Arc::clone(backlog));
+    }
+
+    pub(crate) fn delivers_to(&self, backlog: &Arc<Backlog>) -> bool {
+        Arc::ptr_eq(&self.backlog.borrow(), backlog)
+    }
+}
+
+/// Establish a point with `keys` on a circuit to `relay`.
+///
+/// # Errors
+/// [`IntroError`]; the circuit is closed then.
+pub(crate) async fn establish(
+    circuit: BuiltPointCircuit,
+    relay: &OwnedCircTarget,
+    keys: &Arc<PointKeys>,
+    dos: Option<IntroDos>,
+    introductions: &Arc<Backlog>,
+) -> Result<EstablishedPoint, IntroError> {
+    let description = describe(relay, keys)?;
+    let (backlog, current) = watch::channel(Arc::clone(introductions));
+    let introduced = {
+        let keys = Arc::clone(keys);
+        move |message| {
+            let introductions = current.borrow();
+            let counters = introductions.counters();
+            counters.note_introduction();
+            if !keys.is_published() {
+                counters.note_introduction_unnamed();
+            }
+            let keys = Arc::clone(&keys);
+            let arrived = Instant::now();
+            if !keys.has_ended(arrived) {
+                introductions.add(Introduction { keys, message, arrived });
+            }
+        }
+    };
+    let params = dos.and_then(dos_params);
+    let circuit = circuit.establish(relay, &keys.session_id, params, introduced).await?;
+    Ok(EstablishedPoint { circuit, description, dos, backlog })
+}
+
+/// The DoS extension, if its values can be sent.
+fn dos_params(dos: IntroDos) -> Option<DosParams> {
+    let in_range = |value: u32| i32::try_from(value).ok();
+    DosParams::new(in_range(dos.rate_per_second), in_range(dos.burst)).ok()
+}
+
+/// Returns the point's entry in a descriptor.
+pub(crate) fn describe(
+    relay: &OwnedCircTarget,
+    keys: &PointKeys,
+) -> Result<IntroPointDesc, IntroError> {
+    let link_specifiers =
+        relay.linkspecs().map_err(|error| IntroError::Describe(error.to_string()))?;
+    IntroPointDesc::builder()
+        .link_specifiers(link_specifiers)
+        .ipt_kp_ntor(*relay.ntor_onion_key())
+        .kp_hs_ipt_sid(keys.session_id())
+        .kp_hss_ntor(keys.ntor.public().clone())
+        .build()
+        .map_err(|error| IntroError::Describe(error.to_string()))
+}

@@ -1,0 +1,215 @@
+//! The introductions that wait for their decryption on one instance, and which of them is next.
+//!
+//! | the oldest has waited for | next is |
+//! |---|---|
+//! | up to [`limits::INTRODUCTIONS_IN_ORDER_MS`] | the oldest |
+//! | longer | the newest |
+//! | longer than [`limits::RENDEZVOUS_WAIT_MS_MAX`] | the oldest is dropped |
+//!
+//! A full backlog drops the oldest as well. Each drop is counted in `queue_full_total`.
+//!
+//! A core that is behind and kept the order would build circuits only to clients that have given
+//! up. This is adaptive LIFO (Maurer, "Fail at Scale", ACM Queue 13(8), 2015).
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use rustbalance_types::counters::InstanceCounters;
+use tokio::sync::Notify;
+
+use super::Introduction;
+use crate::limits;
+
+/// The circuits of the instance's points add to it, and the instance's task takes from it; with
+/// proof of work, those of other instances too.
+pub(crate) struct Backlog {
+    /// The oldest first.
+    waiting: Mutex<VecDeque<Introduction>>,
+    waiting_max: usize,
+    added: Notify,
+    counters: Arc<InstanceCounters>,
+}
+
+impl Backlog {
+    pub(crate) fn new(counters: &Arc<InstanceCounters>) -> Arc<Backlog> {
+        Backlog::holding(limits::INTRODUCTIONS_WAITING_MAX, counters)
+    }
+
+    pub(crate) fn holding(waiting_max: usize, counters: &Arc<InstanceCounters>) -> Arc<Backlog> {
+        // After a restart of the core: the backlog of the run before is gone.
+        counters.set_introductions_waiting(0);
+        let counters = Arc::clone(counters);
+        Arc::new(Backlog { waiting: Mutex::default(), waiting_max, added: Notify::new(), counters })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, VecDeque<Introduction>> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Add an introduction that has just arrived. Waits for nothing.
+    pub(crate) fn add(&self, introduction: Introduction) {
+        let mut waiting = self.lock();
+        if waiting.len() >= self.waiting_max {
+            waiting.pop_front();
+            self.counters.note_queue_full();
+        }
+        waiting.push_back(introduction);
+        self.counters.set_introductions_waiting(waiting.len());
+        drop(waiting);
+        self.added.notify_one();
+    }
+
+    /// Wait for the next introduction. One task at a time may wait.
+    pub(crate) async fn next(&self) -> Introduction {
+        loop {
+            if let Some(introduction) = self.take(Instant::now()) {
+                return introduction;
+            }
+            self.addition().await;
+        }
+    }
+
+    /// Wait for an addition. `notify_one` leaves a permit when no task waits, so none is missed.
+    pub(crate) async fn addition(&self) {
+        self.added.notified().await;
+    }
+
+    pub(crate) fn waiting(&self) -> usize {
+        self.lock().len()
+    }
+
+    pub(crate) fn counters(&self) -> &InstanceCounters {
+        &self.counters
+    }
+
+    /// The introduction that is next at `now`, if any.
+    pub(crate) fn take(&self, now: Instant) -> Option<Introduction> {
+        let is_older = |introduction: &Introduction, ms| {
+            now.saturating_duration_since(introduction.arrived) > Duration::from_millis(ms)
+        };
+        let mut waiting = self.lock();
+        while waiting
+            .front()
+            .is_some_and(|introduction| is_older(introduction, limits::RENDEZVOUS_WAIT_MS_MAX))
+        {
+            waiting.pop_front();
+            self.counters.note_queue_full();
+        }
+        let oldest = waiting.front();
+        let is_behind = oldest
+            .is_some_and(|introduction| is_older(introduction, limits::INTRODUCTIONS_IN_ORDER_MS));
+        let next = if is_behind { waiting.pop_back() } else { waiting.pop_front() };
+        self.counters.set_introductions_waiting(waiting.len());
+        next
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::sync::Arc;
+    use std::time::{Duration, Instant};
+
+    use futures::FutureExt as _;
+
+    use super::{Backlog, Introduction};
+    use crate::intro_point::PointKeys;
+    use crate::limits::{
+        INTRODUCTIONS_IN_ORDER_MS, INTRODUCTIONS_WAITING_MAX, RENDEZVOUS_WAIT_MS_MAX,
+    };
+    use crate::rendezvous::session::{introduce2, parsed};
+
+    /// A backlog whose introductions are known by their arrival, in milliseconds since its start.
+    struct Timed {
+        /// The backlog.
+        backlog: Arc<Backlog>,
+        /// The introduction that all others copy; it arrived at the start.
+        first: Introduction,
+    }
+
+    impl Timed {
+        /// An empty one.
+        fn new() -> Timed {
+            let keys = PointKeys::lasting(1);
+            let message = parsed(&introduce2(&keys, [1; 32].into(), b"")).expect("it is whole");
+            let first = Introduction { keys, message, arrived: Instant::now() };
+            Timed { backlog: Backlog::new(&Arc::default()), first }
+        }
+
+        /// An introduction arrives.
+        fn add(&self, ms: u64) {
+            let Introduction { keys, message, arrived } = &self.first;
+            let keys = Arc::clone(keys);
+            let arrived = *arrived + Duration::from_millis(ms);
+            self.backlog.add(Introduction { keys, message: message.clone(), arrived });
+        }
+
+        /// The arrival of the introduction that is next at this time.
+        fn take(&self, ms: u64) -> Option<u64> {
+            let next = self.backlog.take(self.first.arrived + Duration::from_millis(ms))?;
+            (next.arrived - self.first.arrived).as_millis().try_into().ok()
+        }
+
+        /// How many introductions wait, and how many were dropped.
+        fn counts(&self) -> (u64, u64) {
+            let counters = &self.backlog.counters;
+            (counters.introductions_waiting(), counters.queue_full_total())
+        }
+    }
+
+    #[test]
+    fn the_order_is_kept_until_the_core_is_behind_and_a_burst_loses_nothing() {
+        let timed = Timed::new();
+        (0..5).for_each(|ms| timed.add(ms));
+        assert_eq!(timed.counts(), (5, 0));
+        assert_eq!(timed.take(INTRODUCTIONS_IN_ORDER_MS), Some(0));
+        assert_eq!(timed.take(INTRODUCTIONS_IN_ORDER_MS + 1), Some(1));
+        let rest: Vec<u64> = std::iter::from_fn(|| timed.take(RENDEZVOUS_WAIT_MS_MAX)).collect();
+        assert_eq!(rest, [4, 3, 2]);
+        assert_eq!(timed.counts(), (0, 0));
+    }
+
+    #[test]
+    fn introductions_whose_clients_have_given_up_are_dropped_at_once() {
+        let timed = Timed::new();
+        (0..5).for_each(|ms| timed.add(ms));
+        assert_eq!(timed.take(RENDEZVOUS_WAIT_MS_MAX + 3), Some(4));
+        assert_eq!(timed.counts(), (1, 3));
+        assert_eq!(timed.take(RENDEZVOUS_WAIT_MS_MAX + 4), None);
+        assert_eq!(timed.counts(), (0, 4));
+    }
+
+    #[test]
+    fn a_full_backlog_drops_the_oldest() {
+        let timed = Timed::new();
+        let most = INTRODUCTIONS_WAITING_MAX as u64;
+        (0..most + 2).for_each(|ms| timed.add(ms));
+        assert_eq!(timed.counts(), (most, 2));
+        assert_eq!(timed.take(most + 2), Some(2));
+    }
+
+    #[test]
+    fn in_a_flood_of_twice_what_a_core_takes_it_serves_clients_that_still_wait() {
+        let timed = Timed::new();
+        let mut longest = 0;
+        for ms in (0..600_000).step_by(200) {
+            timed.add(ms);
+            timed.add(ms + 100);
+            let arrived = timed.take(ms + 150).expect("two have just arrived");
+            longest = longest.max(ms + 150 - arrived);
+        }
+        assert!(longest <= INTRODUCTIONS_IN_ORDER_MS, "{longest}");
+        let (waiting, dropped) = timed.counts();
+        assert_eq!((waiting, waiting + dropped), (RENDEZVOUS_WAIT_MS_MAX / 200, 3000));
+    }
+
+    #[test]
+    fn an_addition_ends_the_wait() {
+        let timed = Timed::new();
+        let mut next = pin!(timed.backlog.next());
+        assert!((&mut next).now_or_never().is_none());
+        timed.add(0);
+        assert!(next.now_or_never().is_some());
+    }
+}

@@ -1,0 +1,279 @@
+//! Refuses what was seen before: INTRODUCE2 for each introduction point, rendezvous cookies for the
+//! whole service.
+//!
+//! * [`SeenMessages`] belongs to one introduction point and lives as long as its keys: a message
+//!   that is replayed to other keys does not decrypt, so nothing is kept longer than the point.
+//!   A stored point has a `log` of them in its file.
+//! * [`SeenCookies`] is shared by all cores: C tor sends a cookie again through another point when
+//!   the first does not answer, and a second circuit to the same rendezvous point with the same
+//!   cookie is useless.
+//!
+//! Both hash with std's random key, so an attacker cannot choose values that share a bucket.
+
+mod log;
+
+use std::collections::HashSet;
+use std::io;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use digest::Digest as _;
+use tokio::sync::watch;
+use tor_llcrypto::d::Sha3_256;
+
+use self::log::MessageTag;
+pub(crate) use self::log::ReplayLog;
+use crate::limits;
+
+/// Length of the MAC that ends an INTRODUCE2 (rend-spec-v3, section 3.2.1).
+const MAC_BYTES: usize = 32;
+
+pub(crate) type MessageMac = [u8; MAC_BYTES];
+
+/// The MACs of the INTRODUCE2 that one introduction point has served.
+///
+/// The MAC covers the whole message under a key that only the client and we know: two messages
+/// that decrypt have the same MAC only when they are the same message.
+#[derive(Default)]
+pub(crate) struct SeenMessages {
+    /// Keys the tags, so that a file does not show which messages a relay has passed on.
+    salt: [u8; 32],
+    seen: Mutex<SeenTags>,
+    /// Whether no further message is accepted.
+    is_full: watch::Sender<bool>,
+}
+
+#[derive(Default)]
+struct SeenTags {
+    /// About [`limits::INTRODUCTIONS_SEEN_MAX`] at most.
+    tags: HashSet<MessageTag>,
+    /// Has all of `tags`.
+    log: Option<ReplayLog>,
+}
+
+impl SeenMessages {
+    pub(crate) fn new(salt: [u8; 32]) -> SeenMessages {
+        SeenMessages { salt, ..SeenMessages::default() }
+    }
+
+    /// Whether this message was accepted before. Asked before the costly decryption.
+    pub(crate) fn contains(&self, encrypted_body: &[u8]) -> bool {
+        self.tag(encrypted_body).is_some_and(|tag| self.lock().tags.contains(&tag))
+    }
+
+    /// Remember a message whose rendezvous begins. `false` when it was seen before or cannot be
+    /// kept.
+    ///
+    /// If the log cannot be written, the point goes on without its file. If the file cannot be
+    /// invalidated either, the point accepts nothing more.
+    pub(crate) fn insert(&self, encrypted_body: &[u8]) -> bool {
+        let Some(tag) = self.tag(encrypted_body) else { return false };
+        let SeenTags { tags, log } = &mut *self.lock();
+        if self.is_full() || tags.contains(&tag) {
+            return false;
+        }
+        let failed = log.take_if(|log| log.append(&[tag], tags).is_err());
+        let is_kept = failed.is_none_or(|log| log.invalidate(tags));
+        let is_accepted = is_kept && tags.insert(tag);
+        if !is_kept || tags.len() >= limits::INTRODUCTIONS_SEEN_MAX {
+            self.is_full.send_replace(true);
+        }
+        is_accepted
+    }
+
+    pub(crate) fn count(&self) -> usize {
+        self.lock().tags.len()
+    }
+
+    /// Whether no further message can be told from a replay: then the point is useless.
+    pub(crate) fn is_full(&self) -> bool {
+        *self.is_full.borrow()
+    }
+
+    /// Wait until [`Self::is_full`].
+    pub(crate) async fn full(&self) {
+        // Cannot fail: `self` holds the sender.
+        let _ = self.is_full.subscribe().wait_for(|is_full| *is_full).await;
+    }
+
+    /// Read `log`, add the tags that it lacks, and use it from now on.
+    pub(crate) fn attach(&self, mut log: ReplayLog) -> io::Result<()> {
+        let mut logged = HashSet::new();
+        log.read(&mut logged)?;
+        let mut seen = self.lock();
+        log.read(&mut logged)?;
+        let missing: Vec<MessageTag> = seen.tags.difference(&logged).copied().collect();
+        if !missing.is_empty() {
+            log.append(&missing, &mut logged)?;
+            logged.extend(missing);
+        }
+        if logged.len() >= limits::INTRODUCTIONS_SEEN_MAX {
+            self.is_full.send_replace(true);
+        }
+        *seen = SeenTags { tags: logged, log: Some(log) };
+        Ok(())
+    }
+
+    pub(crate) fn has_log(&self) -> bool {
+        self.lock().log.is_some()
+    }
+
+    /// Run `write`, unless the log has failed: a record would make its emptied file valid again.
+    pub(crate) fn with_whole_log(&self, write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+        let SeenTags { tags, log } = &mut *self.lock();
+        log.as_mut().ok_or_else(|| io::Error::other("a replay log has failed"))?.read(tags)?;
+        write()
+    }
+
+    /// Accept nothing more; returns the log, which is complete.
+    pub(crate) fn close(&self) -> Option<ReplayLog> {
+        let mut seen = self.lock();
+        self.is_full.send_replace(true);
+        seen.log.take()
+    }
+
+    /// Returns the tag of an encrypted body; `None` for a body without a whole MAC.
+    fn tag(&self, encrypted_body: &[u8]) -> Option<MessageTag> {
+        let mac = encrypted_body.last_chunk::<MAC_BYTES>()?;
+        Some(log::tag_of(&Sha3_256::new().chain_update(self.salt).chain_update(mac).finalize()))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, SeenTags> {
+        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(crate) type Cookie = [u8; 20];
+
+/// The rendezvous cookies of the last five minutes at least, for all cores of a service.
+#[derive(Debug)]
+pub(crate) struct SeenCookies {
+    /// Two generations: every [`limits::COOKIE_MEMORY_SECONDS`] the young one becomes the old one,
+    /// so a cookie is known for one to two of these times.
+    generations: Mutex<Generations>,
+}
+
+#[derive(Debug)]
+struct Generations {
+    /// Cookies since `turned`.
+    young: HashSet<Cookie>,
+    /// Cookies of the generation before.
+    old: HashSet<Cookie>,
+    /// When `young` was last begun.
+    turned: Instant,
+}
+
+impl SeenCookies {
+    pub(crate) fn new(now: Instant) -> SeenCookies {
+        let young = HashSet::new();
+        let old = HashSet::new();
+        SeenCookies { generations: Mutex::new(Generations { young, old, turned: now }) }
+    }
+
+    /// Remember a cookie. `false` when it is known: its rendezvous was begun.
+    ///
+    /// Under a flood a full generation turns early: memory stays bounded, and all that an attacker
+    /// gains is that one of their own cookies may be used twice.
+    pub(crate) fn insert(&self, cookie: Cookie, now: Instant) -> bool {
+        let mut generations = self.generations.lock().unwrap_or_else(PoisonError::into_inner);
+        let age = now.saturating_duration_since(generations.turned);
+        let memory = Duration::from_secs(limits::COOKIE_MEMORY_SECONDS);
+        if age >= memory * 2 {
+            generations.old.clear();
+            generations.young.clear();
+            generations.turned = now;
+        } else if age >= memory || generations.young.len() >= limits::COOKIES_PER_GENERATION_MAX {
+            generations.old = std::mem::take(&mut generations.young);
+            generations.turned = now;
+        }
+        !generations.old.contains(&cookie) && generations.young.insert(cookie)
+    }
+
+    /// Forget a cookie whose rendezvous failed: the client tries again with the same cookie through
+    /// another point.
+    pub(crate) fn forget(&self, cookie: &Cookie) {
+        let mut generations = self.generations.lock().unwrap_or_else(PoisonError::into_inner);
+        generations.young.remove(cookie);
+        generations.old.remove(cookie);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use super::{Cookie, SeenCookies, SeenMessages};
+    use crate::limits;
+
+    #[test]
+    fn a_message_is_accepted_once() {
+        let seen = SeenMessages::default();
+        let first = [7_u8; 100];
+        let mut second = first;
+        second[70] ^= 1;
+        assert!(!seen.contains(&first));
+        assert!(seen.insert(&first));
+        assert!(seen.contains(&first));
+        assert!(!seen.insert(&first));
+        assert!(seen.insert(&second), "another MAC is another message");
+    }
+
+    #[test]
+    fn a_body_without_a_mac_is_not_kept() {
+        let seen = SeenMessages::default();
+        assert!(!seen.insert(&[1; 31]));
+        assert!(!seen.contains(&[1; 31]));
+    }
+
+    #[test]
+    fn a_cookie_is_refused_for_five_minutes_and_forgotten_later() {
+        let start = Instant::now();
+        let seen = SeenCookies::new(start);
+        let cookie: Cookie = [1; 20];
+        let after = |seconds| start + Duration::from_secs(seconds);
+        assert!(seen.insert(cookie, start));
+        assert!(!seen.insert(cookie, after(1)));
+        assert!(!seen.insert(cookie, after(limits::COOKIE_MEMORY_SECONDS)));
+        assert!(seen.insert(cookie, after(3 * limits::COOKIE_MEMORY_SECONDS)));
+    }
+
+    #[test]
+    fn a_cookie_whose_rendezvous_failed_is_accepted_again() {
+        let start = Instant::now();
+        let seen = SeenCookies::new(start);
+        assert!(seen.insert([1; 20], start));
+        seen.forget(&[1; 20]);
+        assert!(seen.insert([1; 20], start));
+        let later = start + Duration::from_secs(limits::COOKIE_MEMORY_SECONDS);
+        assert!(seen.insert([2; 20], later), "the generation turns");
+        seen.forget(&[1; 20]);
+        assert!(seen.insert([1; 20], later));
+    }
+
+    #[test]
+    fn a_point_takes_so_many_messages_and_no_more() {
+        let seen = SeenMessages::default();
+        for number in 0..limits::INTRODUCTIONS_SEEN_MAX as u64 {
+            let mut body = [0; 40];
+            body[8..16].copy_from_slice(&number.to_le_bytes());
+            assert!(!seen.is_full());
+            assert!(seen.insert(&body));
+        }
+        assert!(seen.is_full());
+        assert!(!seen.insert(&[9; 40]));
+    }
+
+    #[test]
+    fn a_flood_of_cookies_stays_bounded() {
+        let start = Instant::now();
+        let seen = SeenCookies::new(start);
+        for number in 0..3 * limits::COOKIES_PER_GENERATION_MAX as u64 {
+            let mut cookie = [0; 20];
+            cookie[..8].copy_from_slice(&number.to_le_bytes());
+            assert!(seen.insert(cookie, start));
+        }
+        let generations = seen.generations.lock().expect("no test panics with the lock");
+        let kept = generations.young.len() + generations.old.len();
+        assert!(kept <= 2 * limits::COOKIES_PER_GENERATION_MAX, "{kept}");
+    }
+}

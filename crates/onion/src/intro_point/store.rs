@@ -1,0 +1,259 @@
+//! The introduction points of one address, which outlive a core, a form of the service and the
+//! process. A relay gives a point to the newest circuit that proves the point's key.
+//!
+//! ```text
+//!   slots of every form --add, claim, end--> PointStore <--read, write--> points/*/  (`files`)
+//!                                               ^
+//!   Hydra, Turbo, floods, revocations --end-----'      the publisher runs the `writer`
+//! ```
+//!
+//! A point is *inheritable* from its first descriptor until it ends. Only such a point has a file,
+//! and stays in the store without a [`PointClaim`]. One form of one process is *active* and
+//! sends ESTABLISH_INTRO for published points, so no two of them fight over a point.
+//!
+//! Data cores take the store's lock, which is never held during I/O.
+
+mod claim;
+mod files;
+mod known_point;
+mod mutex;
+mod record;
+#[cfg(test)]
+mod tests;
+mod writer;
+
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Instant;
+
+use rustbalance_types::role::Role;
+use tokio::sync::{Notify, watch};
+use tor_linkspec::RelayIds;
+
+pub(crate) use self::claim::PointClaim;
+pub use self::files::erase_unused_points;
+pub(crate) use self::files::{PointFiles, points_directory};
+pub(crate) use self::known_point::{KnownPoint, PointPlace};
+use self::mutex::lock;
+pub(crate) use self::writer::{PointOwner, PointWriter};
+use crate::descriptor::short_name;
+use crate::limits;
+
+/// A form's phase, which decides what it may do with published points.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum FormPhase {
+    /// An older form or process may serve them. This form only builds circuits to their relays.
+    Preparing,
+    /// This form establishes, replaces and ends them.
+    Active,
+    /// A newer form or process takes them. This form serves what arrives, and changes nothing.
+    Yielded,
+}
+
+#[derive(Default)]
+struct PointStore {
+    points: Mutex<Vec<Arc<KnownPoint>>>,
+    /// The newest form whose publisher has begun; 0 for none. The control core writes this and the
+    /// next two.
+    active_form: AtomicU64,
+    /// Whether this process holds the state directory, and has read the files since it took it.
+    is_owner: Arc<AtomicBool>,
+    /// Whether the old process of an upgrade keeps the points until this one has published.
+    is_deferred: AtomicBool,
+    /// Wakes the slots.
+    changed: watch::Sender<()>,
+    /// Wakes the writer.
+    unwritten: Notify,
+    /// No data core takes this lock. `None` for a service without a state directory.
+    files: Mutex<Option<PointFiles>>,
+}
+
+/// One form's handle on the points of its address.
+#[derive(Clone)]
+pub(crate) struct FormPoints {
+    store: Arc<PointStore>,
+    /// A later form has a higher number.
+    form: u64,
+    /// Points of each instance.
+    slots: u8,
+}
+
+impl std::fmt::Debug for FormPoints {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("FormPoints([redacted])")
+    }
+}
+
+impl FormPoints {
+    /// The first form of an address, without points and files.
+    pub(crate) fn new(slots: u8) -> FormPoints {
+        static NEXT_FORM: AtomicU64 = AtomicU64::new(1);
+        FormPoints { store: Arc::default(), form: NEXT_FORM.fetch_add(1, Ordering::Relaxed), slots }
+    }
+
+    /// Use the points of an `older` form.
+    pub(crate) fn join(&mut self, older: &FormPoints) {
+        self.store = Arc::clone(&older.store);
+    }
+
+    pub(crate) fn phase(&self) -> FormPhase {
+        match () {
+            () if self.store.active_form.load(Ordering::Acquire) < self.form => {
+                FormPhase::Preparing
+            }
+            () if !self.is_in_charge() => FormPhase::Yielded,
+            () if self.store.is_deferred.load(Ordering::Relaxed) => FormPhase::Preparing,
+            () => FormPhase::Active,
+        }
+    }
+
+    /// Make this form the active one, as its publisher does.
+    #[cfg(all(test, feature = "pow"))]
+    pub(crate) fn activate(&self) {
+        self.store.active_form.store(self.form, Ordering::Release);
+        self.store.is_owner.store(true, Ordering::Relaxed);
+    }
+
+    /// Leave the points to the old process of an upgrade, if that process has any; or take them.
+    pub(crate) fn set_deferred(&self, is_deferred: bool) {
+        let has_any = self.all().iter().any(|point| point.state().is_of_old_process);
+        self.store.is_deferred.store(is_deferred && has_any, Ordering::Relaxed);
+        self.note_change();
+    }
+
+    /// Changes with the phase, and when a point moves, ends or is released.
+    pub(crate) fn changes(&self) -> watch::Receiver<()> {
+        self.store.changed.subscribe()
+    }
+
+    /// Wait until `holds`, which is asked at each of the [changes](Self::changes).
+    pub(crate) async fn until(&self, holds: impl Fn() -> bool) {
+        let mut changes = self.changes();
+        while !holds() {
+            // Cannot fail: `self` holds the sender.
+            let _ = changes.changed().await;
+        }
+    }
+
+    /// Add a new point.
+    pub(crate) fn add(&self, point: KnownPoint) -> PointClaim {
+        let point = Arc::new(point);
+        let claim = PointClaim::new(self, &point);
+        lock(&self.store.points).push(point);
+        claim
+    }
+
+    /// Claim an inheritable point that this form does not have yet, and whose place `fits`.
+    pub(crate) fn claim(&self, fits: impl Fn(&PointPlace) -> bool) -> Option<PointClaim> {
+        let points = lock(&self.store.points);
+        let is_free = |point: &&Arc<KnownPoint>| {
+            let is_claimed = point.state().claims.contains(&self.form);
+            !is_claimed && fits(&point.place()) && point.is_inheritable()
+        };
+        points.iter().find(is_free).map(|point| PointClaim::new(self, point))
+    }
+
+    /// Returns the relays of the points that wait for their slots.
+    pub(crate) fn unclaimed_relays(&self) -> Vec<RelayIds> {
+        let mut points = self.all();
+        points.retain(|point| !point.state().claims.contains(&self.form));
+        points.retain(|point| point.place().slot.is_some() && point.is_inheritable());
+        points.iter().map(|point| point.relay.clone()).collect()
+    }
+
+    /// Returns the instances that have an inheritable point.
+    pub(crate) fn published_instances(&self) -> Vec<u16> {
+        let points = self.all().into_iter().filter(|point| point.is_inheritable());
+        points.map(|point| point.place().instance).collect()
+    }
+
+    /// Whether a published point has its circuit in this process.
+    pub(crate) fn has_open(&self) -> bool {
+        self.all().iter().any(|point| point.keys.is_published() && point.is_open())
+    }
+
+    /// End all published points. Their circuits answer until `grace_ends`.
+    pub(crate) fn retire(&self, grace_ends: Instant) {
+        for point in self.all().iter().filter(|point| point.keys.is_published()) {
+            point.state().has_ended = true;
+            point.keys.end_by(grace_ends);
+        }
+        self.note_change();
+    }
+
+    /// Have all published points get successors at their relays. They answer until
+    /// [`Self::end_superseded`].
+    pub(crate) fn supersede(&self) {
+        for point in self.all().iter().filter(|point| point.is_inheritable()) {
+            point.state().is_superseded = true;
+        }
+        self.note_change();
+    }
+
+    /// Returns the short names of the superseded points that have not ended.
+    pub(crate) fn superseded(&self) -> Vec<u32> {
+        let points = self.all().into_iter();
+        let open = points.filter(|point| point.is_superseded() && point.is_inheritable());
+        open.map(|point| short_name(&point.keys.session_id())).collect()
+    }
+
+    pub(crate) fn end_superseded(&self, now: Instant) {
+        for point in self.all().iter().filter(|point| point.is_superseded()) {
+            point.state().has_ended = true;
+            point.keys.end_by(now);
+        }
+        self.note_change();
+    }
+
+    /// Follow an instance's role. A replaced instance may still be published again.
+    pub(crate) fn follow_role(&self, instance: u16, role: Role) {
+        // Also while the form has yielded: the upgrade may fail.
+        if self.store.active_form.load(Ordering::Acquire) != self.form {
+            return;
+        }
+        for point in self.all().iter().filter(|point| point.place().instance == instance) {
+            let mut state = point.state();
+            state.is_replaced = role == Role::Replaced;
+            state.has_ended |= role == Role::Closed;
+        }
+        self.note_change();
+    }
+
+    /// An instance's points were down. C tor's client avoids a point that has failed for two
+    /// minutes, and a descriptor of only such points gives it nothing. So one point of the instance
+    /// lingers, and its slot gets a new one. The slots differ, so that each descriptor has some.
+    pub(crate) fn note_gap(&self, instance: u16) {
+        let renewed = u8::try_from(instance % u16::from(self.slots.max(1))).ok();
+        let mut points = self.all();
+        points.retain(|point| point.place().instance == instance && !point.is_open());
+        for point in points.iter().filter(|point| point.place().slot == renewed) {
+            point.linger(instance);
+        }
+        points.retain(|point| point.place().slot.is_none());
+        points.sort_by_key(|point| std::cmp::Reverse(point.place().ends));
+        for point in points.iter().skip(limits::POINTS_LINGERING_AFTER_GAP_MAX) {
+            point.state().has_ended = true;
+        }
+        self.note_change();
+    }
+
+    /// Have the writer compare the files with the points and the clients.
+    pub(crate) fn wake_writer(&self) {
+        self.store.unwritten.notify_one();
+    }
+
+    pub(crate) fn note_change(&self) {
+        self.store.changed.send_replace(());
+        self.wake_writer();
+    }
+
+    /// Whether this form writes the files.
+    fn is_in_charge(&self) -> bool {
+        self.store.active_form.load(Ordering::Acquire) == self.form
+            && self.store.is_owner.load(Ordering::Relaxed)
+    }
+
+    fn all(&self) -> Vec<Arc<KnownPoint>> {
+        lock(&self.store.points).clone()
+    }
+}

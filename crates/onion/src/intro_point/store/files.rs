@@ -1,0 +1,275 @@
+//! The files of one address's points. Everything here blocks, and no data core calls it.
+//!
+//! ```text
+//!   points/CACHEDIR.TAG            tells backup programs to leave the directory out
+//!   points/DIGEST/MODE-DIGEST      a point: its encrypted record, then its replay log
+//!   points/DIGEST/synced           after a stop: the boot whose files are all on the disk
+//! ```
+//!
+//! A record decrypts only in the inode that it was written to, so a copy or a restored backup has
+//! no points. It holds only in the boot that wrote it, unless `synced` names that boot: after a
+//! loss of power a log may lack its end, and an erased file may be back. Each process that has a
+//! point holds a shared lock on its file, which tells the next process that there was no gap.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{DirBuilder, File, Metadata, TryLockError};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::SystemTime;
+
+use digest::Digest as _;
+use rustbalance_types::{bounded_file, no_follow, whole_file};
+use rustbalance_vault::ServiceKeys;
+use rustbalance_vault::point_record::{self, ENCRYPTED_BYTES};
+use tor_llcrypto::d::Sha3_256;
+
+use super::record::{self, RecordTerms};
+use super::{KnownPoint, PointPlace};
+use crate::intro_point::replay::ReplayLog;
+
+const DIRECTORY: &str = "points";
+const SYNCED: &str = "synced";
+
+/// The Cache Directory Tagging Specification's file, and its first line.
+const CACHE_TAG: &str = "CACHEDIR.TAG";
+const CACHE_TAG_TEXT: &[u8] = b"Signature: 8a477f597d28d172789f06886806bc55\n";
+
+/// The directory of one address, and what this process has written there.
+pub(crate) struct PointFiles {
+    directory: PathBuf,
+    /// The start of the files' names. Points of the other mode are erased without a key.
+    mode: &'static str,
+    pub(super) boot: [u8; 32],
+    pub(super) is_owner: Arc<AtomicBool>,
+    /// Whether the files were read since this process took the state directory. Locked keys delay
+    /// that.
+    pub(super) is_read: bool,
+    /// The digest of the clients for which this process has last written the records.
+    pub(super) clients: Option<[u8; 32]>,
+    /// The files of known points, each with the record that this process has written, if it has.
+    pub(super) written: BTreeMap<PathBuf, Option<(PointPlace, RecordTerms)>>,
+}
+
+/// Returns the directory of an address's points.
+pub(crate) fn points_directory(state_dir: &Path, onion: &str) -> PathBuf {
+    state_dir.join(DIRECTORY).join(short_digest(onion.as_bytes()))
+}
+
+/// Erase the stored points of all addresses but those in `served`. Blocks.
+///
+/// # Errors
+/// The system's error for the first file that could not be erased.
+pub fn erase_unused_points(state_dir: &Path, served: &[String]) -> io::Result<()> {
+    let kept: Vec<_> = served.iter().map(|onion| points_directory(state_dir, onion)).collect();
+    let mut unused = list(&state_dir.join(DIRECTORY))?;
+    unused.retain(|path| !path.ends_with(CACHE_TAG) && !kept.contains(path));
+    erase_each(&unused)
+}
+
+impl PointFiles {
+    pub(crate) fn new(directory: PathBuf, is_single_onion: bool) -> PointFiles {
+        let boot = bounded_file::read(Path::new("/proc/sys/kernel/random/boot_id"), 64);
+        // Without the kernel's id, every crash counts as a loss of power.
+        let boot = boot.unwrap_or_else(|_| rand::random::<[u8; 16]>().to_vec());
+        // A snapshot has the inodes of its original, on another device.
+        let device = directory.ancestors().find_map(|path| Some(path.metadata().ok()?.dev()));
+        let boot =
+            Sha3_256::new().chain_update(boot).chain_update(device.unwrap_or(0).to_be_bytes());
+        PointFiles {
+            directory,
+            mode: if is_single_onion { "single-" } else { "anonymous-" },
+            boot: boot.finalize().into(),
+            is_owner: Arc::default(),
+            is_read: false,
+            clients: None,
+            written: BTreeMap::new(),
+        }
+    }
+
+    pub(super) fn path_of(&self, point: &KnownPoint) -> PathBuf {
+        self.directory.join(format!("{}{}", self.mode, point.keys.file_name()))
+    }
+
+    /// Returns the points that hold for these `clients`, each with its unread log, and the number
+    /// of files that give no point. Writes nothing.
+    pub(super) fn read(
+        &self,
+        keys: &ServiceKeys,
+        clients: [u8; 32],
+    ) -> (Vec<(KnownPoint, ReplayLog)>, usize) {
+        let synced = bounded_file::read(&self.directory.join(SYNCED), 32).unwrap_or_default();
+        let read = |path: &PathBuf| {
+            let file = no_follow::options().read(true).append(true).open(path).ok()?;
+            let mut encrypted = [0; ENCRYPTED_BYTES];
+            file.read_exact_at(&mut encrypted, 0).ok()?;
+            let plain = point_record::decrypt(keys, &self.context(&file).ok()?, &encrypted)?;
+            let (point, terms) = record::decode(&plain)?;
+            let is_held = matches!(file.try_lock(), Err(TryLockError::WouldBlock));
+            point.state().is_of_old_process = is_held;
+            let is_whole = is_held || terms.boot == self.boot || terms.boot[..] == synced;
+            let holds = is_whole && terms.clients == clients && *path == self.path_of(&point);
+            holds.then(|| (point, self.log_in(file)))
+        };
+        let mut paths = self.list().unwrap_or_default();
+        paths.retain(|path| !path.ends_with(SYNCED));
+        let points: Vec<_> = paths.iter().filter_map(read).collect();
+        let unusable = paths.len() - points.len();
+        (points, unusable)
+    }
+
+    /// Remove `synced` durably, before a log grows.
+    pub(super) fn clear_synced(&self) -> io::Result<()> {
+        let path = self.directory.join(SYNCED);
+        if self.has_link() || !path.exists() {
+            return Ok(());
+        }
+        std::fs::remove_file(&path).and_then(|()| whole_file::sync_name(&path))
+    }
+
+    /// Erase every file but those of `points`. Files of this mode stay until they were read.
+    pub(super) fn erase_but(&mut self, points: &[Arc<KnownPoint>]) -> io::Result<()> {
+        let logged = points.iter().filter(|point| point.keys.seen.has_log());
+        let kept: BTreeSet<PathBuf> = logged.map(|point| self.path_of(point)).collect();
+        // Before the listing, which needs a file descriptor.
+        erase_each(self.written.keys().filter(|path| !kept.contains(*path)))?;
+        let mut paths = BTreeSet::from_iter(self.list()?);
+        self.written.retain(|path, _| paths.contains(path));
+        let is_unread = |path: &Path| {
+            let name = path.file_name().unwrap_or_default().to_string_lossy();
+            !self.is_read && (name == SYNCED || name.starts_with(self.mode))
+        };
+        paths.retain(|path| !self.written.contains_key(path) && !is_unread(path));
+        erase_each(&paths)
+    }
+
+    /// Erase the directory.
+    pub(super) fn erase_all(&mut self) -> io::Result<()> {
+        self.written.clear();
+        if self.has_link() { Ok(()) } else { erase(&self.directory) }
+    }
+
+    /// Write a point's record, unless its file is up to date. A failure leaves no file.
+    pub(super) fn write(
+        &mut self,
+        point: &KnownPoint,
+        keys: &ServiceKeys,
+        clients: [u8; 32],
+    ) -> io::Result<()> {
+        let path = self.path_of(point);
+        let terms = RecordTerms { boot: self.boot, clients };
+        let wanted = Some((point.place(), terms));
+        let before = self.written.remove(&path);
+        let write = || {
+            if before.is_none() {
+                self.create(&path, point)?;
+            }
+            let file = no_follow::options().write(true).open(&path)?;
+            let context = self.context(&file)?;
+            let encrypted = record::encode(point, terms)
+                .and_then(|plain| point_record::encrypt(keys, &context, &plain))
+                .ok_or_else(|| io::Error::other("the record cannot be encrypted"))?;
+            point.keys.seen.with_whole_log(|| file.write_all_at(&encrypted, 0))
+        };
+        if before != Some(wanted) {
+            if self.has_link() {
+                return Err(io::Error::other("the directory is a symbolic link"));
+            }
+            write().or_else(|error| erase(&path).and(Err(error)))?;
+        }
+        self.written.insert(path, wanted);
+        Ok(())
+    }
+
+    /// Sync the files of `points`, which accept nothing from now on, and write `synced`.
+    pub(super) fn close(&self, points: &[Arc<KnownPoint>]) -> io::Result<()> {
+        if self.written.is_empty() {
+            return Ok(());
+        }
+        for point in points {
+            match point.keys.seen.close() {
+                Some(log) => log.sync()?,
+                None => erase(&self.path_of(point))?,
+            }
+        }
+        let path = self.directory.join(SYNCED);
+        // First the removals.
+        whole_file::sync_name(&path)?;
+        whole_file::replace(&path, &self.boot)
+    }
+
+    /// Make a point's file, with its log and without a record: a crash leaves no valid part.
+    fn create(&self, path: &Path, point: &KnownPoint) -> io::Result<()> {
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
+        let tag = self.directory.with_file_name(CACHE_TAG);
+        if !tag.metadata().is_ok_and(|tag| tag.len() > 0) {
+            no_follow::create(&tag, 0o600)?.write_all(CACHE_TAG_TEXT)?;
+        }
+        let mut file = no_follow::options().read(true).append(true).create_new(true).open(path)?;
+        file.write_all(&[0; ENCRYPTED_BYTES])?;
+        point.keys.seen.attach(self.log_in(file))
+    }
+
+    fn log_in(&self, file: File) -> ReplayLog {
+        // Without the lock, the next process assumes a gap.
+        let _ = file.try_lock_shared();
+        ReplayLog::new(file, &self.is_owner)
+    }
+
+    /// Returns what a copy of the file does not share with it, even as a hard link.
+    fn context(&self, file: &File) -> io::Result<Vec<u8>> {
+        let identity = |inode: Metadata| {
+            let born = inode.created().ok();
+            let born = born.and_then(|born| born.duration_since(SystemTime::UNIX_EPOCH).ok());
+            format!("{} {} ", inode.ino(), born.unwrap_or_default().as_nanos())
+        };
+        let inodes = [self.directory.metadata()?, file.metadata()?].map(identity);
+        Ok((inodes.concat() + self.mode).into_bytes())
+    }
+
+    fn list(&self) -> io::Result<Vec<PathBuf>> {
+        if self.has_link() { Ok(Vec::new()) } else { list(&self.directory) }
+    }
+
+    fn has_link(&self) -> bool {
+        self.directory.ancestors().take(2).any(Path::is_symlink)
+    }
+}
+
+fn short_digest(bytes: &[u8]) -> String {
+    Sha3_256::digest(bytes)[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Returns the entries of a directory; none for a link, or a missing directory.
+fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    if directory.is_symlink() || !directory.is_dir() {
+        return Ok(Vec::new());
+    }
+    std::fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect()
+}
+
+/// Erase all of `paths`, also after a failure.
+fn erase_each<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> io::Result<()> {
+    let results: Vec<_> = paths.into_iter().map(|path| erase(path)).collect();
+    results.into_iter().collect()
+}
+
+/// Overwrite a record and remove its file, or do so in a directory. The log stays whole for a
+/// process that has it open.
+fn erase(path: &Path) -> io::Result<()> {
+    let inode = match path.symlink_metadata() {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        inode => inode?,
+    };
+    if inode.is_dir() {
+        return erase_each(&list(path)?).and_then(|()| std::fs::remove_dir(path));
+    }
+    if inode.is_file() && inode.nlink() == 1 && inode.len() >= ENCRYPTED_BYTES as u64 {
+        // The removal needs no descriptor and no room on the disk, and is enough to end the point.
+        let file = no_follow::options().write(true).open(path);
+        let _ = file.and_then(|file| file.write_all_at(&[0; ENCRYPTED_BYTES], 0));
+    }
+    std::fs::remove_file(path)
+}

@@ -1,0 +1,128 @@
+//! One point in the store: its keys, its relay and the instance that keeps it.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::time::{Duration, Instant};
+
+use rustbalance_runtime as runtime;
+use tor_linkspec::RelayIds;
+
+use super::mutex::lock;
+use crate::intro_point::{EstablishedPoint, PointKeys};
+use crate::limits;
+
+const LINGER: Duration = Duration::from_secs(limits::POINT_LINGER_SECONDS);
+
+/// Which instance keeps a point, and for how long.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct PointPlace {
+    pub(crate) instance: u16,
+    /// `None` for a point that lingers.
+    pub(crate) slot: Option<u8>,
+    /// When the point leaves its slot, or stops lingering.
+    pub(crate) ends: Instant,
+}
+
+/// A point's keys and relay, with or without a circuit.
+pub(crate) struct KnownPoint {
+    pub(crate) keys: Arc<PointKeys>,
+    pub(crate) relay: RelayIds,
+    state: Mutex<KnownPointState>,
+}
+
+pub(super) struct KnownPointState {
+    pub(super) place: PointPlace,
+    /// Whether the point is never established again.
+    pub(super) has_ended: bool,
+    /// Whether Hydra has replaced the point's instance, and is about to close the point.
+    pub(super) is_replaced: bool,
+    /// Whether a flood has the point make room for new keys at the same relay.
+    pub(super) is_superseded: bool,
+    /// Whether another process had the point when its file was read.
+    pub(super) is_of_old_process: bool,
+    /// The forms that have a claim.
+    pub(super) claims: Vec<u64>,
+    circuit: Option<CircuitOnCore>,
+}
+
+/// A point's last circuit. Only its core may upgrade the reference.
+struct CircuitOnCore {
+    core: u16,
+    established: Weak<EstablishedPoint>,
+    has_closed: Arc<AtomicBool>,
+}
+
+impl KnownPoint {
+    pub(crate) fn new(keys: Arc<PointKeys>, relay: RelayIds, place: PointPlace) -> KnownPoint {
+        let state = KnownPointState {
+            place,
+            has_ended: false,
+            is_replaced: false,
+            is_superseded: false,
+            is_of_old_process: false,
+            claims: Vec::new(),
+            circuit: None,
+        };
+        KnownPoint { keys, relay, state: Mutex::new(state) }
+    }
+
+    pub(crate) fn place(&self) -> PointPlace {
+        self.state().place
+    }
+
+    pub(crate) fn is_superseded(&self) -> bool {
+        self.state().is_superseded
+    }
+
+    /// Whether the point may be established in this slot, or with `None` to linger.
+    pub(crate) fn is_wanted_in(&self, slot: Option<u8>) -> bool {
+        let state = self.state();
+        !state.has_ended && !state.is_replaced && state.place.slot == slot
+    }
+
+    /// Record the point's circuit, on that circuit's `core`.
+    pub(crate) fn set_established(&self, core: u16, established: &Arc<EstablishedPoint>) {
+        let has_closed = Arc::new(AtomicBool::new(false));
+        let closed = established.circuit.wait_for_close();
+        let established = Arc::downgrade(established);
+        self.state().circuit =
+            Some(CircuitOnCore { core, established, has_closed: Arc::clone(&has_closed) });
+        runtime::spawn(async move {
+            closed.await;
+            has_closed.store(true, Ordering::Relaxed);
+        });
+    }
+
+    /// Returns the point's circuit, if that is on the calling `core`.
+    pub(crate) fn established_on(&self, core: u16) -> Option<Arc<EstablishedPoint>> {
+        self.state().circuit.as_ref().filter(|circuit| circuit.core == core)?.established.upgrade()
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.state().circuit.as_ref().is_some_and(|circuit| {
+            circuit.established.strong_count() > 0 && !circuit.has_closed.load(Ordering::Relaxed)
+        })
+    }
+
+    /// Whether clients may know the point, and nothing has ended it.
+    pub(super) fn is_inheritable(&self) -> bool {
+        if !self.keys.is_published() || self.keys.seen.is_full() {
+            return false;
+        }
+        let state = self.state();
+        let lingers = if state.place.slot.is_some() { LINGER } else { Duration::ZERO };
+        !state.has_ended && !state.is_replaced && Instant::now() < state.place.ends + lingers
+    }
+
+    pub(super) fn linger(&self, instance: u16) {
+        let place = &mut self.state().place;
+        place.instance = instance;
+        if place.slot.take().is_some() {
+            place.ends = Instant::now() + LINGER;
+        }
+    }
+
+    pub(super) fn state(&self) -> MutexGuard<'_, KnownPointState> {
+        lock(&self.state)
+    }
+}

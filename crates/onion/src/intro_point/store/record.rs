@@ -1,0 +1,80 @@
+//! The record of one point, before the vault encrypts it. Numbers are big-endian; zeros follow.
+//!
+//! | bytes | what |
+//! |---|---|
+//! | 32 | the seed of the point's keys |
+//! | 32, 20 | the relay's Ed25519 and RSA identities |
+//! | 2, 1 | instance and slot; slot 255 for a point that lingers |
+//! | 8 | when the point leaves that place, in seconds since 1970 |
+//! | 4 | the introductions after which the point is replaced |
+//! | 32, 32 | [`RecordTerms`] |
+
+use std::time::{Duration, Instant, SystemTime};
+
+use rustbalance_types::secret::SecretBytes;
+use rustbalance_vault::point_record::PLAIN_BYTES;
+use tor_bytes::Reader;
+use tor_linkspec::{HasRelayIds as _, RelayIds};
+
+use super::{KnownPoint, PointPlace};
+use crate::intro_point::PointKeys;
+use crate::limits::{POINT_LIFETIME_SECONDS_MAX, POINT_LINGER_SECONDS};
+
+const NO_SLOT: u8 = u8::MAX;
+
+/// Digests of the conditions under which a record was written.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct RecordTerms {
+    /// The kernel's run, in whose page cache the end of the replay log may be.
+    pub(super) boot: [u8; 32],
+    /// The authorized clients.
+    pub(super) clients: [u8; 32],
+}
+
+fn now_seconds() -> u64 {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+}
+
+/// Returns the record of a point; `None` if the relay lacks an identity.
+pub(super) fn encode(point: &KnownPoint, terms: RecordTerms) -> Option<SecretBytes<PLAIN_BYTES>> {
+    let PointPlace { instance, slot, ends } = point.place();
+    let ends_seconds = now_seconds() + ends.saturating_duration_since(Instant::now()).as_secs();
+    let fields: [&[u8]; 9] = [
+        point.keys.seed.expose(),
+        point.relay.ed_identity()?.as_bytes(),
+        point.relay.rsa_identity()?.as_bytes(),
+        &instance.to_be_bytes(),
+        &[slot.unwrap_or(NO_SLOT)],
+        &ends_seconds.to_be_bytes(),
+        &point.keys.introductions_max.to_be_bytes(),
+        &terms.boot,
+        &terms.clients,
+    ];
+    let mut record = SecretBytes::zeroed();
+    for (to, from) in record.expose_mut().iter_mut().zip(fields.into_iter().flatten()) {
+        *to = *from;
+    }
+    Some(record)
+}
+
+/// Returns the point of a record; `None` if its time is over. A clock that was set back gives the
+/// point no more than a new point's time.
+pub(super) fn decode(record: &SecretBytes<PLAIN_BYTES>) -> Option<(KnownPoint, RecordTerms)> {
+    let (seed, rest) = record.expose().split_first_chunk()?;
+    let mut reader = Reader::from_slice(rest);
+    let mut relay = RelayIds::builder();
+    relay.ed_identity(reader.extract().ok()?).rsa_identity(reader.extract().ok()?);
+    let instance = reader.take_u16().ok()?;
+    let mut slot = Some(reader.take_u8().ok()?).filter(|slot| *slot != NO_SLOT);
+    let mut ends_seconds = reader.take_u64().ok()?;
+    let now = now_seconds();
+    if ends_seconds <= now && slot.take().is_some() {
+        ends_seconds += POINT_LINGER_SECONDS;
+    }
+    let longest = if slot.is_some() { POINT_LIFETIME_SECONDS_MAX } else { POINT_LINGER_SECONDS };
+    let ends = Instant::now() + Duration::from_secs(ends_seconds.checked_sub(now)?.min(longest));
+    let keys = PointKeys::from_seed(SecretBytes::copied_from(seed), reader.take_u32().ok()?);
+    keys.set_published();
+    let terms = RecordTerms { boot: reader.extract().ok()?, clients: reader.extract().ok()? };
+    Some((KnownPoint::new(keys, relay.build().ok()?, PointPlace { instance, slot, ends }), terms))
+}

@@ -1,0 +1,237 @@
+//! Keeps the files equal to the inheritable points, on the control core.
+//!
+//! A form's publisher runs the writer, because a publisher begins when its process holds the state
+//! directory and older forms have made way. While the keys are locked the writer only erases.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use rustbalance_runtime as runtime;
+use rustbalance_types::repeats::Repeats;
+use rustbalance_vault::ServiceKeys;
+use tokio::sync::watch;
+
+use super::mutex::lock;
+use super::{FormPoints, KnownPoint, PointFiles};
+use crate::limits;
+
+/// The form of a service whose points are stored, as far as the writer depends on it.
+pub(crate) trait PointOwner: Send + Sync {
+    /// The service's name, for the log.
+    fn service_name(&self) -> &str;
+
+    /// Whether a newer process has taken the service over, and its files with it.
+    fn is_handed_over(&self) -> bool;
+
+    /// Returns a receiver that is notified when [`Self::is_handed_over`] may have changed.
+    fn hand_overs(&self) -> watch::Receiver<()>;
+
+    /// The digest of the authorized clients.
+    fn clients_digest(&self) -> [u8; 32];
+
+    /// Whether only authorized clients can read the descriptor.
+    fn is_private(&self) -> bool;
+}
+
+/// Writes the points of one form. Dropping the writer that is in charge closes the files.
+pub(crate) struct PointWriter {
+    service: Arc<dyn PointOwner>,
+    points: FormPoints,
+    keys: watch::Receiver<Arc<ServiceKeys>>,
+    /// Whether other nodes of a cluster serve the address too.
+    is_node: bool,
+    failures: Repeats,
+}
+
+impl PointWriter {
+    /// Put the form in charge of its address's points.
+    pub(crate) fn begin(
+        service: Arc<dyn PointOwner>,
+        points: FormPoints,
+        keys: watch::Receiver<Arc<ServiceKeys>>,
+        is_node: bool,
+    ) -> PointWriter {
+        let writer = PointWriter { service, points, keys, is_node, failures: Repeats::new() };
+        if !writer.is_superseded() {
+            writer.poll();
+            writer.points.store.active_form.store(writer.points.form, Ordering::Release);
+            writer.points.note_change();
+        }
+        writer
+    }
+
+    /// Follow the points, the keys and the permit, until a newer form does.
+    pub(crate) async fn run(&mut self) {
+        let mut hand_overs = self.service.hand_overs();
+        while !self.is_superseded() {
+            self.poll();
+            tokio::select! {
+                () = self.points.store.unwritten.notified() => {}
+                Ok(()) = hand_overs.changed() => {}
+                Ok(()) = self.keys.changed() => {
+                    if let Some(files) = lock(&self.points.store.files).as_mut() {
+                        files.written.values_mut().for_each(|record| *record = None);
+                    }
+                }
+                () = runtime::sleep(Duration::from_secs(limits::POINT_FILES_POLL_SECONDS)) => {}
+            }
+        }
+        // This writer may have taken the newer one's notification.
+        self.points.wake_writer();
+    }
+
+    /// Take or yield the files as the permit says, and bring them up to date. Returns whether
+    /// they are.
+    pub(super) fn poll(&self) -> bool {
+        let store = &self.points.store;
+        let is_owner = !self.service.is_handed_over();
+        let mut written = Ok(());
+        if let Some(files) = lock(&store.files).as_mut() {
+            match is_owner {
+                true => written = self.write(files),
+                false => files.is_read = false,
+            }
+        }
+        if is_owner {
+            let is_claimed = |point: &KnownPoint| !point.state().claims.is_empty();
+            lock(&store.points).retain(|point| is_claimed(point) || point.is_inheritable());
+        }
+        if store.is_owner.swap(is_owner, Ordering::Relaxed) != is_owner {
+            self.points.note_change();
+        }
+        written.inspect_err(|error| self.warn(error)).is_ok() && is_owner
+    }
+
+    fn write(&self, files: &mut PointFiles) -> io::Result<()> {
+        // Under the lock of the files, so that nothing is written after `vault wipe`.
+        let keys = Arc::clone(&self.keys.borrow());
+        let is_locked = matches!(*keys, ServiceKeys::Locked(_));
+        // Before the points: a removal has ended them by the time that it changes this digest.
+        let clients = self.service.clients_digest();
+        // Keys may have been locked since the first reading.
+        if !files.is_read && (!is_locked || !files.written.is_empty()) {
+            self.take_files(files, &keys, clients);
+        }
+        let mut points = self.points.all();
+        points.retain(|point| point.is_inheritable());
+        files.erase_but(&points)?;
+        if is_locked {
+            // No record can name a client that was added since, so its removal would go unseen.
+            let is_outdated = files.clients.is_some_and(|recorded| recorded != clients);
+            return if is_outdated { files.erase_all() } else { Ok(()) };
+        }
+        files.clients = Some(clients);
+        let all: Vec<_> = points.iter().map(|point| files.write(point, &keys, clients)).collect();
+        all.into_iter().collect()
+    }
+
+    /// Read the files, which another process has written last.
+    fn take_files(&self, files: &mut PointFiles, keys: &ServiceKeys, clients: [u8; 32]) {
+        let service = self.service.service_name();
+        let unusable = self.points.read(files, keys, clients);
+        if unusable > 0 {
+            tracing::info!(
+                service,
+                "{unusable} stored introduction points are not used: they are too old, damaged or \
+                 copied, or from before a loss of power or a change of clients, keys or mode"
+            );
+        }
+        let is_cleared = files.clear_synced().inspect_err(|error| self.warn(error)).is_ok();
+        // While a node was down, the other nodes may have removed a client.
+        let allows_gap = !self.is_node || !self.service.is_private();
+        let is_upgrade = self.points.store.is_deferred.load(Ordering::Relaxed);
+        let mut with_gap = BTreeSet::new();
+        for point in self.points.all().iter().filter(|point| point.keys.is_published()) {
+            if !point.is_open() {
+                let mut state = point.state();
+                let has_gap = !(is_upgrade && state.is_of_old_process);
+                state.has_ended |= !is_cleared || has_gap && !allows_gap;
+                with_gap.extend(has_gap.then_some(state.place.instance));
+            }
+        }
+        with_gap.into_iter().for_each(|instance| self.points.note_gap(instance));
+        files.is_read = true;
+        self.points.note_change();
+    }
+
+    fn is_superseded(&self) -> bool {
+        self.points.store.active_form.load(Ordering::Acquire) > self.points.form
+    }
+
+    fn warn(&self, error: &io::Error) {
+        if let Some(more) = self.failures.say() {
+            tracing::warn!(
+                service = self.service.service_name(),
+                "cannot store introduction points in the state directory: {error}; after a \
+                 restart, clients may need a new descriptor{more}"
+            );
+        }
+    }
+}
+
+impl Drop for PointWriter {
+    fn drop(&mut self) {
+        if !std::thread::panicking()
+            && self.points.is_in_charge()
+            && self.poll()
+            && let Some(files) = lock(&self.points.store.files).as_ref()
+            && let Err(error) = files.close(&self.points.all())
+        {
+            self.warn(&error);
+        }
+    }
+}
+
+impl FormPoints {
+    /// Use these files, and read their points unless the `keys` are locked. Writes nothing. Blocks.
+    pub(crate) fn open(&self, mut files: PointFiles, keys: &ServiceKeys, clients: [u8; 32]) {
+        files.is_owner = Arc::clone(&self.store.is_owner);
+        self.read(&mut files, keys, clients);
+        *lock(&self.store.files) = Some(files);
+    }
+
+    /// Erase the files. If that `ends` the points, their open circuits are their last. Blocks.
+    pub(crate) fn erase(&self, ends: bool) -> io::Result<()> {
+        self.all().iter().for_each(|point| point.state().has_ended |= ends);
+        lock(&self.store.files).as_mut().map_or(Ok(()), PointFiles::erase_all)
+    }
+
+    /// Take in the files; returns how many give no point. A point whose file another process has
+    /// erased ends, unless its circuit has never left this process.
+    fn read(&self, files: &mut PointFiles, keys: &ServiceKeys, clients: [u8; 32]) -> usize {
+        let before = std::mem::take(&mut files.written);
+        let (stored, mut unusable) = files.read(keys, clients);
+        let known = self.all();
+        let mut with_gap = BTreeSet::new();
+        for (stored, log) in stored {
+            let name = stored.keys.session_id();
+            let same = known.iter().find(|point| point.keys.session_id() == name);
+            if same.map_or(&stored.keys, |point| &point.keys).resume(log).is_err() {
+                unusable += 1;
+                continue;
+            }
+            files.written.insert(files.path_of(&stored), None);
+            let place = stored.place();
+            match same {
+                Some(point) if place.slot.is_none() && !point.is_open() => {
+                    point.state().place = place;
+                }
+                Some(_) => {}
+                None => {
+                    with_gap.extend((!stored.state().is_of_old_process).then_some(place.instance));
+                    lock(&self.store.points).push(Arc::new(stored));
+                }
+            }
+        }
+        for point in known.iter().filter(|point| !point.is_open()) {
+            let path = files.path_of(point);
+            point.state().has_ended |=
+                before.contains_key(&path) && !files.written.contains_key(&path);
+        }
+        with_gap.into_iter().for_each(|instance| self.note_gap(instance));
+        unusable
+    }
+}

@@ -1,0 +1,120 @@
+//! When a point that a flood wears out is replaced.
+//!
+//! A flood wears all points of a descriptor out within minutes, and a new descriptor takes up to a
+//! minute. So a point that will soon reach its limit is replaced early, and the points of a service
+//! take turns. A point that gets no turn, or wears slowly, is replaced at its limit, as in C tor.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use rustbalance_runtime as runtime;
+
+use super::PointKeys;
+use crate::limits::{WEAR_AHEAD_SECONDS, WEAR_GAP_SECONDS, WEAR_POLL_SECONDS};
+
+/// The time of the next free turn of a service's points.
+#[derive(Debug, Default)]
+pub(crate) struct WearTurns(Mutex<Option<Instant>>);
+
+impl WearTurns {
+    /// Wait until the point with these keys is to be replaced.
+    pub(crate) async fn due(&self, keys: &PointKeys) {
+        if keys.introductions_left() == 0 {
+            return;
+        }
+        let early = async {
+            keys.nearly_worn_out().await;
+            loop {
+                let before = keys.introductions_left();
+                runtime::sleep(Duration::from_secs(WEAR_POLL_SECONDS)).await;
+                if let Some(at) = self.take(before, keys.introductions_left(), Instant::now()) {
+                    return runtime::sleep_until(at).await;
+                }
+            }
+        };
+        tokio::select! {
+            () = keys.worn_out.notified() => {}
+            () = keys.seen.full() => {}
+            () = early => {}
+        }
+    }
+
+    /// The turn of a point that has so many introductions `left`, and had more one poll `before`.
+    /// `None` while its limit is far, or if the limit comes before the next free turn.
+    fn take(&self, before: u32, left: u32, now: Instant) -> Option<Instant> {
+        let lasts = (Duration::from_secs(WEAR_POLL_SECONDS) * left).checked_div(before - left)?;
+        let mut free = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let at = free.map_or(now, |free| free.max(now));
+        (lasts <= Duration::from_secs(WEAR_AHEAD_SECONDS) && at < now + lasts).then(|| {
+            *free = Some(at + Duration::from_secs(WEAR_GAP_SECONDS));
+            at
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::rngs::StdRng;
+    use rand::{RngExt as _, SeedableRng as _};
+
+    use super::{Duration, Instant, WEAR_POLL_SECONDS, WearTurns};
+    use crate::limits::{
+        INTRODUCTIONS_PER_POINT_MAX, INTRODUCTIONS_PER_POINT_MIN, WEAR_WATCHED_PERCENT,
+    };
+
+    /// 16 points get `rate` introductions a second each. Returns each replacement of so many
+    /// `seconds`: its second, and the seconds that the point had left.
+    fn replacements(rate: u32, seconds: u64, seed: u64) -> Vec<(u64, u32)> {
+        let turns = WearTurns::default();
+        let start = Instant::now();
+        let mut all = Vec::new();
+        let mut rng = StdRng::seed_from_u64(seed);
+        let mut new = || {
+            let most = rng.random_range(INTRODUCTIONS_PER_POINT_MIN..=INTRODUCTIONS_PER_POINT_MAX);
+            (most, most, None)
+        };
+        let mut points = [(); 16].map(|()| new());
+        for second in 0..seconds {
+            let now = start + Duration::from_secs(second);
+            for point in &mut points {
+                let (most, left, turn) = point;
+                *left = left.saturating_sub(rate);
+                let is_watched = *most - *left > *most * WEAR_WATCHED_PERCENT / 100;
+                if is_watched && turn.is_none() && second % WEAR_POLL_SECONDS == 0 {
+                    *turn = turns.take(*left + rate * WEAR_POLL_SECONDS as u32, *left, now);
+                }
+                if *left == 0 || turn.is_some_and(|at| at <= now) {
+                    all.push((second, *left / rate));
+                    *point = new();
+                }
+            }
+        }
+        all
+    }
+
+    #[test]
+    fn a_flood_of_2000_a_second_has_points_replaced_early_and_a_part_in_each_minute() {
+        for seed in 0..20 {
+            let all = replacements(125, 3600, seed);
+            let early = all.iter().filter(|(_, left)| *left > 0).count();
+            assert!(early * 100 >= all.len() * 85, "{early} of {} with seed {seed}", all.len());
+            let within_a_minute = |some: &[(u64, u32)]| some[some.len() - 1].0 < some[0].0 + 60;
+            assert!(!all.windows(12).any(within_a_minute), "seed {seed}");
+        }
+    }
+
+    #[test]
+    fn a_point_that_wears_slowly_serves_until_shortly_before_its_limit() {
+        let all = replacements(1, 40_000, 1);
+        assert!(all.len() >= 16 && all.iter().all(|(_, left)| (1..=120).contains(left)), "{all:?}");
+        assert_eq!(WearTurns::default().take(1, 1, Instant::now()), None, "nobody comes");
+    }
+
+    #[test]
+    fn points_without_a_turn_leave_no_queue_behind() {
+        let turns = WearTurns::default();
+        let now = Instant::now();
+        let taken: Vec<_> = (0..1000).filter_map(|_| turns.take(2700, 2500, now)).collect();
+        assert_eq!(taken, [0, 10, 20].map(|second| now + Duration::from_secs(second)));
+    }
+}

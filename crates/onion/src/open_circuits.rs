@@ -1,0 +1,450 @@
+//! The client circuits that are open on one core, with what our side of tor-proto shows of them, so
+//! that `eviction` finds the least useful ones when memory is short.
+//!
+//! | shared | written by | read by |
+//! |---|---|---|
+//! | a circuit's times and streams | its core, when a stream comes and goes | control core |
+//! | bytes that a stream has moved, if it waits | its core, at a read or write | control core |
+//! | since when it has moved none | control core, at each poll | the same |
+//!
+//! While nothing is short no stream is polled.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use rand::RngExt as _;
+use rustbalance_runtime::time;
+use rustbalance_tor::engine::Delivery;
+use rustbalance_types::overload::{ClosedFor, Shortage};
+use tokio::sync::{Notify, Semaphore};
+
+use crate::limits;
+
+/// Milliseconds since the first call of `time::uptime`, plus one: never 0.
+pub(crate) fn now_ms() -> u64 {
+    u64::try_from(time::uptime().as_millis()).unwrap_or(u64::MAX - 1) + 1
+}
+
+/// One open stream. tor-proto does not tell what waits in a stream's queues. This records whether
+/// the stream takes what the backend sends, and whether we take what the client sends: where one
+/// side takes nothing, a queue is full, which is [`limits::STREAM_STUCK_BYTES`].
+#[derive(Debug, Default)]
+pub(crate) struct Flow {
+    /// Bytes that went through, both ways.
+    moved: AtomicU64,
+    /// The client takes nothing now.
+    outward_waits: AtomicBool,
+    /// We take nothing that the client sends now.
+    inward_waits: AtomicBool,
+    /// [`Self::moved`] at the last poll.
+    seen: AtomicU64,
+    /// When [`Self::seen`] was first found; 0 before the first poll.
+    seen_at_ms: AtomicU64,
+}
+
+/// The result of polling a stream, or all streams of a circuit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct StreamActivity {
+    /// Bytes that wait, about.
+    held: u64,
+    /// Of these, bytes that have not moved for long.
+    stuck: u64,
+    quiet_ms: u64,
+}
+
+impl Flow {
+    /// Bytes were offered to the client: `taken` of them went out, or none yet.
+    pub(crate) fn note_outward(&self, taken: Option<usize>) {
+        self.note(taken, &self.outward_waits, taken.is_none());
+    }
+
+    /// Bytes were asked of the client: `came` arrived, or none yet. A reader that takes bytes reads
+    /// again until none comes, so bytes that came count as waiting until the next read.
+    pub(crate) fn note_inward(&self, came: Option<usize>) {
+        self.note(came, &self.inward_waits, came.is_some_and(|bytes| bytes > 0));
+    }
+
+    /// Bytes have moved or not; the side waits or not.
+    fn note(&self, bytes: Option<usize>, waits: &AtomicBool, now_waits: bool) {
+        if let Some(bytes) = bytes {
+            self.moved.fetch_add(bytes as u64, Ordering::Relaxed);
+        }
+        waits.store(now_waits, Ordering::Relaxed);
+    }
+
+    fn poll(&self, now_ms: u64) -> StreamActivity {
+        let moved = self.moved.load(Ordering::Relaxed);
+        let since = self.seen_at_ms.load(Ordering::Relaxed);
+        let quiet_ms = match since != 0 && self.seen.load(Ordering::Relaxed) == moved {
+            true => now_ms.saturating_sub(since),
+            false => {
+                self.seen.store(moved, Ordering::Relaxed);
+                self.seen_at_ms.store(now_ms, Ordering::Relaxed);
+                0
+            }
+        };
+        let waits = [&self.outward_waits, &self.inward_waits];
+        let waits = waits.iter().filter(|waits| waits.load(Ordering::Relaxed)).count() as u64;
+        let held = waits * limits::STREAM_STUCK_BYTES;
+        let stuck = if quiet_ms >= limits::STREAM_STUCK_MS { held } else { 0 };
+        StreamActivity { held, stuck, quiet_ms }
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct OpenCircuit {
+    /// Streams that may still be served.
+    free: Arc<Semaphore>,
+    streams_max: usize,
+    opened_ms: u64,
+    /// When a stream last began or ended; 0 while there was none.
+    used_ms: AtomicU64,
+    /// Whether a stream has ended that [`Self::deliver`] does not wait for yet.
+    has_stream_ended: AtomicBool,
+    /// While cells of ended streams are not acknowledged, a time no later than those ends; else 0.
+    delivering_since_ms: AtomicU64,
+    /// How long it may be without a stream while something is short.
+    idle_ms_max: u64,
+    /// Its open streams, and some that are gone.
+    flows: Mutex<Vec<Weak<Flow>>>,
+    /// Whether it was told to close.
+    told: AtomicBool,
+    /// Notified when the circuit shall close.
+    close: Notify,
+}
+
+/// When a circuit closes: earlier turns close first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum EvictionRank {
+    /// A circuit that never had a stream: the oldest first.
+    Unused,
+    /// A circuit whose streams have ended: the longest idle first.
+    Idle,
+    /// A circuit that never had a stream, and whose client may still begin one: the oldest first.
+    Young,
+    /// Its streams hold bytes that do not move: the most bytes first.
+    Stuck,
+    /// Its streams have moved nothing for a while: the longest first.
+    Quiet,
+    /// Its streams move: the one that holds the most bytes first.
+    Moving,
+}
+
+impl EvictionRank {
+    /// The reason that is counted when a circuit of this rank is closed.
+    pub(crate) fn reason(self) -> ClosedFor {
+        match self {
+            EvictionRank::Unused | EvictionRank::Young => ClosedFor::Unused,
+            EvictionRank::Idle => ClosedFor::Idle,
+            EvictionRank::Stuck | EvictionRank::Quiet | EvictionRank::Moving => ClosedFor::Bytes,
+        }
+    }
+}
+
+/// A circuit that may be closed to make room.
+#[derive(Debug)]
+pub(crate) struct Candidate {
+    /// Its turn.
+    pub(crate) turn: EvictionRank,
+    /// Its place within its turn: the largest inner value closes first.
+    pub(crate) order: Reverse<u64>,
+    /// Whether the circuit has been without a stream for longer than a shortage allows.
+    pub(crate) overdue: bool,
+    /// Bytes that it gives back, about.
+    pub(crate) bytes: u64,
+    pub(crate) circuit: Arc<OpenCircuit>,
+}
+
+impl OpenCircuit {
+    fn streams(&self) -> usize {
+        self.streams_max.saturating_sub(self.free.available_permits())
+    }
+
+    /// A stream has begun, or is about to give back its permit.
+    pub(crate) fn note_used(&self, now_ms: u64) {
+        self.used_ms.store(now_ms, Ordering::Relaxed);
+    }
+
+    /// A stream is open until the returned value is dropped.
+    pub(crate) fn open_flow(&self) -> Arc<Flow> {
+        let flow = Arc::new(Flow::default());
+        let mut flows = self.flows.lock().unwrap_or_else(PoisonError::into_inner);
+        // Removed when the list would otherwise grow.
+        if flows.len() == flows.capacity() {
+            flows.retain(|flow| flow.strong_count() > 0);
+        }
+        flows.push(Arc::downgrade(&flow));
+        flow
+    }
+
+    /// A stream has ended. The circuit counts as one with a stream until the `delivery` has caught
+    /// up with that end, whatever its other streams send: relays drop queued cells with a circuit.
+    pub(crate) async fn deliver(&self, delivery: impl Fn() -> Delivery) {
+        /// Ends the delivery also when the task is dropped with its core.
+        struct Delivering<'a>(&'a AtomicU64);
+        impl Drop for Delivering<'_> {
+            fn drop(&mut self) {
+                self.0.store(0, Ordering::Relaxed);
+            }
+        }
+        self.has_stream_ended.store(true, Ordering::Relaxed);
+        // The task of an earlier stream may still be here, and goes on for this one.
+        if self.delivering_since_ms().is_some() || delivery().unacknowledged_cells == 0 {
+            return;
+        }
+        let _delivering = Delivering(&self.delivering_since_ms);
+        let flow = self.open_flow();
+        let mut round_ms = now_ms();
+        while self.has_stream_ended.swap(false, Ordering::Relaxed) {
+            self.delivering_since_ms.store(round_ms, Ordering::Relaxed);
+            round_ms = now_ms();
+            let at_end = delivery();
+            let mut current = at_end;
+            while !current.has_caught_up_with(at_end)
+                && now_ms() < round_ms + limits::DELIVERY_MS_MAX
+            {
+                flow.note_outward(None);
+                time::sleep(Duration::from_millis(limits::DELIVERY_POLL_MS)).await;
+                let before = std::mem::replace(&mut current, delivery());
+                flow.note_outward(Some(usize::from(before != current)));
+            }
+        }
+        self.note_used(now_ms());
+    }
+
+    fn delivering_since_ms(&self) -> Option<u64> {
+        Some(self.delivering_since_ms.load(Ordering::Relaxed)).filter(|since| *since != 0)
+    }
+
+    fn poll(&self, now_ms: u64) -> StreamActivity {
+        let mut all = StreamActivity { held: 0, stuck: 0, quiet_ms: u64::MAX };
+        let mut flows = self.flows.lock().unwrap_or_else(PoisonError::into_inner);
+        flows.retain(|flow| {
+            let Some(flow) = flow.upgrade() else { return false };
+            let found = flow.poll(now_ms);
+            all.held += found.held;
+            all.stuck += found.stuck;
+            all.quiet_ms = all.quiet_ms.min(found.quiet_ms);
+            true
+        });
+        all
+    }
+
+    /// Its turn, if it may close now; its place within that turn; and the bytes that its streams
+    /// give back.
+    fn turn(&self, now_ms: u64, shortage: Shortage) -> Option<(EvictionRank, u64, u64)> {
+        let scarce = shortage >= Shortage::Scarce;
+        let used_ms = self.used_ms.load(Ordering::Relaxed);
+        if self.streams() > 0 || self.delivering_since_ms().is_some() {
+            let StreamActivity { held, stuck, quiet_ms } = self.poll(now_ms);
+            // Streams that are not accepted yet have waited for a backend since the last one began.
+            let quiet_ms = quiet_ms.min(self.idle_ms(now_ms));
+            return match () {
+                () if scarce && stuck > 0 => Some((EvictionRank::Stuck, stuck, held)),
+                // A stream that moves nothing must not keep a circuit open for ever.
+                () if scarce && quiet_ms >= self.idle_ms_max => {
+                    Some((EvictionRank::Quiet, quiet_ms, held))
+                }
+                () if shortage < Shortage::Full => None,
+                () if quiet_ms >= limits::STREAM_STUCK_MS => {
+                    Some((EvictionRank::Quiet, quiet_ms, held))
+                }
+                () => Some((EvictionRank::Moving, held, held)),
+            };
+        }
+        let idle_ms = self.idle_ms(now_ms);
+        let bytes = 0;
+        let idle_ms_max = match shortage {
+            Shortage::Short => self.idle_ms_max,
+            Shortage::Scarce => limits::CIRCUIT_ENDED_MS,
+            Shortage::Full => 0,
+        };
+        match used_ms {
+            0 if idle_ms >= limits::CIRCUIT_UNUSED_MS => {
+                Some((EvictionRank::Unused, idle_ms, bytes))
+            }
+            0 if scarce && idle_ms >= limits::CIRCUIT_UNUSED_MS_MIN => {
+                Some((EvictionRank::Young, idle_ms, bytes))
+            }
+            0 => None,
+            _ if idle_ms >= idle_ms_max => Some((EvictionRank::Idle, idle_ms, bytes)),
+            _ => None,
+        }
+    }
+
+    fn idle_ms(&self, now_ms: u64) -> u64 {
+        now_ms.saturating_sub(self.used_ms.load(Ordering::Relaxed).max(self.opened_ms))
+    }
+
+    /// Tell it to close; `false` when it was told before.
+    pub(crate) fn tell_to_close(&self) -> bool {
+        self.close.notify_one();
+        !self.told.swap(true, Ordering::Relaxed)
+    }
+
+    pub(crate) async fn close_wanted(&self) {
+        self.close.notified().await;
+    }
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct OpenCircuits {
+    /// By serial, so the oldest first.
+    by_serial: Mutex<BTreeMap<u32, Arc<OpenCircuit>>>,
+    /// Whether circuits that open from now on close at once.
+    ended: AtomicBool,
+    are_native: AtomicBool,
+    /// The core's share of the memory budget, in bytes.
+    memory_share: AtomicU64,
+    /// Each of their streams holds a clone.
+    streams: StreamCount,
+}
+
+/// Counts as one stream of a core until it is dropped.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct StreamCount(Arc<()>);
+
+/// An open circuit in the list; dropping this takes the circuit out.
+pub(crate) struct ListedCircuit<'a> {
+    list: &'a OpenCircuits,
+    serial: u32,
+    pub(crate) circuit: Arc<OpenCircuit>,
+}
+
+impl Drop for ListedCircuit<'_> {
+    fn drop(&mut self) {
+        self.list.lock().remove(&self.serial);
+    }
+}
+
+impl OpenCircuits {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u32, Arc<OpenCircuit>>> {
+        self.by_serial.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn set_native(&self) {
+        self.are_native.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_memory_share(&self, bytes: u64) {
+        self.memory_share.store(bytes, Ordering::Relaxed);
+    }
+
+    /// How many the core may have: what its share of the memory holds, and no fewer than
+    /// [`limits::RENDEZVOUS_OPEN_MAX`].
+    pub(crate) fn most(&self) -> u64 {
+        let fitting = self.memory_share.load(Ordering::Relaxed) / limits::USED_CIRCUIT_BYTES;
+        let fitting = if self.are_native() { fitting } else { 0 };
+        fitting.clamp(limits::RENDEZVOUS_OPEN_MAX, limits::NATIVE_CIRCUITS_MAX)
+    }
+
+    /// Whether they run on the circuit engine.
+    pub(crate) fn are_native(&self) -> bool {
+        self.are_native.load(Ordering::Relaxed)
+    }
+
+    /// Returns the memory that one circuit takes without a stream.
+    pub(crate) fn circuit_bytes(&self) -> u64 {
+        match self.are_native() {
+            true => limits::NATIVE_CIRCUIT_BYTES,
+            false => limits::CIRCUIT_BYTES,
+        }
+    }
+
+    /// A circuit has opened at this time; `free` of its `streams_max` streams may still be served.
+    pub(crate) fn enter(
+        &self,
+        serial: u32,
+        free: Arc<Semaphore>,
+        streams_max: usize,
+        opened_ms: u64,
+    ) -> ListedCircuit<'_> {
+        let bounds = limits::CIRCUIT_IDLE_MS_MIN..=limits::CIRCUIT_IDLE_MS_MAX;
+        let circuit = Arc::new(OpenCircuit {
+            free,
+            streams_max,
+            opened_ms,
+            used_ms: AtomicU64::new(0),
+            has_stream_ended: AtomicBool::new(false),
+            delivering_since_ms: AtomicU64::new(0),
+            idle_ms_max: rand::rng().random_range(bounds),
+            flows: Mutex::default(),
+            told: AtomicBool::new(false),
+            close: Notify::new(),
+        });
+        self.lock().insert(serial, Arc::clone(&circuit));
+        // Read after the insertion: `end` sets the flag before it goes through the list.
+        if self.ended.load(Ordering::SeqCst) {
+            circuit.tell_to_close();
+        }
+        ListedCircuit { list: self, serial, circuit }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.lock().len()
+    }
+
+    /// A stream has begun.
+    pub(crate) fn count_stream(&self) -> StreamCount {
+        self.streams.clone()
+    }
+
+    /// How many streams they have, with those that wait for a backend.
+    pub(crate) fn streams(&self) -> usize {
+        Arc::strong_count(&self.streams.0) - 1
+    }
+
+    /// Whether a stream that ended at least `ago` still has cells that are not acknowledged.
+    pub(crate) fn is_delivering(&self, ago: Duration) -> bool {
+        let ended_ms = now_ms().saturating_sub(ago.as_millis() as u64);
+        let circuits = self.lock();
+        circuits
+            .values()
+            .filter_map(|circuit| circuit.delivering_since_ms())
+            .any(|since| since <= ended_ms)
+    }
+
+    pub(crate) fn has(&self, serial: u32) -> bool {
+        self.lock().contains_key(&serial)
+    }
+
+    /// Close the circuit with this serial; `false` when there is none.
+    pub(crate) fn close(&self, serial: u32) -> bool {
+        let circuit = self.lock().get(&serial).cloned();
+        circuit.map(|circuit| circuit.tell_to_close()).is_some()
+    }
+
+    pub(crate) fn close_all(&self) {
+        for circuit in self.lock().values() {
+            circuit.tell_to_close();
+        }
+    }
+
+    /// Close all circuits; those that are still being built close as soon as they open.
+    pub(crate) fn end(&self) {
+        self.ended.store(true, Ordering::SeqCst);
+        self.close_all();
+    }
+
+    /// The circuits that may close at this shortage, unordered.
+    pub(crate) fn candidates(&self, now_ms: u64, shortage: Shortage) -> Vec<Candidate> {
+        let all: Vec<_> = self.lock().values().cloned().collect();
+        let candidate = |circuit: Arc<OpenCircuit>| {
+            if circuit.told.load(Ordering::Relaxed) {
+                return None;
+            }
+            let (turn, order, bytes) = circuit.turn(now_ms, shortage)?;
+            let bytes = self.circuit_bytes() + bytes;
+            let has_no_stream = turn <= EvictionRank::Young;
+            let overdue = has_no_stream && circuit.idle_ms(now_ms) >= circuit.idle_ms_max;
+            Some(Candidate { turn, order: Reverse(order), overdue, bytes, circuit })
+        };
+        all.into_iter().filter_map(candidate).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests;

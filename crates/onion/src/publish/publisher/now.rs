@@ -1,0 +1,19 @@
+//! The time of an event. The publisher's loop reads both clocks once, and passes them on.
+
+use std::time::{Instant, SystemTime};
+
+/// The time, by both clocks.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Now {
+    /// By the monotonic clock: waits use it.
+    pub(super) instant: Instant,
+    /// By the wall clock, which the Tor network uses.
+    pub(super) wall: SystemTime,
+}
+
+impl Now {
+    pub(super) fn seconds(self) -> u64 {
+        let since = self.wall.duration_since(SystemTime::UNIX_EPOCH);
+        since.map_or(0, |since| since.as_secs())
+    }
+}

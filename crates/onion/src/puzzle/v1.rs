@@ -1,0 +1,76 @@
+//! The scheme `v1` of hspow-spec, Equi-X with an effort, by arti's crates. No other file of the
+//! library needs the feature `pow`.
+
+use std::time::{Duration, SystemTime};
+
+use tor_cell::relaycell::hs::intro_payload::IntroduceHandshakePayload;
+use tor_cell::relaycell::hs::pow::ProofOfWork;
+use tor_cell::relaycell::hs::pow::v1::ProofOfWorkV1;
+use tor_checkable::timed::TimeRangeBound;
+use tor_hscrypto::pk::HsBlindId;
+use tor_hscrypto::pow::v1::{Instance, RuntimeOption, Seed, Solution, Verifier};
+use tor_netdoc::doc::hsdesc::HsDescBuilder;
+use tor_netdoc::doc::hsdesc::pow::PowParams;
+use tor_netdoc::doc::hsdesc::pow::v1::PowParamsV1;
+
+use super::Puzzle;
+
+/// A client's solution, not yet verified.
+pub(crate) struct ClaimedProof(ProofOfWorkV1);
+
+impl ClaimedProof {
+    pub(crate) fn effort(&self) -> u32 {
+        self.0.effort().into()
+    }
+
+    /// The first bytes of its seed.
+    pub(crate) fn head(&self) -> [u8; 4] {
+        *self.0.seed_head().as_ref()
+    }
+
+    pub(crate) fn nonce(&self) -> [u8; 16] {
+        *self.0.nonce().as_ref()
+    }
+}
+
+/// The solution in an introduction, if it has one of this scheme.
+pub(crate) fn proof(payload: &IntroduceHandshakePayload) -> Option<ClaimedProof> {
+    match payload.proof_of_work_extension()? {
+        ProofOfWork::V1(proof) => Some(ClaimedProof(proof.clone())),
+        _ => None,
+    }
+}
+
+pub(crate) struct SeedVerifier(Verifier);
+
+impl SeedVerifier {
+    /// For a seed of the period with this blinded key.
+    pub(crate) fn new(blinded: HsBlindId, seed: [u8; 32]) -> SeedVerifier {
+        let mut verifier = Verifier::new(Instance::new(blinded, seed.into()));
+        // The systemd unit forbids executable memory, and one verification gains little from it.
+        verifier.runtime(RuntimeOption::InterpretOnly);
+        SeedVerifier(verifier)
+    }
+
+    /// Whether the solution is right. The effort, one BLAKE2b, is checked before Equi-X.
+    pub(crate) fn accepts(&self, ClaimedProof(proof): &ClaimedProof) -> bool {
+        let nonce = proof.nonce().clone();
+        let head = proof.seed_head();
+        Solution::try_from_bytes(nonce, proof.effort(), head, proof.solution())
+            .is_ok_and(|solution| self.0.check(&solution).is_ok())
+    }
+}
+
+/// Call `sign` with the builder, to which the line `pow-params` of the puzzle is added.
+pub(crate) fn sign_with<T>(
+    builder: HsDescBuilder<'_>,
+    puzzle: Option<&Puzzle>,
+    sign: impl FnOnce(HsDescBuilder<'_>) -> T,
+) -> T {
+    let params = puzzle.map(|puzzle| {
+        let expires = SystemTime::UNIX_EPOCH + Duration::from_secs(puzzle.expires_seconds);
+        let seed = TimeRangeBound::new(Seed::from(puzzle.seed), ..expires);
+        PowParams::V1(PowParamsV1::new(seed, puzzle.effort.into()))
+    });
+    sign(builder.pow_params(params.as_ref()))
+}

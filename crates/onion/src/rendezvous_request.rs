@@ -1,0 +1,28 @@
+//! The request that an accepted introduction hands to the core that builds the rendezvous circuit.
+
+pub(crate) mod handshake;
+pub(crate) mod point;
+
+use std::time::Instant;
+
+use tor_hscrypto::RendCookie;
+
+use self::handshake::ClientHandshake;
+use self::point::RendezvousPoint;
+
+/// A client that waits at a rendezvous point. The core that decrypted the INTRODUCE2 makes it; the
+/// core it is handed to serves it.
+pub struct RendezvousRequest {
+    pub(crate) point: Box<RendezvousPoint>,
+    /// Our half of its handshake.
+    pub(crate) client: ClientHandshake,
+    pub(crate) cookie: RendCookie,
+    pub(crate) congestion_control: bool,
+    pub(crate) received: Instant,
+}
+
+impl std::fmt::Debug for RendezvousRequest {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("RendezvousRequest([redacted])")
+    }
+}

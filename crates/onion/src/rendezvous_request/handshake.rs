@@ -1,0 +1,75 @@
+//! The service's half of a client's handshake (hs-ntor). The core that decrypts the INTRODUCE2
+//! begins it, and the core that builds the circuit completes it.
+
+use rustbalance_tor::engine::{Introduced, IntroductionKeys};
+use tor_bytes::SecretBuf;
+use tor_cell::relaycell::msg::Introduce2;
+use tor_hscrypto::Subcredential;
+use tor_proto::client::circuit::handshake::KeyGenerator;
+use zeroize::Zeroizing;
+
+use crate::intro_point::PointKeys;
+
+/// Bytes of the virtual hop's keys: a digest's seed and a cipher's key for each direction
+/// (rend-spec-v3, section 4.2; 32 bytes each), and 20 by which tor-proto knows the circuit.
+pub(crate) const HOP_KEY_BYTES: usize = 4 * 32 + 20;
+
+/// Bytes of what RENDEZVOUS1 carries: our public key, and what proves that we know the service's.
+pub(crate) const ANSWER_BYTES: usize = 2 * 32;
+
+/// Our half of a client's handshake (hs-ntor).
+pub(crate) enum ClientHandshake {
+    /// Answered when the client's circuit is built: under a flood most are not.
+    Introduced(Box<Introduced>),
+    /// Answered by another node.
+    Answered(HopKeys, Vec<u8>),
+}
+
+pub(crate) struct HopKeys(pub(crate) SecretBuf);
+
+impl KeyGenerator for HopKeys {
+    fn expand(self, length: usize) -> tor_proto::Result<SecretBuf> {
+        (self.0.len() == length).then_some(self.0).ok_or(tor_proto::Error::InvalidKDFOutputLength)
+    }
+}
+
+impl ClientHandshake {
+    /// Decrypt an INTRODUCE2 that came through the point with these keys; returns the handshake and
+    /// the client's plaintext. `None` when it decrypts under none of the subcredentials.
+    pub(crate) fn receive(
+        point: &PointKeys,
+        subcredentials: &[Subcredential],
+        message: &Introduce2,
+    ) -> Option<(ClientHandshake, Vec<u8>)> {
+        let session_id = point.session_id();
+        let secret = point.ntor.secret().as_ref();
+        let keys = IntroductionKeys {
+            auth_key: session_id.as_bytes(),
+            secret: &Zeroizing::new(secret.to_bytes()),
+            public: point.ntor.public().as_bytes(),
+        };
+        let header = message.encoded_header();
+        let encrypted = message.encrypted_body();
+        let (client, plaintext) =
+            Introduced::decrypt(keys, subcredentials.iter().map(AsRef::as_ref), header, encrypted)?;
+        Some((ClientHandshake::Introduced(Box::new(client)), plaintext))
+    }
+
+    /// The keys of the virtual hop, and what RENDEZVOUS1 carries to the client: [`HOP_KEY_BYTES`]
+    /// and [`ANSWER_BYTES`].
+    pub(crate) fn into_parts(self) -> Option<(SecretBuf, Vec<u8>)> {
+        match self {
+            ClientHandshake::Answered(keys, answer) => Some((keys.0, answer)),
+            ClientHandshake::Introduced(client) => {
+                let mut keys = SecretBuf::from(vec![0; HOP_KEY_BYTES]);
+                let answer = client.answer(&mut rand::rng(), keys.as_mut())?;
+                Some((keys, answer.to_vec()))
+            }
+        }
+    }
+
+    /// The handshake of which another node has sent the parts.
+    pub(crate) fn from_parts(keys: &[u8], answer: &[u8]) -> ClientHandshake {
+        ClientHandshake::Answered(HopKeys(keys.to_vec().into()), answer.to_vec())
+    }
+}

@@ -1,0 +1,107 @@
+//! The rendezvous point that a client names, and whether a circuit can end there.
+
+use std::net::{IpAddr, SocketAddr};
+
+use tor_linkspec::verbatim::VerbatimLinkSpecCircTarget;
+use tor_linkspec::{EncodedLinkSpec, HasAddrs as _, LinkSpec, OwnedCircTarget};
+use tor_llcrypto::pk::curve25519;
+use tor_netdir::NetDir;
+
+/// A rendezvous point, exactly as the client gave it.
+pub struct RendezvousPoint {
+    pub(crate) specifiers: Vec<EncodedLinkSpec>,
+    pub(crate) ntor_key: curve25519::PublicKey,
+}
+
+impl RendezvousPoint {
+    /// The point as the end of a circuit; `None` if no circuit could end there.
+    pub(crate) fn target(
+        &self,
+        netdir: &NetDir,
+    ) -> Option<VerbatimLinkSpecCircTarget<OwnedCircTarget>> {
+        netdir.circ_target_from_verbatim_linkspecs(&self.specifiers, &self.ntor_key).ok()
+    }
+
+    /// The data core that owns a link to the point.
+    pub(crate) fn link_core(&self) -> Option<u16> {
+        self.specifiers.iter().find_map(|specifier| match specifier.parse() {
+            Ok(LinkSpec::Ed25519Id(relay)) => {
+                rustbalance_runtime::link_record::link_core(&relay.into())
+            }
+            _ => None,
+        })
+    }
+
+    /// Whether the point is worth a circuit. No relay extends a circuit to a private address, but
+    /// on a private network: there the consensus lists the address, or the operator allows it.
+    pub(crate) fn is_usable(&self, netdir: &NetDir, allows_local_addrs: bool) -> bool {
+        let Some(target) = self.target(netdir) else { return false };
+        let is_listed = |address| {
+            netdir.by_ids(&target).is_some_and(|relay| relay.addrs().any(|own| own == address))
+        };
+        let is_reachable = |address| allows_local_addrs || is_public(address) || is_listed(address);
+        *self.ntor_key.as_bytes() != [0; 32] && target.addrs().all(is_reachable)
+    }
+}
+
+/// Whether an address is one of the internet, by the rules of C tor's `tor_addr_is_internal`.
+fn is_public(address: SocketAddr) -> bool {
+    let is_private = match address.ip().to_canonical() {
+        IpAddr::V4(ip) => {
+            // "This network" (RFC 1122), and the shared address space of RFC 6598.
+            let is_special = matches!(ip.octets(), [0, ..] | [100, 64..=127, ..]);
+            is_special || ip.is_private() || ip.is_loopback() || ip.is_link_local()
+        }
+        IpAddr::V6(ip) => {
+            // Link-local and site-local: fe80::/10 and fec0::/10.
+            let is_scoped = ip.segments()[0] & 0xff80 == 0xfe80;
+            is_scoped || ip.is_unique_local() || ip.is_loopback() || ip.is_unspecified()
+        }
+    };
+    !is_private && address.port() != 0
+}
+
+#[cfg(test)]
+mod tests {
+    use tor_linkspec::{CircTarget as _, OwnedCircTarget};
+    use tor_netdir::testnet::construct_netdir;
+
+    use super::RendezvousPoint;
+
+    /// A point that no consensus lists.
+    fn unlisted(address: &str, ntor_key: [u8; 32]) -> RendezvousPoint {
+        let mut target = OwnedCircTarget::builder();
+        target.ntor_onion_key(ntor_key.into()).protocols(tor_protover::Protocols::new());
+        // arti wants an IPv4 address of every point.
+        let addrs =
+            ["198.51.100.1:443", address].map(|text| text.parse().expect("an address")).into();
+        target
+            .chan_target()
+            .addrs(addrs)
+            .ed_identity([99; 32].into())
+            .rsa_identity([99; 20].into());
+        let specifiers = target.build().expect("it is whole").linkspecs().expect("they encode");
+        RendezvousPoint { specifiers, ntor_key: ntor_key.into() }
+    }
+
+    #[test]
+    fn a_private_address_and_an_empty_key_cost_no_circuit() {
+        let netdir = construct_netdir().unwrap_if_sufficient().expect("it has all it needs");
+        for public in ["192.0.2.1:443", "100.128.0.1:443", "172.32.0.1:443", "[2001:db8::1]:443"] {
+            assert!(unlisted(public, [7; 32]).is_usable(&netdir, false), "{public}");
+            assert!(!unlisted(public, [0; 32]).is_usable(&netdir, true), "{public}");
+        }
+        let private = "10.0.0.1:1 127.0.0.1:1 172.16.0.1:1 192.168.0.1:1 169.254.0.1:1 0.0.0.1:1 \
+            100.64.0.1:1 [::1]:1 [fd00::1]:1 [fe80::1]:1 [fec0::1]:1 [::ffff:10.0.0.1]:1 \
+            192.0.2.1:0";
+        for private in private.split(' ') {
+            assert!(!unlisted(private, [7; 32]).is_usable(&netdir, false), "{private}");
+            assert!(unlisted(private, [7; 32]).is_usable(&netdir, true), "{private}");
+        }
+        // The first relay of this network is at 0.0.0.3.
+        let relay = netdir.relays().next().expect("it has relays");
+        let specifiers = relay.linkspecs().expect("they encode");
+        let listed = RendezvousPoint { specifiers, ntor_key: *relay.ntor_onion_key() };
+        assert!(listed.is_usable(&netdir, false));
+    }
+}
