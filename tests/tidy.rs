@@ -15,6 +15,8 @@ mod circles;
 mod documents;
 #[path = "tidy/errors.rs"]
 mod errors;
+#[path = "tidy/imports.rs"]
+mod imports;
 #[path = "tidy/locks.rs"]
 mod locks;
 #[path = "tidy/logs.rs"]
@@ -45,7 +47,7 @@ fn expect_none(rule: &str, findings: Findings) {
 }
 
 #[test]
-fn modules_of_a_crate_import_each_other_without_a_circle() {
+fn no_circle_of_imports_joins_folders_or_more_than_three_files() {
     expect_none("circles", circles::check(&Tree::of_this_repository()));
 }
 

@@ -1,16 +1,11 @@
-//! The paths that a file names: `crate::`, `self::` and `super::` resolved to full ones, groups in
-//! braces unfolded.
-//!
-//! In the crate `tor`, `use crate::{limits, stack::Stack}` names `tor::limits` and
-//! `tor::stack::Stack`.
+//! Reads paths and blocks in Rust code whose comments and literals are blanked out.
 
 use crate::mask::is_word;
-use crate::tree::File;
 
-/// A path, from the name of its crate on, and where it is named.
+/// A path as it is written, and its place.
 #[derive(Debug, PartialEq)]
 pub struct Named {
-    /// `["tor", "stack", "Stack"]`.
+    /// `["crate", "stack", "Stack"]`.
     pub path: Vec<String>,
     /// Byte in the file.
     pub at: usize,
@@ -24,76 +19,47 @@ pub fn module_of(path: &str) -> Vec<String> {
     inner.split('/').map(str::to_owned).collect()
 }
 
-/// Every path of its own crate that the file names.
-pub fn named(file: &File) -> Vec<Named> {
-    let code = file.code.as_str();
-    let bytes = code.as_bytes();
-    let module = module_of(&file.path);
-    let modules = inline_modules(code);
-    let mut found = Vec::new();
-    let mut at = 0;
-    while at < bytes.len() {
-        let Some((word, end)) = word_at(code, at) else {
-            at += 1;
-            continue;
-        };
-        let is_head = !code[..at].trim_end().ends_with("::")
-            && code[skip_space(code, end)..].starts_with("::");
-        let depth = modules.iter().filter(|(from, to)| (*from..*to).contains(&at)).count();
-        let base = match word {
-            "crate" => Some(module[..1].to_vec()),
-            "super" | "self" => own_module(&module, depth),
-            _ => None,
-        };
-        if let (true, Some(mut base)) = (is_head, base) {
-            if word == "super" {
-                base.pop();
-            }
-            follow(code, end, &base, at, &mut found);
+/// Returns the names of the path that begins here, and the byte after the last one.
+pub fn path_at(code: &str, mut at: usize) -> (Vec<String>, usize) {
+    let mut path = Vec::new();
+    let mut path_end = at;
+    while let Some((word, end)) = word_at(code, at) {
+        path.push(word.to_owned());
+        path_end = end;
+        if !code[end..].starts_with("::") {
+            break;
         }
-        at = end;
+        at = end + "::".len();
     }
+    (path, path_end)
+}
+
+/// Unfolds the groups of the `use` whose paths begin here. Returns each path with the name that it
+/// binds, which is `*` for a glob.
+pub fn unfold(code: &str, at: usize) -> Vec<(Named, String)> {
+    let mut found = Vec::new();
+    unfold_below(code, skip_space(code, at), &[], &mut found);
     found
 }
 
-/// The module at a place `depth` inline modules deep. Their names do not matter: only `super` can
-/// climb out of them.
-fn own_module(module: &[String], depth: usize) -> Option<Vec<String>> {
-    let inline = std::iter::repeat_n("(inline)".to_owned(), depth);
-    let whole: Vec<String> = module.iter().cloned().chain(inline).collect();
-    (!whole.is_empty()).then_some(whole)
-}
-
-/// Read what follows a path's head: `::name`, `::super`, `::{group}`.
-fn follow(code: &str, mut at: usize, base: &[String], head: usize, found: &mut Vec<Named>) {
-    let mut path = base.to_vec();
-    loop {
-        at = skip_space(code, at);
-        if !code[at..].starts_with("::") {
-            break;
+fn unfold_below(code: &str, at: usize, base: &[String], found: &mut Vec<(Named, String)>) {
+    let (own, end) = path_at(code, at);
+    let mut path = [base, &own].concat();
+    let after = if code[end..].starts_with("::") { end + "::".len() } else { end };
+    if code[after..].starts_with('{') {
+        for member in group_members(code, after) {
+            unfold_below(code, member, &path, found);
         }
-        at = skip_space(code, at + 2);
-        if code[at..].starts_with('{') {
-            for member in group_members(code, at) {
-                let Some((word, end)) = word_at(code, member) else { continue };
-                let mut inner = path.clone();
-                match word {
-                    "self" => {}
-                    "super" => drop(inner.pop()),
-                    _ => inner.push(word.to_owned()),
-                }
-                follow(code, end, &inner, member, found);
-            }
-            return;
+    } else if code[after..].starts_with('*') {
+        found.push((Named { path, at }, "*".to_owned()));
+    } else if !own.is_empty() {
+        if own == ["self"] {
+            path.pop();
         }
-        let Some((word, end)) = word_at(code, at) else { break };
-        match word {
-            "super" => drop(path.pop()),
-            _ => path.push(word.to_owned()),
-        }
-        at = end;
+        let alias = code[end..].strip_prefix(" as ").and_then(|rest| word_at(rest, 0));
+        let name = alias.map(|(name, _)| name.to_owned()).or_else(|| path.last().cloned());
+        found.extend(name.map(|name| (Named { path, at }, name)));
     }
-    found.push(Named { path, at: head });
 }
 
 /// Where each member of the group begins that opens at `open`.
@@ -154,32 +120,14 @@ pub fn skip_space(code: &str, at: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::{module_of, named};
-    use crate::tree::Tree;
-
-    fn names(path: &str, text: &str) -> Vec<String> {
-        let tree = Tree::of(&[(path, text)]);
-        let file = tree.get(path).expect("it was just put there");
-        named(file).iter().map(|named| named.path.join("::")).collect()
-    }
+    use super::{module_of, unfold};
 
     #[test]
-    fn groups_are_unfolded() {
-        let found = names("crates/tor/src/a.rs", "use crate::{limits, stack::{Stack, self}};");
-        assert_eq!(found, ["tor::limits", "tor::stack::Stack", "tor::stack"]);
-    }
-
-    #[test]
-    fn super_and_self_are_resolved_also_from_inline_modules() {
-        let path = "crates/onion/src/publisher/round.rs";
-        let found = names(path, "use super::super::x::Y; fn f() { super::g() }");
-        assert_eq!(found, ["onion::x::Y", "onion::publisher::g"]);
-        let found = names(path, "mod tests { use super::super::Pacing; use super::own; }");
-        assert_eq!(found, ["onion::publisher::Pacing", "onion::publisher::round::own"]);
-        assert_eq!(
-            names(path, "fn f(&self) { self.x(); self::g() }"),
-            ["onion::publisher::round::g"]
-        );
+    fn groups_are_unfolded_with_the_names_that_they_bind() {
+        let found = unfold("crate::{limits::*, stack::{Stack as Tor, self,}};", 0);
+        let lines = found.iter().map(|(named, name)| format!("{} {name}", named.path.join("::")));
+        let expected = ["crate::limits *", "crate::stack::Stack Tor", "crate::stack stack"];
+        assert_eq!(lines.collect::<Vec<_>>(), expected);
     }
 
     #[test]
