@@ -17,10 +17,7 @@ use crate::tree::Tree;
 const FILES_MAX: usize = 3;
 
 /// Modules that may have circles within them. An exception that excuses nothing is a finding.
-const EXCEPTIONS: &[&str] = &[
-    // `args` and `onionbalance` import each other.
-    "cli",
-];
+const EXCEPTIONS: &[&str] = &[];
 
 /// Modules that import each other against a rule.
 struct Circle {

@@ -5,6 +5,10 @@
 /// areas, it has the modules that log and have another path within their crate.
 const MOVED: &[(&str, &[&str])] = &[
     ("admin", &["admin"]),
+    (
+        "admin::serving::http::access",
+        &["admin::serving::http::access", "admin::serving::http::guesses"],
+    ),
     ("app", &["control", "node", "policy", "host"]),
     ("app::cluster::naming", &["control::cluster::selection"]),
     ("app::cluster::sisters", &["control::cluster::peers"]),
