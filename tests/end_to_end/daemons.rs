@@ -12,7 +12,7 @@ use rustbalance_lab::{Lab, wait_until};
 use crate::arti_client::ArtiClient;
 use crate::backends::{haproxy_that_says, rustbalance};
 use crate::daemon::{
-    all_serve, directory, give_up, instances, process, processes, published, reach_all,
+    IN_PROCESS, all_serve, directory, give_up, instances, process, processes, published, reach_all,
 };
 use crate::service::{Service, Spec, ctor_table};
 
@@ -76,9 +76,9 @@ fn daemons_and_instances_share_an_address_and_a_daemon_that_is_killed_leaves_and
     all_serve(&service, 4);
     let log = service.log();
     assert!(log.contains("2 more sets of guards"), "what it exposes is said: {log}");
-    // Instances of this process are 0 and 1, the daemons' listeners are 1024 and 1025.
+    // The daemons' listeners are 1024 and 1025.
     let client = ArtiClient::start(lab);
-    let met = reach_all(&client, &service, &["0", "1", "1024", "1025"]);
+    let met = reach_all(&client, &service, &[IN_PROCESS, "1024", "1025"]);
     let streams = instances(&service, "ctor");
     let streams: Vec<_> = streams.iter().map(|one| one["streams_total"].as_u64()).collect();
     assert!(streams.iter().all(|streams| *streams >= Some(1)), "{streams:?}");

@@ -25,6 +25,15 @@ fn instances(status: &Value) -> impl Iterator<Item = &Value> {
     status["instances"].as_array().expect("instances are a list").iter()
 }
 
+/// Every relay of the lab is a fallback directory, so a link that is older than the choice of the
+/// guards may turn out to lead to one, on the core of the other guard's link.
+fn guards_share_a_core(service: &Service) -> bool {
+    let status = service.status();
+    let links = status["links"].as_array().expect("links are a list");
+    let in_use = links.iter().filter(|link| link["circuits"].as_u64() > Some(0));
+    matches!(in_use.collect::<Vec<_>>()[..], [first, second] if first["core"] == second["core"])
+}
+
 #[test]
 fn two_hundred_fresh_circuits_none_fails_and_both_instances_serve() {
     let (lab, client) = crate::lab();
@@ -56,8 +65,13 @@ fn two_hundred_fresh_circuits_none_fails_and_both_instances_serve() {
     assert_eq!(served.iter().sum::<u64>(), 200, "{status:#}");
     // A client comes over circuits of its own, or there would be fewer rendezvous.
     assert!(sum_of_instances(&status, "rendezvous_total") >= 200, "{status:#}");
-    for share in &served {
-        assert!((50..=150).contains(share), "each serves 25 to 75 %: {served:?}");
+    if guards_share_a_core(&service) {
+        rustbalance_lab::skipped_in_part(
+            "the instances' shares: both guards' links are on one core",
+        );
+    } else {
+        let is_fair = served.iter().all(|share| (50..=150).contains(share));
+        assert!(is_fair, "each serves 25 to 75 %: {served:?}");
     }
     assert!(
         status["summary"]

@@ -91,7 +91,7 @@ fn five_instances_of_three_kinds_are_one_address() {
     service.signal(Signal::SIGHUP);
     daemon::all_serve(&service, 5);
 
-    let wanted = ["0", "1", "1024", "1025", "remote"];
+    let wanted = [daemon::IN_PROCESS, "1024", "1025", "remote"];
     daemon::reach_all(&ArtiClient::start(&lab), &service, &wanted);
     let client = lab.client("daemons").expect("a client starts");
 

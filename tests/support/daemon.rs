@@ -66,8 +66,15 @@ pub fn all_serve(service: &Service, instances: usize) {
 /// in a hundred thousand million.
 const FETCHES_MAX: usize = 120;
 
-/// Instances that a client has met: a user whose circuit leads there, the last answer, the count.
+/// What a client has met: a user whose circuit leads there, the last answer, the count.
 pub type Met = BTreeMap<String, (IsolationToken, String, usize)>;
+
+/// Stands for all in-process instances in [`reach_all`]. The core of a guard's link serves their
+/// clients, whichever instance's point a client has chosen.
+pub const IN_PROCESS: &str = "in-process";
+
+/// The number of the first daemon's listener. In-process instances have lower ones.
+const FIRST_LISTENER: u16 = 1024;
 
 /// Fetch on isolated circuits until the client has met all of `wanted`; an answer begins with the
 /// name of its instance, up to the slash.
@@ -78,7 +85,9 @@ pub fn reach_all(client: &ArtiClient, service: &Service, wanted: &[&str]) -> Met
         let answer = client.fetch(&service.onion, "/", user);
         let answer = answer.unwrap_or_else(|error| give_up(service, error));
         let text = String::from_utf8(answer).expect("text");
-        let name = text.split('/').next().unwrap_or_default().to_owned();
+        let name = text.split('/').next().unwrap_or_default();
+        let is_in_process = name.parse().is_ok_and(|number: u16| number < FIRST_LISTENER);
+        let name = if is_in_process { IN_PROCESS } else { name }.to_owned();
         assert!(wanted.contains(&name.as_str()), "nobody is called {text}");
         let count = met.get(&name).map_or(0, |(_, _, count)| *count);
         met.insert(name, (user, text, count + 1));

@@ -36,8 +36,12 @@ pub(crate) struct LinkOwner {
 }
 
 impl LinkOwner {
-    /// The data core of the caller's stack with the fewest links that lead to guards or may do so,
-    /// and then with the fewest links. `None` for a direct link, and without data cores.
+    /// Chooses the data core of the caller's stack with the fewest links that lead to guards or may
+    /// do so. `None` for a direct link, and without data cores.
+    ///
+    /// Among equals it is the core that has gone longest without a new link. A guard's link looks
+    /// like a directory cache's until its first circuit of several hops, so two links in a row must
+    /// not share a core.
     pub(crate) fn choose() -> Option<LinkOwner> {
         let group = current_group().filter(|_| !opens_direct())?;
         let mut connecting = group.connecting.lock().unwrap_or_else(PoisonError::into_inner);
@@ -46,7 +50,8 @@ impl LinkOwner {
             let own = links.iter().filter(|link| link.data_core() == core.id().data_index());
             let hops = own.clone().map(|link| link.first_hop());
             let guards = hops.filter(|hop| hop.is_guard || !hop.is_cache).count();
-            (guards + connecting.iter().filter(|id| **id == core.id()).count(), own.count())
+            let dialling = connecting.iter().filter(|id| **id == core.id()).count();
+            (guards + dialling, own.map(|link| link.number).max())
         })?;
         connecting.push(core.id());
         drop(connecting);
@@ -60,5 +65,37 @@ impl Drop for LinkOwner {
         if let Some(at) = connecting.iter().position(|id| *id == self.core.id()) {
             connecting.swap_remove(at);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::LinkOwner;
+    use crate::core::{CoreGroup, CoreId};
+    use crate::first_hop::FirstHop;
+    use crate::link_record::set_first_hop;
+    use crate::testing::on_ring;
+
+    /// Three fallback directories leave the cores with unequal numbers of links. The guards then
+    /// serve the directory first.
+    #[test]
+    fn two_guards_that_begin_as_directory_caches_get_different_cores() {
+        on_ring(|| async {
+            for fallback_cores in [[0, 1, 1], [1, 0, 0], [0, 0, 0], [0, 1, 0]] {
+                let group = CoreGroup::new();
+                group.enter(CoreId::data(0));
+                group.enter(CoreId::data(1));
+                let open_cache = |core: CoreId| {
+                    let link = group.record_link(([127, 0, 0, 1], 1).into(), false);
+                    link.core.store(core.index(), std::sync::atomic::Ordering::Relaxed);
+                    set_first_hop(&link, FirstHop { is_cache: true, ..FirstHop::default() });
+                    link
+                };
+                let _fallbacks = fallback_cores.map(|core| open_cache(CoreId::data(core)));
+                let dial = || open_cache(LinkOwner::choose().expect("there are cores").core.id());
+                let guards = [dial(), dial()];
+                assert_ne!(guards[0].data_core(), guards[1].data_core(), "{fallback_cores:?}");
+            }
+        });
     }
 }
