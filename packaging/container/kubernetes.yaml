@@ -95,7 +95,7 @@ spec:
               mountPath: /data
       containers:
         - name: rustbalance
-          image: registry.example/rustbalance:0.1.0
+          image: registry.example/rustbalance:0.2.0
           resources:
             requests:
               cpu: "1"
