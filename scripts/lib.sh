@@ -202,7 +202,7 @@ panics_of() {
         left > 0 { print substr($0, 1, 400); left-- }' "$1"
 }
 
-# reasons_of WORDS LOG: why tests said `WORDS: why [test]` (`rustbalance_lab::skipped`), a line for
+# reasons_of WORDS LOG: why tests said `WORDS: why [test]` (`types::testing::skipped`), a line for
 # each test.
 reasons_of() {
     sed --quiet "s/^.*\\b$1: \\(.*\\) \\[[^]]*\\]\$/\\1/p" "$2"

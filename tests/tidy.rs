@@ -57,7 +57,7 @@ fn a_name_of_a_type_has_one_meaning() {
 }
 
 #[test]
-fn errors_below_control_are_types() {
+fn errors_below_components_are_types() {
     expect_none("errors", errors::check(&Tree::of_this_repository()));
 }
 

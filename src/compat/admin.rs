@@ -65,7 +65,7 @@ pub mod status {
 
 #[cfg(feature = "admin")]
 pub mod succession {
-    pub use rustbalance_admin::succession::{
+    pub use rustbalance_admin::upgrade::{
         HandoverTerms, Predecessor, Succession, SuccessionError, Successor, Successor as Heir,
     };
 }

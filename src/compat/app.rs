@@ -7,7 +7,7 @@ pub use rustbalance_node::{
 };
 
 pub mod daemons {
-    pub use rustbalance_control::daemons::{DaemonOptions, check};
+    pub use rustbalance_components::daemons::{DaemonOptions, check};
 }
 
 pub mod generate {

@@ -24,7 +24,8 @@ pub mod gathering {
 }
 
 pub mod keys {
-    pub use rustbalance_cluster::keys::{Handed, Keeper, NotGiven};
+    pub use rustbalance_cluster::keys::join::Keeper;
+    pub use rustbalance_cluster::keys::{Handed, NotGiven};
 }
 
 pub mod ledger {

@@ -33,7 +33,7 @@ pub struct Spec {
     pub top_lines: String,
     /// The process's group, by which a packet filter knows it.
     pub group: Option<u32>,
-    /// A planned fault (see `control::fault`), whenever it is started.
+    /// A planned fault (see `components::fault`), whenever it is started.
     pub fault: Option<String>,
 }
 

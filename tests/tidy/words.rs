@@ -23,8 +23,8 @@ const EVERYWHERE: &[&str] = &["src/", "crates/", "tests/", "bench/", "examples/"
 /// The program itself.
 const PROGRAM: &[&str] = SOURCES;
 
-/// Files that may print: the command line and the binary.
-const MAY_PRINT: &[&str] = &["crates/cli/", "src/main.rs"];
+/// Files that may print: the command line, the binary, and the helpers of tests.
+const MAY_PRINT: &[&str] = &["crates/cli/", "src/main.rs", "crates/types/src/testing.rs"];
 
 /// Files that may sleep in a test: the helpers that wait on a condition.
 const MAY_POLL: &[&str] = &["tests/support/", "tests/support.rs"];
@@ -41,7 +41,7 @@ const BANNED_IN_TESTS: &[Ban] = &[
 ];
 
 /// The publisher's `apply` and all that it calls get the time and the random numbers as arguments,
-/// so a test drives days of publishing by events. Its loop reads the clocks (`outside.rs`).
+/// so a test drives days of publishing by events. Its loop reads the clocks (`event_loop.rs`).
 const PUBLISHER: &[&str] = &[
     "crates/onion/src/publish/",
     "crates/onion/src/descriptor",
@@ -51,7 +51,7 @@ const PUBLISHER: &[&str] = &[
 
 /// The publisher's loop, and the transfers that it starts.
 const MAY_READ_CLOCKS: &[&str] =
-    &["crates/onion/src/publish/hsdir.rs", "crates/onion/src/publish/publisher/outside.rs"];
+    &["crates/onion/src/publish/hsdir.rs", "crates/onion/src/publish/publisher/event_loop.rs"];
 
 /// Files that may open a file with options of their own: to read, or with `create_new`.
 const MAY_OPEN: &[&str] = &[
@@ -181,7 +181,7 @@ mod tests {
             assert_eq!(findings("crates/onion/src/publish/publisher/round.rs", &text), 1, "{word}");
             assert_eq!(findings("crates/onion/src/publish/published.rs", &text), 1, "{word}");
             assert_eq!(
-                findings("crates/onion/src/publish/publisher/outside.rs", &text),
+                findings("crates/onion/src/publish/publisher/event_loop.rs", &text),
                 0,
                 "{word}"
             );

@@ -16,7 +16,6 @@
 mod backend;
 pub mod client;
 pub mod control;
-mod corpus;
 mod far;
 mod keeper;
 mod log;
@@ -31,6 +30,8 @@ pub mod pattern;
 pub mod peers;
 pub mod service;
 mod socks;
+#[path = "../../../crates/types/src/testing.rs"]
+mod testing;
 mod wait;
 
 use std::path::{Path, PathBuf};
@@ -42,7 +43,6 @@ use serde::{Deserialize, Serialize};
 
 pub use self::backend::backend;
 pub use self::client::{Client, Response};
-pub use self::corpus::replay_corpus;
 pub use self::far::Far;
 use self::keeper::Keeper;
 pub use self::log::Log;
@@ -52,7 +52,8 @@ pub use self::parameters::consensus_params;
 pub use self::path::{Latency, NetworkPath};
 pub use self::peers::{Frontend, Haproxy, Nginx, OnionBalance};
 pub use self::service::{OnionService, OnionServiceSpec};
-pub use self::wait::{Progress, free_port, require, skipped, skipped_in_part, wait_until};
+pub use self::testing::{replay_corpus, repository, skipped, skipped_in_part};
+pub use self::wait::{Progress, free_port, require, wait_until};
 
 /// How many relays a lab has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -342,10 +343,4 @@ pub(crate) fn set_private(dir: &Path) -> Result<()> {
     use std::os::unix::fs::PermissionsExt as _;
     std::fs::set_permissions(dir, std::fs::Permissions::from_mode(0o700))
         .with_context(|| format!("cannot protect {}", dir.display()))
-}
-
-/// The root of the repository, for tests that read its files.
-pub fn repository() -> &'static std::path::Path {
-    let root = env!("CARGO_MANIFEST_DIR").strip_suffix("/bench/lab");
-    std::path::Path::new(root.expect("this crate stands there"))
 }

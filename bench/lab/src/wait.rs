@@ -1,6 +1,5 @@
 //! Waits for conditions, shows progress to people, and finds missing programs.
 
-use std::fmt::Display;
 use std::io::{IsTerminal as _, Write as _};
 use std::net::TcpListener;
 use std::path::Path;
@@ -8,28 +7,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail};
 
-/// How often a condition is looked at.
-const POLL: Duration = Duration::from_millis(50);
-
 /// Wait until `condition` gives something, and give it back.
 ///
 /// # Errors
 /// When it has not within `seconds`.
-pub fn wait_until<T>(
-    what: &str,
-    seconds: u64,
-    mut condition: impl FnMut() -> Option<T>,
-) -> Result<T> {
-    let deadline = Instant::now() + Duration::from_secs(seconds);
-    loop {
-        if let Some(value) = condition() {
-            return Ok(value);
-        }
-        if Instant::now() >= deadline {
-            bail!("{what}: not within {seconds} s");
-        }
-        std::thread::sleep(POLL);
-    }
+pub fn wait_until<T>(what: &str, seconds: u64, condition: impl FnMut() -> Option<T>) -> Result<T> {
+    Ok(crate::testing::wait_until(what, seconds, condition)?)
 }
 
 /// A port on 127.0.0.1 that was free a moment ago.
@@ -39,24 +22,6 @@ pub fn wait_until<T>(
 pub fn free_port() -> Result<u16> {
     let listener = TcpListener::bind(("127.0.0.1", 0)).context("no free port")?;
     Ok(listener.local_addr()?.port())
-}
-
-/// Report that the calling test shows nothing here, and why: `scripts/test` counts it among the
-/// skipped ones. The test returns then, or never began.
-pub fn skipped(why: impl Display) {
-    say_skipped("SKIPPED", &why);
-}
-
-/// See [`skipped`]; for a test of which a part is shown all the same, and which counts as passed.
-pub fn skipped_in_part(why: impl Display) {
-    say_skipped("SKIPPED IN PART", &why);
-}
-
-/// Past the harness, which shows no output of a test that passes.
-fn say_skipped(what: &str, why: &dyn Display) {
-    let thread = std::thread::current();
-    let test = thread.name().unwrap_or("a test");
-    let _ = writeln!(std::io::stderr(), "{what}: {why} [{test}]");
 }
 
 /// Packages of Debian that programs come in.

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   rustbalance status ... -> client -> admin socket -+
-//!   a new process ---------> succession --^           |
+//!   a new process ---------> upgrade -----^           |
 //!   browser, Prometheus ---> http (pages, metrics) ---+-> StatusSource, which the crate
 //!   OnionBalance's tools --> onionbalance ------------+   rustbalance-node implements
 //! ```

@@ -3,7 +3,7 @@
 //! A unix socket in the state directory, mode 0600: a user who may read the master key may connect.
 //! It serves the API of [`http`], which the commands call through [`client`]. Some requests begin
 //! with a line of JSON instead: those with which a new process takes over from this one
-//! ([`succession`], [`revocations`]), and those with a secret (`{"command":"unlock"}`,
+//! ([`upgrade`], [`revocations`]), and those with a secret (`{"command":"unlock"}`,
 //! [`services`]), since the buffers of an HTTP server keep what went through them.
 //! The length of a request, its time and the number of connections are
 //! bounded. The server runs on the control core, and knows the rest of the process only as a
@@ -19,7 +19,7 @@ mod requests;
 pub mod revocations;
 mod server;
 pub mod services;
-pub mod succession;
+pub mod upgrade;
 
 use std::sync::Arc;
 
@@ -49,7 +49,7 @@ pub trait StatusSource: Send + Sync + 'static {
     }
 
     /// The component that can hand the service over; by default none.
-    fn succession(&self) -> Option<&dyn succession::Succession> {
+    fn succession(&self) -> Option<&dyn upgrade::Succession> {
         None
     }
 

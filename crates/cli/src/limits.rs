@@ -1,8 +1,8 @@
 //! The bounds of this crate, and the relations between them.
 
 pub(crate) use rustbalance_admin::limits::*;
+pub(crate) use rustbalance_components::limits::*;
 pub(crate) use rustbalance_config::limits::*;
-pub(crate) use rustbalance_control::limits::*;
 pub(crate) use rustbalance_ctor::limits::*;
 pub(crate) use rustbalance_node::limits::*;
 pub(crate) use rustbalance_onion::limits::*;

@@ -1,14 +1,13 @@
 //! Translates the log targets of released versions, so that a directive in a configuration, in
 //! `RUSTBALANCE_LOG` or of `rustbalance log` keeps selecting the same area.
 
-/// A released target without its crate, and today's targets without `rustbalance_`. Beside the
-/// areas, it has the modules that log and have another path within their crate.
-const MOVED: &[(&str, &[&str])] = &[
+/// The start of every target of ours since the release 9a7d4dd.
+const PREFIX: &str = "rustbalance_";
+
+/// A target of the releases before 9a7d4dd without its crate, and the targets that it became in
+/// 9a7d4dd. Beside the areas, it has the modules that log and got another path within their crate.
+const SPLIT: &[(&str, &[&str])] = &[
     ("admin", &["admin"]),
-    (
-        "admin::serving::http::access",
-        &["admin::serving::http::access", "admin::serving::http::guesses"],
-    ),
     ("app", &["control", "node", "policy", "host"]),
     ("app::cluster::naming", &["control::cluster::selection"]),
     ("app::cluster::sisters", &["control::cluster::peers"]),
@@ -46,23 +45,81 @@ const MOVED: &[(&str, &[&str])] = &[
 /// The crates that the released crate `rustbalance_core` has become.
 const CORE: &[&str] = &["types", "runtime", "tor"];
 
+/// A crate or a module that logs, by its path in 9a7d4dd and by its path today.
+const MOVED: &[(&str, &str)] = &[
+    ("admin::serving::http::access", "admin::serving::http::guesses"),
+    ("admin::serving::succession", "admin::serving::upgrade"),
+    ("cluster::member::answering", "cluster::member::answers"),
+    ("cluster::member::reporting", "cluster::member::reports"),
+    ("cluster::membership::storing", "cluster::membership::storage"),
+    ("cluster::vault", "cluster::keys::vault"),
+    ("control", "components"),
+    ("control::cluster::keys", "components::keys::transfer"),
+    ("control::stored", "components::keys::stored_credentials"),
+    ("control::vault", "components::keys::vault"),
+    ("control::vault::handed", "components::keys::vault::cluster"),
+    ("control::vault::storing", "components::keys::vault::renewal"),
+    ("node::admin_handler::succession", "node::admin_handler::upgrade"),
+    ("onion::publish::publisher::announcing", "onion::publish::publisher::cluster_rounds"),
+    ("onion::publish::publisher::outside", "onion::publish::publisher::event_loop"),
+    ("onion::publish::publisher::uploading", "onion::publish::publisher::uploads"),
+    ("runtime::rtcompat::creates", "link::creates"),
+];
+
 /// `directives` with today's targets in place of released ones. All others stay as they are.
 pub(crate) fn translate(directives: &str) -> String {
-    let translate_one = |directive: &str| {
-        let directive = directive.trim_start();
-        let (targets, rest) = match directive.strip_prefix("rustbalance_core") {
-            Some(rest) if !rest.starts_with("::") => (CORE, rest),
-            in_core => {
-                let path = in_core.or(directive.strip_prefix("rustbalance"))?.strip_prefix("::")?;
-                let rows = MOVED.iter().filter_map(|(old, new)| Some((*new, after(path, old)?)));
-                rows.min_by_key(|(_, rest)| rest.len())?
-            }
-        };
-        let each = targets.iter().map(|target| format!("rustbalance_{target}{rest}"));
-        Some(each.collect::<Vec<_>>().join(","))
+    let split = |directive: &str| split_by_crate(directive).unwrap_or_else(|| directive.to_owned());
+    follow_moves(&directives.split(',').map(split).collect::<Vec<_>>().join(","))
+}
+
+/// The directives of 9a7d4dd for one of an earlier release; `None` for any other directive.
+fn split_by_crate(directive: &str) -> Option<String> {
+    let directive = directive.trim_start();
+    let (targets, rest) = match directive.strip_prefix("rustbalance_core") {
+        Some(rest) if !rest.starts_with("::") => (CORE, rest),
+        in_core => {
+            let path = in_core.or(directive.strip_prefix("rustbalance"))?.strip_prefix("::")?;
+            let rows = SPLIT.iter().filter_map(|(old, new)| Some((*new, after(path, old)?)));
+            rows.min_by_key(|(_, rest)| rest.len())?
+        }
     };
-    let all = directives.split(',').map(|one| translate_one(one).unwrap_or_else(|| one.to_owned()));
-    all.collect::<Vec<_>>().join(",")
+    let directives = targets.iter().map(|target| format!("{PREFIX}{target}{rest}"));
+    Some(directives.collect::<Vec<_>>().join(","))
+}
+
+/// Gives each target of 9a7d4dd its path of today. A module that has left the target which
+/// selected it gets a directive of its own.
+fn follow_moves(directives: &str) -> String {
+    let rename = |directive: &str| match target_and_rest(directive) {
+        Some((target, rest)) => format!("{PREFIX}{}{rest}", path_today(target)),
+        None => directive.to_owned(),
+    };
+    let mut translated: Vec<String> = directives.split(',').map(rename).collect();
+    let ours = || directives.split(',').filter_map(target_and_rest);
+    for (old, new) in MOVED {
+        let selecting = ours().filter(|(target, _)| after(old, target).is_some());
+        let Some((target, rest)) = selecting.max_by_key(|(target, _)| target.len()) else {
+            continue;
+        };
+        let has_left = after(new, &path_today(target)).is_none();
+        if has_left && ours().all(|(target, _)| target != *new) {
+            translated.push(format!("{PREFIX}{new}{rest}"));
+        }
+    }
+    translated.join(",")
+}
+
+/// A directive's target without [`PREFIX`], and what follows it; `None` if it is not ours.
+fn target_and_rest(directive: &str) -> Option<(&str, &str)> {
+    let directive = directive.trim_start().strip_prefix(PREFIX)?;
+    Some(directive.split_at(directive.find(['[', '=']).unwrap_or(directive.len())))
+}
+
+/// Today's path of a module of 9a7d4dd.
+fn path_today(path: &str) -> String {
+    let rows = MOVED.iter().filter_map(|(old, new)| Some((*new, after(path, old)?)));
+    let (module, rest) = rows.min_by_key(|(_, rest)| rest.len()).unwrap_or((path, ""));
+    format!("{module}{rest}")
 }
 
 /// What follows `module` in `path`, if `path` is that module or lies in it.
@@ -72,7 +129,7 @@ fn after<'a>(path: &'a str, module: &str) -> Option<&'a str> {
 
 #[cfg(test)]
 mod tests {
-    use super::{MOVED, translate};
+    use super::{MOVED, SPLIT, path_today, translate};
 
     #[test]
     fn a_released_target_selects_the_same_area() {
@@ -88,11 +145,12 @@ mod tests {
             ),
             (
                 "rustbalance_core=off",
-                "rustbalance_types=off,rustbalance_runtime=off,rustbalance_tor=off",
+                "rustbalance_types=off,rustbalance_runtime=off,rustbalance_tor=off,\
+                 rustbalance_link::creates=off",
             ),
             (
                 "rustbalance::app=off",
-                "rustbalance_control=off,rustbalance_node=off,rustbalance_policy=off,\
+                "rustbalance_components=off,rustbalance_node=off,rustbalance_policy=off,\
                  rustbalance_host=off",
             ),
         ] {
@@ -105,11 +163,38 @@ mod tests {
     }
 
     #[test]
+    fn a_target_of_9a7d4dd_selects_the_same_modules() {
+        // `@` stands for the prefix.
+        for (released, today) in [
+            ("warn,@control=debug", "warn,@components=debug"),
+            ("@control::hydra[a]=off", "@components::hydra[a]=off"),
+            ("@control::vault::storing", "@components::keys::vault::renewal"),
+            ("@cluster::vault::exchange=debug", "@cluster::keys::vault::exchange=debug"),
+            ("@cluster=debug", "@cluster=debug"),
+            ("rustbalance::cluster::life::keeping=off", "@cluster::membership::storage=off"),
+            (
+                "@control::cluster=debug,@control=off",
+                "@components::cluster=debug,@components=off,@components::keys::transfer=debug",
+            ),
+            (
+                "@control::cluster::keys=off,@control::cluster=debug",
+                "@components::keys::transfer=off,@components::cluster=debug",
+            ),
+        ] {
+            let [released, today] = [released, today].map(|text| text.replace('@', super::PREFIX));
+            assert_eq!(translate(&released), today);
+            assert_eq!(translate(&today), today);
+        }
+    }
+
+    #[test]
     fn every_new_target_is_a_module() {
-        for target in MOVED.iter().flat_map(|(_, targets)| *targets) {
-            let (name, module) = target.split_once("::").unwrap_or((target, "lib"));
+        let split = SPLIT.iter().flat_map(|(_, targets)| *targets);
+        for released in split.chain(MOVED.iter().map(|(old, _)| old)) {
+            let target = path_today(released);
+            let (name, module) = target.split_once("::").unwrap_or((&target, "lib"));
             let file = format!("crates/{name}/src/{}.rs", module.replace("::", "/"));
-            assert!(rustbalance_lab::repository().join(&file).exists(), "{file}");
+            assert!(rustbalance_types::testing::repository().join(&file).exists(), "{file}");
         }
     }
 }

@@ -230,7 +230,9 @@ mod tests {
                 .output();
             let shown = match shown {
                 Ok(shown) => shown,
-                Err(error) => return rustbalance_lab::skipped(format!("no groff: {error}")),
+                Err(error) => {
+                    return rustbalance_types::testing::skipped(format!("no groff: {error}"));
+                }
             };
             let warnings = String::from_utf8_lossy(&shown.stderr);
             assert!(shown.status.success() && warnings.is_empty(), "{path:?}: {warnings}");

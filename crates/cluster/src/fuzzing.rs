@@ -14,8 +14,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::command::{Command, Name32, Outcome, UsedTicket, Written};
-use crate::handed_keys::NotGiven;
-use crate::keys::Sealed;
+use crate::keys::NotGiven;
+use crate::keys::join::Sealed;
 use crate::limits::{CLUSTER_MEMBERS_MAX, CLUSTER_TICKET_BYTES_MAX};
 use crate::link::{Identity, LinkError, Route, frame, pkcs8, read_frame};
 use crate::member::STRANGERS_BYTES_MAX;
@@ -205,7 +205,7 @@ fn follows_commands(text: &str) -> bool {
 mod tests {
     use rand::rngs::SmallRng;
     use rand::{RngExt as _, SeedableRng as _};
-    use rustbalance_lab::replay_corpus;
+    use rustbalance_types::testing::replay_corpus;
 
     use super::{FOUNDER, Grant, Name32, PieceStream, ROUTE, Request, Route, Ticket, frame, read};
     use crate::ticket::PeerEndpoint;

@@ -16,11 +16,11 @@
 //! | What if nodes differ in proof of work, authorization or mode? | [`protections`] |
 //! | How does a machine join? | [`ticket`], [`services`], [`membership`] |
 //! | How does it rejoin after a restart or a partition? | [`rediscovery`], [`files`] |
-//! | Where is a key handed to a joining node? | [`keys`]: `hand_out` |
-//! | Where is a key handed to a restarted node? | [`vault`]: `give` in `vault/exchange.rs` |
+//! | Where is a key handed to a joining node? | `hand_out` in [`keys::join`] |
+//! | Where is a key handed to a restarted node? | `give` in `keys/vault/exchange.rs` |
 //!
 //! A *machine* has an identity key. A *member* is one process of a machine in one cluster, and a
-//! [`node::Node`] runs it. `control::cluster` connects this crate to services and publishers.
+//! [`node::Node`] runs it. `components::cluster` connects this crate to services and publishers.
 
 mod access;
 pub mod clock;
@@ -29,7 +29,6 @@ pub mod draw;
 pub mod files;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
-mod handed_keys;
 pub mod keys;
 pub mod ledger;
 pub mod limits;
@@ -48,6 +47,5 @@ pub mod rotation;
 pub mod services;
 pub mod state;
 pub mod ticket;
-pub mod vault;
 #[cfg(test)]
 mod worlds;

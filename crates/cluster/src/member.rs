@@ -6,10 +6,10 @@
 //!          --Ready--> leader: it listens, then it votes in the place of those that are gone
 //! ```
 
-pub(crate) mod answering;
-pub mod granted;
-mod referring;
-mod reporting;
+pub(crate) mod answers;
+pub mod granted_keys;
+mod referrals;
+mod reports;
 mod tokens;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,7 +24,7 @@ use tokio::task::AbortHandle;
 use self::tokens::MemberToken;
 use crate::clock;
 use crate::command::{Away, Command, MemberId, Name32, Outcome, Rejection, Written};
-use crate::keys::Keeper;
+use crate::keys::join::Keeper;
 use crate::limits::{
     CLUSTER_GATHER_MS, CLUSTER_POINTS_SILENCE_MS, CLUSTER_SILENCE_MS, CLUSTER_SNAPSHOT_MS_MAX,
     CLUSTER_TICKET_BYTES_MAX,

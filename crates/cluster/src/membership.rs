@@ -7,8 +7,8 @@
 //!      '---- left, evicted ---'------------- evicted -----------'
 //! ```
 
-mod evicting;
-mod storing;
+mod eviction;
+mod storage;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -18,10 +18,10 @@ use std::time::{Duration, SystemTime};
 use rustbalance_policy::roulette::Level;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use self::storing::{Closed, KeptNames, keep, keep_last, keep_rounds, keep_up};
+use self::storage::{Closed, KeptNames, keep, keep_last, keep_rounds, keep_up};
 use crate::command::{DocumentName, Name32, Rejection};
 use crate::files::{FileError, StoredMembership};
-use crate::handed_keys::{Handed, NotGiven};
+use crate::keys::{Handed, NotGiven};
 use crate::ledger::Rounds;
 use crate::limits::CLUSTER_SILENCE_MS;
 use crate::member::{Founding, Host, Member, MemberError, RETRY};

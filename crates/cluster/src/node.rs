@@ -8,7 +8,7 @@
 //!                                       '--> Publish{counter, digests} --> log --> upload
 //! ```
 
-mod protecting;
+mod protections;
 mod selection;
 
 use std::collections::{BTreeMap, BTreeSet};

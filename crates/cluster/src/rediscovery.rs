@@ -35,7 +35,7 @@ use crate::limits::{
     CLUSTER_ADDRESSES_MAX, CLUSTER_GATHER_MS, CLUSTER_LINK_IDLE_SECONDS_MAX, CLUSTER_OTHERS_SECONDS,
 };
 use crate::link::{ClusterId, Link, LinkError, Route};
-use crate::member::answering::{LinkSlot, answer_each, answer_vault, frame_bytes_max};
+use crate::member::answers::{LinkSlot, answer_each, answer_vault, frame_bytes_max};
 use crate::member::{Founding, Host, Member, MemberError};
 use crate::protocol::{Met, Request};
 use crate::ticket::PeerEndpoint;

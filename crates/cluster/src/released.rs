@@ -8,9 +8,9 @@ use serde_json::Value;
 
 use crate::command::{Command, Name32};
 use crate::files::StoredMembership;
+use crate::keys::vault::record::VaultRecord;
 use crate::ledger::{Ledger, Rounds};
 use crate::ticket::{Grant, Ticket};
-use crate::vault::record::VaultRecord;
 
 /// The identities of the two machines.
 const MACHINES: [&str; 2] = [
@@ -20,7 +20,7 @@ const MACHINES: [&str; 2] = [
 
 /// A file of the second machine.
 fn fixture(name: &str) -> PathBuf {
-    let all = rustbalance_lab::repository().join("tests/no_network/released/stored");
+    let all = rustbalance_types::testing::repository().join("tests/no_network/released/stored");
     all.join("17311ff/node").join(name)
 }
 

@@ -65,7 +65,7 @@ mod tests {
 
     #[test]
     fn the_corpus_of_torrcs_breaks_no_invariant() {
-        rustbalance_lab::replay_corpus("torrc", super::torrc);
+        rustbalance_types::testing::replay_corpus("torrc", super::torrc);
     }
 
     #[test]

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The daemon carries an instance of every service and publishes nothing: this module reads the
-//! instances' introduction points from its control port and reports them to the crate `control`,
+//! instances' introduction points from its control port and reports them to the crate `components`,
 //! which passes them on to be merged. tor closes all of the points at once when the shared random
 //! value changes; the next query, within a second, finds the new ones.
 

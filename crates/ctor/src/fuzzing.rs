@@ -90,7 +90,7 @@ mod tests {
 
     #[test]
     fn the_corpus_of_control_replies_breaks_no_invariant() {
-        rustbalance_lab::replay_corpus("control_reply", super::control_reply);
+        rustbalance_types::testing::replay_corpus("control_reply", super::control_reply);
     }
 
     #[test]

@@ -5,9 +5,9 @@
 //!         '--> control (commands, events) --> lines (bounded)
 //! ```
 //!
-//! The crate `control` runs daemons, and `config::generate` writes a torrc; both know the services.
-//! Nothing here knows arti, the contents of a descriptor or a backend. The files written here
-//! contain no secret: tor makes its own keys, and the master key is not among them.
+//! The crate `components` runs daemons, and `config::generate` writes a torrc; both know the
+//! services. Nothing here knows arti, the contents of a descriptor or a backend. The files written
+//! here contain no secret: tor makes its own keys, and the master key is not among them.
 
 pub mod control;
 pub mod daemon;

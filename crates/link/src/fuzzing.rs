@@ -70,6 +70,6 @@ fn play_relay(mut keys: TrafficKeys, mut steps: &[u8]) -> (Vec<u8>, Vec<u8>) {
 mod tests {
     #[test]
     fn the_corpus_of_records_breaks_no_invariant() {
-        rustbalance_lab::replay_corpus("tls_record", super::tls_record);
+        rustbalance_types::testing::replay_corpus("tls_record", super::tls_record);
     }
 }

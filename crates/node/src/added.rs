@@ -16,12 +16,12 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use rustbalance_components::change_lock::ChangeLock;
+use rustbalance_components::command::RunCommand;
+use rustbalance_components::registry::{ServiceOptions, ServiceRegistry, ServiceShared};
+use rustbalance_components::single_onion;
 use rustbalance_config::FullConfig;
 use rustbalance_config::full::ServiceExtension;
-use rustbalance_control::changing::Changing;
-use rustbalance_control::command::RunCommand;
-use rustbalance_control::registry::{ServiceOptions, ServiceRegistry, ServiceShared};
-use rustbalance_control::single_onion;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_vault::limits::CLIENTS_MAX;
 use rustbalance_vault::{MasterKey, OnionAddress, Protection, ServiceKeys};
@@ -35,11 +35,11 @@ use crate::handlers::missing_handlers;
 /// The added services of a process.
 pub(crate) struct AddedServices {
     registry: Arc<ServiceRegistry>,
-    changing: Arc<Changing>,
+    change_lock: Arc<ChangeLock>,
     command: watch::Receiver<RunCommand>,
     /// The configuration in force; `None` in a process that was started without one.
     config: Mutex<Option<Arc<FullConfig>>>,
-    /// Those that are not removed, the oldest first. Changed under the lock of [`Changing`].
+    /// Those that are not removed, the oldest first. Changed under the lock of [`ChangeLock`].
     entries: Mutex<Vec<AddedEntry>>,
 }
 
@@ -93,7 +93,7 @@ impl ServiceDefinition {
         let (service, extension) =
             config.check_added(&self.table, &self.base).map_err(|error| invalid(&error))?;
         let mut problems = missing_handlers(&service, handlers);
-        problems.extend(rustbalance_control::clients::directory_problem(&service));
+        problems.extend(rustbalance_components::clients::directory_problem(&service));
         if config.vault.requires_memory && key.protection() == Protection::Plain {
             problems.push("[vault] memory = \"require\", but no more memory can be locked".into());
         }
@@ -114,12 +114,12 @@ impl AddedServices {
     /// Takes no service before [`Self::follow`] has given it a configuration.
     pub(crate) fn new(
         registry: &Arc<ServiceRegistry>,
-        changing: &Arc<Changing>,
+        change_lock: &Arc<ChangeLock>,
         command: &watch::Receiver<RunCommand>,
     ) -> AddedServices {
         AddedServices {
             registry: Arc::clone(registry),
-            changing: Arc::clone(changing),
+            change_lock: Arc::clone(change_lock),
             command: command.clone(),
             config: Mutex::default(),
             entries: Mutex::default(),
@@ -193,7 +193,7 @@ impl AddedServices {
         let find = || lock(&self.entries).iter().find(|entry| is_meant(&entry.form)).cloned();
         // No other process has a service that ends with this one, so it can go at any time.
         let _one_at_a_time = match find() {
-            Some(entry) if entry.ends_with_process => self.changing.lock(),
+            Some(entry) if entry.ends_with_process => self.change_lock.lock(),
             _ => self.begin()?,
         };
         let Some(AddedEntry { form, .. }) = find() else {
@@ -251,7 +251,7 @@ impl AddedServices {
 
     /// Remove the files that earlier processes have left. No other process may need them. Blocks.
     pub(crate) fn erase_unused_files(&self) {
-        let _one_at_a_time = self.changing.lock();
+        let _one_at_a_time = self.change_lock.lock();
         let forms = self.registry.all().into_iter().filter(|form| form.is_added);
         let kept: Vec<_> = forms.map(|form| form.directory.clone()).collect();
         files::erase_all_but(&self.registry.common().state_dir, &kept);
@@ -259,14 +259,14 @@ impl AddedServices {
 
     /// Remove all files at the end of the process, unless another process has the services.
     pub(crate) fn erase_files_at_end(&self) {
-        if self.registry.owns_points() && !self.changing.is_handing_over() {
+        if self.registry.owns_points() && !self.change_lock.is_handing_over() {
             files::erase_all_but(&self.registry.common().state_dir, &[]);
         }
     }
 
     /// Take the lock on changes. In an upgrade that may still fail, a change would get lost.
     fn begin(&self) -> Result<MutexGuard<'_, ()>, ServiceError> {
-        let guard = self.changing.begin().map_err(not_now)?;
+        let guard = self.change_lock.begin().map_err(not_now)?;
         self.registry.owns_points().then_some(guard).ok_or(ServiceError::Upgrading)
     }
 

@@ -1,5 +1,5 @@
 //! Answers other processes of this machine: status and commands on the admin socket, status on
-//! OnionBalance's socket, the dashboard, and the hand-over in an upgrade ([`succession`]).
+//! OnionBalance's socket, the dashboard, and the hand-over in an upgrade ([`upgrade`]).
 //!
 //! Compiled with the feature `admin`; otherwise `no_admin_handler.rs` replaces it.
 
@@ -8,7 +8,7 @@ mod links;
 mod ration;
 mod revocations;
 mod services;
-mod succession;
+mod upgrade;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -24,19 +24,19 @@ use rustbalance_admin::status::{
     Engine, EventStatus, FullStatus, ProcessStatus, PublishedDescriptor, PublishedStatus,
     TurboStatus, VerifiedStatus,
 };
-use rustbalance_admin::succession::Succession;
-pub(crate) use rustbalance_admin::succession::{Predecessor, Successor};
+use rustbalance_admin::upgrade::Succession;
+pub(crate) use rustbalance_admin::upgrade::{Predecessor, Successor};
 use rustbalance_admin::{
     AdminError, BackendRequest, CircuitId, ClientsAnswer, ClientsCommand, ClientsRefused,
     ClusterAnswer, ClusterCommand, ClusterRefused, ClusterVaultAnswer, ClusterVaultCommand,
     PathState, StatusSource, SwapAnswer, SwapRefused, SwapRequest, TurboCommand, TurboRefused,
     VaultAnswer, VaultCommand, VaultRefused, VerdictRequest, onionbalance,
 };
+use rustbalance_components::command::RunCommand;
+use rustbalance_components::keys::vault::{Vault, VaultError, on_own_thread};
+use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
+use rustbalance_components::{circuits, clients};
 use rustbalance_config::Config;
-use rustbalance_control::command::RunCommand;
-use rustbalance_control::registry::{ServiceRegistry, ServiceShared};
-use rustbalance_control::vault::{Vault, VaultError, on_own_thread};
-use rustbalance_control::{circuits, clients};
 use rustbalance_onion::service::clients::ClientsUpdate;
 use rustbalance_onion::status::DescriptorStatus as Published;
 use rustbalance_types::clock::rfc3339;
@@ -103,7 +103,7 @@ impl AdminHandler {
 
     /// Whether the old process of an upgrade still runs.
     fn is_beside_predecessor(&self) -> bool {
-        self.components.changing.beside_predecessor.load(Ordering::Relaxed)
+        self.components.change_lock.beside_predecessor.load(Ordering::Relaxed)
     }
 
     /// Close a circuit of this process, or of the old process of an upgrade; returns whether the
@@ -230,7 +230,7 @@ impl StatusSource for AdminHandler {
         command: ClientsCommand,
     ) -> BoxFuture<'static, Result<ClientsAnswer, ClientsRefused>> {
         let registry = Arc::clone(&self.components.registry);
-        let changing = Arc::clone(&self.components.changing);
+        let change_lock = Arc::clone(&self.components.change_lock);
         let refused = |error: &dyn std::error::Error| ClientsRefused(error.to_string());
         let is_removal = matches!(command, ClientsCommand::Remove { .. });
         let old_process = self.old_process().filter(|_| is_removal);
@@ -238,7 +238,7 @@ impl StatusSource for AdminHandler {
             let registry = Arc::clone(&registry);
             move || {
                 let _one_at_a_time =
-                    changing.begin_for_clients().map_err(|error| refused(&error))?;
+                    change_lock.begin_for_clients().map_err(|error| refused(&error))?;
                 clients::command(&registry, &command)
             }
         });

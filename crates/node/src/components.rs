@@ -16,30 +16,30 @@
 //! | [`ServiceRegistry`] | the running services | `start`, `reload`; control core |
 //! | [`AddedServices`] | those added at run time | `Running`; admin handler; control port |
 //! | [`Instances`] | the local instances of every service | `start`; Turbo |
-//! | [`Changing`] | whether services may change | `reload`; admin handler |
+//! | [`ChangeLock`] | whether services may change | `reload`; admin handler |
 //! | [`Cluster`] | the other nodes | its own thread; admin handler; control core |
 //! | [`Daemons`] | managed C tor daemons | control core |
 //! | [`Listeners`] | listeners | `start`, `reload`; admin handler; control core |
 //! | [`Memory`] | the budget, whether memory is short | control core |
 //! | [`Vault`] | key files, which keys are locked | control core; admin handler |
-//! | [`Visits`] | each core's client for onion backends | each core |
+//! | [`OnionClients`] | each core's client for onion backends | each core |
 
 use std::sync::{Arc, OnceLock};
 
+use rustbalance_components::change_lock::ChangeLock;
+use rustbalance_components::cluster::Cluster;
+use rustbalance_components::command::RunCommand;
+use rustbalance_components::cores::Cores;
+use rustbalance_components::daemons::Daemons;
+use rustbalance_components::hydra::Hydra;
+use rustbalance_components::keys::vault::Vault;
+use rustbalance_components::listeners::Listeners;
+use rustbalance_components::memory::Memory;
+use rustbalance_components::onion_clients::OnionClients;
+use rustbalance_components::registry::ServiceRegistry;
+use rustbalance_components::stacks::Stacks;
+use rustbalance_components::turbo::Turbo;
 use rustbalance_config::full::ConfigExtension;
-use rustbalance_control::changing::Changing;
-use rustbalance_control::cluster::Cluster;
-use rustbalance_control::command::RunCommand;
-use rustbalance_control::cores::Cores;
-use rustbalance_control::daemons::Daemons;
-use rustbalance_control::hydra::Hydra;
-use rustbalance_control::listeners::Listeners;
-use rustbalance_control::memory::Memory;
-use rustbalance_control::registry::ServiceRegistry;
-use rustbalance_control::stacks::Stacks;
-use rustbalance_control::turbo::Turbo;
-use rustbalance_control::vault::Vault;
-use rustbalance_control::visits::Visits;
 use rustbalance_onion::Instances;
 use tokio::sync::watch;
 
@@ -61,12 +61,12 @@ pub(crate) struct Components {
     pub(crate) added: Arc<AddedServices>,
     pub(crate) instances: Arc<Instances>,
     pub(crate) vault: Arc<Vault>,
-    pub(crate) changing: Arc<Changing>,
+    pub(crate) change_lock: Arc<ChangeLock>,
     pub(crate) cluster: Arc<Cluster>,
     pub(crate) daemons: Arc<Daemons>,
     pub(crate) listeners: Arc<Listeners>,
     pub(crate) memory: Arc<Memory>,
-    pub(crate) visits: Arc<Visits>,
+    pub(crate) onion_clients: Arc<OnionClients>,
     pub(crate) extension: watch::Sender<ConfigExtension>,
     pub(crate) hostname_files: Arc<HostnameFiles>,
     pub(crate) control_port: Arc<ControlPort>,

@@ -5,7 +5,7 @@
 //! atomics with it, and no lock that is held across an await.
 
 mod control_port;
-mod controlled;
+mod controlled_process;
 mod drain;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -14,11 +14,11 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
+use rustbalance_components::command::RunCommand;
+use rustbalance_components::keys::vault::renewal;
+use rustbalance_components::registry::{Own, ServiceShared};
+use rustbalance_components::{clients, health};
 use rustbalance_config::full::ControlKeys;
-use rustbalance_control::command::RunCommand;
-use rustbalance_control::registry::{Own, ServiceShared};
-use rustbalance_control::vault::storing;
-use rustbalance_control::{clients, health};
 use rustbalance_onion::Publisher;
 use rustbalance_onion::external::remote;
 use rustbalance_onion::publish::fence::Fence;
@@ -33,7 +33,7 @@ use rustbalance_types::state_dir::StateDir;
 use rustbalance_vault::ServiceKeys;
 use tokio::sync::watch;
 
-use self::controlled::ControlledProcess;
+use self::controlled_process::ControlledProcess;
 use crate::admin_handler::{AdminHandler, Predecessor, Successor};
 use crate::components::Components;
 use crate::control_port::ReloadQueue;
@@ -84,7 +84,7 @@ impl ControlCore {
         }
         let serve = || {
             #[cfg(feature = "fault-injection")]
-            rustbalance_control::fault::of_control_core();
+            rustbalance_components::fault::of_control_core();
             match Driver::new() {
                 Ok(driver) => driver.block_on(self.serve()),
                 Err(error) => Err(format!("cannot start the control core: {error}")),
@@ -246,7 +246,7 @@ impl ControlCore {
         stack: Arc<TorStack>,
         predecessor: Option<Predecessor>,
     ) -> Result<(), String> {
-        let Components { bootstrap, stacks, registry, visits, .. } = &self.components;
+        let Components { bootstrap, stacks, registry, onion_clients, .. } = &self.components;
         let tell = |progress| bootstrap.note(progress);
         // From the first directory on: circuits are asked for only when the share is known.
         let apart = async {
@@ -281,7 +281,7 @@ impl ControlCore {
         };
         bootstrap.wait_for(None);
         let client = OnionClient::new(&pool, &self.arti).map_err(|error| error.to_string())?;
-        visits.enter(CoreId::CONTROL, client);
+        onion_clients.enter(CoreId::CONTROL, client);
         let attended =
             registry.for_each(|service| self.attend(service, stack.clone(), pool.clone()));
         let settled = async {
@@ -310,7 +310,7 @@ impl ControlCore {
         let observer = self.components.control_port.observer(service.keys.borrow().onion_address());
         tokio::select! {
             () = cluster.attend(&service) => {}
-            () = storing::keep(&service, vault) => {}
+            () = renewal::keep(&service, vault) => {}
             () = publish_one(&service, own, fence, observer, stack, pool) => {}
             () = hydra.watch(&service) => {}
             () = health::watch(&service, stacks, &memory.overload) => {}

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use rustbalance_control::command::RunCommand;
-use rustbalance_control::cores::Cores;
-use rustbalance_control::each::for_each;
-use rustbalance_control::listeners::Listeners;
-use rustbalance_control::registry::{ServiceRegistry, ServiceShared};
-use rustbalance_control::stacks::Stacks;
-use rustbalance_control::visits::Visits;
+use rustbalance_components::command::RunCommand;
+use rustbalance_components::cores::Cores;
+use rustbalance_components::list_tasks::for_each;
+use rustbalance_components::listeners::Listeners;
+use rustbalance_components::onion_clients::OnionClients;
+use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
+use rustbalance_components::stacks::Stacks;
 use rustbalance_onion::service::LocalInstance;
 use rustbalance_onion::{Instance, InstanceEntry, Instances, ServeStream, SessionStream};
 use rustbalance_proxy::Plane;
@@ -43,7 +43,7 @@ pub(crate) struct DataCore {
     /// Whether the core runs without an instance, to serve listeners only.
     pub(crate) stays: bool,
     pub(crate) listeners: Arc<Listeners>,
-    pub(crate) visits: Arc<Visits>,
+    pub(crate) onion_clients: Arc<OnionClients>,
     /// arti's configuration, for a stack of its own.
     pub(crate) arti: ArtiSettings,
     pub(crate) command: watch::Receiver<RunCommand>,
@@ -74,7 +74,7 @@ enum CoreError {
 /// Panics when a test has injected a fault; otherwise never returns.
 async fn fault(core: u16) {
     #[cfg(feature = "fault-injection")]
-    rustbalance_control::fault::due(core).await;
+    rustbalance_components::fault::due(core).await;
     #[cfg(not(feature = "fault-injection"))]
     {
         let _ = core;
@@ -157,7 +157,7 @@ impl DataCore {
     fn note_down(&self) {
         self.cores.group.leave(CoreId::data(self.number));
         self.listeners.handoff.set_up(usize::from(self.number), false);
-        self.visits.leave(CoreId::data(self.number));
+        self.onion_clients.leave(CoreId::data(self.number));
         for service in self.registry.all() {
             service.service.note_core_down(self.number);
         }
@@ -252,7 +252,7 @@ impl DataCore {
         let stack = self.stack().await?;
         let pool = stack.circuit_pool()?;
         let client = OnionClient::new(&pool, &self.arti)?;
-        self.visits.enter(CoreId::data(self.number), client);
+        self.onion_clients.enter(CoreId::data(self.number), client);
         let instances = self.registry.for_each(|service| self.run_service(service, pool.clone()));
         let apart = async {
             if self.owns_stack() {

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 
-use rustbalance_control::turbo::{AddError, InstanceThreads};
+use rustbalance_components::turbo::{AddError, InstanceThreads};
 use rustbalance_host::cpus::Plan;
 use rustbalance_runtime::pinning;
 

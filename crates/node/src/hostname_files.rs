@@ -7,9 +7,9 @@ use std::io;
 use std::path::Path;
 use std::sync::{Mutex, PoisonError};
 
+use rustbalance_components::command::RunCommand;
+use rustbalance_components::registry::ServiceRegistry;
 use rustbalance_config::full::ConfigExtension;
-use rustbalance_control::command::RunCommand;
-use rustbalance_control::registry::ServiceRegistry;
 use rustbalance_types::{bounded_file, whole_file};
 
 use crate::limits::HOSTNAME_FILE_BYTES_MAX;

@@ -6,12 +6,12 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use rustbalance_components::daemons::DaemonOptions;
+use rustbalance_components::keys::from_cluster::FromCluster;
+use rustbalance_components::keys::vault::{ClosedKeys, sources};
+use rustbalance_components::memory::MemoryBudget;
+use rustbalance_components::single_onion;
 use rustbalance_config::{Config, FullConfig, Service};
-use rustbalance_control::daemons::DaemonOptions;
-use rustbalance_control::from_cluster::FromCluster;
-use rustbalance_control::memory::MemoryBudget;
-use rustbalance_control::single_onion;
-use rustbalance_control::vault::{ClosedKeys, sources};
 use rustbalance_host::cpus::Plan;
 use rustbalance_host::sizing::{choice, plan, turbo_options, with_auto_counted};
 use rustbalance_onion::ServiceSettings;
@@ -420,7 +420,7 @@ fn settings(service: &Service) -> ServiceSettings {
     #[cfg_attr(not(feature = "fault-injection"), expect(unused_mut, reason = "for tests alone"))]
     let mut settings = service.settings.clone();
     #[cfg(feature = "fault-injection")]
-    if let Some(slots) = rustbalance_control::fault::slots() {
+    if let Some(slots) = rustbalance_components::fault::slots() {
         settings.rendezvous_building_max = slots;
     }
     settings

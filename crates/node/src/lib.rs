@@ -1,11 +1,11 @@
-//! Wires the components of the crate `control` into a process: start, cores, reload and upgrade.
+//! Wires the parts of the crate `components` into a process: start, cores, reload, upgrade.
 //!
 //! ```text
 //!   launch --> preflight (checks) --> start --> components (what the threads share)
 //!                                       |-- thread `control`: control_core, admin_handler
 //!                                       '-- threads `data-N`: data_core (instances, proxy)
 //!   running (the handle) --> reload (configured services), added (the others), status
-//!   admin_handler::succession: the upgrade, between an old process and a new one
+//!   admin_handler::upgrade: the upgrade, between an old process and a new one
 //! ```
 //!
 //! [`Launch`] starts the services of a configuration, and returns a [`Running`]. The binary and an
@@ -40,8 +40,8 @@ pub mod state_files;
 mod status;
 mod thread_slots;
 
-pub use rustbalance_control::changing::ChangeError;
-pub use rustbalance_control::vault::VaultError;
+pub use rustbalance_components::change_lock::ChangeError;
+pub use rustbalance_components::keys::vault::VaultError;
 pub use rustbalance_proxy::passed::{PassedSocket, PassedSockets};
 
 pub use self::added::{AddedService, NewService, ServiceError};

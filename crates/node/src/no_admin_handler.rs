@@ -4,9 +4,9 @@
 use std::convert::Infallible;
 use std::sync::Arc;
 
+use rustbalance_components::circuits;
+use rustbalance_components::command::RunCommand;
 use rustbalance_config::{Config, FullConfig};
-use rustbalance_control::circuits;
-use rustbalance_control::command::RunCommand;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_types::state_dir::StateDir;
 use rustbalance_types::stream::CircuitId;

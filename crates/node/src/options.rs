@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustbalance_components::daemons::DaemonOptions;
+pub use rustbalance_components::keys::from_cluster::FromCluster;
+use rustbalance_components::memory::MemoryBudget;
+pub use rustbalance_components::registry::ServiceOptions;
 use rustbalance_config::{Cluster, Hydra};
-use rustbalance_control::daemons::DaemonOptions;
-pub use rustbalance_control::from_cluster::FromCluster;
-use rustbalance_control::memory::MemoryBudget;
-pub use rustbalance_control::registry::ServiceOptions;
 use rustbalance_host::cpus::Plan;
 pub use rustbalance_host::sizing::TurboOptions;
 use rustbalance_proxy::config::ListenConfig;

@@ -12,11 +12,11 @@
 use std::collections::HashMap;
 use std::path::Path;
 
+use rustbalance_components::keys::vault::{address_file, source};
+use rustbalance_components::registry::revisions_file;
+use rustbalance_components::single_onion::refusal;
+use rustbalance_components::{clients, cluster, daemons};
 use rustbalance_config::{CircuitEngine, Config, FullConfig, Service};
-use rustbalance_control::registry::revisions_file;
-use rustbalance_control::single_onion::refusal;
-use rustbalance_control::vault::{address_file, source};
-use rustbalance_control::{clients, cluster, daemons};
 use rustbalance_host::sizing::turbo_options;
 use rustbalance_onion::service::clients::ClientBook;
 use rustbalance_proxy::handler::Handlers;

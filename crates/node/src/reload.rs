@@ -8,12 +8,12 @@
 
 use std::sync::Arc;
 
+use rustbalance_components::change_lock::{ChangeError, ChangeLock};
+use rustbalance_components::command::RunCommand;
+use rustbalance_components::keys::vault::{ClosedKeys, VaultError};
+use rustbalance_components::registry::{ServiceOptions, ServiceRegistry, ServiceShared};
 use rustbalance_config::full::ServiceExtension;
 use rustbalance_config::{Config, FullConfig, Service, restart};
-use rustbalance_control::changing::{ChangeError, Changing};
-use rustbalance_control::command::RunCommand;
-use rustbalance_control::registry::{ServiceOptions, ServiceRegistry, ServiceShared};
-use rustbalance_control::vault::{ClosedKeys, VaultError};
 use rustbalance_host::sizing::turbo_options;
 use rustbalance_onion::status::Engine;
 use rustbalance_proxy::listener::Occupied;
@@ -47,7 +47,7 @@ impl Running {
     /// [`ChangeError`]; nothing has changed then.
     #[doc(hidden)]
     pub fn set_services(&self, wanted: Vec<ServiceOptions>) -> Result<Changes, ChangeError> {
-        set_services(&self.components.registry, &self.components.changing, wanted)
+        set_services(&self.components.registry, &self.components.change_lock, wanted)
     }
 
     /// As [`Running::apply_full`], for a process whose keys all have a field in [`Config`].
@@ -176,7 +176,7 @@ impl Running {
     ) -> Result<Changes, LaunchError> {
         let failed = |error: &dyn std::error::Error| LaunchError::Failed(error.to_string());
         let (registry, listeners) = (&self.components.registry, &self.components.listeners);
-        let _one_at_a_time = self.components.changing.begin().map_err(|error| failed(&error))?;
+        let _one_at_a_time = self.components.change_lock.begin().map_err(|error| failed(&error))?;
         let served = self.services();
         let mut without = config.services.iter().zip(&keys).filter(|(_, keys)| keys.is_none());
         if without.any(|(service, _)| served.contains(&service.settings.name)) {
@@ -236,17 +236,17 @@ impl Running {
 
 fn set_services(
     registry: &ServiceRegistry,
-    changing: &Changing,
+    change_lock: &ChangeLock,
     wanted: Vec<ServiceOptions>,
 ) -> Result<Changes, ChangeError> {
-    let _one_at_a_time = changing.begin()?;
+    let _one_at_a_time = change_lock.begin()?;
     if wanted.is_empty() {
         return Err(ChangeError::NoService);
     }
     change_services(registry, wanted)
 }
 
-/// Make the registry's services those of `wanted`. The caller holds the lock of [`Changing`].
+/// Make the registry's services those of `wanted`. The caller holds the lock of [`ChangeLock`].
 fn change_services(
     registry: &ServiceRegistry,
     wanted: Vec<ServiceOptions>,
@@ -313,9 +313,9 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::Ordering;
 
-    use rustbalance_control::daemons::{DaemonOptions, Daemons};
-    use rustbalance_control::listeners::Listeners;
-    use rustbalance_control::registry::testing::{options, registry, service};
+    use rustbalance_components::daemons::{DaemonOptions, Daemons};
+    use rustbalance_components::listeners::Listeners;
+    use rustbalance_components::registry::testing::{options, registry, service};
     use rustbalance_proxy::config::{BackendAddress, ListenConfig, PortConfig, PortTarget};
     use rustbalance_proxy::listener::Occupied;
     use rustbalance_proxy::passed::PassedSockets;
@@ -323,13 +323,13 @@ mod tests {
     use tokio::sync::watch;
 
     use super::{
-        ChangeError, Changes, Changing, RunCommand, ServiceOptions, ServiceRegistry, set_services,
+        ChangeError, ChangeLock, Changes, RunCommand, ServiceOptions, ServiceRegistry, set_services,
     };
 
     /// A process that serves `a` and `b`.
     struct Process {
         registry: Arc<ServiceRegistry>,
-        changing: Changing,
+        change_lock: ChangeLock,
         command: watch::Sender<RunCommand>,
     }
 
@@ -337,13 +337,13 @@ mod tests {
         let registry = Arc::new(registry(directory));
         registry.add(["a", "b"].map(|key| service(&registry, key, key)).to_vec());
         let (command, reader) = watch::channel(RunCommand::Serve);
-        Process { registry, changing: Changing::new(reader), command }
+        Process { registry, change_lock: ChangeLock::new(reader), command }
     }
 
     impl Process {
         /// Serve these from now on.
         fn set_services(&self, wanted: Vec<ServiceOptions>) -> Result<Changes, ChangeError> {
-            set_services(&self.registry, &self.changing, wanted)
+            set_services(&self.registry, &self.change_lock, wanted)
         }
 
         /// Its listeners: none yet.
@@ -499,9 +499,9 @@ mod tests {
         let process = process(at);
         let refused = |wanted| process.set_services(wanted).expect_err("it is refused");
         assert!(matches!(refused(Vec::new()), ChangeError::NoService));
-        process.changing.handing_over.store(true, Ordering::Relaxed);
+        process.change_lock.handing_over.store(true, Ordering::Relaxed);
         assert!(matches!(refused(vec![options(at, "a", "a", 4)]), ChangeError::HandingOver));
-        process.changing.handing_over.store(false, Ordering::Relaxed);
+        process.change_lock.handing_over.store(false, Ordering::Relaxed);
         process.command.send_replace(RunCommand::Drain);
         assert!(matches!(refused(vec![options(at, "a", "a", 4)]), ChangeError::Ending));
         let all = process.registry.all();

@@ -11,10 +11,10 @@ use rustbalance_admin::{
     ClusterAnswer, ClusterCommand, ClusterRefused, SwapAnswer, SwapRefused, SwapRequest,
     TurboCommand, TurboRefused,
 };
+use rustbalance_components::circuits;
+use rustbalance_components::command::RunCommand;
+use rustbalance_components::keys::vault::VaultError;
 use rustbalance_config::FullConfig;
-use rustbalance_control::circuits;
-use rustbalance_control::command::RunCommand;
-use rustbalance_control::vault::VaultError;
 use rustbalance_onion::status::ServiceState;
 use rustbalance_proxy::config::{PortConfig, Verdict};
 use rustbalance_runtime as runtime;

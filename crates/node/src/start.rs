@@ -3,19 +3,19 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use rustbalance_components::change_lock::ChangeLock;
+use rustbalance_components::cluster::Cluster;
+use rustbalance_components::command::RunCommand;
+use rustbalance_components::cores::Cores;
+use rustbalance_components::daemons::{self, Daemons};
+use rustbalance_components::hydra::Hydra;
+use rustbalance_components::keys::vault::Vault;
+use rustbalance_components::listeners::Listeners;
+use rustbalance_components::memory::Memory;
+use rustbalance_components::registry::{Common, ServiceRegistry};
+use rustbalance_components::stacks::Stacks;
+use rustbalance_components::turbo::Turbo;
 use rustbalance_config::full::ConfigExtension;
-use rustbalance_control::changing::Changing;
-use rustbalance_control::cluster::Cluster;
-use rustbalance_control::command::RunCommand;
-use rustbalance_control::cores::Cores;
-use rustbalance_control::daemons::{self, Daemons};
-use rustbalance_control::hydra::Hydra;
-use rustbalance_control::listeners::Listeners;
-use rustbalance_control::memory::Memory;
-use rustbalance_control::registry::{Common, ServiceRegistry};
-use rustbalance_control::stacks::Stacks;
-use rustbalance_control::turbo::Turbo;
-use rustbalance_control::vault::Vault;
 use rustbalance_onion::Instances;
 use rustbalance_onion::publish::revision::RevisionError;
 use rustbalance_proxy::listener::{ListenerError, Occupied};
@@ -92,11 +92,11 @@ fn components(
     let cores_max = count.max(usize::from(limits::INSTANCES_MAX));
     let instances =
         Arc::new(Instances::new(at_start, u16::try_from(cores_max).unwrap_or(u16::MAX)));
-    let changing = Arc::new(Changing::new(command.clone()));
+    let change_lock = Arc::new(ChangeLock::new(command.clone()));
     // Before the services, so that their standby instances are never published.
-    let hydra = Arc::new(Hydra::new(options.hydra, &instances, &cores, &changing));
+    let hydra = Arc::new(Hydra::new(options.hydra, &instances, &cores, &change_lock));
     let registry = registry(state_dir, options, extension, &instances)?;
-    let Common { overload, visits, extension, .. } = registry.common().clone();
+    let Common { overload, onion_clients, extension, .. } = registry.common().clone();
     let daemons = Arc::new(Daemons::new(options.daemons.clone(), state_dir.path(), &registry));
     let listeners =
         Listeners::new(cores_max, options.sockets.clone(), &registry, &daemons, &overload);
@@ -112,21 +112,21 @@ fn components(
         slots: Arc::new(ThreadSlots::new(Arc::clone(&instances))),
         stays: !options.in_process,
         listeners: Arc::clone(&listeners),
-        visits: Arc::clone(&visits),
+        onion_clients: Arc::clone(&onion_clients),
         arti: options.arti.clone(),
         command: command.clone(),
     };
     let data_cores = Arc::new(DataCores::new(model, options.plan.clone()));
     let threads = Arc::clone(&data_cores);
     let path = state_dir.path();
-    let turbo = Turbo::new(options.turbo, path, threads, &cores, &daemons, &registry, &changing);
+    let turbo = Turbo::new(options.turbo, path, threads, &cores, &daemons, &registry, &change_lock);
     let unlocker = std::mem::replace(&mut options.unlocker, Unlocker::closed());
     let files = std::mem::take(&mut options.key_files);
-    let vault = Vault::new(unlocker, files, options.stored_periods, &registry, &changing);
+    let vault = Vault::new(unlocker, files, options.stored_periods, &registry, &change_lock);
     vault.requires_approval.store(options.requires_approval, Ordering::Relaxed);
     let vault = Arc::new(vault);
     let (config, waiting) = &options.cluster;
-    let cluster = Cluster::new(config, waiting, path, &registry, &changing, &listeners, &vault);
+    let cluster = Cluster::new(config, waiting, path, &registry, &change_lock, &listeners, &vault);
     Ok(Components {
         vault,
         cluster: Arc::new(cluster.map_err(StartError::Cluster)?),
@@ -136,14 +136,14 @@ fn components(
         hydra,
         stacks,
         bootstrap: Arc::new(Bootstrap::new()),
-        added: Arc::new(AddedServices::new(&registry, &changing, &command)),
+        added: Arc::new(AddedServices::new(&registry, &change_lock, &command)),
         registry,
         instances,
-        changing,
+        change_lock,
         daemons,
         listeners,
         memory: Arc::new(Memory::new(options.memory, &overload)),
-        visits,
+        onion_clients,
         extension,
         config_file: Arc::default(),
         hostname_files: Arc::default(),
@@ -172,7 +172,7 @@ fn registry(
         instances: Arc::clone(instances),
         overload: Arc::default(),
         handlers: options.handlers.clone(),
-        visits: Arc::default(),
+        onion_clients: Arc::default(),
         extension: watch::Sender::new(extension),
         is_single_onion: options.arti.is_single_onion(),
     };

@@ -7,10 +7,10 @@
 use std::io;
 use std::path::Path;
 
+use rustbalance_components::keys::stored_credentials;
+use rustbalance_components::keys::vault::address_file;
+use rustbalance_components::registry::revisions_file;
 use rustbalance_config::Config;
-use rustbalance_control::registry::revisions_file;
-use rustbalance_control::stored;
-use rustbalance_control::vault::address_file;
 use rustbalance_host::sizing::choice;
 use rustbalance_onion::publish::revision::{RevisionError, Revisions};
 use rustbalance_types::{bounded_file, file_version};
@@ -81,16 +81,16 @@ impl FileProblems {
             bounded_file::read_text(&path, STATE_FILE_BYTES_MAX).and_then(parse).map(drop),
         );
         if config.vault.stored_periods > 0 {
-            let path = stored::path(&config.state_dir, name);
-            self.note(&path, stored::check(&path));
+            let path = stored_credentials::path(&config.state_dir, name);
+            self.note(&path, stored_credentials::check(&path));
         }
     }
 
     #[cfg(feature = "cluster")]
     fn check_node(&mut self, state_dir: &Path) {
         use rustbalance_cluster::files::{FileError, StoredMembership, check_identity};
+        use rustbalance_cluster::keys::vault::record::VaultRecord;
         use rustbalance_cluster::ledger::check_rounds;
-        use rustbalance_cluster::vault::record::VaultRecord;
 
         self.refusals.extend(check_identity(state_dir).err().map(|error| error.to_string()));
         self.refusals.extend(VaultRecord::load(state_dir).err().map(|error| error.to_string()));

@@ -10,10 +10,10 @@ use rustbalance_admin::status::{
     InstanceState, InstanceStatus, LookUpsStatus, ProcessStatus, RouletteStatus, ServiceStatus,
     VaultStatus, VerificationStatus,
 };
-use rustbalance_control::cores::Cores;
-use rustbalance_control::health;
-use rustbalance_control::registry::ServiceShared;
-use rustbalance_control::stacks::Stacks;
+use rustbalance_components::cores::Cores;
+use rustbalance_components::health;
+use rustbalance_components::registry::ServiceShared;
+use rustbalance_components::stacks::Stacks;
 use rustbalance_onion::service::LocalInstance;
 use rustbalance_onion::service::clients::auth_lines;
 use rustbalance_onion::status::{

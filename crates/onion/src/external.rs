@@ -10,8 +10,8 @@
 //!                          '-------------------------------------------------'
 //! ```
 //!
-//! `control` (daemons, cluster) and [`self::remote`] report the points, on the control core, to the
-//! service's [table](crate::table), which wakes the publisher; status reads.
+//! `components` (daemons, cluster) and [`self::remote`] report the points, on the control core, to
+//! the service's [table](crate::table), which wakes the publisher; status reads.
 
 pub mod foreign;
 pub mod managed;

@@ -198,7 +198,7 @@ mod tests {
 
     use rand::rngs::StdRng;
     use rand::{Rng as _, RngExt as _, SeedableRng as _};
-    use rustbalance_lab::replay_corpus;
+    use rustbalance_types::testing::replay_corpus;
     use tor_linkspec::{EncodedLinkSpec, LinkSpecType};
 
     use super::IntroPointDesc;

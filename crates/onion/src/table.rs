@@ -9,10 +9,10 @@
 //!
 //! Each change that clients could notice wakes the publisher.
 
-mod accepted;
+mod accepted_points;
 mod cluster_terms;
 mod entry;
-mod essential;
+mod essential_points;
 pub(crate) mod external_instance;
 mod externals;
 mod holders;
@@ -31,7 +31,7 @@ use tokio::sync::{Notify, watch};
 use tor_netdir::params::NetParameters;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
-use self::accepted::AcceptedPoints;
+use self::accepted_points::AcceptedPoints;
 pub use self::cluster_terms::ClusterTerms;
 pub use self::entry::{InstanceEntry, Stage};
 use self::external_instance::{ExternalConfig, ExternalInstance};

@@ -7,8 +7,8 @@
 //! | [`turbo`] | which instance is added, drained or removed next |
 //!
 //! Each takes time and randomness as arguments, so a test drives it with a list of events. The
-//! crate `control` runs Hydra and Turbo, and a cluster's leader runs Roulette. `cluster::draw` is
-//! a different draw: that of the one member that uploads descriptors.
+//! crate `components` runs Hydra and Turbo, and a cluster's leader runs Roulette. `cluster::draw`
+//! is a different draw: that of the one member that uploads descriptors.
 
 pub mod hydra;
 pub mod limits;

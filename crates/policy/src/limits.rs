@@ -23,8 +23,9 @@ pub const HYDRA_HALF_LIFE_SECONDS_MAX: u64 = 86_400;
 pub const HYDRA_PEER_BASELINE_SECONDS: u64 = HYDRA_HALF_LIFE_SECONDS_DEFAULT;
 /// How long a flood has to last.
 pub const HYDRA_HOLD_SECONDS_DEFAULT: u64 = 5;
-/// The longest hold time. A steady flood is detected within twice this time, and `control::health`
-/// waits as long, so that of two reasons to publish the one with a standby comes first.
+/// The longest hold time. A steady flood is detected within twice this time, and
+/// `components::health` waits as long, so that of two reasons to publish the one with a standby
+/// comes first.
 pub const HYDRA_HOLD_SECONDS_MAX: u64 = 5;
 /// A pause in a flood, divided by this, is subtracted from the flood's duration. So short bursts
 /// with pauses this many times as long are not detected.

@@ -72,8 +72,8 @@ fn verdict<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Result<Option<u16>
 mod tests {
     use rand::rngs::SmallRng;
     use rand::{RngExt as _, SeedableRng as _};
-    use rustbalance_lab::replay_corpus;
     use rustbalance_types::stream::CircuitId;
+    use rustbalance_types::testing::replay_corpus;
 
     use super::{Extent, PROXY_HEADER_BYTES_MAX, ProxyProtocol, extent, header, parse};
 

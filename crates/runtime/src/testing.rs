@@ -9,7 +9,7 @@ pub fn engines() -> Vec<Io> {
     match crate::ring::probe() {
         Ok(()) => vec![Io::Uring, Io::Epoll],
         Err(error @ crate::ring::ProbeError::Forbidden) => {
-            rustbalance_lab::skipped_in_part(error);
+            rustbalance_types::testing::skipped_in_part(error);
             vec![Io::Epoll]
         }
         Err(error) => panic!("{error}"),

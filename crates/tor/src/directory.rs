@@ -7,9 +7,9 @@
 //! * hides a directory that is not timely, and announces it once it is;
 //! * replaces a manager that has fetched no consensus for long; the new manager keeps its cache in
 //!   memory while the disk cannot be written;
-//! * adds and announces microdescriptors that arrive late ([`completed`]).
+//! * adds and announces microdescriptors that arrive late ([`completed_directory`]).
 
-mod completed;
+mod completed_directory;
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -30,7 +30,7 @@ use tor_netdir::params::NetParameters;
 use tor_netdir::{DirEvent, NetDir, NetDirProvider, Timeliness};
 use tor_netdoc::doc::netstatus::ProtoStatuses;
 
-use self::completed::Completed;
+use self::completed_directory::Completed;
 use crate::error::{StackError, manager};
 use crate::limits;
 

@@ -18,7 +18,7 @@
 //! A link that has fallen silent is closed, so a relay that hangs is judged by the next connection.
 //! While no link to a primary guard is open, requests for circuits wait for a [`probe`].
 
-mod ahead;
+mod pool_task_directory;
 mod probe;
 
 use std::future::{Future, poll_fn};
@@ -40,7 +40,7 @@ use tor_linkspec::{HasAddrs as _, OwnedChanTarget};
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 use tor_netdir::{NetDir, NetDirProvider, Timeliness};
 
-pub(crate) use self::ahead::PoolTaskDirectory;
+pub(crate) use self::pool_task_directory::PoolTaskDirectory;
 use self::probe::Reachability;
 pub(crate) use self::probe::{GuardAccess, is_primary};
 use crate::limits;

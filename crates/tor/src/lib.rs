@@ -6,6 +6,7 @@
 //! ([`circuits`]), and for those of clients from the circuit [`engine`]; nothing here knows our
 //! onion services.
 
+mod advance_builds;
 pub mod circuits;
 pub mod config;
 mod direct;
@@ -16,22 +17,21 @@ mod guards;
 pub mod limits;
 pub mod load;
 pub mod network;
+mod onion_client;
 mod partition;
 mod pool;
 mod protocols;
 mod quota;
-mod sharing;
 mod skew;
 pub mod stack;
 mod state;
 pub mod status;
 pub mod turns;
-mod visit;
 
 pub use self::config::{ArtiSettings, ArtiSettingsError};
 pub use self::error::StackError;
+pub use self::onion_client::OnionClient;
 pub use self::partition::GuardPlan;
 pub use self::quota::QueueQuota;
 pub use self::stack::TorStack;
 pub use self::turns::GuardShare;
-pub use self::visit::OnionClient;

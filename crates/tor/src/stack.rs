@@ -13,7 +13,7 @@
 //! bootstrap opens the guard's link first, and the link's reactor has to go to a data core. Manager
 //! tasks run on the core that made the stack; each pool's tasks on the core that made the pool.
 
-mod inherited;
+mod inherited_links;
 mod managers;
 pub mod native;
 
@@ -33,8 +33,9 @@ use tor_netdir::{MdReceiver as _, NetDirProvider, Timeliness};
 use tor_netdoc::types::policy::AddrPortPattern;
 use tor_rtcompat::scheduler::TaskHandle;
 
-pub use self::inherited::link_settings;
+pub use self::inherited_links::link_settings;
 use self::managers::Managers;
+use crate::advance_builds::AdvanceBuilds;
 use crate::config::{ArtiSettings, report};
 use crate::directory::Directory;
 use crate::engine::{CoreEngine, StackPaths};
@@ -46,7 +47,6 @@ use crate::network::{self, DirectoryReport};
 use crate::partition::GuardPlan;
 pub use crate::pool::CircuitPool;
 use crate::quota::QueueQuota;
-use crate::sharing::AdvanceBuilds;
 use crate::skew::{FastProof, Skews};
 use crate::turns::GuardShare;
 use crate::{limits, protocols};

@@ -193,6 +193,6 @@ fn at_once<T>(future: impl Future<Output = T>) -> T {
 mod tests {
     #[test]
     fn the_corpus_of_control_commands_breaks_no_invariant() {
-        rustbalance_lab::replay_corpus("control_command", super::control_command);
+        rustbalance_types::testing::replay_corpus("control_command", super::control_command);
     }
 }

@@ -1,5 +1,6 @@
 //! Circuit numbers as tor has them: one number for a client's circuit, on whichever instance.
-//! `onion` draws them, `proxy` writes them into tor's PROXY line, `control` finds their circuits.
+//! `onion` draws them, `proxy` writes them into tor's PROXY line, `components` finds their
+//! circuits.
 //!
 //! A number is 1 to [`CIRCUIT_NUMBER_MAX`]. One counter serves the process: a number returns only
 //! after all others. The circuit of an instance has its number as its serial. The serial of a

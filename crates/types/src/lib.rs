@@ -30,5 +30,7 @@ pub mod socket_file;
 pub mod stage;
 pub mod state_dir;
 pub mod stream;
+#[cfg(feature = "testing")]
+pub mod testing;
 pub mod timers;
 pub mod whole_file;

@@ -1,7 +1,7 @@
 //! What a client's stream is to the rest of the program.
 //!
 //! `rustbalance_onion` implements these traits, `rustbalance_proxy` consumes them, and
-//! `rustbalance_control` connects the two; neither side knows the other.
+//! `rustbalance_components` connects the two; neither side knows the other.
 
 use std::io;
 use std::net::Ipv6Addr;
@@ -213,7 +213,7 @@ pub struct OnionStream {
     pub write: Box<dyn OnionWrite>,
 }
 
-/// Opens streams to other onion services: `rustbalance_control` implements it for the proxy.
+/// Opens streams to other onion services: `rustbalance_components` implements it for the proxy.
 #[async_trait]
 pub trait OpenOnion: std::fmt::Debug + Send + Sync {
     /// Open a stream to this port of `<56 characters>.onion`, on the calling core. There is no time

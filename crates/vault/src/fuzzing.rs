@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn the_corpus_of_key_files_breaks_no_invariant() {
-        rustbalance_lab::replay_corpus("key_file", super::key_file);
+        rustbalance_types::testing::replay_corpus("key_file", super::key_file);
     }
 
     #[test]

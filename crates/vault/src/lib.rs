@@ -7,7 +7,7 @@
 //!            '---------------- on a node without the master key ----------------------------^
 //! ```
 //!
-//! `control` loads keys through [`unlock`], `onion::descriptor` gets a period's credentials,
+//! `components` loads keys through [`unlock`], `onion::descriptor` gets a period's credentials,
 //! and `config::generate` and `cli` make and import keys. `cluster::keys` and `cluster::vault` hand
 //! keys to another node: `transfer` seals them, and `grant` signs which node may have them.
 //!

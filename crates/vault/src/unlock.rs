@@ -14,7 +14,7 @@
 //! ([`Unlocker::hand_over`]), so that no passphrase is asked for again.
 
 #[cfg(feature = "cluster")]
-pub mod handed;
+pub mod cluster_keys;
 
 use std::fmt;
 use std::io::Write as _;

@@ -2,7 +2,7 @@
 
 use std::ops::{Deref, DerefMut};
 
-use super::succession::{HandoverTerms, Predecessor};
+use super::upgrade::{HandoverTerms, Predecessor};
 
 /// `predecessor.state_dir` is `predecessor.offer.state_dir`.
 #[doc(hidden)]

@@ -12,7 +12,7 @@
 //!                                              <-    (the connection ends with the process)
 //! ```
 //!
-//! The connection is opened beside that of [`super::succession`], before the socket changes hands.
+//! The connection is opened beside that of [`super::upgrade`], before the socket changes hands.
 //! A release that lacks the line answers with an error; then every revocation is [`Unreached`].
 
 use std::io::{self, BufRead as _, Read as _, Write as _};
@@ -31,7 +31,7 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWrite};
 
 use super::requests::VerdictRequest;
-use super::succession::say;
+use super::upgrade::say;
 use super::{CircuitId, StatusSource};
 use crate::{Verdict, limits};
 

@@ -17,7 +17,7 @@ use zeroize::Zeroizing;
 
 use super::http::local;
 use super::requests::VaultCommand;
-use super::{StatusSource, deprecated_lines, revocations, services, succession};
+use super::{StatusSource, deprecated_lines, revocations, services, upgrade};
 use crate::{SecretText, limits};
 
 /// Why there is no admin socket.
@@ -298,7 +298,7 @@ async fn talk(stream: UnixStream, source: &dyn StatusSource) -> io::Result<()> {
         }
         Ok(RequestLine::Handover { links }) => match source.succession() {
             Some(old) => {
-                return succession::converse(BufReader::new(read), write, old, links).await;
+                return upgrade::converse(BufReader::new(read), write, old, links).await;
             }
             None => error_text("this process does not support upgrades")?,
         },

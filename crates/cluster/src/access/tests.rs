@@ -14,6 +14,9 @@ use tokio::sync::watch;
 
 use crate::command::{Command, MemberId, Name32, Written};
 use crate::files::StoredMembership;
+use crate::keys::vault::VaultHost;
+use crate::keys::vault::record::VaultRecord;
+use crate::keys::vault::testing::TestVault;
 use crate::member::tests::{founder, machine, propose, run, ticket};
 use crate::member::{Founding, Host, Member};
 use crate::protocol::{Report, Request};
@@ -21,9 +24,6 @@ use crate::raft::network::{Asker, MemberClient, RaftQuestion};
 use crate::raft::{Peer, Types};
 use crate::rediscovery::gather;
 use crate::ticket::PeerEndpoint;
-use crate::vault::VaultHost;
-use crate::vault::record::VaultRecord;
-use crate::vault::testing::TestVault;
 
 /// Longest that anything takes here, on a machine that is busy with other tests.
 const LONGEST: Duration = Duration::from_secs(60);
@@ -152,7 +152,7 @@ fn membership(doors: Vec<PeerEndpoint>) -> StoredMembership {
 
 /// The rows of the manual's table: the messages, and for each sender whether they have an effect.
 fn documented_rows() -> Vec<(String, Vec<bool>)> {
-    let path = rustbalance_lab::repository().join("docs/cluster.md");
+    let path = rustbalance_types::testing::repository().join("docs/cluster.md");
     let text = std::fs::read_to_string(path).expect("the manual is in the repository");
     let header = format!("| message | effect | {} |", SENDERS.join(" | "));
     let lines = text.lines().skip_while(|line| *line != header).skip(2);

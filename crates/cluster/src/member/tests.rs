@@ -8,7 +8,7 @@ use tokio::net::{TcpListener, TcpSocket};
 
 use super::{Founding, Host, Member, MemberError};
 use crate::command::{Command, Outcome};
-use crate::keys::tests::Shop;
+use crate::keys::join::tests::Shop;
 use crate::link::tests::identity;
 use crate::link::{Link, Route};
 use crate::pace::Pace;

@@ -10,7 +10,7 @@ use tokio::task::AbortHandle;
 use super::{CommandError, Membership, MembershipStage};
 use crate::command::{Command, Name32};
 use crate::files::StoredMembership;
-use crate::keys::tests::Shop;
+use crate::keys::join::tests::Shop;
 use crate::link::tests::identity;
 use crate::member::tests::run;
 use crate::member::{Host, Member, MemberError};

@@ -26,8 +26,8 @@ use serde_json::{from_value, json};
 use super::network::RaftQuestion;
 use super::{Peer, Types};
 use crate::command::{Away, Command, Name32, Outcome, Rejection, UsedTicket, Written};
-use crate::handed_keys::NotGiven;
-use crate::keys::Sealed;
+use crate::keys::NotGiven;
+use crate::keys::join::Sealed;
 use crate::link::{Route, frame, read_frame};
 use crate::protocol::{
     Answer, Arrival, Committed, MemberList, Met, Report, Request, Served, ServedWith, Standing,

@@ -28,7 +28,7 @@ const END: &str = "<!-- end of what is made from crates/config/src/keys -->";
 /// Proves that each document has every key, and says only what the declaration says.
 #[test]
 fn the_documents_say_what_the_declarations_of_the_keys_say() {
-    let folder = rustbalance_lab::repository().join("docs/reference");
+    let folder = rustbalance_types::testing::repository().join("docs/reference");
     let written =
         |name: &str| std::fs::read_to_string(folder.join(name)).expect("it is in the repository");
     let page = written("configuration.md");

@@ -3,11 +3,11 @@
 use std::io;
 use std::path::PathBuf;
 
+use rustbalance_components::change_lock::ChangeError;
+use rustbalance_components::command::RunCommand;
+use rustbalance_components::registry::ServiceShared;
 use rustbalance_config::builder::ServiceBuilder;
 use rustbalance_config::{ConfigError, Problem};
-use rustbalance_control::changing::ChangeError;
-use rustbalance_control::command::RunCommand;
-use rustbalance_control::registry::ServiceShared;
 use rustbalance_onion::status::PublisherStatus;
 use rustbalance_vault::MasterKey;
 use rustbalance_vault::client_keys::ClientKey;

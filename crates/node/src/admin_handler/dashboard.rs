@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rustbalance_admin::{StatusSource, http};
+use rustbalance_components::command::RunCommand;
 use rustbalance_config::{Config, DASHBOARD_SOCKET};
-use rustbalance_control::command::RunCommand;
 use tokio::sync::watch;
 
 use super::AdminHandler;
@@ -52,7 +52,7 @@ impl AdminHandler {
             }
         };
         let mut command = self.command.subscribe();
-        let is_upgrade = || self.components.changing.handing_over.load(Ordering::Relaxed);
+        let is_upgrade = || self.components.change_lock.handing_over.load(Ordering::Relaxed);
         tokio::select! {
             () = served => {}
             // The new process waits for the address.

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use rustbalance_control::changing::Changing;
-use rustbalance_control::registry::{ServiceRegistry, ServiceShared};
-use rustbalance_control::stacks::Stacks;
+use rustbalance_components::change_lock::ChangeLock;
+use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
+use rustbalance_components::stacks::Stacks;
 use rustbalance_tor::{GuardShare, TorStack};
 
 use crate::limits;
@@ -36,9 +36,9 @@ pub(super) fn share_guards(stacks: &Stacks, share: Option<GuardShare>) {
 }
 
 /// Lift the limit once the links of the other process are gone, unless another upgrade has begun.
-pub(super) async fn share_no_more(stacks: &Stacks, changing: &Changing) {
+pub(super) async fn share_no_more(stacks: &Stacks, change_lock: &ChangeLock) {
     tokio::time::sleep(Duration::from_millis(limits::SHARE_AFTER_MS)).await;
-    if !changing.handing_over.load(Ordering::Relaxed) {
+    if !change_lock.handing_over.load(Ordering::Relaxed) {
         share_guards(stacks, None);
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustbalance_admin::revocations::{OldProcess, Unreached};
-use rustbalance_control::registry::{ServiceRegistry, ServiceShared};
+use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
 use rustbalance_onion::publish::permit::Reason;
 
 use crate::limits;

@@ -8,8 +8,8 @@ use futures::future::BoxFuture;
 use rustbalance_admin::services::{
     self, AddRequest, InheritedService, ListedService, ServiceCommands, ServiceRefused,
 };
+use rustbalance_components::keys::vault::on_own_thread;
 use rustbalance_config::FullConfig;
-use rustbalance_control::vault::on_own_thread;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_vault::client_keys::ClientKey;
 use rustbalance_vault::{ServiceKeys, control_port};
@@ -43,7 +43,7 @@ impl ServiceCommands for AdminHandler {
     }
 
     fn hand_over(&self) -> Result<Vec<InheritedService>, ServiceRefused> {
-        if !self.components.changing.is_handing_over() {
+        if !self.components.change_lock.is_handing_over() {
             return Err(refused("only the new process of an upgrade gets the added services"));
         }
         let inherited = |(definition, keys): (ServiceDefinition, Arc<ServiceKeys>)| {

@@ -7,15 +7,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustbalance_components::command::RunCommand;
 use rustbalance_config::full::{ControlAddress, ControlKeys};
-use rustbalance_control::command::RunCommand;
 use rustbalance_runtime as runtime;
 use rustbalance_runtime::net::next_connection;
 use rustbalance_torcontrol::{ControlSecrets, ControlServer};
 use rustbalance_types::repeats::Repeats;
 use tokio::sync::watch;
 
-use super::controlled::ControlledProcess;
+use super::controlled_process::ControlledProcess;
 use crate::control_socket::ControlListener;
 use crate::limits;
 

@@ -11,7 +11,7 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use rustbalance_control::command::RunCommand;
+use rustbalance_components::command::RunCommand;
 use tokio::time::{sleep, timeout};
 
 use super::ControlCore;
@@ -147,7 +147,7 @@ impl ControlCore {
 
     /// Whether the old process of an upgrade drains. Its streams end with this process's links.
     fn carries_old_process(&self) -> bool {
-        self.components.changing.beside_predecessor.load(Ordering::Relaxed)
+        self.components.change_lock.beside_predecessor.load(Ordering::Relaxed)
             && !self.progress.borrow().takes_over
     }
 }

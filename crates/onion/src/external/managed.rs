@@ -2,7 +2,7 @@
 //! the daemon does not publish, so that the publisher can merge them.
 //!
 //! tor's current descriptor is that of a live period, or of a neighbouring one while its consensus
-//! differs from ours: so neighbouring periods are tried, too. `control` calls this.
+//! differs from ours: so neighbouring periods are tried, too. `components` calls this.
 
 use std::num::NonZeroU8;
 use std::time::SystemTime;

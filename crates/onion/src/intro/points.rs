@@ -23,12 +23,12 @@
 //! A slot tells the table when its point comes up, and when the first attempt to bring a lost
 //! point back has failed. No slot waits for another, so readiness never depends on all of them.
 
-mod establishing;
-mod inherited;
-mod lingering;
+mod establishment;
+mod inherited_points;
+mod lingering_points;
 mod relays;
 mod retry;
-mod shown;
+mod shown_points;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -41,10 +41,10 @@ use tor_linkspec::OwnedCircTarget;
 use tor_netdir::Timeliness;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
-use self::lingering::LingeringPoints;
+use self::lingering_points::LingeringPoints;
 use self::relays::{Relays, Reserved};
 use self::retry::{PointEvent, RetryState};
-use self::shown::ShownPoints;
+use self::shown_points::ShownPoints;
 use super::reservations::RelayReservations;
 use crate::config::{IntroDos, ServiceSettings};
 use crate::descriptor::short_name;

@@ -8,7 +8,8 @@
 //!                        nothing is uploaded
 //! ```
 //!
-//! The publisher asks a [`Fence`] where there is one; `control` implements it for a cluster node.
+//! The publisher asks a [`Fence`] where there is one; `components` implements it for a cluster
+//! node.
 
 use futures::future::BoxFuture;
 

@@ -24,29 +24,29 @@
 //! All cores have the new subcredentials before a period's first descriptor is uploaded, and keep
 //! them until the last descriptor of the old period has expired.
 //!
-//! Runs on the control core. The loop (`outside`) waits for one event and passes it to `apply`,
+//! Runs on the control core. The loop (`event_loop`) waits for one event and passes it to `apply`,
 //! with the time, the state of Tor's network and an rng; `apply` is synchronous and
 //! returns what is to be done. No other part of the publisher reads a clock or builds a circuit, so
 //! a test can drive days of publishing by events.
 
 mod action;
 mod announcement;
-mod announcing;
-mod asking;
+mod checks;
+mod cluster_rounds;
+mod event_loop;
 mod keys;
-mod live;
+mod live_periods;
 mod network_view;
 mod now;
-mod outside;
 pub mod pacing;
 mod partition_probe;
 mod probe_request;
 mod protections;
 mod puzzles;
-mod queued;
+mod queued_upload;
 mod round;
 mod timetable;
-mod uploading;
+mod uploads;
 mod verification;
 
 use std::sync::Arc;
@@ -59,13 +59,13 @@ use tokio::sync::{Semaphore, watch};
 
 use self::action::PublisherAction;
 use self::announcement::AnnouncementDone;
-use self::live::Periods;
+use self::live_periods::Periods;
 use self::network_view::{NetworkView, in_words};
 use self::now::Now;
 use self::partition_probe::PartitionProbe;
 use self::probe_request::ProbeResult;
 use self::protections::StatedProtections;
-use self::queued::QueuedUploads;
+use self::queued_upload::QueuedUploads;
 use self::round::{Round, UploadDone};
 use self::timetable::Urgency;
 use self::verification::{HsdirAnswer, Verifier};

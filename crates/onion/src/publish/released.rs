@@ -16,7 +16,7 @@ const RELEASES: [(&str, usize); 2] = [("23b8155", 2), ("17311ff", 4)];
 
 /// A file of a release's process.
 fn fixture(release: &str, name: &str) -> PathBuf {
-    let all = rustbalance_lab::repository().join("tests/no_network/released/stored");
+    let all = rustbalance_types::testing::repository().join("tests/no_network/released/stored");
     all.join(release).join("single").join(name)
 }
 

@@ -1,11 +1,11 @@
 //! A client's rendezvous circuit for the rest of the program: it opens, yields streams, and closes.
 //!
-//! In `onion`, only this module knows which engine carries the circuit: `meeting` builds it, and
-//! `carrier` makes both engines look alike. Circuits of introduction points and to HSDirs are in
-//! `tor::circuits`, circuits to other onion services in `tor::visit`.
+//! In `onion`, only this module knows which engine carries the circuit: `rendezvous_circuit` builds
+//! it, and `carrier` makes both engines look alike. Circuits of introduction points and to HSDirs
+//! are in `tor::circuits`, circuits to other onion services in `tor::OnionClient`.
 
 mod carrier;
-mod meeting;
+mod rendezvous_circuit;
 
 use std::future::Future;
 use std::io;
@@ -23,10 +23,10 @@ use rustbalance_types::stream::{CircuitId, ClientStream, EndReason, IncomingStre
 use tokio::sync::Semaphore;
 
 use self::carrier::{AcceptedStream, BegunStream, BegunStreams, ClientCircuit};
-pub(crate) use self::meeting::client::{introduce2, parsed};
+pub(crate) use self::rendezvous_circuit::client::{introduce2, parsed};
 #[cfg(test)]
-pub(crate) use self::meeting::tests::handshake;
-pub(crate) use self::meeting::{MeetingError, RendezvousCircuit};
+pub(crate) use self::rendezvous_circuit::tests::handshake;
+pub(crate) use self::rendezvous_circuit::{MeetingError, RendezvousCircuit};
 use crate::config::DefenceSettings;
 use crate::defence::{CircuitBudget, Defence, DefenceFinding};
 use crate::limits;

@@ -14,8 +14,8 @@
 //!                                               last of all the most bytes
 //! ```
 //!
-//! `control::memory` calls it once a second. What a circuit holds is an estimate (`super::open`).
-//! A busy download, whose bytes move, comes last: only while memory is full.
+//! `components::memory` calls it once a second. What a circuit holds is an estimate
+//! (`super::open`). A busy download, whose bytes move, comes last: only while memory is full.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;

@@ -3,10 +3,10 @@
 //! | reason | while | withheld by |
 //! |---|---|---|
 //! | [`Reason::HandedOver`] | another process takes over | `node::admin_handler` |
-//! | [`Reason::Replaced`] | another form of the service takes its place | `control` |
-//! | [`Reason::NotJoined`] | the process has not joined its cluster | `control::cluster` |
-//! | [`Reason::Alone`] | more than half of the cluster does not answer | `control::cluster` |
-//! | [`Reason::NotDrawn`] | another node of the cluster publishes | `control::cluster` |
+//! | [`Reason::Replaced`] | another form of the service takes its place | `components` |
+//! | [`Reason::NotJoined`] | the process has not joined its cluster | `components::cluster` |
+//! | [`Reason::Alone`] | more than half of the cluster does not answer | `components::cluster` |
+//! | [`Reason::NotDrawn`] | another node of the cluster publishes | `components::cluster` |
 //! | [`Reason::Clock`] | our clock is proven to be fast | the publisher |
 //! | [`Reason::Offline`] | there is no timely directory | the publisher |
 //! | [`Reason::NoKeys`] | keys for the live time periods are locked, or ended | the publisher |
@@ -89,7 +89,7 @@ pub struct PublishPermit {
     /// Why it is withheld, in words for the operator.
     withheld: Mutex<BTreeMap<Reason, String>>,
     /// Whether no node publishes, as one that is [`Reason::Alone`] has learned from HSDirs: then
-    /// `control` gives it the permit for one round.
+    /// `components` gives it the permit for one round.
     is_unpublished: AtomicBool,
     /// Whether another publisher has had it since [`Self::comes_back`] was last true.
     was_elsewhere: AtomicBool,

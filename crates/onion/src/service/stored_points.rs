@@ -1,4 +1,4 @@
-//! The calls with which `control` and `node` pass a service's introduction points on, and the
+//! The calls with which `components` and `node` pass a service's introduction points on, and the
 //! service's side of the writer that stores them.
 
 use std::io;

@@ -1,5 +1,5 @@
 //! Detects a flood: an instance gets far more introductions than usual, *and* they do harm. Many
-//! clients alone are no flood, and a fault without many introductions is for `control::health`.
+//! clients alone are no flood, and a fault without many introductions is for `components::health`.
 
 use std::time::{Duration, Instant};
 

@@ -14,7 +14,8 @@ use tor_persist::{FsStateMgr, StateMgr};
 use tor_proto::channel::Channel;
 use tor_rtcompat::scheduler::TaskHandle;
 
-use super::inherited;
+use super::inherited_links;
+use crate::advance_builds::AdvanceBuilds;
 use crate::config::{ArtiSettings, report};
 use crate::engine::StackPaths;
 use crate::error::{StackError, manager};
@@ -22,7 +23,6 @@ use crate::guards::GuardKeeper;
 use crate::load::Load;
 use crate::partition::GuardPlan;
 use crate::quota::QueueQuota;
-use crate::sharing::AdvanceBuilds;
 use crate::state::StateFiles;
 use crate::turns::GuardShare;
 
@@ -78,7 +78,7 @@ impl Managers {
             Arc::clone(&memory.tracker),
         )
         .map_err(manager("start the link manager"))?;
-        let inherited = inherited::verify(number, &chanmgr);
+        let inherited = inherited_links::verify(number, &chanmgr);
         let chanmgr = Arc::new(chanmgr);
         let (guardmgr, tasks) = without_spawning(|| {
             GuardMgr::new(runtime, state.clone(), config)

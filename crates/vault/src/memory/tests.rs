@@ -66,7 +66,7 @@ fn a_common_file_for_a_child_is_locked_until_its_mapping_is_dropped() {
     let (file, mapping) =
         super::shared_file::share_in_common_file(&[7; 200]).expect("there is memory");
     if mapping.is_none() {
-        return rustbalance_lab::skipped("this user cannot lock memory");
+        return rustbalance_types::testing::skipped("this user cannot lock memory");
     }
     let address = || {
         let maps = std::fs::read_to_string("/proc/self/maps").expect("Linux has it");
@@ -141,7 +141,7 @@ fn a_process_that_writes_past_a_secret_is_stopped() {
 fn without_the_right_to_lock_it_is_plain_and_says_so() {
     // Root may lock whatever its limit says.
     if !nix::unistd::geteuid().is_root() {
-        return rustbalance_lab::skipped("this user is not root");
+        return rustbalance_types::testing::skipped("this user is not root");
     }
     assert!(harmed("no locked memory", true).success());
 }

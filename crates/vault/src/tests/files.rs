@@ -187,7 +187,7 @@ fn what_is_no_key_file_is_refused() {
 #[test]
 fn a_file_of_another_user_is_refused() {
     if !nix::unistd::geteuid().is_root() {
-        return rustbalance_lab::skipped("this user is not root");
+        return rustbalance_types::testing::skipped("this user is not root");
     }
     let directory = directory();
     let path = directory.path().join("master.key");

@@ -214,7 +214,9 @@ fn secrets_of_platforms_are_read_where_these_mount_them() {
         let mounted = scope.spawn(|| {
             // For this thread alone: its mounts end with it.
             if let Err(refused) = unshare(CloneFlags::CLONE_NEWNS) {
-                return rustbalance_lab::skipped_in_part(format!("no mounts: {refused}"));
+                return rustbalance_types::testing::skipped_in_part(format!(
+                    "no mounts: {refused}"
+                ));
             }
             let private = Command::new("mount").args(["--make-rprivate", "/"]).status();
             assert!(private.expect("mount runs").success());

@@ -239,7 +239,7 @@ fn the_master_is_in_memory_once_at_most_and_a_blinded_key_nowhere() {
 fn a_dump_has_nothing_that_is_secret() {
     let is_there = Command::new("gcore").output().is_ok();
     if !is_there || !nix::unistd::geteuid().is_root() {
-        rustbalance_lab::skipped("dumps are taken by root, with gcore");
+        rustbalance_types::testing::skipped("dumps are taken by root, with gcore");
         return;
     }
     let key = MasterKey::generate();

@@ -99,7 +99,7 @@ fn files_that_openssl_writes_are_read() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let run = |arguments: &str| openssl(directory.path(), arguments);
     if run("genpkey -algorithm ed25519 -out key").is_none() {
-        return rustbalance_lab::skipped("there is no openssl");
+        return rustbalance_types::testing::skipped("there is no openssl");
     }
     let done = |output: Option<Vec<u8>>| output.expect("openssl is there");
     let public = done(run("pkey -in key -pubout -outform DER"));

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use rustbalance_lab::skipped;
+use rustbalance_types::testing::skipped;
 
 use super::private_directory;
 use crate::config::Unlock;

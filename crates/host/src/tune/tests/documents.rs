@@ -29,7 +29,7 @@ const MARKS: [&str; 2] = ["<!-- settings -->", "<!-- end of what is made from tu
 /// that the page has all.
 #[test]
 fn the_file_for_sysctl_d_and_the_page_say_what_the_data_says() {
-    let root = rustbalance_lab::repository();
+    let root = rustbalance_types::testing::repository();
     let read = |path: &str| std::fs::read_to_string(root.join(path)).unwrap_or_default();
     let profile = Profile::built_in();
     let (file, page) = ("tuning/sysctl.d/60-rustbalance.conf", "docs/reference/tuning.md");

@@ -53,7 +53,7 @@ fn originals_in_the_state_directory_are_found_and_moved() {
 #[test]
 fn originals_of_another_user_count_at_the_first_use_only() {
     if !nix::unistd::geteuid().is_root() {
-        return rustbalance_lab::skipped("only root gives a file to another user");
+        return rustbalance_types::testing::skipped("only root gives a file to another user");
     }
     let tree = Tree::new();
     chown(apply_as_an_older_version(&tree), Some(65534), None).expect("we are root");

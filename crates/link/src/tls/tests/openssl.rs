@@ -5,7 +5,7 @@ use std::os::unix::net::UnixStream;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use rustbalance_lab::wait_until;
+use rustbalance_types::testing::wait_until;
 
 use super::{TlsSession, handed_over, handshake, open, records, seal, write_certificate};
 

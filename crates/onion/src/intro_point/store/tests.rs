@@ -419,7 +419,7 @@ fn the_forms_of_a_reload_share_their_points() {
 #[test]
 fn on_a_full_disk_a_point_serves_on_and_is_stored_again_when_there_is_room() {
     if !nix::unistd::geteuid().is_root() {
-        return rustbalance_lab::skipped("only root can mount a small disk");
+        return rustbalance_types::testing::skipped("only root can mount a small disk");
     }
     let disk = SmallDisk::mount(1);
     let machine = TestMachine { state_dir: disk.path().to_owned(), ..machine().0 };

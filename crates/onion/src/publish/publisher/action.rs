@@ -4,7 +4,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::announcement::Announcement;
 use super::probe_request::ProbeRequest;
-use super::queued::QueuedUpload;
+use super::queued_upload::QueuedUpload;
 use super::verification::{HsdirAnswer, Question};
 use crate::publish::hsdir::Held;
 

@@ -25,7 +25,7 @@ use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::Publisher;
 use super::action::PublisherAction;
-use super::live::Live;
+use super::live_periods::Live;
 use super::network_view::NetworkView;
 use super::now::Now;
 use super::probe_request::{ProbeRequest, ProbeResult};

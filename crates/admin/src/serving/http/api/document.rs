@@ -93,7 +93,7 @@ mod tests {
     #[test]
     fn the_document_in_the_repository_is_the_one_that_is_served() {
         let made = text(&routes().1);
-        let path = rustbalance_lab::repository().join("docs/reference/openapi.json");
+        let path = rustbalance_types::testing::repository().join("docs/reference/openapi.json");
         if std::env::var_os("RUSTBALANCE_BLESS").is_some() {
             std::fs::write(&path, &made).expect("the repository can be written");
         }

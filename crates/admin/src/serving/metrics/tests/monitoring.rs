@@ -21,7 +21,7 @@ const DASHBOARD: &str = "packaging/monitoring/grafana.json";
 
 /// Where a file of the repository is.
 fn path(file: &str) -> String {
-    let path = rustbalance_lab::repository().join(file);
+    let path = rustbalance_types::testing::repository().join(file);
     path.to_str().expect("the repository's path is text").to_owned()
 }
 

@@ -13,7 +13,7 @@ pub(super) fn run(program: &str, arguments: &[&str], input: &str) -> Option<Outp
     let mut child = match command.spawn() {
         Ok(child) => child,
         Err(error) => {
-            rustbalance_lab::skipped(format!("{program}: {error}"));
+            rustbalance_types::testing::skipped(format!("{program}: {error}"));
             return None;
         }
     };
@@ -63,7 +63,7 @@ fn the_reference_parser_reads_open_metrics_as_it_was_written() {
     let python = "/usr/bin/python3";
     let Some(found) = run(python, &["-c", "import prometheus_client"], "") else { return };
     if !found.status.success() {
-        return rustbalance_lab::skipped("python3 has no prometheus_client");
+        return rustbalance_types::testing::skipped("python3 has no prometheus_client");
     }
     let scraped = scrape(awkward(), true);
     let parsed = run(python, &["-c", PARSE], &scraped).expect("it was there");

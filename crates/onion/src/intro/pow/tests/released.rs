@@ -12,7 +12,7 @@ use super::{PowProcess, START, state};
 use crate::descriptor::period::PeriodKeys;
 
 fn fixture(name: &str) -> PathBuf {
-    rustbalance_lab::repository().join("tests/no_network/released/stored").join(name)
+    rustbalance_types::testing::repository().join("tests/no_network/released/stored").join(name)
 }
 
 #[test]

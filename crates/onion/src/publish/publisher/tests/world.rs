@@ -32,7 +32,7 @@ use crate::publish::publisher::announcement::Announcement;
 use crate::publish::publisher::network_view::NetworkView;
 use crate::publish::publisher::now::Now;
 use crate::publish::publisher::probe_request::ProbeRequest;
-use crate::publish::publisher::queued::QueuedUpload;
+use crate::publish::publisher::queued_upload::QueuedUpload;
 use crate::publish::publisher::round::{DueUpload, UploadDone, UploadEnd};
 use crate::publish::publisher::verification::Question;
 use crate::publish::publisher::{Event, Publisher};

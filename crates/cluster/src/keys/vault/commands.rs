@@ -1,0 +1,288 @@
+//! The operator's commands for the vaults of all nodes: lock, wipe, unlock and approve.
+//!
+//! Any node that answers at its address, and has no grant for another one, may lock the others. A
+//! wipe cannot be undone, so it also needs a grant of each master key for that address. Only a
+//! master key signs an unlock.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustbalance_vault::KeysKind;
+use rustbalance_vault::grant::{MasterSigned, Unlocked};
+
+use super::exchange::is_credible;
+use super::record::Applicant;
+use super::{ClusterVault, LocalService, VaultPeer, VaultState};
+use crate::command::Name32;
+use crate::keys::NotGiven;
+use crate::limits::{VAULT_CALL_SECONDS_MAX, VAULT_REPORT_SECONDS};
+use crate::protocol::vault::{Commands, KeysRefusal, VaultReport};
+
+/// A command that closes keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClosingCommand {
+    /// `vault lock`, and whether it has `--all`.
+    Lock(bool),
+    /// `vault wipe`.
+    Wipe,
+}
+
+/// What a command has done on the nodes, by their names.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Reached {
+    /// These have obeyed.
+    pub obeyed: Vec<String>,
+    /// These have not, and will when they hear of it.
+    pub unreached: Vec<String>,
+    /// These have keys that are not sealed, which stay as they are.
+    pub plain: Vec<String>,
+    /// These are locked, and could not remove a file.
+    pub files_left: Vec<String>,
+}
+
+/// Why an approval has led to nothing.
+#[derive(Debug, thiserror::Error)]
+pub enum ApprovalError {
+    /// No request has the code.
+    #[error(
+        "no node asks with this code; `rustbalance status` on that node prints its current one"
+    )]
+    Unknown,
+    /// This node has nothing to give.
+    #[error("the master key is not open on this node; approve on a node where it is")]
+    Closed,
+    /// No approval helps.
+    #[error("{0}; give the node a ticket of `cluster ticket --grant`")]
+    Refused(String),
+    /// The node did not answer.
+    #[error("the node has not taken the keys; check that this node reaches its address")]
+    Silent,
+}
+
+impl Commands {
+    fn last(&self, command: ClosingCommand) -> Option<u64> {
+        match command {
+            ClosingCommand::Lock(false) => self.lock,
+            ClosingCommand::Lock(true) => self.lock_all,
+            ClosingCommand::Wipe => self.wipe,
+        }
+    }
+}
+
+impl VaultState {
+    /// Whether a machine at this address holds a grant for the master key of each service.
+    fn may_wipe(&self, machine: Name32, address: SocketAddr, services: &[LocalService]) -> bool {
+        let holds = |LocalService { onion, .. }: &LocalService| {
+            let applicant = Applicant { machine, address, onion, kind: KeysKind::Master };
+            self.record.check_grant(applicant).is_ok()
+        };
+        !services.is_empty() && services.iter().all(holds)
+    }
+
+    /// Record a command, and so report it to the others.
+    fn note_command(&mut self, command: ClosingCommand, at_ms: u64) {
+        let Commands { lock, lock_all, wipe, .. } = &mut self.record.commands;
+        *match command {
+            ClosingCommand::Lock(false) => lock,
+            ClosingCommand::Lock(true) => lock_all,
+            ClosingCommand::Wipe => wipe,
+        } = Some(at_ms);
+    }
+
+    /// This node asks for no keys until an unlock that is later than this.
+    fn note_locked(&mut self, at_ms: u64) {
+        self.record.locked_ms = self.record.locked_ms.max(Some(at_ms));
+        self.request = None;
+    }
+}
+
+impl ClusterVault {
+    /// The operator locks this node alone. If it `wipes`, its grants end too: its disk would get
+    /// the keys again. Blocks.
+    pub fn note_lock(&self, wipes: bool) {
+        let mut state = self.state();
+        let at_ms = state.stamp();
+        if wipes {
+            state.record.evict(self.me(), at_ms);
+        }
+        state.note_locked(at_ms);
+        drop(state);
+        self.store();
+        self.poll_again.notify_one();
+    }
+
+    /// When a command has last locked this node, unless it was opened since.
+    pub fn locked_ms(&self) -> Option<u64> {
+        self.state().record.locked_ms
+    }
+
+    /// The operator has unlocked this node, which ends the locks of all. Returns whether another
+    /// node was locked.
+    pub fn note_unlock(&self) -> bool {
+        let (services, mut state) = (self.keys.local_services(), self.state());
+        state.record.locked_ms = None;
+        let at_ms = state.stamp();
+        for master in services.iter().filter_map(LocalService::master) {
+            state.record.note_unlock(&MasterSigned::new(master, Unlocked { at_ms }));
+        }
+        self.poll_again.notify_one();
+        state.peers.values().any(|peer| peer.report.as_ref().is_some_and(|it| it.is_locked))
+    }
+
+    /// Obey the commands in a machine's report that are new here.
+    pub(super) async fn obey_commands(
+        self: &Arc<Self>,
+        machine: Name32,
+        theirs: &Commands,
+        answered_at: SocketAddr,
+    ) {
+        let services = self.keys.local_services();
+        let may_wipe = self.state().may_wipe(machine, answered_at, &services);
+        let locks = [ClosingCommand::Lock(true), ClosingCommand::Lock(false)];
+        for command in may_wipe.then_some(ClosingCommand::Wipe).into_iter().chain(locks) {
+            let (at_ms, is_outdated) = {
+                let (record, at_ms) = (&self.state().record, theirs.last(command));
+                if at_ms <= record.commands.last(command).max(record.joined_ms) {
+                    continue;
+                }
+                let is_unlocked = |one: &LocalService| record.unlocked_ms(&one.onion) > at_ms;
+                (at_ms, !services.is_empty() && services.iter().all(is_unlocked))
+            };
+            let Some(at_ms) = at_ms.filter(|at_ms| is_credible(*at_ms)) else { continue };
+            if is_outdated {
+                self.state().note_command(command, at_ms);
+            } else if let Err(why) = self.obey(command, at_ms).await {
+                tracing::warn!("cannot obey a lock or wipe of the cluster yet: {why}");
+            }
+        }
+    }
+
+    /// Carry out a command on this node. It is recorded, and so reported, once it is done.
+    async fn obey(self: &Arc<Self>, command: ClosingCommand, at_ms: u64) -> Result<(), NotGiven> {
+        let locked_before = self.locked_ms();
+        self.state().note_locked(at_ms);
+        let vault = Arc::clone(self);
+        let obeyed = tokio::task::spawn_blocking(move || {
+            let obeyed = vault.keys.obey(command);
+            let mut state = vault.state();
+            match obeyed {
+                Ok(is_whole) => {
+                    state.has_files_left = !is_whole;
+                    // Again: a second attempt at this command may have failed meanwhile.
+                    state.note_locked(at_ms);
+                    state.note_command(command, at_ms);
+                }
+                // Nothing was locked, so the node's next process may still ask for keys.
+                Err(_)
+                    if state.record.locked_ms == Some(at_ms)
+                        && state.record.commands.last(command) < Some(at_ms) =>
+                {
+                    state.record.locked_ms = locked_before;
+                }
+                Err(_) => {}
+            }
+            drop(state);
+            vault.store();
+            vault.poll_again.notify_one();
+            obeyed.map(drop)
+        });
+        obeyed.await.unwrap_or_else(|error| Err(NotGiven(error.to_string())))
+    }
+
+    /// Lock or wipe all nodes, and wait some seconds for them.
+    ///
+    /// # Errors
+    /// Where this node cannot; then no other is told.
+    pub async fn command(self: &Arc<Self>, command: ClosingCommand) -> Result<Reached, NotGiven> {
+        self.follow_membership();
+        self.follow_keys();
+        let services = self.keys.local_services();
+        let at_ms = {
+            let mut state = self.state();
+            let may_wipe = state.may_wipe(self.me(), self.host.address, &services);
+            let refusal = match command {
+                _ if state.record.known.is_empty() => {
+                    "this node is in no cluster; leave --cluster out"
+                }
+                ClosingCommand::Wipe if !may_wipe => {
+                    "only a node with a grant of the master key can wipe the others; run this on \
+                     such a node, or `rustbalance vault wipe` on each"
+                }
+                _ => "",
+            };
+            if !refusal.is_empty() {
+                return Err(NotGiven(refusal.to_owned()));
+            }
+            state.stamp()
+        };
+        self.obey(command, at_ms).await?;
+        let has_obeyed = |report: &VaultReport| {
+            report.commands.last(command).min(report.locked_ms) >= Some(at_ms)
+        };
+        let is_done = |peer: &VaultPeer| peer.report.as_ref().is_some_and(has_obeyed);
+        self.until(VAULT_REPORT_SECONDS, |state| state.peers.values().all(is_done)).await;
+        let (ours, state, mut reached) = (self.report(self.me()), self.state(), Reached::default());
+        let others = state.peers.values().map(|peer| (&peer.name, peer.report.as_ref()));
+        for (name, report) in [(&ours.name, Some(&ours))].into_iter().chain(others) {
+            let list = match report.filter(|report| has_obeyed(report)) {
+                Some(report) if report.has_plain_keys => &mut reached.plain,
+                Some(report) if report.has_files_left => &mut reached.files_left,
+                Some(_) => &mut reached.obeyed,
+                None => &mut reached.unreached,
+            };
+            list.push(name.clone());
+        }
+        Ok(reached)
+    }
+
+    /// Serve the one request with this code; returns the name of its node.
+    ///
+    /// # Errors
+    /// [`ApprovalError`].
+    pub async fn approve(&self, code: &str) -> Result<String, ApprovalError> {
+        let (code, services) = (code.trim().to_lowercase(), self.keys.local_services());
+        let asks = |machine: Name32, peer: &VaultPeer| {
+            let report = peer.report.as_ref()?;
+            report.request.clone().filter(|request| request.code(machine, report.address) == code)
+        };
+        let (machine, name) = {
+            let mut state = self.state();
+            let mut peers = state.peers.iter_mut();
+            let found =
+                peers.find_map(|(machine, peer)| Some((*machine, asks(*machine, peer)?, peer)));
+            let (machine, request, peer) = found.ok_or(ApprovalError::Unknown)?;
+            let mut open = services.iter().filter(|one| one.master().is_some());
+            if !open.any(|one| request.wanted.contains_key(&one.onion)) {
+                return Err(ApprovalError::Closed);
+            }
+            (peer.approved, peer.served) = (Some(code.clone()), None);
+            peer.call.notify_one();
+            (machine, peer.name.clone())
+        };
+        let refusal =
+            |peer: &VaultPeer| peer.refusal.filter(|it| !KeysRefusal::yields_to_approval(*it));
+        let is_over = |state: &VaultState| {
+            let peer = state.peers.get(&machine);
+            peer.is_none_or(|peer| {
+                asks(machine, peer).is_none() || peer.approved.is_none() && refusal(peer).is_some()
+            })
+        };
+        self.until(2 * VAULT_CALL_SECONDS_MAX, is_over).await;
+        let mut state = self.state();
+        let peer = state.peers.get_mut(&machine).ok_or(ApprovalError::Unknown)?;
+        peer.approved = None;
+        match refusal(peer) {
+            _ if peer.served.is_some() && asks(machine, peer).is_none() => Ok(name),
+            Some(refusal) => Err(ApprovalError::Refused(refusal.to_string())),
+            None => Err(ApprovalError::Silent),
+        }
+    }
+
+    /// Wait until the peers' reports make `is_so` true, for `seconds` at most.
+    async fn until(&self, seconds: u64, is_so: impl Fn(&VaultState) -> bool) {
+        let mut heard = self.heard.subscribe();
+        let waited = heard.wait_for(|()| is_so(&self.state()));
+        let _ = tokio::time::timeout(Duration::from_secs(seconds), waited).await;
+    }
+}

@@ -1,0 +1,427 @@
+//! The calls between two vaults: reports both ways, and keys in answer to a request.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use rustbalance_types::clock::rfc3339;
+use rustbalance_vault::grant::{MasterSigned, NodeGrant};
+use rustbalance_vault::transfer::seal;
+use rustbalance_vault::{KeysKind, ServiceKeys};
+
+use super::record::Applicant;
+use super::{ClusterVault, LocalService, VaultState};
+use crate::clock;
+use crate::command::Name32;
+use crate::keys::{Handed, NotGiven};
+use crate::limits::{
+    CLUSTER_TEXT_BYTES_MAX, VAULT_CALL_SECONDS_MAX, VAULT_CLOCK_AHEAD_MS_MAX, VAULT_EVICTIONS_MAX,
+    VAULT_HAND_OVERS_MAX, VAULT_PAUSE_SECONDS_MAX, VAULT_POLL_MS, VAULT_REPORT_SECONDS,
+};
+use crate::link::LinkError;
+use crate::protocol::Request;
+use crate::protocol::vault::{
+    GrantTerms, HandOver, KeysRequest, SealedKeys, VaultCall, VaultReport,
+};
+use crate::raft::Peer;
+use crate::raft::network::{Asker, MemberClient};
+use crate::ticket::Grant;
+
+const PATIENCE: Duration = Duration::from_secs(VAULT_CALL_SECONDS_MAX);
+/// Between two calls while a node waits for something.
+const SOON: Duration = Duration::from_millis(VAULT_POLL_MS);
+/// The pause between calls to a release without vault calls, and before a request is served again.
+const SELDOM: Duration = Duration::from_secs(VAULT_PAUSE_SECONDS_MAX);
+
+/// Whether a time that another node states is not too far ahead of our clock.
+pub(super) fn is_credible(at_ms: u64) -> bool {
+    at_ms <= clock::wall_ms().saturating_add(VAULT_CLOCK_AHEAD_MS_MAX)
+}
+
+/// Whether a report asks for the keys of a service whose master key is open here.
+fn can_serve(report: &VaultReport, services: &[LocalService]) -> bool {
+    let Some(request) = &report.request else { return false };
+    let mut open = services.iter().filter(|service| service.master().is_some());
+    open.any(|service| request.wanted.contains_key(&service.onion))
+}
+
+impl ClusterVault {
+    pub(super) fn report(&self, machine: Name32) -> VaultReport {
+        let (services, is_strict) = (self.keys.local_services(), self.keys.is_strict());
+        let (me, state) = (self.me(), self.state());
+        let record = &state.record;
+        VaultReport {
+            name: self.host.name.clone(),
+            address: self.host.address,
+            is_strict,
+            is_locked: services.iter().any(|one| matches!(*one.keys, ServiceKeys::Locked(_))),
+            has_plain_keys: services.iter().any(|one| !one.is_sealed),
+            has_files_left: state.has_files_left,
+            latest_ms: record.latest_ms(),
+            grants: record.grants.iter().filter(|one| one.says.machine == me.0).cloned().collect(),
+            evicted: record.evicted.clone(),
+            commands: record.commands.clone(),
+            locked_ms: record.locked_ms,
+            hand_overs: state.hand_overs.iter().cloned().collect(),
+            clients: services
+                .iter()
+                .filter_map(|it| Some((it.onion.clone(), it.clients.clone()?)))
+                .collect(),
+            request: state.request.as_ref().map(|(request, _)| request.clone()),
+            refusal: state.peers.get(&machine).and_then(|peer| peer.refusal),
+        }
+    }
+
+    /// Whether a machine is one of the cluster's.
+    pub(crate) fn knows(&self, machine: Name32) -> bool {
+        self.state().peers.contains_key(&machine)
+    }
+
+    /// Answer a machine's call. The caller may be a copy of the machine, so its report is not used.
+    ///
+    /// # Errors
+    /// Where the machine is none of the cluster's, or has joined a moment ago.
+    pub(crate) async fn answer(
+        self: &Arc<Self>,
+        machine: Name32,
+        call: VaultCall,
+    ) -> Result<Option<VaultReport>, LinkError> {
+        if !self.knows(machine) {
+            return Err(LinkError::Io(io::ErrorKind::NotConnected.into()));
+        }
+        match call {
+            VaultCall::Report(report) => {
+                let services = self.keys.local_services();
+                self.state().call_back(machine, &report, &services);
+                Ok(Some(self.report(machine)))
+            }
+            VaultCall::Keys(keys) => {
+                let vault = Arc::clone(self);
+                let _ = tokio::task::spawn_blocking(move || vault.take(machine, &keys)).await;
+                Ok(None)
+            }
+        }
+    }
+
+    pub(super) async fn keep_calling(self: Arc<Self>, machine: Name32) {
+        let (mut line, mut hung_up) = (None, 0);
+        loop {
+            let call = self.state().peers.get(&machine).map(|peer| Arc::clone(&peer.call));
+            let call = call.unwrap_or_default();
+            let called = self.call(machine, &mut line).await;
+            let is_end = |error: &io::Error| error.kind() == io::ErrorKind::UnexpectedEof;
+            let has_hung_up = matches!(&called, Err(LinkError::Io(error)) if is_end(error));
+            hung_up = if has_hung_up { hung_up + 1_u64 } else { 0 };
+            let pause = {
+                let mut state = self.state();
+                state.peers.entry(machine).and_modify(|peer| peer.is_silent = called.is_err());
+                match hung_up {
+                    // The link was one to an earlier process, or to an earlier member.
+                    1 => Duration::ZERO,
+                    4.. => SELDOM,
+                    _ if called.is_err() || state.request.is_some() => SOON,
+                    _ => clock::until_next(Duration::from_secs(VAULT_REPORT_SECONDS)),
+                }
+            };
+            let _ = tokio::time::timeout(pause, call.notified()).await;
+            // No other node can make this one call without a pause.
+            tokio::time::sleep(SOON / 20).await;
+        }
+    }
+
+    /// Exchange reports with a machine at its stored address, and serve its request.
+    pub(super) async fn call(
+        self: &Arc<Self>,
+        machine: Name32,
+        line: &mut Option<(SocketAddr, MemberClient)>,
+    ) -> Result<(), LinkError> {
+        let address = self.address_of(machine).ok_or(LinkError::Silent)?;
+        line.take_if(|(to, _)| *to != address);
+        let (_, line) = line.get_or_insert_with(|| {
+            let asker = Asker { identity: self.host.identity.clone(), cluster: [0; 16], id: 0 };
+            let peer = Peer { machine, addresses: vec![address.to_string()] };
+            (address, MemberClient::new(Arc::new(asker), 0, peer))
+        });
+        let ours = Request::Vault(VaultCall::Report(Box::new(self.report(machine))));
+        let theirs: Option<VaultReport> = line.ask(&ours, PATIENCE).await?;
+        let theirs = theirs.ok_or(LinkError::Astray)?;
+        if self.state().is_new(machine, &theirs) {
+            // The machine may have been evicted or replaced since the last poll.
+            self.follow_membership();
+        }
+        if self.address_of(machine) != Some(address) {
+            return Err(LinkError::Silent);
+        }
+        self.hear(machine, &theirs, address).await;
+        // Its grant and its code name the address that it reports.
+        if theirs.request.is_none() || theirs.address != address {
+            return Ok(());
+        }
+        let vault = Arc::clone(self);
+        let keys = tokio::task::spawn_blocking(move || vault.give(machine, &theirs)).await;
+        if let Ok(Some(keys)) = keys {
+            let keys = Request::Vault(VaultCall::Keys(keys));
+            line.ask::<Option<VaultReport>>(&keys, PATIENCE).await?;
+        }
+        Ok(())
+    }
+
+    /// The address under which the cluster has admitted a machine, also one that is away.
+    pub(crate) fn address_of(&self, machine: Name32) -> Option<SocketAddr> {
+        self.state().peers.get(&machine)?.address
+    }
+
+    /// Take in the report with which a machine has answered our call.
+    async fn hear(
+        self: &Arc<Self>,
+        machine: Name32,
+        report: &VaultReport,
+        answered_at: SocketAddr,
+    ) {
+        let services = self.keys.local_services();
+        let is_new = self.state().note_report(machine, report, &services);
+        if !self.state().has_moved(machine, answered_at, &services) {
+            self.follow_changes(machine, report, answered_at, services).await;
+        } else if is_new {
+            tracing::warn!(
+                "a node has a new address and no grant for it: its clients and locks count only \
+                 after `rustbalance cluster approve`"
+            );
+        }
+        if is_new {
+            self.poll_again.notify_one();
+        }
+        self.heard.send_replace(());
+    }
+
+    /// Follow the commands and clients in a machine's report.
+    async fn follow_changes(
+        self: &Arc<Self>,
+        machine: Name32,
+        report: &VaultReport,
+        answered_at: SocketAddr,
+        services: Vec<LocalService>,
+    ) {
+        self.obey_commands(machine, &report.commands, answered_at).await;
+        for service in services {
+            let theirs = report.clients.get(&service.onion);
+            if let Some(theirs) = theirs.filter(|theirs| service.clients.as_ref() != Some(theirs)) {
+                let (keys, theirs) = (Arc::clone(&self.keys), theirs.clone());
+                let merge = move || keys.merge_clients(&service.onion, &theirs);
+                let _ = tokio::task::spawn_blocking(merge).await;
+            }
+        }
+    }
+
+    /// Hand keys to a machine that has answered at its address with a request. Blocks.
+    fn give(&self, machine: Name32, theirs: &VaultReport) -> Option<HandOver> {
+        let request = theirs.request.as_ref()?;
+        self.follow_membership();
+        let mut services = self.keys.local_services();
+        services.retain(|one| one.master().is_some() && request.wanted.contains_key(&one.onion));
+        let is_strict = self.keys.is_strict();
+        self.state().decide(machine, theirs, &mut services, is_strict)?;
+        let seal = |service: &LocalService| {
+            let sealed = self.seal(machine, theirs, request, service);
+            sealed.inspect_err(|why| tracing::warn!("another node gets no keys: {why}")).ok()
+        };
+        let keys: Vec<SealedKeys> = services.iter().filter_map(seal).collect();
+        let mut state = self.state();
+        let has_master = keys.iter().any(|one| one.grant.says.kind == KeysKind::Master);
+        let kind = if has_master { KeysKind::Master } else { keys.first()?.grant.says.kind };
+        state.note_hand_over(machine, kind);
+        let record = &state.record;
+        let (grants, strict) = (record.grants.clone(), record.strict.clone());
+        Some(HandOver { keys, is_informed: record.is_informed, grants, strict })
+    }
+
+    /// The keys of one service, sealed to a request, with a new grant. Blocks.
+    fn seal(
+        &self,
+        machine: Name32,
+        theirs: &VaultReport,
+        request: &KeysRequest,
+        service: &LocalService,
+    ) -> Result<SealedKeys, NotGiven> {
+        let closed = || NotGiven(format!("service {:?} is locked", service.name));
+        let (master, onion) = (service.master().ok_or_else(closed)?, &service.onion);
+        let kind = *request.wanted.get(onion).ok_or_else(closed)?;
+        let grant = if kind == KeysKind::Master { Grant::Master } else { Grant::Credentials };
+        let handed = self.keys.keys_for(&service.name, grant)?;
+        let me = self.me();
+        let sealed = seal(&request.to.0, &request.purpose(&me, &machine, onion), &handed.contents);
+        let sealed = STANDARD.encode(sealed.map_err(|error| NotGiven(error.to_string()))?);
+        let mut state = self.state();
+        // Deriving credentials takes time, and the new grant would outdate an eviction.
+        let applicant = Applicant { machine, address: theirs.address, onion, kind };
+        if let Err(refusal) = state.record.check_grant(applicant)
+            && !refusal.yields_to_approval()
+        {
+            return Err(NotGiven(refusal.to_string()));
+        }
+        let (address, is_strict, at_ms) = (theirs.address, theirs.is_strict, state.stamp());
+        let grant = NodeGrant { machine: machine.0, kind, address, is_strict, at_ms };
+        let grant = MasterSigned::new(master, grant);
+        state.record.note_grant(&grant);
+        Ok(SealedKeys { grant, is_from_sealed: service.is_sealed, sealed })
+    }
+
+    /// Use the keys that a machine has sent for this node's request. Blocks.
+    fn take(&self, machine: Name32, sent: &HandOver) {
+        let Some((request, key)) = self.state().request.clone() else { return };
+        let (me, services) = (self.me(), self.keys.local_services());
+        for SealedKeys { grant, is_from_sealed, sealed } in &sent.keys {
+            let (onion, kind) = (&grant.onion, grant.says.kind);
+            let before = self.state().record.grant(me, onion).map(|before| before.at_ms);
+            // Only a new signature shows that the sender has the master key.
+            let is_new = before < Some(grant.says.at_ms) && grant.says.machine == me.0;
+            let is_asked = request.wanted.get(onion) == Some(&kind);
+            let open = || {
+                let service = services.iter().find(|one| one.onion == *onion)?.name.clone();
+                let purpose = request.purpose(&machine, &me, onion);
+                let contents = key.open(&purpose, &STANDARD.decode(sealed).ok()?).ok()?;
+                Some(Handed { service, kind, contents })
+            };
+            let is_right = is_new && is_asked && grant.is_authentic();
+            let Some(handed) = is_right.then(open).flatten() else { continue };
+            let terms = GrantTerms { is_from_sealed: *is_from_sealed, ..GrantTerms::default() };
+            let is_wanted = || !self.state().record.is_locked_by_command(onion);
+            if let Err(why) = self.keys.accept(&handed, &terms, &is_wanted) {
+                tracing::warn!(service = handed.service, "keys from another node: {why}");
+                continue;
+            }
+            let mut state = self.state();
+            state.request = None;
+            state.note_grants(sent.grants.iter().chain([grant]), &services);
+            let strict = sent.strict.iter().filter(|one| state.peers.contains_key(one));
+            let strict: Vec<Name32> = strict.copied().collect();
+            state.record.strict.extend(strict);
+            state.record.is_informed |= sent.is_informed;
+        }
+        self.poll_again.notify_one();
+    }
+}
+
+impl VaultState {
+    /// Keep the grants that concern the cluster's machines and these services.
+    fn note_grants<'a>(
+        &mut self,
+        grants: impl Iterator<Item = &'a MasterSigned<NodeGrant>>,
+        services: &[LocalService],
+    ) {
+        for grant in grants.filter(|grant| services.iter().any(|one| one.onion == grant.onion)) {
+            if self.record.known.contains(&Name32(grant.says.machine)) {
+                self.record.note_grant(grant);
+            }
+        }
+    }
+
+    /// Whether a report differs from the machine's last answer.
+    fn is_new(&self, machine: Name32, report: &VaultReport) -> bool {
+        self.peers.get(&machine).is_some_and(|peer| peer.report.as_ref() != Some(report))
+    }
+
+    /// Whether a machine answers at another address than its newest grant of a sealed key names. A
+    /// copy that was admitted while its node was off does.
+    fn has_moved(&self, machine: Name32, address: SocketAddr, services: &[LocalService]) -> bool {
+        let sealed = services.iter().filter(|service| service.is_sealed);
+        let grants = sealed.filter_map(|service| self.record.grant(machine, &service.onion));
+        grants.max_by_key(|grant| grant.at_ms).is_some_and(|grant| grant.address != address)
+    }
+
+    /// A caller with a machine's key has sent a report: call the machine if there is a reason.
+    fn call_back(&self, machine: Name32, report: &VaultReport, services: &[LocalService]) {
+        let Some(peer) = self.peers.get(&machine) else { return };
+        if peer.is_silent || self.is_new(machine, report) || can_serve(report, services) {
+            peer.call.notify_one();
+        }
+    }
+
+    /// Take in all of a report but its locks, wipes and clients; returns whether it has changed.
+    fn note_report(
+        &mut self,
+        machine: Name32,
+        report: &VaultReport,
+        services: &[LocalService],
+    ) -> bool {
+        let Some(peer) = self.peers.get_mut(&machine) else { return false };
+        if !can_serve(report, services) {
+            peer.refusal = None;
+        }
+        if peer.report.as_ref() == Some(report) {
+            return false;
+        }
+        let name: String = report.name.chars().take(CLUSTER_TEXT_BYTES_MAX).collect();
+        peer.name.clone_from(&name);
+        peer.report = Some(report.clone());
+        if is_credible(report.latest_ms) {
+            self.latest_ms = self.latest_ms.max(report.latest_ms);
+        }
+        self.note_grants(report.grants.iter().take(services.len() * 2), services);
+        let record = &mut self.record;
+        for (evicted, at_ms) in report
+            .evicted
+            .iter()
+            .take(VAULT_EVICTIONS_MAX)
+            .filter(|(_, at_ms)| is_credible(**at_ms))
+        {
+            record.evict(*evicted, *at_ms);
+        }
+        for service in services {
+            let unlock = report.commands.unlocks.iter().find(|one| one.onion == service.onion);
+            unlock.into_iter().for_each(|unlock| record.note_unlock(unlock));
+        }
+        record.note_strict(machine, report.is_strict);
+        let logged = record.logged.entry(machine).or_default();
+        for (at_ms, to) in report.hand_overs.iter().take(VAULT_HAND_OVERS_MAX) {
+            if *at_ms > *logged && is_credible(*at_ms) {
+                *logged = *at_ms;
+                let at = rfc3339(SystemTime::UNIX_EPOCH + Duration::from_millis(*at_ms));
+                let to: String = to.chars().take(CLUSTER_TEXT_BYTES_MAX).collect();
+                tracing::info!("node {name:?} has handed keys over to node {to:?} at {at}");
+            }
+        }
+        self.note_all_heard();
+        true
+    }
+
+    /// Keep the `services` whose keys the machine gets now; `None` if it gets none.
+    fn decide(
+        &mut self,
+        machine: Name32,
+        theirs: &VaultReport,
+        services: &mut Vec<LocalService>,
+        is_strict: bool,
+    ) -> Option<()> {
+        let (request, address) = (theirs.request.as_ref()?, theirs.address);
+        let (peer, now) = (self.peers.get_mut(&machine)?, clock::now());
+        let code = request.code(machine, address);
+        let pause = |served: &String| if *served == code { SELDOM } else { SOON };
+        if peer.served.as_ref().is_some_and(|(served, at)| now < *at + pause(served)) {
+            return None;
+        }
+        let (is_approved, mut refused) = (peer.approved.as_ref() == Some(&code), None);
+        services.retain(|service| {
+            let (onion, kind) = (&service.onion, request.wanted[&service.onion]);
+            match self.record.decide(Applicant { machine, address, onion, kind }, is_strict) {
+                Err(refusal) if !(is_approved && refusal.yields_to_approval()) => {
+                    refused = Some(refusal);
+                    false
+                }
+                _ => true,
+            }
+        });
+        if let Some(refusal) = refused.filter(|_| refused != peer.refusal) {
+            let node = &peer.name;
+            tracing::warn!("node {node:?} asks for keys, and gets none: {refusal}");
+        }
+        peer.refusal = refused;
+        if is_approved {
+            peer.approved = None;
+        }
+        (!services.is_empty()).then(|| peer.served = Some((code, now)))
+    }
+}

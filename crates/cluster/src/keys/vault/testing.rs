@@ -1,0 +1,198 @@
+//! A vault whose keys record what is done to them, for the tests of [`crate::access`].
+
+use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::time::{Duration, SystemTime};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use rustbalance_vault::client_keys::{ClientEntries, ClientEntry, generate};
+use rustbalance_vault::grant::{MasterSigned, NodeGrant};
+use rustbalance_vault::transfer::{ReceiverKey, seal};
+use rustbalance_vault::{KeysKind, Locked, MasterKey, ServiceKeys};
+
+use super::{ClosingCommand, ClusterVault, LocalKeys, LocalService, VaultHost};
+use crate::clock;
+use crate::command::Name32;
+use crate::keys::join::Keeper;
+use crate::keys::join::tests::Shop;
+use crate::keys::{Handed, NotGiven};
+use crate::protocol::Request;
+use crate::protocol::vault::{
+    GrantTerms, HandOver, KeysRequest, SealedKeys, VaultCall, VaultReport,
+};
+use crate::raft::Peer;
+use crate::raft::network::{Asker, MemberClient};
+use crate::services::Configured;
+use crate::ticket::Grant;
+
+/// The sealed key of the service `shop`, open or locked.
+pub(crate) struct TestKeys {
+    keys: Arc<ServiceKeys>,
+    clients: Mutex<ClientEntries>,
+    /// The locks, wipes and hand-overs that have come.
+    events: Mutex<Vec<Option<ClosingCommand>>>,
+    vault: OnceLock<Weak<ClusterVault>>,
+}
+
+/// A vault that calls only when a test says so.
+pub(crate) struct TestVault {
+    vault: Arc<ClusterVault>,
+    pub(crate) keys: Arc<TestKeys>,
+}
+
+impl std::fmt::Debug for TestKeys {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("TestKeys")
+    }
+}
+
+impl LocalKeys for TestKeys {
+    fn local_services(&self) -> Vec<LocalService> {
+        vec![LocalService {
+            name: "shop".to_owned(),
+            onion: self.keys.onion_address().to_string(),
+            keys: Arc::clone(&self.keys),
+            is_sealed: true,
+            needs_keys: false,
+            clients: Some(self.clients.lock().expect("no test has panicked").clone()),
+        }]
+    }
+
+    fn is_strict(&self) -> bool {
+        false
+    }
+
+    fn keys_for(&self, service: &str, grant: Grant) -> Result<Handed, NotGiven> {
+        self.give(service, grant)
+    }
+
+    fn sealed_file(&self, _: &str) -> Result<Vec<u8>, NotGiven> {
+        Ok(Vec::new())
+    }
+
+    fn accept(&self, _: &Handed, _: &GrantTerms, _: &dyn Fn() -> bool) -> Result<(), NotGiven> {
+        self.events.lock().expect("no test has panicked").push(None);
+        Ok(())
+    }
+
+    fn merge_clients(&self, _: &str, theirs: &ClientEntries) {
+        self.clients.lock().expect("no test has panicked").extend(theirs.clone());
+    }
+
+    fn obey(&self, command: ClosingCommand) -> Result<bool, NotGiven> {
+        self.events.lock().expect("no test has panicked").push(Some(command));
+        Ok(true)
+    }
+}
+
+impl Keeper for TestKeys {
+    fn services(&self) -> Vec<Configured> {
+        Shop.services()
+    }
+
+    fn give(&self, service: &str, grant: Grant) -> Result<Handed, NotGiven> {
+        Shop.give(service, grant)
+    }
+
+    fn vault(&self) -> Option<Arc<ClusterVault>> {
+        self.vault.get()?.upgrade()
+    }
+}
+
+impl TestVault {
+    /// The vault of `host`, in which `master` is open or locked.
+    pub(crate) fn new(host: VaultHost, master: &MasterKey, is_open: bool) -> TestVault {
+        let keys = match is_open {
+            true => MasterKey::from_tor_file_bytes(&master.to_tor_file_bytes())
+                .expect("a key reads its own file")
+                .into(),
+            false => ServiceKeys::Locked(Locked {
+                address: master.onion_address(),
+                kind: KeysKind::Master,
+                since: SystemTime::now(),
+                all: true,
+                stored: None,
+            }),
+        };
+        let keys = Arc::new(TestKeys {
+            keys: Arc::new(keys),
+            clients: Mutex::default(),
+            events: Mutex::default(),
+            vault: OnceLock::new(),
+        });
+        let vault = ClusterVault::new(host, keys.clone()).expect("the record is readable");
+        let vault = Arc::new(vault);
+        keys.vault.get_or_init(|| Arc::downgrade(&vault));
+        TestVault { vault, keys }
+    }
+
+    /// Read the stored membership, sign a grant if the key is open, and store the record.
+    pub(crate) fn poll(&self) {
+        self.vault.follow_membership();
+        self.vault.follow_keys();
+        self.vault.store();
+    }
+
+    /// Send what the row of the table names to `receiver`, and let the receiver call this machine.
+    /// Returns whether the receiver has acted on it.
+    pub(crate) async fn has_effect(&self, row: &str, receiver: &TestVault) -> bool {
+        let at_ms = receiver.vault.state().stamp().max(clock::wall_ms()) + 1;
+        let unique = Name32(rand::random());
+        match row {
+            "clients" => {
+                let entry = ClientEntry { at_ms, disconnects: false, key: Some(generate().0) };
+                self.keys.merge_clients("", &[(String::from(unique), entry)].into());
+            }
+            "eviction" => self.vault.state().record.evict(unique, at_ms),
+            "lock" => self.vault.state().record.commands.lock = Some(at_ms),
+            "wipe" => self.vault.state().record.commands.wipe = Some(at_ms),
+            "request for keys" => drop(self.ask_for_keys()),
+            "keys" => self.hand_over(receiver, at_ms).await,
+            _ => panic!("the row {row:?} has no test"),
+        }
+        let _ = self.vault.call(receiver.vault.me(), &mut None).await;
+        let _ = receiver.vault.call(self.vault.me(), &mut None).await;
+        self.vault.state().request = None;
+        let events = std::mem::take(&mut *receiver.keys.events.lock().expect("no panic"));
+        let clients = receiver.keys.clients.lock().expect("no test has panicked");
+        let mut state = receiver.vault.state();
+        !events.is_empty()
+            || clients.contains_key(&String::from(unique))
+            || state.record.evicted.contains_key(&unique)
+            || !std::mem::take(&mut state.hand_overs).is_empty()
+    }
+
+    fn ask_for_keys(&self) -> KeysRequest {
+        let key = Arc::new(ReceiverKey::generate());
+        let wanted = [(self.keys.keys.onion_address().to_string(), KeysKind::Master)].into();
+        let request = KeysRequest { to: Name32(*key.public()), wanted };
+        self.vault.state().request = Some((request.clone(), key));
+        request
+    }
+
+    /// Answer a request of `receiver`. A vault that is locked signs with another key.
+    async fn hand_over(&self, receiver: &TestVault, at_ms: u64) {
+        let request = receiver.ask_for_keys();
+        let onion = self.keys.keys.onion_address().to_string();
+        let machine = receiver.vault.me();
+        let address = receiver.vault.host.address;
+        let kind = KeysKind::Master;
+        let says = NodeGrant { machine: machine.0, kind, address, is_strict: false, at_ms };
+        let mut grant = match &*self.keys.keys {
+            ServiceKeys::Master(master) => MasterSigned::new(master, says),
+            _ => MasterSigned::new(&MasterKey::generate(), says),
+        };
+        grant.onion.clone_from(&onion);
+        let me = self.vault.me();
+        let sealed = seal(&request.to.0, &request.purpose(&me, &machine, &onion), b"the key");
+        let sealed = STANDARD.encode(sealed.expect("the request has a valid key"));
+        let keys = vec![SealedKeys { grant, is_from_sealed: true, sealed }];
+        let sent = HandOver { keys, is_informed: false, grants: Vec::new(), strict: [].into() };
+        let asker = Asker { identity: self.vault.host.identity.clone(), cluster: [0; 16], id: 0 };
+        let peer = Peer { machine, addresses: vec![address.to_string()] };
+        let mut line = MemberClient::new(Arc::new(asker), 0, peer);
+        let call = Request::Vault(VaultCall::Keys(sent));
+        let _ = line.ask::<Option<VaultReport>>(&call, Duration::from_secs(60)).await;
+        receiver.vault.state().request = None;
+    }
+}

@@ -1,0 +1,551 @@
+//! What a member answers other machines.
+
+use std::collections::BTreeMap;
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, SystemTime};
+
+use rustbalance_runtime::net::next_connection;
+use rustbalance_types::repeats::Repeats;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::JoinSet;
+
+use super::{Heard, Member, MemberError, PATIENCE, RETRY, STRANGERS_BYTES_MAX, lock};
+use crate::access::{Access, Caller, access};
+use crate::clock;
+use crate::command::{Command, MemberId, Name32, Outcome, Rejection, Written};
+use crate::keys::NotGiven;
+use crate::keys::join::{Keeper, Sealed, hand_out};
+use crate::limits::{
+    CLUSTER_ACCEPTED_POINTS_MAX, CLUSTER_ADDRESSES_MAX, CLUSTER_COMMAND_BYTES_MAX,
+    CLUSTER_FRAME_BYTES_MAX, CLUSTER_LINK_IDLE_SECONDS_MAX, CLUSTER_LINKS_MAX,
+    CLUSTER_SERVES_BYTES_MAX, CLUSTER_SILENCE_MS, CLUSTER_STRANGERS_MAX, CLUSTER_TEXT_BYTES_MAX,
+    REFERRALS_AT_ONCE, SERVICES_MAX,
+};
+use crate::link::{Link, LinkError, Route};
+use crate::protocol::key_request::KeyRequest;
+use crate::protocol::vault::VaultCall;
+use crate::protocol::{
+    Answer, Arrival, Committed, MemberList, Met, Request, ServedWith, Standing, Welcome,
+};
+use crate::raft::Peer;
+use crate::raft::engine::Wrote;
+use crate::services::{Configured, difference};
+use crate::state::State;
+use crate::ticket::Ticket;
+
+/// A link on which nothing comes for so long is closed.
+const IDLE: Duration = Duration::from_secs(CLUSTER_LINK_IDLE_SECONDS_MAX);
+
+/// Limits incoming links. Members have slots of their own. Until the handshake identifies a
+/// machine, its address decides which kind of slot it gets.
+struct LinkSlots {
+    members: Arc<Semaphore>,
+    strangers: Arc<Semaphore>,
+    /// Slots per address and kind that are held without proof of membership. One address cannot
+    /// take all slots, not even another program on a member's machine.
+    by_address: Mutex<BTreeMap<(IpAddr, bool), usize>>,
+}
+
+impl LinkSlots {
+    fn new() -> Arc<LinkSlots> {
+        let [members, strangers] =
+            [CLUSTER_LINKS_MAX, CLUSTER_STRANGERS_MAX].map(|links| Arc::new(Semaphore::new(links)));
+        Arc::new(LinkSlots { members, strangers, by_address: Mutex::default() })
+    }
+}
+
+/// The slot of one link.
+pub(crate) struct LinkSlot {
+    slots: Arc<LinkSlots>,
+    _permit: OwnedSemaphorePermit,
+    address: IpAddr,
+    is_members: bool,
+    /// Whether the slot counts in `by_address`.
+    is_counted: bool,
+}
+
+impl LinkSlot {
+    /// A slot for another link from this address, if one is free.
+    fn take(slots: &Arc<LinkSlots>, address: IpAddr, is_member: bool) -> Option<LinkSlot> {
+        let (kind, most) = match is_member {
+            true => (&slots.members, CLUSTER_LINKS_MAX / 4),
+            false => (&slots.strangers, CLUSTER_STRANGERS_MAX / 8),
+        };
+        let permit = Arc::clone(kind).try_acquire_owned().ok()?;
+        let mut all = lock(&slots.by_address);
+        let links = all.entry((address, is_member)).or_default();
+        if *links >= most {
+            return None;
+        }
+        *links += 1;
+        drop(all);
+        let slots = Arc::clone(slots);
+        let is_counted = true;
+        Some(LinkSlot { slots, _permit: permit, address, is_members: is_member, is_counted })
+    }
+
+    /// Move the link to the kind of slot that its key entitles it to, whatever its address.
+    fn proved(self, is_member: bool) -> Result<LinkSlot, LinkError> {
+        let mut slot = match self.is_members == is_member {
+            true => self,
+            false => {
+                let full = || LinkError::Io(io::ErrorKind::QuotaExceeded.into());
+                LinkSlot::take(&self.slots, self.address, is_member).ok_or_else(full)?
+            }
+        };
+        if is_member {
+            slot.count_no_more();
+        }
+        Ok(slot)
+    }
+
+    /// Leave room for others from the same address.
+    fn count_no_more(&mut self) {
+        if !std::mem::take(&mut self.is_counted) {
+            return;
+        }
+        let (mut all, key) = (lock(&self.slots.by_address), (self.address, self.is_members));
+        if let Some(links) = all.get_mut(&key) {
+            *links -= 1;
+            if *links == 0 {
+                all.remove(&key);
+            }
+        }
+    }
+}
+
+impl Drop for LinkSlot {
+    fn drop(&mut self) {
+        self.count_no_more();
+    }
+}
+
+/// Run `attend` for each connection. `is_member` says whether a member has an address.
+pub(crate) async fn answer_each<F>(
+    listener: TcpListener,
+    is_member: impl Fn(IpAddr) -> bool,
+    attend: impl Fn(TcpStream, LinkSlot) -> F,
+) -> Infallible
+where
+    F: Future<Output = Result<(), LinkError>> + Send + 'static,
+{
+    let (slots, repeats) = (LinkSlots::new(), Repeats::default());
+    // The links end with this future.
+    let mut links = JoinSet::new();
+    loop {
+        while links.try_join_next().is_some() {}
+        let (stream, from) =
+            next_connection(|| listener.accept(), "the cluster's address", &repeats).await;
+        let Some(slot) = LinkSlot::take(&slots, from.ip(), is_member(from.ip())) else {
+            tracing::debug!("a link is closed: there are as many as there may be");
+            continue;
+        };
+        let attended = attend(stream, slot);
+        links.spawn(async move {
+            if let Err(error) = attended.await {
+                tracing::debug!("a link to another machine ends: {error}");
+            }
+        });
+    }
+}
+
+/// The longest frame that is read from a machine.
+pub(crate) fn frame_bytes_max(keeper: &dyn Keeper, machine: Name32, is_member: bool) -> u32 {
+    match is_member || keeper.vault().is_some_and(|vault| vault.knows(machine)) {
+        true => CLUSTER_FRAME_BYTES_MAX,
+        false => STRANGERS_BYTES_MAX,
+    }
+}
+
+/// Answer a call for the vault on the link that it came by.
+pub(crate) async fn answer_vault(
+    keeper: &dyn Keeper,
+    call: VaultCall,
+    link: &mut Link,
+    back: Route,
+) -> Result<(), LinkError> {
+    let vault = keeper.vault().ok_or(LinkError::Astray)?;
+    link.write(back, &vault.answer(link.peer(), call).await?).await
+}
+
+impl Member {
+    /// Answer other machines, for as long as the future is polled.
+    pub(super) async fn serve(self, listener: TcpListener) -> Infallible {
+        let attend = |stream, slot| {
+            let member = self.clone();
+            async move {
+                member.attend(stream, slot).await.inspect_err(|error| {
+                    if error.is_of_frame() {
+                        member.wrong_frames.fetch_add(1, Ordering::Relaxed);
+                    }
+                })
+            }
+        };
+        answer_each(listener, |address| self.is_at(address), attend).await
+    }
+
+    fn is_at(&self, address: IpAddr) -> bool {
+        let state = self.log.current();
+        let mut all = state.members().values().flat_map(|member| &member.addresses);
+        // An IPv6 socket reports IPv4 addresses in mapped form.
+        let address = address.to_canonical();
+        all.any(|one| one.parse().is_ok_and(|one: SocketAddr| one.ip() == address))
+    }
+
+    async fn attend(&self, stream: TcpStream, mut slot: LinkSlot) -> Result<(), LinkError> {
+        let mut link = Link::accept(stream, &self.asker.identity).await?;
+        loop {
+            let peer = link.peer();
+            let is_members = self.has_member(|_, machine| machine == peer);
+            slot = slot.proved(is_members)?;
+            let bytes_max = frame_bytes_max(&*self.keeper, peer, is_members);
+            let read = tokio::time::timeout(IDLE, link.read_up_to(bytes_max)).await;
+            let (route, request): (Route, Request) = read.unwrap_or(Err(LinkError::Silent))?;
+            let back = Route { from: route.to, to: route.from, ..route };
+            let is_ours = route.cluster == self.asker.cluster && route.to == self.asker.id;
+            if !is_ours && request.is_for_a_member() {
+                return Err(match is_members && route.cluster == self.asker.cluster {
+                    // The peer does not know yet that this machine has restarted.
+                    true => LinkError::Io(io::ErrorKind::NotConnected.into()),
+                    false => LinkError::Astray,
+                });
+            }
+            let caller = self.caller(route, &link);
+            let is_granted = match access(&request, caller) {
+                Access::Refused if request.is_for_a_member() => return Err(LinkError::Astray),
+                // The peer may have joined a moment ago.
+                Access::Refused => return Err(LinkError::Io(io::ErrorKind::NotConnected.into())),
+                Access::Answered => false,
+                Access::Granted => true,
+            };
+            match request {
+                Request::Join(arrival) => {
+                    let answer = self.answer_join(link.peer(), arrival).await;
+                    link.write(back, &answer).await?;
+                }
+                Request::Meet => {
+                    link.write(back, &self.met(link.peer()).await).await?;
+                    if caller != Caller::Member {
+                        // Free the slot.
+                        return Ok(());
+                    }
+                }
+                // The peer reports its addresses again when it joins.
+                Request::Moved(_) => return link.write(back, &()).await,
+                Request::Vault(call) => answer_vault(&*self.keeper, call, &mut link, back).await?,
+                Request::Report { report, last, clock_ms, clients, traffic } => {
+                    if is_granted {
+                        let skew_ms = clock_ms.cast_signed() - clock::wall_ms().cast_signed();
+                        let heard = Heard { at: clock::now(), report, skew_ms, clients, traffic };
+                        lock(&self.heard).insert(route.from, heard);
+                    }
+                    link.write(back, &self.standing(route.from, last, is_granted)).await?;
+                }
+                Request::Raft(question) => self.log.answer(question, &mut link, back).await?,
+                Request::Lives => link.write(back, &()).await?,
+                Request::Token => link.write(back, &self.asker.identity.token()).await?,
+                Request::Serves(served) => {
+                    self.note_served(route.from, served)?;
+                    link.write(back, &()).await?;
+                }
+                Request::Propose(command) => link.write(back, &self.commit(command).await?).await?,
+                Request::Ready { id, peer, passed_on } => {
+                    link.write(back, &self.take_in(id, peer, passed_on).await).await?;
+                }
+                Request::Clients { onion, clients } => {
+                    link.write(back, &self.serve_clients(&onion, &clients)).await?;
+                }
+                Request::Keys(asked) => {
+                    link.write(back, &self.hand_out(link.peer(), asked).await).await?;
+                }
+            }
+        }
+    }
+
+    /// Let a machine in, or say why not.
+    async fn answer_join(&self, machine: Name32, arrival: Arrival) -> Answer {
+        match self.let_in(machine, arrival).await {
+            Ok(welcome) => Answer::Welcome(welcome),
+            Err(MemberError::Refused(Rejection::Stranger)) => Answer::Stranger,
+            Err(
+                error @ (MemberError::Refused(_)
+                | MemberError::Ticket(_)
+                | MemberError::Cloned(_)
+                | MemberError::OtherServices(_)),
+            ) => Answer::Refused(error.to_string()),
+            Err(error) => Answer::Later(error.to_string()),
+        }
+    }
+
+    /// Commit another member's command, if this member leads. An entry longer than a frame would
+    /// stop the log's replication.
+    async fn commit(&self, command: Written) -> Result<Option<Committed>, LinkError> {
+        let length = command.len_bytes();
+        if length > CLUSTER_COMMAND_BYTES_MAX {
+            return Err(LinkError::TooLong(u32::try_from(length).unwrap_or(u32::MAX)));
+        }
+        let command = self.log.current().without_leap(command);
+        Ok(match self.write(command).await {
+            Ok(Wrote::Committed(index, outcome)) => Some((index, outcome)),
+            Ok(Wrote::Elsewhere(_)) | Err(_) => None,
+        })
+    }
+
+    /// Serve clients that another member has introduced; whether each is served.
+    fn serve_clients(&self, onion: &str, clients: &[String]) -> Vec<bool> {
+        let served = clients.iter().take(REFERRALS_AT_ONCE);
+        served.map(|client| self.keeper.serve(onion, client)).collect()
+    }
+
+    /// Give a machine the keys that its ticket grants, or say why not.
+    async fn hand_out(
+        &self,
+        machine: Name32,
+        asked: KeyRequest,
+    ) -> Result<Vec<Result<Sealed, NotGiven>>, NotGiven> {
+        let (keeper, (cluster, me)) = (Arc::clone(&self.keeper), self.whose());
+        let state = self.log.current();
+        // Deriving credentials would delay this thread's heartbeats.
+        let handed = tokio::task::spawn_blocking(move || {
+            hand_out(&*keeper, cluster, me, machine, &state, &asked, SystemTime::now())
+        });
+        let handed = handed.await.map_err(|error| NotGiven(error.to_string()))?;
+        match &handed {
+            Ok(keys) => {
+                let count = keys.iter().filter(|one| one.is_ok()).count();
+                tracing::info!("another node got the keys of {count} services");
+            }
+            Err(error) => tracing::warn!("another node got no keys: {error}"),
+        }
+        handed.map_err(|error| NotGiven(error.to_string()))
+    }
+
+    /// This member's answer to a machine that was a member.
+    async fn met(&self, machine: Name32) -> Met {
+        // While its own log is behind, its list of members may be incomplete.
+        let is_able = self.log.leader().await.is_some() && self.has_quorum() && !self.is_behind();
+        let state = self.log.current();
+        match (is_able, state.is_known(machine)) {
+            (true, true) => {
+                let members = state.members().len() as u64;
+                Met::Member { cluster: self.asker.cluster, members }
+            }
+            (true, false) => Met::Stranger(self.asker.cluster),
+            (false, _) => Met::Nothing,
+        }
+    }
+
+    fn note_served(&self, id: MemberId, services: Vec<ServedWith>) -> Result<(), LinkError> {
+        let bytes: usize = services.iter().map(|service| service.served.len_bytes()).sum();
+        if bytes > CLUSTER_SERVES_BYTES_MAX {
+            return Err(LinkError::TooLong(u32::try_from(bytes).unwrap_or(u32::MAX)));
+        }
+        let protections = services
+            .iter()
+            .take(SERVICES_MAX)
+            .filter_map(|service| Some((service.served.onion.clone(), service.protections?)));
+        self.note_protections(id, protections.collect());
+        let accepted = services
+            .iter()
+            .take(SERVICES_MAX)
+            .filter(|service| service.accepted_points_len() <= CLUSTER_ACCEPTED_POINTS_MAX)
+            .filter_map(|service| {
+                Some((service.served.onion.clone(), service.accepted_points.clone()?))
+            });
+        self.note_accepted_points(id, accepted.collect());
+        let served = services.into_iter().map(|service| service.served).collect();
+        let state = self.log.current();
+        self.served.send_modify(|all| {
+            // Keep members whose admission has not reached this log yet.
+            all.retain(|id, _| !state.has_removed(*id));
+            all.insert(id, Arc::new(served));
+        });
+        Ok(())
+    }
+
+    /// Whether there is such a member: by the log, or by what another member has told while the log
+    /// is behind.
+    pub(super) fn has_member(&self, is_meant: impl Fn(MemberId, Name32) -> bool) -> bool {
+        let (state, told) = (self.log.current(), lock(&self.told));
+        let (told, by) = &*told;
+        // The list of an evicted member is ignored.
+        let is_believed = by.is_none_or(|by| !state.has_removed(by));
+        match told.at > state.last() && is_believed {
+            true => told.members.iter().any(|(id, machine)| is_meant(*id, *machine)),
+            false => state.members().iter().any(|(id, one)| is_meant(*id, one.machine)),
+        }
+    }
+
+    /// Whether this member's log is behind what others have told.
+    fn is_behind(&self) -> bool {
+        lock(&self.told).0.at > self.log.current().last()
+    }
+
+    /// The answer to a report from member `id`, whose log is at index `last`.
+    fn standing(&self, id: MemberId, last: u64, is_member: bool) -> Standing {
+        let state = self.log.current();
+        match () {
+            () if state.has_removed(id) => Standing::Removed,
+            () if is_member && state.changed() > last => Standing::Behind(MemberList::of(&state)),
+            () => Standing::Member,
+        }
+    }
+
+    /// Admit a machine. Waits while the members elect a leader.
+    async fn let_in(&self, machine: Name32, arrival: Arrival) -> Result<Welcome, MemberError> {
+        let Arrival { ticket, name, addresses, weight, services } = arrival;
+        let cluster = self.asker.cluster;
+        let lives = |state: &State| -> Vec<MemberId> {
+            let same = state.members().iter().filter(|(_, member)| member.machine == machine);
+            same.map(|(id, _)| *id).collect()
+        };
+        if self.is_behind() {
+            return Err(MemberError::Later(
+                "the contacted node is still joining the cluster".to_owned(),
+            ));
+        }
+        let state = self.log.current();
+        // A request that is sure to be refused never enters the log.
+        let texts = addresses.iter().chain([&name]);
+        if texts.map(String::len).max() > Some(CLUSTER_TEXT_BYTES_MAX)
+            || addresses.len() > CLUSTER_ADDRESSES_MAX
+        {
+            return Err(Rejection::TooLong.into());
+        }
+        let ticket = match ticket {
+            Some(text) => {
+                Some(Ticket::read(&text)?.check(cluster, &state, machine, SystemTime::now())?)
+            }
+            None if state.is_known(machine) => None,
+            None => return Err(Rejection::Stranger.into()),
+        };
+        let replaces = lives(&state);
+        self.check_joiner(&state, &replaces, ticket.is_some(), &services).await?;
+        self.check_move(&state, machine, &addresses).await?;
+        let admit =
+            Command::Admit { machine, name, addresses, weight, ticket, replaces: replaces.clone() };
+        let begun = clock::now();
+        let id = loop {
+            let error = match self.propose(&admit).await {
+                Ok((_, Outcome::Admitted(id))) => break id,
+                Ok(_) => MemberError::NoLeader,
+                Err(error) => error,
+            };
+            // It was committed before, and the answer was lost.
+            let now = self.log.current();
+            if let Some(id) = lives(&now).into_iter().find(|id| !replaces.contains(id)) {
+                break id;
+            }
+            let is_final = matches!(error, MemberError::Refused(_) | MemberError::Engine(_));
+            if is_final || clock::now().saturating_sub(begun) > PATIENCE {
+                return Err(error);
+            }
+            tokio::time::sleep(RETRY).await;
+        };
+        // Wait for the admission, so that the joiner learns of every possible leader.
+        let mut state = self.state();
+        let now = tokio::time::timeout(PATIENCE, state.wait_for(|now| now.last() >= id));
+        let now = now.await.ok().and_then(Result::ok).ok_or(MemberError::NoLeader)?;
+        Ok(Welcome { id, cluster, told: MemberList::of(&now) })
+    }
+
+    /// Whether a machine may join and replace its ended members. With a ticket it must have the
+    /// cluster's services. A former member need not: the operator may be reconfiguring node by
+    /// node.
+    async fn check_joiner(
+        &self,
+        state: &State,
+        replaces: &[MemberId],
+        with_ticket: bool,
+        services: &[Configured],
+    ) -> Result<(), MemberError> {
+        if with_ticket
+            && !services.is_empty()
+            && let Some(why) = difference(services, &self.keeper.services())
+        {
+            return Err(MemberError::OtherServices(why));
+        }
+        // A member that was not heard lately counts as ended.
+        let lately = self.pace.ms(CLUSTER_SILENCE_MS);
+        let heard = self.heard(lately);
+        for id in replaces {
+            let Some(there) = state.members().get(id) else { continue };
+            let lives = *id == self.asker.id
+                || heard.contains_key(id) && {
+                    let mut line = self.line(*id, super::peer(there.machine, &there.addresses));
+                    line.ask::<()>(&Request::Lives, lately).await.is_ok()
+                };
+            if lives {
+                return Err(MemberError::Cloned(there.name.clone()));
+            }
+        }
+        Ok(())
+    }
+
+    /// Refuse a machine at new `addresses` while its key answers at an old one. The process there
+    /// need not be a member that was heard: it may be overloaded, or in rediscovery.
+    async fn check_move(
+        &self,
+        state: &State,
+        machine: Name32,
+        addresses: &[String],
+    ) -> Result<(), MemberError> {
+        let members = state.members().values().filter(|member| member.machine == machine);
+        let stored = self.keeper.vault().and_then(|vault| vault.address_of(machine));
+        let mut old: BTreeSet<String> = stored.iter().map(ToString::to_string).collect();
+        old.extend(members.clone().flat_map(|member| member.addresses.clone()));
+        for old in old.into_iter().filter(|old| !addresses.contains(old)) {
+            if Link::connect(&old, &self.asker.identity, machine).await.is_ok() {
+                let name = members.map(|member| member.name.clone()).next();
+                return Err(MemberError::Cloned(name.unwrap_or(old)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Replicate the log to a new member, and make it a voter if there is room. Only the leader
+    /// can, so other members forward the request. Returns whether it succeeded.
+    async fn take_in(&self, id: MemberId, peer: Peer, passed_on: bool) -> bool {
+        let Some(leader) = self.log.leader().await else { return false };
+        if leader != self.asker.id {
+            let known = self.log.current().members().get(&leader).cloned();
+            let Some(there) = known.filter(|_| !passed_on) else { return false };
+            let there = super::peer(there.machine, &there.addresses);
+            let mut line = self.line(leader, there);
+            let ready = Request::Ready { id, peer, passed_on: true };
+            return line.ask(&ready, PATIENCE).await.unwrap_or(false);
+        }
+        self.log.take_in(id, peer, PATIENCE).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::IpAddr;
+
+    use super::{LinkSlot, LinkSlots};
+    use crate::limits::CLUSTER_LINKS_MAX;
+
+    #[test]
+    fn a_program_on_one_members_machine_does_not_take_the_places_of_all() {
+        let slots = LinkSlots::new();
+        let [one, other] = [[192, 0, 2, 1], [192, 0, 2, 2]].map(IpAddr::from);
+        let take = |address| LinkSlot::take(&slots, address, true);
+        let silent: Vec<LinkSlot> = std::iter::from_fn(|| take(one)).collect();
+        assert_eq!(silent.len(), CLUSTER_LINKS_MAX / 4);
+        let prove = |slot: LinkSlot| slot.proved(true).expect("it has a place");
+        let proved: Vec<LinkSlot> =
+            std::iter::from_fn(|| take(other)).take(CLUSTER_LINKS_MAX / 2).map(prove).collect();
+        assert_eq!(proved.len(), CLUSTER_LINKS_MAX / 2, "members have as many as they need");
+        drop(silent);
+        assert!(take(one).is_some());
+        drop(proved);
+        assert!(slots.by_address.lock().expect("no panic").is_empty());
+    }
+}

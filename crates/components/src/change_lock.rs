@@ -1,0 +1,102 @@
+//! Whether the services of the process may change: one change at a time, none once the process
+//! ends, and none while a new process, which has a configuration of its own, takes over.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use rustbalance_onion::publish::revision::RevisionError;
+use tokio::sync::watch;
+
+use crate::command::RunCommand;
+
+/// Why the set of services was not changed.
+#[derive(Debug, thiserror::Error)]
+pub enum ChangeError {
+    /// The process is draining or stopping.
+    #[error("the process is ending")]
+    Ending,
+    /// A new process, with its own configuration, is taking over.
+    #[error("a new process is taking over; it has its own configuration")]
+    HandingOver,
+    /// The change would remove every service.
+    #[error("no service would be left")]
+    NoService,
+    /// The revision counters of a new service cannot be read.
+    #[doc(hidden)]
+    #[error(transparent)]
+    Revisions(#[from] RevisionError),
+}
+
+/// The lock on changes of services.
+pub struct ChangeLock {
+    /// Held while services change.
+    one_at_a_time: Mutex<()>,
+    /// Whether a new process takes over. Written by the control core, the first time with the lock
+    /// held.
+    pub handing_over: AtomicBool,
+    /// Whether the old process of an upgrade still runs. Set before the control core starts, and
+    /// cleared by it.
+    pub beside_predecessor: AtomicBool,
+    /// The command to the whole process.
+    command: watch::Receiver<RunCommand>,
+}
+
+impl ChangeLock {
+    /// No change is under way.
+    pub fn new(command: watch::Receiver<RunCommand>) -> ChangeLock {
+        ChangeLock {
+            one_at_a_time: Mutex::default(),
+            handing_over: AtomicBool::new(false),
+            beside_predecessor: AtomicBool::new(false),
+            command,
+        }
+    }
+
+    /// Whether another process runs beside this one, on either side of an upgrade.
+    pub(crate) fn is_upgrading(&self) -> bool {
+        self.handing_over.load(Ordering::Relaxed) || self.beside_predecessor.load(Ordering::Relaxed)
+    }
+
+    /// Whether a new process takes over, or has done so.
+    pub fn is_handing_over(&self) -> bool {
+        self.handing_over.load(Ordering::Relaxed)
+    }
+
+    /// Whether the process ends, or a new one takes over.
+    #[cfg_attr(not(feature = "cluster"), expect(dead_code, reason = "only nodes ask"))]
+    pub(crate) fn is_ending(&self) -> bool {
+        *self.command.borrow() != RunCommand::Serve || self.handing_over.load(Ordering::Relaxed)
+    }
+
+    /// Wait until no service changes; none does while the guard lives.
+    pub fn lock(&self) -> MutexGuard<'_, ()> {
+        self.one_at_a_time.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// As [`Self::lock`], to change services.
+    ///
+    /// # Errors
+    /// When the process is ending or handing over.
+    pub fn begin(&self) -> Result<MutexGuard<'_, ()>, ChangeError> {
+        self.begin_up_to(RunCommand::Serve)
+    }
+
+    /// As [`Self::begin`], to change a service's clients. A stopping process still takes new ones.
+    ///
+    /// # Errors
+    /// When the process takes no new client any more, or is handing over.
+    pub fn begin_for_clients(&self) -> Result<MutexGuard<'_, ()>, ChangeError> {
+        self.begin_up_to(RunCommand::Stopping)
+    }
+
+    fn begin_up_to(&self, last: RunCommand) -> Result<MutexGuard<'_, ()>, ChangeError> {
+        let guard = self.lock();
+        if *self.command.borrow() > last {
+            return Err(ChangeError::Ending);
+        }
+        if self.handing_over.load(Ordering::Relaxed) {
+            return Err(ChangeError::HandingOver);
+        }
+        Ok(guard)
+    }
+}

@@ -1,0 +1,509 @@
+//! This process as a node: connects the crate `cluster` to the publishers and services. Compiled
+//! with the feature `cluster`; otherwise `no_cluster.rs` replaces it.
+//!
+//! ```text
+//!   thread `cluster`                       control core
+//!   ----------------                       ------------
+//!   Membership  <--- commands -----------  admin handler, `Running::cluster`
+//!     | publish permit  ---------------->  `PublishPermit` of each service
+//!     | announce, before an upload  <----  publisher (`onion::publish::fence`)
+//!     | points of the other nodes  ----->  external instances of each service
+//!     | clients for other nodes  <-------  introductions (`onion::rendezvous::referral`)
+//!     '- what this node serves  <--------  points of each service
+//! ```
+//!
+//! Nodes must answer each other within a few hundred milliseconds under any load, so the cluster
+//! has its own thread.
+
+use std::net::{SocketAddr, TcpListener};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use rustbalance_admin::status::{ClusterStatus, RouletteStatus};
+use rustbalance_cluster::clock;
+use rustbalance_cluster::files::identity;
+use rustbalance_cluster::keys::vault::{ClusterVault, VaultHost};
+use rustbalance_cluster::member::Host;
+use rustbalance_cluster::membership::{Membership, MembershipStage};
+use rustbalance_cluster::node::{Node, Waits};
+use rustbalance_cluster::pace::Pace;
+use rustbalance_cluster::protocol::{Arrival, Served, Unable};
+use rustbalance_config::{Cluster as Config, ClusterPace};
+use rustbalance_onion::Service;
+use rustbalance_onion::external::point_text;
+use rustbalance_onion::publish::fence::Fence;
+use rustbalance_onion::publish::permit::Reason;
+use rustbalance_policy::roulette::grace::Grace;
+use rustbalance_runtime as runtime;
+use tokio::runtime::Builder;
+use tokio::sync::watch;
+
+use self::fence::NodeFence;
+use self::local_node::{LocalNode, POLL};
+use self::offer::{offered_points, unable};
+use self::peers::PeerNodes;
+use crate::change_lock::ChangeLock;
+use crate::hydra::Hydra;
+use crate::keys::from_cluster::FromCluster;
+use crate::keys::transfer::Keys;
+use crate::keys::vault::Vault;
+use crate::limits;
+use crate::listeners::Listeners;
+use crate::registry::{ServiceRegistry, ServiceShared, is_shared};
+
+mod commands;
+mod fence;
+mod local_node;
+mod offer;
+mod peers;
+mod protections;
+mod referrals;
+mod selection;
+mod status;
+
+/// A node of a cluster, or none.
+pub struct Cluster(Option<Arc<LocalNode>>);
+
+fn host_name() -> String {
+    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let name = name.trim();
+    if name.is_empty() { "node".to_owned() } else { name.to_owned() }
+}
+
+/// Why `[cluster]` does not allow a start, in a sentence.
+pub fn problem(config: &Config) -> Option<String> {
+    if !config.enabled {
+        return None;
+    }
+    let Some(listen) = config.listen else {
+        return Some(
+            "[cluster] has no address: write where other nodes reach this one, as in listen = \
+             \"192.0.2.1:7400\""
+                .to_owned(),
+        );
+    };
+    let seen = config.advertise.unwrap_or(listen);
+    seen.ip().is_unspecified().then(|| {
+        format!(
+            "[cluster] other nodes cannot connect to {seen}: write the address of this machine \
+             that they see as `advertise`"
+        )
+    })
+}
+
+impl Cluster {
+    /// A node if `config` enables one; it does nothing before [`Cluster::start`]. The keys of the
+    /// services `from_cluster` come from another node.
+    ///
+    /// # Errors
+    /// Why this machine cannot be a node, in a sentence.
+    pub fn new(
+        config: &Config,
+        from_cluster: &[FromCluster],
+        state_dir: &Path,
+        registry: &Arc<ServiceRegistry>,
+        change_lock: &Arc<ChangeLock>,
+        listeners: &Arc<Listeners>,
+        vault: &Arc<Vault>,
+    ) -> Result<Cluster, String> {
+        let Some(listen) = config.listen.filter(|_| config.enabled) else {
+            return Ok(Cluster(None));
+        };
+        let identity = identity(state_dir).map_err(|error| error.to_string())?;
+        let arrival = Arrival {
+            ticket: None,
+            name: config.name.clone().unwrap_or_else(host_name),
+            addresses: vec![config.advertise.unwrap_or(listen).to_string()],
+            weight: config.weight,
+            services: Vec::new(),
+        };
+        let pace = match config.pace {
+            ClusterPace::Lan => Pace::LAN,
+            ClusterPace::Wan => Pace::WAN,
+        };
+        let waits = Waits {
+            rotation: config.rotation,
+            island: config.island_after,
+            evict: config.evict_after,
+            refound: config.refound_after,
+            naming: selection::rules(config),
+        };
+        let keys =
+            Arc::new(Keys::new(registry, change_lock, listeners, vault, from_cluster.to_vec()));
+        let keeper = Arc::clone(&keys);
+        let own = VaultHost {
+            identity: identity.clone(),
+            name: arrival.name.clone(),
+            address: config.advertise.unwrap_or(listen),
+            state_dir: state_dir.to_owned(),
+        };
+        let vault = ClusterVault::new(own, keeper.clone()).map_err(|error| error.to_string())?;
+        let vault = Arc::new(vault);
+        keys.share_with(&vault);
+        let host = Host { identity, arrival, pace, keeper, wrong_frames: Arc::default() };
+        let membership = Membership::new(host, waits, state_dir.to_owned());
+        Ok(Cluster(Some(Arc::new(LocalNode {
+            membership,
+            listen,
+            wanted: watch::Sender::new(false),
+            rests: watch::Sender::new(true),
+            thread: OnceLock::new(),
+            keys,
+            vault,
+            takes_over: AtomicBool::new(false),
+            trouble: watch::Sender::default(),
+            warned: AtomicBool::new(false),
+            hydra_mode: config.hydra.mode,
+            grace: Grace::new(waits.naming, config.roulette.reuse_points, config.roulette.grace),
+        }))))
+    }
+
+    /// After a reload: the keys of these services come from another node.
+    pub fn follow(&self, from_cluster: Vec<FromCluster>) {
+        if let Some(local_node) = &self.0 {
+            local_node.keys.follow(from_cluster);
+        }
+    }
+
+    /// Start the thread.
+    ///
+    /// # Errors
+    /// What the system says.
+    pub fn start(&self) -> std::io::Result<()> {
+        let Some(local_node) = &self.0 else { return Ok(()) };
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let _ = local_node.thread.set(runtime.handle().clone());
+        let (wanted, local_node) = (local_node.wanted.subscribe(), Arc::downgrade(local_node));
+        let work = move || runtime.block_on(keep_member(&local_node, wanted));
+        std::thread::Builder::new().name("cluster".to_owned()).spawn(work)?;
+        Ok(())
+    }
+
+    /// Become a member again, after an upgrade has failed.
+    pub fn go_on(&self) {
+        self.begin(true);
+    }
+
+    /// Become a member as soon as possible. In an upgrade, `takes_over` is set.
+    pub fn begin(&self, takes_over: bool) {
+        if let Some(local_node) = &self.0 {
+            local_node.takes_over.store(takes_over, Ordering::Relaxed);
+            local_node.wanted.send_replace(true);
+        }
+    }
+
+    /// Stop being a member, for a new process on this machine: another node publishes, and the
+    /// address is soon free.
+    pub fn make_room(&self) {
+        if let Some(local_node) = &self.0 {
+            local_node.wanted.send_replace(false);
+        }
+    }
+
+    /// Hand this node's duties to the others before the process ends, within a time limit.
+    pub async fn end(&self) {
+        let Some(local_node) = &self.0 else { return };
+        self.make_room();
+        let longest = Duration::from_secs(2 * limits::CLUSTER_LEAVE_SECONDS_MAX);
+        let mut rests = local_node.rests.subscribe();
+        let _ = tokio::time::timeout(longest, rests.wait_for(|rests| *rests)).await;
+    }
+
+    /// Tell the other nodes what this one serves, for as long as the future is polled.
+    pub async fn run(&self, registry: &ServiceRegistry, hydra: &Hydra) {
+        let Some(local_node) = &self.0 else { return std::future::pending().await };
+        let mut counted = (Instant::now(), local_node.keys.bytes_total());
+        loop {
+            if let Ok(node) = local_node.membership.node() {
+                let ms = u64::try_from(counted.0.elapsed().as_millis()).unwrap_or(u64::MAX);
+                if ms >= 1000 {
+                    let (before, now) = (counted.1, local_node.keys.bytes_total());
+                    let rate = |now: u64, before| now.saturating_sub(before) * 1000 / ms;
+                    node.member().note_traffic((rate(now.0, before.0), rate(now.1, before.1)));
+                    counted = (Instant::now(), now);
+                }
+                let services: Vec<_> =
+                    registry.served().into_iter().filter(|one| is_shared(one)).collect();
+                let bytes_max = limits::CLUSTER_SERVES_BYTES_MAX / services.len().max(1);
+                let own = |service: &Arc<ServiceShared>| {
+                    (service.onion.clone(), protections::own(&service.service))
+                };
+                node.note_protections(services.iter().map(own).collect());
+                local_node.remember_protections(&node);
+                let accepted = |service: &Arc<ServiceShared>| {
+                    (service.onion.clone(), service.service.accepted_points())
+                };
+                node.note_accepted_points(services.iter().map(accepted).collect());
+                node.note_serves(
+                    services.iter().map(|one| served(one, hydra, bytes_max)).collect(),
+                );
+                let clients = services.iter().map(|one| one.service.open_circuits() as u64);
+                node.member().note_clients(clients.sum());
+                let lacks_keys = (!local_node.keys.missing().is_empty()).then_some(Unable::NoKeys);
+                let unable = || services.iter().find_map(|one| unable(one));
+                let is_behind = || is_behind(&node, &services).then_some(Unable::Behind);
+                node.note_unable(lacks_keys.or_else(unable).or_else(is_behind));
+                let signs = services.iter().filter(|one| can_sign(one)).count();
+                node.note_signs(u16::try_from(signs).unwrap_or(u16::MAX));
+                node.note_flooded(services.iter().any(|one| hydra.is_flooded(one)));
+            }
+            runtime::sleep(clock::until_next(POLL)).await;
+        }
+    }
+
+    /// The fence that a service's publisher passes before each upload. Nothing is published until
+    /// this node is drawn.
+    pub fn fence(&self, service: &ServiceShared) -> Option<Arc<dyn Fence>> {
+        let local_node = self.0.as_ref().filter(|_| is_shared(service))?;
+        local_node.set_permit(service);
+        let service = Arc::clone(&service.service);
+        Some(Arc::new(NodeFence { local_node: Arc::clone(local_node), service }))
+    }
+
+    /// For one service: follow the publish permit and the other nodes' points, and refer clients
+    /// that this node cannot serve. Runs for as long as the future is polled.
+    pub async fn attend(&self, service: &ServiceShared) {
+        let Some(local_node) = self.0.as_ref().filter(|_| is_shared(service)) else {
+            return std::future::pending().await;
+        };
+        tokio::select! {
+            () = local_node.attend(service) => {}
+            () = local_node.refer(service) => {}
+        }
+    }
+
+    /// The name of the node that publishes, if one does.
+    pub fn publisher(&self) -> Option<String> {
+        let node = self.0.as_ref()?.membership.node().ok()?;
+        status::publisher(&node)
+    }
+
+    /// Why this node lacks keys of a service, and the remedy.
+    pub fn advice(&self, service: &ServiceShared) -> Option<String> {
+        self.0.as_ref()?.vault.advice(&service.onion)
+    }
+
+    /// How the nodes differ in the protections of a service, if they do.
+    pub fn difference(&self, service: &ServiceShared) -> Option<String> {
+        self.0.as_ref().filter(|_| is_shared(service))?.difference(service)
+    }
+
+    /// How many instances of a service are on selected nodes that do not answer.
+    pub fn silent_instances(&self, service: &ServiceShared) -> usize {
+        let node = self.0.as_ref().and_then(|local_node| local_node.membership.node().ok());
+        node.map_or(0, |node| status::silent_instances(&node, service))
+    }
+
+    /// Roulette's level, and the nodes that are selected now.
+    pub fn roulette(&self) -> RouletteStatus {
+        self.0.as_ref().map(|local_node| local_node.roulette()).unwrap_or_default()
+    }
+
+    /// The cluster, as this node knows it; `None` where this process is no node.
+    pub fn status(&self) -> Option<ClusterStatus> {
+        self.0.as_ref().map(|local_node| local_node.status())
+    }
+}
+
+/// Be a member whenever that is wanted. Returns when the [`LocalNode`] is dropped.
+async fn keep_member(local_node: &std::sync::Weak<LocalNode>, mut wanted: watch::Receiver<bool>) {
+    while wanted.wait_for(|wanted| *wanted).await.is_ok() {
+        let Some(local_node) = local_node.upgrade() else { return };
+        local_node.rests.send_replace(false);
+        let room = async {
+            let _ = wanted.wait_for(|wanted| !*wanted).await;
+            local_node.membership.make_room().await;
+        };
+        let member = async {
+            let takes_over = local_node.takes_over.load(Ordering::Relaxed);
+            let listener = listen(&local_node, takes_over).await;
+            let membership = async {
+                loop {
+                    if let Err(error) = Box::pin(local_node.membership.run(&listener)).await {
+                        tracing::error!("this node is in no cluster: {error}");
+                    }
+                    tokio::time::sleep(Duration::from_secs(limits::SOCKET_RETRY_SECONDS)).await;
+                }
+            };
+            tokio::select! {
+                biased;
+                () = local_node.vault.run(takes_over) => {}
+                () = membership => {}
+            }
+        };
+        tokio::select! {
+            () = room => {}
+            () = member => {}
+        }
+        local_node.membership.end().await;
+        local_node.rests.send_replace(true);
+    }
+}
+
+/// Listen for other nodes. In an upgrade (`takes_over`), the old process holds the address at
+/// first.
+async fn listen(local_node: &LocalNode, takes_over: bool) -> TcpListener {
+    let grace = Duration::from_secs(u64::from(takes_over) * 4 * limits::CLUSTER_LEAVE_SECONDS_MAX);
+    let (address, begun) = (local_node.listen, Instant::now());
+    loop {
+        match TcpListener::bind(address).and_then(|one| one.set_nonblocking(true).map(|()| one)) {
+            Ok(listener) => {
+                local_node.trouble.send_replace(None);
+                return listener;
+            }
+            Err(error) if begun.elapsed() >= grace && local_node.trouble.borrow().is_none() => {
+                let text = cannot_listen(address, &error);
+                tracing::error!("{text}");
+                local_node.trouble.send_replace(Some(text));
+            }
+            Err(_) => {}
+        }
+        tokio::time::sleep(POLL / 2).await;
+    }
+}
+
+fn cannot_listen(address: SocketAddr, error: &std::io::Error) -> String {
+    format!(
+        "cannot listen for other nodes at {address}: {error}; free that address, or change \
+         `listen` in [cluster]"
+    )
+}
+
+/// Why the node's address cannot be bound now. This does not stop a start, which keeps retrying.
+pub fn address_problem(config: &Config) -> Option<String> {
+    let address = config.listen.filter(|_| config.enabled)?;
+    TcpListener::bind(address).err().map(|error| cannot_listen(address, &error))
+}
+
+/// What this node serves of a service. The result has at most `bytes_max` bytes.
+fn served(service: &Arc<ServiceShared>, hydra: &Hydra, bytes_max: usize) -> Served {
+    let own = offered_points(service);
+    Served {
+        onion: service.onion.clone(),
+        instances: own.instances,
+        // Without a share, a node is neither selected nor sent clients, also by earlier releases.
+        percent: if service.service.cluster_terms().is_left_out { 0 } else { own.percent },
+        congestion_control: own.congestion_control,
+        usual_introductions: hydra.usual(service),
+        accepted: service.peer_state.accepted(),
+        lacks_points: own.lacks_points,
+        pow_effort: service.service.pow.as_ref().map(|pow| pow.own_effort()).filter(|own| *own > 0),
+        points: publishable(
+            own.points.iter().filter_map(point_text::write),
+            service.service.settings.intro_points_max,
+            bytes_max.saturating_sub(service.onion.len()),
+        ),
+    }
+}
+
+/// The first points, as many as a period's descriptors hold and as fit into `bytes`.
+fn publishable(
+    points: impl Iterator<Item = String>,
+    each_max: u8,
+    mut bytes: usize,
+) -> Vec<String> {
+    let fits = |point: &String| bytes.checked_sub(point.len()).map(|left| bytes = left).is_some();
+    points.take(limits::DOCUMENTS_PER_PERIOD_MAX * usize::from(each_max)).take_while(fits).collect()
+}
+
+/// Whether this node can sign descriptors of a service, for one of the live time periods at least.
+fn can_sign(service: &ServiceShared) -> bool {
+    let has_directory = service.publisher.borrow().live.is_some();
+    has_directory && !service.service.publish_right.is_withheld(Reason::NoKeys)
+}
+
+/// Whether both the relays and another node say that this machine's clock is slow. One guard alone
+/// must not be able to silence the node.
+fn is_behind(node: &Node, services: &[Arc<ServiceShared>]) -> bool {
+    let is_far = |ahead_ms: i64| ahead_ms >= limits::CLOCK_SKEW_PUBLISH_MS_MAX.cast_signed();
+    let skews = services.iter().map(|one| one.publisher.borrow().clock_skew_ms);
+    node.member().clocks().values().any(|(_, ahead_ms)| is_far(*ahead_ms))
+        && skews.flatten().any(is_far)
+}
+
+impl LocalNode {
+    /// Follow a service's publish permit and the other nodes' points, for as long as the future is
+    /// polled.
+    async fn attend(&self, service: &ServiceShared) {
+        let mut stage = self.membership.stage();
+        let (mut peers, mut grace) = (PeerNodes::new(), self.grace.clone());
+        let mut logged = None;
+        loop {
+            // Each time: a node that starts with locked keys reads its points later.
+            if service.service.has_inheritable_points() {
+                grace.note_published();
+            }
+            let node = self.membership.node().ok();
+            let tenure = node.as_ref().map(|node| node.tenure());
+            self.set_permit(service);
+            // Read first, so that the service follows this state or a later one.
+            let state = node.as_ref().map(|node| node.member().current());
+            let difference = self.follow_peers(service, node.as_deref(), &mut peers);
+            if let Some(difference) = difference.as_ref().filter(|_| difference != logged) {
+                tracing::warn!(service = service.name(), "{difference}");
+            }
+            logged = difference;
+            let cluster = node.as_deref().zip(state.as_deref());
+            service.peer_state.note_turn(selection::turn(cluster, self.hydra_mode), Instant::now());
+            selection::follow_hsdirs(service, cluster, &mut grace);
+            let drawn = async {
+                match tenure {
+                    Some(mut tenure) => drop(tenure.changed().await),
+                    None => std::future::pending().await,
+                }
+            };
+            tokio::select! {
+                () = runtime::sleep(clock::until_next(POLL)) => {}
+                _ = stage.changed() => {}
+                () = drawn => {}
+            }
+        }
+    }
+
+    /// Grant a service's publish permit while this node is drawn; otherwise withhold it with a
+    /// reason.
+    fn set_permit(&self, service: &ServiceShared) {
+        let reason = match &*self.membership.stage().borrow() {
+            MembershipStage::Outside => Some(Reason::NotJoined),
+            // HSDirs have nothing that clients could use.
+            MembershipStage::Gathering if service.service.publish_right.is_unpublished() => None,
+            MembershipStage::Gathering => Some(Reason::Alone),
+            MembershipStage::Member(node)
+                if node.is_publisher() && LocalNode::may_publish(node, &service.service) =>
+            {
+                None
+            }
+            // The lost nodes may be publishing.
+            MembershipStage::Member(node) if node.is_publisher() => Some(Reason::Alone),
+            MembershipStage::Member(_) => Some(Reason::NotDrawn),
+        };
+        let permit = &service.service.publish_right;
+        // Withhold for the new reason first, so that the permit is never granted in between.
+        if let Some(reason) = reason {
+            permit.withhold(reason);
+        }
+        let all = [Reason::NotJoined, Reason::Alone, Reason::NotDrawn];
+        all.into_iter().filter(|one| Some(*one) != reason).for_each(|one| permit.give_back(one));
+    }
+
+    /// Whether the drawn node may publish. After nodes were lost, it may only if the HSDirs have
+    /// nothing that clients could use.
+    fn may_publish(node: &Node, service: &Service) -> bool {
+        !node.has_lost_some() || service.publish_right.is_unpublished()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{limits, publishable};
+
+    #[test]
+    fn the_points_of_the_largest_node_fit_into_a_message() {
+        let points = || std::iter::repeat_n("x".repeat(242), 256 * 20);
+        assert_eq!(publishable(points(), 16, limits::CLUSTER_SERVES_BYTES_MAX / 12).len(), 96);
+        let share = limits::CLUSTER_SERVES_BYTES_MAX / limits::SERVICES_MAX;
+        assert_eq!(publishable(points(), 20, share).len(), share / 242);
+    }
+}

@@ -1,0 +1,169 @@
+//! The operator's commands, carried out on the cluster's thread.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use rustbalance_admin::status::RouletteLevel;
+use rustbalance_admin::{ClusterAnswer, ClusterCommand, ClusterRefused};
+#[cfg(feature = "admin")]
+use rustbalance_admin::{ClusterVaultAnswer, ClusterVaultCommand};
+use rustbalance_cluster::command::{Name32, Rejection};
+#[cfg(feature = "admin")]
+use rustbalance_cluster::keys::vault::{ClosingCommand, Reached};
+use rustbalance_cluster::member::MemberError;
+use rustbalance_cluster::member::granted_keys::Granted;
+use rustbalance_cluster::membership::CommandError;
+use rustbalance_cluster::ticket::{Grant, Ticket};
+
+use super::local_node::{LocalNode, POLL};
+use super::{Cluster, selection};
+use crate::keys::transfer::NotTaken;
+use crate::limits;
+
+type Answered<T> = BoxFuture<'static, Result<T, ClusterRefused>>;
+
+fn refused(error: impl std::error::Error) -> ClusterRefused {
+    ClusterRefused(error.to_string())
+}
+
+impl Cluster {
+    /// Carry out a cluster command.
+    pub fn command(&self, command: ClusterCommand) -> Answered<ClusterAnswer> {
+        self.on_its_thread(|local_node| async move {
+            local_node.carry_out(command).await.map_err(refused)
+        })
+    }
+
+    /// Carry out a command about the keys of all nodes.
+    #[cfg(feature = "admin")]
+    pub fn command_vault(&self, command: ClusterVaultCommand) -> Answered<ClusterVaultAnswer> {
+        self.on_its_thread(|local_node| async move {
+            let command = match command {
+                ClusterVaultCommand::Lock { all } => ClosingCommand::Lock(all),
+                ClusterVaultCommand::Wipe => ClosingCommand::Wipe,
+                ClusterVaultCommand::Approve { code } => {
+                    let nodes = vec![local_node.vault.approve(&code).await.map_err(refused)?];
+                    return Ok(ClusterVaultAnswer { nodes, ..ClusterVaultAnswer::default() });
+                }
+            };
+            let Reached { obeyed, unreached, plain, files_left } =
+                local_node.vault.command(command).await.map_err(refused)?;
+            Ok(ClusterVaultAnswer { nodes: obeyed, unreached, unsealed: plain, files_left })
+        })
+    }
+
+    /// Run `work` on the cluster's thread, within the time limit of a command.
+    fn on_its_thread<T, F>(&self, work: impl FnOnce(Arc<LocalNode>) -> F) -> Answered<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, ClusterRefused>> + Send + 'static,
+    {
+        let none = "this process is no node: write [cluster] enabled = true, and `listen`";
+        let Some((local_node, thread)) =
+            self.0.as_ref().and_then(|one| Some((one, one.thread.get()?)))
+        else {
+            return futures::future::ready(Err(ClusterRefused(none.to_owned()))).boxed();
+        };
+        let longest = Duration::from_secs(limits::CLUSTER_COMMAND_SECONDS_MAX - 5);
+        let work = work(Arc::clone(local_node));
+        let done = thread.spawn(async move {
+            let done = tokio::time::timeout(longest, work).await;
+            done.unwrap_or_else(|_| Err(refused(CommandError::TooLong)))
+        });
+        done.map(|done| done.unwrap_or_else(|_| Err(refused(CommandError::Ending)))).boxed()
+    }
+}
+
+impl LocalNode {
+    /// Runs on the cluster's thread.
+    async fn carry_out(&self, command: ClusterCommand) -> Result<ClusterAnswer, CommandError> {
+        let needs_address = matches!(
+            command,
+            ClusterCommand::Init | ClusterCommand::Refound | ClusterCommand::Join { .. }
+        );
+        let mut trouble = self.trouble.subscribe();
+        if needs_address {
+            // The first try to listen may be under way.
+            let _ = tokio::time::timeout(POLL, trouble.wait_for(Option::is_some)).await;
+        }
+        if let Some(why) = trouble.borrow().clone().filter(|_| needs_address) {
+            return Err(MemberError::NotLetIn(why).into());
+        }
+        let text = match command {
+            ClusterCommand::Init => self.membership.found_cluster().await.map(|()| None)?,
+            ClusterCommand::Refound => self.membership.refound_cluster().await.map(|()| None)?,
+            ClusterCommand::Identity => Some(String::from(self.membership.identity())),
+            ClusterCommand::Ticket { holder, seconds, grant } => {
+                let holder = holder.map(Name32::try_from).transpose();
+                let holder = holder.map_err(CommandError::NoIdentity)?;
+                let lifetime = Duration::from_secs(seconds);
+                let grant = self.keys.grant(grant)?;
+                Some(self.membership.ticket(lifetime, grant, holder)?)
+            }
+            ClusterCommand::Join { ticket } => {
+                let kept = self.join(ticket.expose()).await?;
+                (!kept.is_empty())
+                    .then(|| format!("this node is in the cluster\n{}", kept.join("\n")))
+            }
+            ClusterCommand::Leave => self.membership.leave().await.map(|()| None)?,
+            ClusterCommand::Evict { node } => self.membership.evict(&node).await.map(|()| None)?,
+            ClusterCommand::Swap { node } => self.swap(&node).await.map(|()| None)?,
+            ClusterCommand::Roulette { level } => {
+                self.membership.set_level(selection::level_of(level)).await?;
+                let node = self.membership.node()?;
+                let members = node.member().current().members().len();
+                node.members_needed().filter(|_| level != RouletteLevel::Off).map(|needed| {
+                    format!(
+                        "Roulette is set, but draws nothing: it needs {needed} nodes, and the \
+                         cluster has {members}; add nodes, or lower `draw` in [cluster.roulette]"
+                    )
+                })
+            }
+        };
+        Ok(ClusterAnswer { text })
+    }
+}
+
+impl LocalNode {
+    /// Join the cluster of a ticket, and get the keys that it grants. A member only gets the keys.
+    /// Returns a line for each service on how its keys are stored.
+    pub(super) async fn join(&self, ticket: &str) -> Result<Vec<String>, CommandError> {
+        let (read, ticket) = (Ticket::read(ticket)?, &Ticket::unwrapped(ticket));
+        let grants = read.grant != Grant::None;
+        let mut was_used = false;
+        match self.membership.join_cluster(ticket).await {
+            Err(CommandError::Inside) if grants => {
+                was_used = self.membership.check_ticket(&read)?
+            }
+            joined => joined?,
+        }
+        let services = self.keys.names();
+        if !grants || services.is_empty() {
+            let used = || CommandError::Member(Rejection::TicketUsed.into());
+            return if was_used { Err(used()) } else { Ok(Vec::new()) };
+        }
+        let locked_ms = self.vault.locked_ms();
+        let granted =
+            self.membership.new_node().await?.member().ask_for_grants(ticket, services).await?;
+        let (keys, shared) = (Arc::clone(&self.keys), Arc::clone(&self.vault));
+        let taken = tokio::task::spawn_blocking(move || {
+            let take = |one: Granted| {
+                let (one, terms) = one.map_err(|why| why.0)?;
+                let taken = keys.take(&one, &terms, &|| shared.locked_ms() <= locked_ms);
+                if matches!(taken, Ok(_) | Err(NotTaken::NotLonger)) {
+                    shared.note_granted(&terms);
+                }
+                taken.map_err(|error| format!("service {:?}: {error}", one.service))
+            };
+            granted.into_iter().map(take).collect::<Vec<_>>()
+        });
+        let taken = taken.await.unwrap_or_else(|error| vec![Err(error.to_string())]);
+        let failed: Vec<String> = taken.iter().filter_map(|one| one.clone().err()).collect();
+        match failed.is_empty() {
+            true => Ok(taken.into_iter().flatten().flatten().collect()),
+            false => Err(CommandError::Member(MemberError::NoKeys(failed.join("; ")))),
+        }
+    }
+}

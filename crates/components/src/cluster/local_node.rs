@@ -1,0 +1,45 @@
+//! The state of this node. Each file beside this one adds the methods of its topic.
+
+use std::net::SocketAddr;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use rustbalance_cluster::keys::vault::ClusterVault;
+use rustbalance_cluster::membership::Membership;
+use rustbalance_config::HydraMode;
+use rustbalance_policy::roulette::grace::Grace;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+
+use crate::keys::transfer::Keys;
+use crate::limits;
+
+/// How often permits and points are checked. A new permit is noticed at once.
+pub(super) const POLL: Duration = Duration::from_millis(limits::CLUSTER_POLL_MS);
+
+/// The state of this node, shared by the cluster's thread and the control core.
+pub(super) struct LocalNode {
+    pub(super) membership: Membership,
+    /// The address for other nodes.
+    pub(super) listen: SocketAddr,
+    /// Whether this process should be a member.
+    pub(super) wanted: watch::Sender<bool>,
+    /// Whether this process is no member, and the address is free.
+    pub(super) rests: watch::Sender<bool>,
+    /// The runtime of the cluster's thread.
+    pub(super) thread: OnceLock<Handle>,
+    pub(super) keys: Arc<Keys>,
+    /// The vaults of all nodes.
+    pub(super) vault: Arc<ClusterVault>,
+    /// Whether another process of this machine, or this one, was the node until a moment ago.
+    pub(super) takes_over: AtomicBool,
+    /// Why the address cannot be bound, once the failure has lasted.
+    pub(super) trouble: watch::Sender<Option<String>>,
+    /// Whether the warning about a node with other services was logged.
+    pub(super) warned: AtomicBool,
+    /// Whether swaps are off, manual or automatic.
+    pub(super) hydra_mode: HydraMode,
+    /// The grace period of this node's introduction points after its turn.
+    pub(super) grace: Grace,
+}

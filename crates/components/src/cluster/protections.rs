@@ -1,0 +1,135 @@
+//! Compares this node's protections with those of the other nodes, for descriptors and status.
+
+use std::collections::BTreeMap;
+
+use rustbalance_cluster::command::MemberId;
+use rustbalance_cluster::member::Serves;
+use rustbalance_cluster::node::Node;
+use rustbalance_cluster::protections::{ComparedNode, Comparison, PointSupply, Protections};
+use rustbalance_cluster::protocol::Served;
+use rustbalance_onion::Service;
+use rustbalance_onion::table::ClusterTerms;
+
+use super::local_node::LocalNode;
+use super::offer::offered_points;
+use crate::registry::{ServiceShared, is_shared};
+
+/// Status of a node of an earlier release, where other nodes have a protection.
+const UNREPORTED: &str = "does not report its protections; check them there, or upgrade it";
+
+/// The protections that this node enforces for a service.
+pub(super) fn own(service: &Service) -> Protections {
+    Protections {
+        anonymity: service.settings.single_onion.is_none(),
+        authorization: service.is_private(),
+        pow: service.pow.is_some(),
+        writes_puzzles: ClusterTerms::WRITES_PUZZLES,
+    }
+}
+
+/// The protections that a member has reported for a service.
+pub(super) fn of_member(node: &Node, id: MemberId, service: &ServiceShared) -> Option<Protections> {
+    node.member().protections(id).get(&service.onion).copied()
+}
+
+/// The terms of this node's descriptors. `effort` is the highest that another node asks for.
+pub(super) fn terms(service: &Service, comparison: &Comparison, effort: u32) -> ClusterTerms {
+    // A node of an earlier release shows its proof of work only by its effort.
+    let needs_puzzle = service.pow.is_none() && (comparison.requires_pow() || effort > 0);
+    ClusterTerms {
+        is_left_out: comparison.is_left_out(Some(own(service))),
+        pow_effort: needs_puzzle.then_some(effort),
+        is_private: comparison.requires_authorization(),
+        is_single_onion: comparison.published().map(|published| !published.anonymity),
+    }
+}
+
+fn supply(has_points: bool, percent: u8) -> PointSupply {
+    match (has_points, percent) {
+        (false, _) => PointSupply::None,
+        (true, 0) => PointSupply::WithoutShare,
+        (true, _) => PointSupply::WithShare,
+    }
+}
+
+impl LocalNode {
+    /// Compare all machines of the cluster: the live `peers` by their reports, the others by what
+    /// this node remembers.
+    pub(super) fn compare(
+        &self,
+        service: &ServiceShared,
+        node: Option<&Node>,
+        peers: &BTreeMap<MemberId, Serves>,
+    ) -> Comparison {
+        let mut nodes = self.vault.remembered_nodes(&service.onion);
+        if let Some(node) = node {
+            let state = node.member().current();
+            for (id, member) in state.members() {
+                let mut all = peers.get(id).into_iter().flat_map(|all| all.iter());
+                let Some(Served { points, percent, .. }) =
+                    all.find(|served| served.onion == service.onion)
+                else {
+                    continue;
+                };
+                let compared = ComparedNode {
+                    name: member.name.clone(),
+                    protections: of_member(node, *id, service),
+                    supply: supply(!points.is_empty(), *percent),
+                };
+                nodes.insert(member.machine, compared);
+            }
+        }
+        let offered = offered_points(service);
+        let here = ComparedNode {
+            name: self.membership.name().to_owned(),
+            protections: Some(own(&service.service)),
+            supply: supply(!offered.points.is_empty(), offered.percent),
+        };
+        Comparison(nodes.into_values().chain([here]).collect())
+    }
+
+    /// Store the protections of the live members, for the time in which they are away.
+    pub(super) fn remember_protections(&self, node: &Node) {
+        let state = node.member().current();
+        // A process that has just started reports no service yet.
+        for (id, _) in node.sisters().iter().filter(|(_, serves)| !serves.is_empty()) {
+            if let Some(member) = state.members().get(id) {
+                self.vault.note_protections(member.machine, &node.member().protections(*id));
+            }
+        }
+    }
+
+    /// How the nodes differ in the protections of a service, if they do.
+    pub(super) fn difference(&self, service: &ServiceShared) -> Option<String> {
+        let node = self.membership.node().ok();
+        let peers = node.as_deref().map(Node::sisters).unwrap_or_default();
+        self.compare(service, node.as_deref(), &peers).difference()
+    }
+
+    /// A sentence on each member that lacks a protection of some service, or may lack one.
+    pub(super) fn shortfalls(&self, node: &Node) -> BTreeMap<MemberId, String> {
+        let mut peers = node.sisters();
+        let mut all = BTreeMap::new();
+        let services = self.keys.served();
+        let services = services.iter().filter(|service| is_shared(service));
+        let compared: Vec<_> =
+            services.map(|service| (service, self.compare(service, Some(node), &peers))).collect();
+        peers.insert(node.member().id(), node.serves());
+        for (service, comparison) in compared {
+            let is_protected =
+                comparison.requires_pow() || comparison.requires_authorization() == Some(true);
+            let serves = |all: &Serves| all.iter().any(|served| served.onion == service.onion);
+            for (id, _) in peers.iter().filter(|(_, all)| serves(all)) {
+                let words = match of_member(node, *id, service) {
+                    Some(protections) => comparison.shortfall(protections),
+                    None => is_protected.then(|| UNREPORTED.to_owned()),
+                };
+                if let Some(words) = words {
+                    all.entry(*id)
+                        .or_insert(format!("for service {:?} it {words}", service.name()));
+                }
+            }
+        }
+        all
+    }
+}

@@ -1,0 +1,455 @@
+//! Runs Hydra on the control core, for each service on its own: feeds the instances' counters to
+//! `policy::hydra`, and gives the instances the roles that come out.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::{Duration, Instant, SystemTime};
+
+use rustbalance_admin::status::{HydraMode as Mode, HydraState, HydraStatus};
+use rustbalance_admin::{SwapAnswer, SwapRefused, SwapRequest};
+use rustbalance_config::{Hydra as Rules, HydraMode};
+use rustbalance_onion::Instances;
+use rustbalance_onion::service::LocalInstance;
+use rustbalance_onion::status::DescriptorStatus;
+use rustbalance_policy::hydra::detector::{Counts, Detector};
+use rustbalance_policy::hydra::peers::NodeTurn;
+use rustbalance_policy::hydra::swaps::{Left, Refused, SeenLocalInstance, Swaps};
+use rustbalance_runtime::{self as runtime, CoreId};
+use rustbalance_types::clock::rfc3339;
+use rustbalance_types::repeats::Repeats;
+use rustbalance_types::role::Role;
+use rustbalance_types::stage::Stage;
+use tokio::sync::watch;
+
+use crate::change_lock::ChangeLock;
+use crate::cores::Cores;
+use crate::health::follow;
+use crate::limits;
+use crate::registry::{ServiceRegistry, ServiceShared};
+
+/// Detects floods and swaps instances, for all services.
+pub struct Hydra {
+    /// What `[hydra]` says.
+    rules: watch::Sender<Rules>,
+    /// Told whether new instances begin as standbys.
+    instances: Arc<Instances>,
+    /// For the cores' CPU time.
+    cores: Arc<Cores>,
+    change_lock: Arc<ChangeLock>,
+    services: Mutex<ServiceWatches>,
+}
+
+/// By the address of the service in memory, which the `Weak` keeps from being used again.
+type ServiceWatches = HashMap<usize, (Weak<ServiceShared>, ServiceWatch)>;
+
+/// Hydra's state for one service.
+#[derive(Default)]
+struct ServiceWatch {
+    detectors: Vec<(Arc<LocalInstance>, Detector)>,
+    /// Which standby replaces which instance.
+    swaps: Swaps,
+    /// Whether this process is a selected node of a cluster.
+    is_found: bool,
+    /// Whether proof of work was replacing all points at the last poll.
+    is_renewing: bool,
+    state: HydraState,
+    /// When an instance was last replaced.
+    last_swap_at: Option<SystemTime>,
+    /// Introductions so far through points that were never published.
+    unpublished_total: u64,
+    /// Limits the warnings about them.
+    unpublished_warnings: Repeats,
+}
+
+impl Hydra {
+    /// Begin with these `[hydra]` rules.
+    pub fn new(
+        rules: Rules,
+        instances: &Arc<Instances>,
+        cores: &Arc<Cores>,
+        change_lock: &Arc<ChangeLock>,
+    ) -> Hydra {
+        let hydra = Hydra {
+            rules: watch::channel(rules).0,
+            instances: Arc::clone(instances),
+            cores: Arc::clone(cores),
+            change_lock: Arc::clone(change_lock),
+            services: Mutex::default(),
+        };
+        hydra.configure(rules);
+        hydra
+    }
+
+    /// Use these `[hydra]` rules from now on.
+    pub fn configure(&self, rules: Rules) {
+        self.instances.set_stand_by(rules.mode != HydraMode::Off && rules.standby > 0);
+        self.rules.send_replace(rules);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, ServiceWatches> {
+        self.services.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Call `ask` with a service's state, which is made on first use.
+    fn with<T>(&self, service: &Arc<ServiceShared>, ask: impl FnOnce(&mut ServiceWatch) -> T) -> T {
+        let mut services = self.lock();
+        let new = || (Arc::downgrade(service), ServiceWatch::default());
+        ask(&mut services.entry(Arc::as_ptr(service).addr()).or_insert_with(new).1)
+    }
+
+    /// Choose the instances for a service's first descriptor, and forget the services that ended.
+    pub fn settle(&self, service: &Arc<ServiceShared>) {
+        self.lock().retain(|_, (service, _)| service.strong_count() > 0);
+        let rules = *self.rules.borrow();
+        self.with(service, |known| known.poll(service, &self.cores, &rules, Instant::now()));
+    }
+
+    /// Watch a service's instances, for as long as the future is polled.
+    pub async fn watch(&self, service: &Arc<ServiceShared>) {
+        loop {
+            #[cfg(feature = "fault-injection")]
+            crate::fault::leak(&service.service);
+            let rules = *self.rules.borrow();
+            let state = self.with(service, |known| {
+                known.poll(service, &self.cores, &rules, Instant::now());
+                known.state
+            });
+            let wait = match state {
+                HydraState::Swapping => limits::HYDRA_SWAP_POLL_MS,
+                _ => limits::HYDRA_POLL_MS,
+            };
+            runtime::sleep(Duration::from_millis(wait)).await;
+        }
+    }
+
+    /// Replace an instance with a standby, in all requested services or in none. Refused during an
+    /// upgrade. Returns at once.
+    pub fn swap(
+        &self,
+        registry: &ServiceRegistry,
+        request: &SwapRequest,
+    ) -> Result<SwapAnswer, SwapRefused> {
+        let Ok(_services_stay) = self.change_lock.begin() else { return Err(SwapRefused::Ending) };
+        let mut services = registry.served();
+        services.retain(|service| match &request.service {
+            Some(name) => service.name() == name,
+            None => service.intro_instances.is_none() || can_swap(service, request.instance),
+        });
+        if services.is_empty() {
+            return Err(SwapRefused::Unknown);
+        }
+        let (rules, now) = (*self.rules.borrow(), Instant::now());
+        let number = usize::from(request.instance);
+        for begins in [false, true] {
+            for service in &services {
+                let swapped = self.with(service, |known| {
+                    let seen = known.see(service);
+                    match begins {
+                        true => known.swap(service, number, &seen, &rules, now),
+                        false => known.swaps.check(number, &seen, &rules, now).map(drop),
+                    }
+                });
+                swapped.map_err(|why| match why {
+                    Refused::Unknown => SwapRefused::Unknown,
+                    _ => {
+                        SwapRefused::NotNow { service: service.name().to_owned(), why: why.text() }
+                    }
+                })?;
+            }
+        }
+        Ok(SwapAnswer { services: services.iter().map(|one| one.name().to_owned()).collect() })
+    }
+
+    /// Whether introduction points of a service are flooded, and no instance of this process could
+    /// take their place.
+    #[cfg_attr(not(feature = "cluster"), expect(dead_code, reason = "only nodes ask"))]
+    pub(crate) fn is_flooded(&self, service: &Arc<ServiceShared>) -> bool {
+        self.with(service, |known| {
+            let is_helped = matches!(known.state, HydraState::Calm | HydraState::Swapping);
+            let flooded = known.detectors.iter().any(|(_, one)| one.is_flooded());
+            flooded && !known.is_renewing && !(is_helped && service.service.is_named_here())
+        })
+    }
+
+    /// The highest baseline of a service's instances, in introductions a second. Rounded down to a
+    /// power of two, so that other nodes get an update only when it doubles or halves.
+    #[cfg_attr(not(feature = "cluster"), expect(dead_code, reason = "only nodes ask"))]
+    pub(crate) fn usual(&self, service: &Arc<ServiceShared>) -> u32 {
+        let usual = self.with(service, |known| {
+            known.detectors.iter().map(|(_, one)| one.baseline()).fold(0.0, f64::max)
+        });
+        (usual as u32).checked_ilog2().map_or(0, |power| 1 << power)
+    }
+
+    /// Hydra's status of a service.
+    pub fn status(&self, service: &Arc<ServiceShared>) -> HydraStatus {
+        let rules = *self.rules.borrow();
+        let locals = service.service.point_holders();
+        let with = |roles: &[Role]| {
+            let those = locals.iter().filter(|local| roles.contains(&local.role()));
+            those.map(|local| local.entry.number).collect()
+        };
+        let (out, standby) = (with(&[Role::Replaced, Role::Closed]), with(&[Role::Standby]));
+        self.with(service, |known| HydraStatus {
+            mode: mode(rules.mode),
+            state: known.state,
+            swaps_total: known.swaps.total(),
+            last_swap_at: known.last_swap_at.map(rfc3339),
+            out,
+            standby,
+            flooded: {
+                let flooded = known.detectors.iter().filter(|(_, one)| one.is_flooded());
+                flooded.map(|(local, _)| local.entry.number).collect()
+            },
+        })
+    }
+
+    /// An instance's baseline, in introductions a second.
+    pub fn baseline(
+        &self,
+        service: &Arc<ServiceShared>,
+        local: &Arc<LocalInstance>,
+    ) -> Option<f64> {
+        self.with(service, |known| {
+            let found = known.detectors.iter().find(|(one, _)| Arc::ptr_eq(one, local));
+            found.map(|(_, detector)| detector.baseline())
+        })
+    }
+}
+
+/// Whether `instance` is one of several that keep a service's points.
+fn can_swap(service: &ServiceShared, instance: u16) -> bool {
+    let holders = service.service.point_holders();
+    holders.len() > 1 && holders.iter().any(|local| local.entry.number == instance)
+}
+
+impl ServiceWatch {
+    /// Check every instance of a service, and apply the resulting changes of roles.
+    fn poll(&mut self, service: &ServiceShared, cores: &Cores, rules: &Rules, now: Instant) {
+        let usual: f64 = self.detectors.iter().map(|(_, one)| one.baseline()).sum();
+        // A newly selected node has seen no clients yet, and takes its peers' baseline.
+        let of_peers = service.peer_state.usual();
+        let is_found = of_peers.is_some() && service.service.is_named_here();
+        let is_new = !std::mem::replace(&mut self.is_found, is_found) && is_found;
+        // A new instance begins with the mean baseline of the others.
+        let usual = usual / self.detectors.len().max(1) as f64;
+        follow(&mut self.detectors, &service.service.point_holders(), || Detector::new(usual));
+        if let Some(usual) = of_peers.filter(|_| is_new) {
+            self.detectors.iter_mut().for_each(|(_, one)| one.expect(usual.into()));
+        }
+        let rules = &self.follow_renewal(service, rules, now);
+        match rules.mode {
+            HydraMode::Off => self.detectors.iter_mut().for_each(|(_, one)| one.forget()),
+            _ => self.detect(service, cores, rules, now),
+        }
+        self.watch_unpublished(service);
+        let seen = self.see(service);
+        let turn = match service.peer_state.turn() {
+            turn if !turn.is_found() && service.service.is_found_here() => NodeTurn::Found,
+            turn => turn,
+        };
+        let (changes, state) = self.swaps.look((&seen, turn), rules, now);
+        let begun = changes.iter().find(|(_, role)| *role == Role::Replaced).copied();
+        if state == HydraState::Swapping
+            && let Some((gone, _)) = begun
+        {
+            self.note_swap(service, gone, &changes);
+        }
+        self.change(service, &changes);
+        self.tell(service, state);
+    }
+
+    /// The rules that hold now. While proof of work replaces all points, a flood is only reported;
+    /// afterwards, what was detected was a flood of points that have closed.
+    fn follow_renewal(&mut self, service: &ServiceShared, rules: &Rules, now: Instant) -> Rules {
+        let is_renewing =
+            service.service.pow.as_ref().is_some_and(|pow| pow.is_renewing_points(now));
+        if std::mem::replace(&mut self.is_renewing, is_renewing) && !is_renewing {
+            self.detectors.iter_mut().for_each(|(_, one)| one.forget());
+        }
+        match rules.mode {
+            HydraMode::Auto if is_renewing => Rules { mode: HydraMode::Manual, ..*rules },
+            _ => *rules,
+        }
+    }
+
+    fn detect(&mut self, service: &ServiceShared, cores: &Cores, rules: &Rules, now: Instant) {
+        let locals = service.service.local_instances();
+        let sum = |of: fn(&LocalInstance) -> u64| locals.iter().map(|local| of(local)).sum();
+        // Every core serves clients that come to the points of one.
+        let rendezvous = sum(|local| local.counters.rendezvous_total());
+        let failed = sum(|local| {
+            let counters = &local.counters;
+            let ours = counters.rendezvous_braked_total() + counters.rendezvous_given_up_total();
+            counters.rendezvous_failed_total().saturating_sub(ours)
+        });
+        let handles = cores.group.cores();
+        for (local, detector) in &mut self.detectors {
+            let counters = &local.counters;
+            let ours = counters.introductions_no_directory_total()
+                + counters.introductions_panicked_total();
+            let core = CoreId::data(local.entry.core);
+            let handle = handles.iter().find(|one| one.id() == core);
+            let counts = Counts {
+                introductions: counters.introductions_total().saturating_sub(ours),
+                useless: counters.introductions_invalid_total() + counters.replays_refused_total(),
+                rendezvous,
+                failed,
+                dropped: counters.queue_full_total(),
+                waiting: counters.introductions_waiting() + local.rendezvous_waiting() as u64,
+                pow_effort: service.service.pow.as_ref().map_or(0, |pow| pow.own_effort()),
+                busy: handle.and_then(|one| one.cpu_time()).unwrap_or_default(),
+            };
+            let before = detector.is_flooded();
+            detector.look(counts, now, rules);
+            let (name, number) = (service.name(), local.number());
+            match (before, detector.is_flooded()) {
+                (false, true) => tracing::warn!(
+                    service = name,
+                    instance = number,
+                    "introduction points are flooded; the baseline is {:.1} introductions a second",
+                    detector.baseline()
+                ),
+                (true, false) => {
+                    tracing::info!(service = name, instance = number, "the flood is over");
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Warn of introductions through points that were never published.
+    fn watch_unpublished(&mut self, service: &ServiceShared) {
+        let of = |(local, _): &(Arc<LocalInstance>, Detector)| {
+            local.counters.introductions_unnamed_total()
+        };
+        let total = self.detectors.iter().map(of).sum();
+        if total > self.unpublished_total
+            && let Some(more) = self.unpublished_warnings.say()
+        {
+            tracing::warn!(
+                service = service.name(),
+                "an introduction point that was never published was used: by its relay, or by \
+                 an attacker who can read this process{more}"
+            );
+        }
+        self.unpublished_total = self.unpublished_total.max(total);
+    }
+
+    /// The policy's view of the instances that are not leaving.
+    fn see(&self, service: &ServiceShared) -> Vec<SeenLocalInstance> {
+        let stays =
+            |(local, _): &&(Arc<LocalInstance>, Detector)| local.entry.stage() == Stage::Serves;
+        let publisher = service.publisher.borrow();
+        let seen = |(local, detector): &(Arc<LocalInstance>, Detector)| SeenLocalInstance {
+            number: local.number(),
+            role: local.role(),
+            points: match (local.role(), local.given_up()) {
+                // Descriptors would not list it.
+                (Role::Standby, Some(_)) => 0,
+                _ => local.points().len(),
+            },
+            keeps_points: local.keeps_points(),
+            flooded: detector.is_flooded(),
+            is_published_by_another: publisher.by_another,
+            announced_at: service.peer_state.announced_at(),
+            left: match publisher.by_another {
+                true if service.peer_state.has_left() => Left::Half,
+                true if service.service.have_hsdirs_dropped(local) => Left::Half,
+                true if service.peer_state.has_receipts() => Left::Not,
+                // An earlier release learns of changes at once; its descriptors are unknown here.
+                true => Left::Unknown,
+                false => left(&publisher.descriptors, local.number()),
+            },
+        };
+        self.detectors.iter().filter(stays).map(seen).collect()
+    }
+
+    /// Replace instance `number` with a standby.
+    fn swap(
+        &mut self,
+        service: &ServiceShared,
+        number: usize,
+        seen: &[SeenLocalInstance],
+        rules: &Rules,
+        now: Instant,
+    ) -> Result<(), Refused> {
+        let changes = self.swaps.swap(number, seen, rules, now)?;
+        self.note_swap(service, number, &changes);
+        self.change(service, &changes);
+        self.tell(service, HydraState::Swapping);
+        Ok(())
+    }
+
+    /// Record and log a swap, and pass the baseline on to the successor.
+    fn note_swap(&mut self, service: &ServiceShared, gone: usize, changes: &[(usize, Role)]) {
+        let Some((successor, _)) = changes.iter().find(|(_, role)| *role == Role::Named) else {
+            return;
+        };
+        let number = |one: &(Arc<LocalInstance>, Detector), number| one.0.number() == number;
+        let usual = self.detectors.iter().find(|one| number(one, gone));
+        let usual = usual.map_or(0.0, |(_, detector)| detector.baseline());
+        if let Some((_, successor)) = self.detectors.iter_mut().find(|one| number(one, *successor))
+        {
+            successor.expect(usual);
+        }
+        self.last_swap_at = Some(SystemTime::now());
+        tracing::warn!(
+            service = service.name(),
+            "instance {successor} takes the place of instance {gone} in the descriptors"
+        );
+    }
+
+    /// Give instances other roles.
+    fn change(&self, service: &ServiceShared, changes: &[(usize, Role)]) {
+        let find = |number: usize| self.detectors.iter().find(|(one, _)| one.number() == number);
+        let change = |(number, role): &(usize, Role)| Some((Arc::clone(&find(*number)?.0), *role));
+        let changes: Vec<(Arc<LocalInstance>, Role)> = changes.iter().filter_map(change).collect();
+        if changes.is_empty() {
+            return;
+        }
+        for (local, role) in &changes {
+            tracing::debug!(service = service.name(), instance = local.number(), "now {role:?}");
+        }
+        service.service.set_roles(&changes);
+    }
+
+    /// Record the state, and warn once of why a flooded instance is not replaced.
+    fn tell(&mut self, service: &ServiceShared, state: HydraState) {
+        if std::mem::replace(&mut self.state, state) == state {
+            return;
+        }
+        let why = match state {
+            HydraState::NoStandby => Refused::NoStandby,
+            HydraState::All => Refused::All,
+            HydraState::Exhausted => Refused::Exhausted,
+            _ => return,
+        };
+        tracing::warn!(
+            service = service.name(),
+            "a flooded instance is not replaced: {}",
+            why.text()
+        );
+    }
+}
+
+/// What the status says of a mode.
+pub(crate) fn mode(configured: HydraMode) -> Mode {
+    match configured {
+        HydraMode::Off => Mode::Off,
+        HydraMode::Manual => Mode::Manual,
+        HydraMode::Auto => Mode::Auto,
+    }
+}
+
+/// How far the descriptors without this instance have spread.
+fn left(descriptors: &[DescriptorStatus], instance: usize) -> Left {
+    let left = |one: &DescriptorStatus| match one.reach() {
+        _ if one.names(instance) => Left::Not,
+        _ if one.is_with_clients() => Left::All,
+        _ if one.is_accepted() => Left::Half,
+        (0, _) => Left::Not,
+        _ => Left::Some,
+    };
+    descriptors.iter().map(left).min().unwrap_or(Left::Not)
+}

@@ -1,0 +1,401 @@
+//! Sends services' keys to a node whose ticket grants them, and starts the services whose keys have
+//! arrived from another node (`key = "cluster"`).
+//!
+//! ```text
+//!   cluster join TICKET --> member --Asked--> the node that has made the ticket: `Keeper`
+//!          services of this node <-- files in the state directory <-- keys --'
+//! ```
+//!
+//! Received keys are stored like keys that were copied by hand: a start, a reload and an upgrade
+//! read them from their files. A key that is sealed at its source is stored sealed, and credentials
+//! from such a key stay in memory.
+
+mod error;
+mod files;
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::time::{Duration, Instant, SystemTime};
+
+use rustbalance_admin::ClusterGrant;
+use rustbalance_cluster::keys::join::Keeper;
+use rustbalance_cluster::keys::vault::{ClosingCommand, ClusterVault, LocalKeys, LocalService};
+use rustbalance_cluster::keys::{Handed, NotGiven};
+use rustbalance_cluster::member::MemberError;
+use rustbalance_cluster::membership::CommandError;
+use rustbalance_cluster::protocol::vault::GrantTerms;
+use rustbalance_cluster::services::Configured;
+use rustbalance_cluster::ticket::Grant;
+use rustbalance_onion::ServiceSettings;
+use rustbalance_onion::rendezvous::referral::Taken;
+use rustbalance_vault::client_keys::ClientEntries;
+use rustbalance_vault::{Credentials, KeysKind, MasterKey, ServiceKeys, Window};
+use zeroize::Zeroizing;
+
+pub(crate) use self::error::NotTaken;
+use self::files::store;
+use crate::change_lock::ChangeLock;
+use crate::keys::from_cluster::FromCluster;
+use crate::keys::vault::{Vault, VaultError, VaultObserver};
+use crate::limits::{CLUSTER_CREDENTIALS_PERIODS, CLUSTER_RENEWAL_PERIODS};
+use crate::listeners::Listeners;
+use crate::registry::{ServiceOptions, ServiceRegistry, ServiceShared, is_shared};
+
+/// How long a request for keys waits for this node's first Tor directory.
+const DIRECTORY_WAIT: Duration = Duration::from_secs(15);
+
+/// The keys that this node sends and receives.
+pub(crate) struct Keys {
+    registry: Arc<ServiceRegistry>,
+    change_lock: Arc<ChangeLock>,
+    /// A new service needs listeners for the C tor daemons.
+    listeners: Arc<Listeners>,
+    /// The services with `key = "cluster"`, including those whose keys have arrived.
+    wanted: Mutex<Vec<FromCluster>>,
+    pub(crate) vault: Arc<Vault>,
+    /// The vaults of the other nodes.
+    shared: OnceLock<Weak<ClusterVault>>,
+}
+
+impl VaultObserver for Weak<ClusterVault> {
+    fn locked(&self, wipes: bool) {
+        self.upgrade().inspect(|shared| shared.note_lock(wipes));
+    }
+
+    fn unlocked(&self) -> bool {
+        self.upgrade().is_some_and(|shared| shared.note_unlock())
+    }
+}
+
+impl std::fmt::Debug for Keys {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("Keys")
+    }
+}
+
+/// The live time periods of a service. A new process gets its directory within seconds; the asking
+/// node waits longer for the answer than this function does for the directory.
+fn wait_for_periods(service: &ServiceShared) -> Option<Window> {
+    let begun = Instant::now();
+    loop {
+        let live = service.publisher.borrow().live;
+        if live.is_some() || begun.elapsed() > DIRECTORY_WAIT {
+            return live;
+        }
+        std::thread::sleep(DIRECTORY_WAIT / 100);
+    }
+}
+
+/// The settings of a service that must be the same on all nodes.
+fn configured(settings: &ServiceSettings, onion: Option<&str>) -> Configured {
+    let all = [
+        ("intro_points_per_instance", settings.intro_points_per_instance.to_string()),
+        ("intro_points_max", settings.intro_points_max.to_string()),
+        ("clients", if settings.clients_directory.is_some() { "private" } else { "public" }.into()),
+        ("single_onion", settings.single_onion.is_some().to_string()),
+        ("distinct_descriptors", settings.distinct_descriptors.to_string()),
+    ];
+    Configured {
+        name: settings.name.clone(),
+        onion: onion.map(str::to_owned),
+        settings: all.into_iter().map(|(key, value)| (key.to_owned(), value)).collect(),
+    }
+}
+
+impl LocalKeys for Keys {
+    fn local_services(&self) -> Vec<LocalService> {
+        let local = |one: &Arc<ServiceShared>| {
+            let keys = Arc::clone(&one.keys.borrow());
+            let needs_keys = match &*keys {
+                ServiceKeys::Master(_) => false,
+                ServiceKeys::Locked(locked) => {
+                    let can_store =
+                        locked.kind == KeysKind::Master || self.wanted(one.name()).is_some();
+                    can_store && self.vault.existing_source(one.name()).is_some()
+                }
+                ServiceKeys::Credentials(credentials) => {
+                    let window = credentials.window();
+                    let soon = SystemTime::now() + window.period_length() * CLUSTER_RENEWAL_PERIODS;
+                    window.until() < soon && self.wanted(one.name()).is_some()
+                }
+            };
+            let (name, onion) = (one.name().to_owned(), one.onion.clone());
+            let (is_sealed, clients) = (self.vault.is_sealed(one), one.service.client_entries());
+            LocalService { name, onion, keys, is_sealed, needs_keys, clients }
+        };
+        self.registry.served().iter().filter(|one| is_shared(one)).map(local).collect()
+    }
+
+    fn is_strict(&self) -> bool {
+        self.vault.requires_approval.load(Ordering::Relaxed)
+    }
+
+    fn keys_for(&self, service: &str, grant: Grant) -> Result<Handed, NotGiven> {
+        self.give(service, grant)
+    }
+
+    fn sealed_file(&self, service: &str) -> Result<Vec<u8>, NotGiven> {
+        let found = self.registry.served().into_iter().find(|one| one.name() == service);
+        found.and_then(|found| self.vault.sealed_file(&found)).ok_or_else(|| {
+            NotGiven(format!(
+                "the sealed file of service {service:?} has changed on the other node since it was \
+                 opened; lock and unlock that node"
+            ))
+        })
+    }
+
+    fn accept(
+        &self,
+        handed: &Handed,
+        terms: &GrantTerms,
+        is_wanted: &dyn Fn() -> bool,
+    ) -> Result<(), NotGiven> {
+        self.take(handed, terms, is_wanted).map(drop).map_err(|error| NotGiven(error.to_string()))
+    }
+
+    fn merge_clients(&self, onion: &str, theirs: &ClientEntries) {
+        for form in self.registry.all().iter().filter(|one| one.onion == onion) {
+            if let Err(error) = form.service.merge_clients(theirs) {
+                tracing::error!(
+                    service = form.name(),
+                    "cannot apply the authorized clients from another node: {error}"
+                );
+            }
+        }
+    }
+
+    fn obey(&self, command: ClosingCommand) -> Result<bool, NotGiven> {
+        self.vault.obey(command).map_err(|error| NotGiven(error.to_string()))
+    }
+}
+
+impl Keeper for Keys {
+    fn vault(&self) -> Option<Arc<ClusterVault>> {
+        self.shared.get()?.upgrade()
+    }
+
+    fn serve(&self, onion: &str, client: &str) -> bool {
+        serve(&self.registry, &self.change_lock, onion, client)
+    }
+
+    fn services(&self) -> Vec<Configured> {
+        let served = self.registry.served();
+        let served = served.iter().filter(|one| is_shared(one));
+        let mut all: Vec<Configured> =
+            served.map(|one| configured(&one.service.settings, Some(&one.onion))).collect();
+        for wanted in lock(&self.wanted).iter() {
+            if !all.iter().any(|one| one.name == wanted.settings.name) {
+                all.push(configured(&wanted.settings, None));
+            }
+        }
+        all
+    }
+
+    fn give(&self, service: &str, grant: Grant) -> Result<Handed, NotGiven> {
+        let served = self.registry.served();
+        let found = served.iter().find(|one| one.name() == service && is_shared(one));
+        let found =
+            found.ok_or_else(|| NotGiven(format!("the other node has no service {service:?}")))?;
+        let keys = Arc::clone(&found.keys.borrow());
+        let refused = |why: &str| NotGiven(format!("service {service:?}: {why}"));
+        let (kind, contents) = match (grant, &*keys) {
+            (_, ServiceKeys::Locked(_)) => {
+                return Err(refused(
+                    "its keys are locked on the other node: open them there (`rustbalance vault \
+                     unlock`), and join again with the same ticket",
+                ));
+            }
+            (Grant::None, _) => return Err(refused("the ticket grants no keys")),
+            (Grant::Master, ServiceKeys::Master(master)) => {
+                (KeysKind::Master, master.to_tor_file_bytes())
+            }
+            (Grant::Master, ServiceKeys::Credentials(_)) => {
+                return Err(refused("the other node has credentials, and no master key"));
+            }
+            (Grant::Credentials, keys) => {
+                let live = wait_for_periods(found);
+                let window = live.and_then(|live| live.lasting(CLUSTER_CREDENTIALS_PERIODS));
+                let window = window.ok_or_else(|| {
+                    refused("the other node has no Tor directory yet: try again in a minute")
+                })?;
+                let excerpt = keys.excerpt(window).map_err(|error| refused(&error.to_string()))?;
+                let excerpt = excerpt
+                    .ok_or_else(|| refused("the credentials of the other node end too soon"))?;
+                (KeysKind::Credentials, Zeroizing::new(excerpt.as_bytes().to_vec()))
+            }
+        };
+        Ok(Handed { service: service.to_owned(), kind, contents })
+    }
+}
+
+impl Keys {
+    /// For the services of `registry`, and the `wanted` ones that wait for keys.
+    pub(crate) fn new(
+        registry: &Arc<ServiceRegistry>,
+        change_lock: &Arc<ChangeLock>,
+        listeners: &Arc<Listeners>,
+        vault: &Arc<Vault>,
+        wanted: Vec<FromCluster>,
+    ) -> Keys {
+        Keys {
+            registry: Arc::clone(registry),
+            change_lock: Arc::clone(change_lock),
+            listeners: Arc::clone(listeners),
+            wanted: Mutex::new(wanted),
+            vault: Arc::clone(vault),
+            shared: OnceLock::new(),
+        }
+    }
+
+    /// Join the vault of this process to those of the other nodes.
+    pub(crate) fn share_with(&self, shared: &Arc<ClusterVault>) {
+        self.shared.get_or_init(|| Arc::downgrade(shared));
+        self.vault.observer.get_or_init(|| Box::new(Arc::downgrade(shared)));
+    }
+
+    /// The service of this name, if it has `key = "cluster"`.
+    fn wanted(&self, service: &str) -> Option<FromCluster> {
+        lock(&self.wanted).iter().find(|one| one.settings.name == service).cloned()
+    }
+
+    /// Bytes from all clients and to them so far.
+    pub(crate) fn bytes_total(&self) -> (u64, u64) {
+        let mut all = Vec::new();
+        for service in self.registry.served() {
+            let locals = service.service.local_instances();
+            let counters = locals.iter().map(|local| &local.counters);
+            all.extend(counters.map(|one| (one.bytes_in_total(), one.bytes_out_total())));
+        }
+        let listens = self.listeners.all().into_iter().map(|listener| listener.status());
+        all.extend(listens.map(|one| (one.bytes_in_total, one.bytes_out_total)));
+        all.into_iter().fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
+    }
+
+    /// Replace the list of services with `key = "cluster"`.
+    pub(crate) fn follow(&self, wanted: Vec<FromCluster>) {
+        *lock(&self.wanted) = wanted;
+    }
+
+    pub(crate) fn served(&self) -> Vec<Arc<ServiceShared>> {
+        self.registry.served()
+    }
+
+    /// The onion address of each service, and the blinded keys under which it is published now.
+    pub(crate) fn live_keys(&self) -> Vec<(String, Vec<[u8; 32]>)> {
+        let served = self.registry.served();
+        let served = served.iter().filter(|one| is_shared(one));
+        served.map(|one| (one.onion.clone(), one.publisher.borrow().live_keys.clone())).collect()
+    }
+
+    /// The grant of a new ticket. Fails if this node lacks the key to grant.
+    pub(crate) fn grant(&self, wanted: ClusterGrant) -> Result<Grant, CommandError> {
+        let has_master = |one: &Arc<ServiceShared>| {
+            is_shared(one) && one.keys.borrow().kind() == KeysKind::Master
+        };
+        match wanted {
+            ClusterGrant::None => Ok(Grant::None),
+            ClusterGrant::Credentials => Ok(Grant::Credentials),
+            ClusterGrant::Master if self.registry.served().iter().any(has_master) => {
+                Ok(Grant::Master)
+            }
+            ClusterGrant::Master => {
+                let why = "this node has no master key; make the ticket on one that has it";
+                Err(CommandError::Member(MemberError::NoKeys(why.to_owned())))
+            }
+        }
+    }
+
+    /// The services whose keys have not come yet, so that they are not served.
+    pub(crate) fn missing(&self) -> Vec<String> {
+        let (served, wanted) = (self.registry.served(), lock(&self.wanted));
+        let names = wanted.iter().map(|one| &one.settings.name);
+        names.filter(|name| served.iter().all(|one| one.name() != *name)).cloned().collect()
+    }
+
+    /// The names of the services whose keys a ticket can bring: those with `key = "cluster"` and
+    /// without an open master key, and those whose own sealed master key is locked.
+    pub(crate) fn names(&self) -> Vec<String> {
+        let lacks = |one: &LocalService| match &*one.keys {
+            ServiceKeys::Master(_) => false,
+            ServiceKeys::Locked(locked) if locked.kind == KeysKind::Master && one.needs_keys => {
+                true
+            }
+            _ => self.wanted(&one.name).is_some(),
+        };
+        let served = self.local_services().into_iter().filter(lacks).map(|one| one.name);
+        served.chain(self.missing()).collect()
+    }
+
+    /// Store a service's keys and serve with them, unless `is_wanted` says no. Returns a sentence
+    /// on how they are stored, if they are better than the previous ones. Blocks.
+    pub(crate) fn take(
+        &self,
+        handed: &Handed,
+        terms: &GrantTerms,
+        is_wanted: &dyn Fn() -> bool,
+    ) -> Result<Option<String>, NotTaken> {
+        // A new process that takes over has already read the key files, so nothing is written then.
+        let _one_at_a_time = self.change_lock.begin()?;
+        let _no_lock = self.vault.locks();
+        if !is_wanted() {
+            return Err(VaultError::LockedMeanwhile.into());
+        }
+        let sent: ServiceKeys = match handed.kind {
+            KeysKind::Master => MasterKey::from_tor_file_bytes(&handed.contents)?.into(),
+            KeysKind::Credentials => {
+                ServiceKeys::Credentials(Credentials::from_bytes(handed.contents.clone())?)
+            }
+        };
+        let (name, onion) = (&handed.service, sent.onion_address().to_string());
+        let served = self.registry.served();
+        let there = served.iter().find(|one| one.name() == name);
+        match served.iter().find(|one| one.onion == onion) {
+            Some(same) if same.name() != name => {
+                return Err(NotTaken::SameAddress(same.name().to_owned()));
+            }
+            None if there.is_some() => return Err(NotTaken::OtherAddress),
+            _ => {}
+        }
+        match there.map(|there| Arc::clone(&there.keys.borrow())).as_deref() {
+            // Nothing is better than the master key, which may have come a moment ago.
+            Some(ServiceKeys::Master(_)) => return Ok(None),
+            Some(before @ ServiceKeys::Credentials(_))
+                if sent.until().is_some_and(|until| Some(until) <= before.until()) =>
+            {
+                return Err(NotTaken::NotLonger);
+            }
+            _ => {}
+        }
+        let wanted = self.wanted(name);
+        let Some((keys, how)) = store(&self.vault, wanted.as_ref(), handed, terms, &sent)? else {
+            return Ok(None);
+        };
+        tracing::info!(service = name, "keys have come from another node: {how}");
+        // A service that changes has two forms for a while.
+        let forms = self.registry.all().into_iter().filter(|one| one.onion == onion);
+        forms.for_each(|form| form.set_keys(Arc::clone(&keys)));
+        if let (None, Some(FromCluster { settings, ports, circuit_limits, .. })) = (there, wanted) {
+            let options = ServiceOptions { settings, ports, circuit_limits, keys };
+            self.registry.add(vec![self.registry.make(options, Vec::new())?]);
+            self.listeners.follow_services()?;
+        }
+        Ok(Some(format!("service {name:?}: {how}")))
+    }
+}
+
+/// Lock a mutex. No code that can panic runs under these locks.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Serve a client that another node has referred; returns whether it was accepted. A process that
+/// is ending accepts none.
+fn serve(registry: &ServiceRegistry, change_lock: &ChangeLock, onion: &str, client: &str) -> bool {
+    let served = registry.served();
+    let mut services = served.iter().filter(|one| is_shared(one) && one.onion == onion);
+    let service = services.next().filter(|_| !change_lock.is_ending());
+    service.is_some_and(|one| one.service.take_referral(client) != Taken::Unable)
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,40 @@
+//! The reasons for which this node refuses keys that another node has sent.
+
+use std::path::PathBuf;
+
+use rustbalance_onion::publish::revision::RevisionError;
+use rustbalance_proxy::listener::ListenerError;
+use rustbalance_vault::{CredentialsError, KeyError, KeyFormatError};
+
+use crate::change_lock::ChangeError;
+use crate::keys::vault::VaultError;
+
+/// Why received keys were not accepted.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NotTaken {
+    #[error("the other node sent an invalid key: {0}")]
+    Master(#[from] KeyFormatError),
+    #[error("the other node sent invalid credentials: {0}")]
+    Credentials(#[from] CredentialsError),
+    #[error("{file} has the keys of another onion address", file = .0.display())]
+    OtherKey(PathBuf),
+    #[error("this node serves the service under another onion address")]
+    OtherAddress,
+    #[error("service {0:?} has this onion address already")]
+    SameAddress(String),
+    #[error("the other node's credentials expire no later than this node's")]
+    NotLonger,
+    /// The operator has locked this node.
+    #[error(transparent)]
+    Vault(#[from] VaultError),
+    #[error(transparent)]
+    Key(#[from] KeyError),
+    #[error("cannot keep the credentials: {0}")]
+    Io(#[from] std::io::Error),
+    #[error(transparent)]
+    Change(#[from] ChangeError),
+    #[error(transparent)]
+    Revisions(#[from] RevisionError),
+    #[error(transparent)]
+    Listener(#[from] ListenerError),
+}

@@ -1,0 +1,99 @@
+//! What a node writes of keys that come from another node.
+//!
+//! | keys | at their source | in the file |
+//! |---|---|---|
+//! | master key | sealed | the same sealed file, unless the node has one |
+//! | credentials | from a sealed key | a line that says so |
+//! | either | plain | the keys |
+
+use std::sync::Arc;
+
+use rustbalance_cluster::keys::Handed;
+use rustbalance_cluster::protocol::vault::GrantTerms;
+use rustbalance_types::whole_file;
+use rustbalance_vault::unlock::cluster_keys::in_memory_file;
+use rustbalance_vault::unlock::{Found, KeySource, Unlocker, is_in_memory};
+use rustbalance_vault::{KeyError, KeysKind, ServiceKeys, file};
+
+use super::error::NotTaken;
+use crate::keys::from_cluster::FromCluster;
+use crate::keys::vault::Vault;
+
+/// Store the keys `sent` where a start will find them. Returns the keys to serve with, and a clause
+/// on how they are stored; `None` if the service has no file for them.
+pub(super) fn store(
+    vault: &Vault,
+    wanted: Option<&FromCluster>,
+    handed: &Handed,
+    terms: &GrantTerms,
+    sent: &ServiceKeys,
+) -> Result<Option<(Arc<ServiceKeys>, String)>, NotTaken> {
+    let source = match (handed.kind, wanted, vault.existing_source(&handed.service)) {
+        (KeysKind::Master, _, Some(own @ KeySource::Master(_))) => own,
+        (KeysKind::Master, Some(wanted), _) => store_master(wanted, handed, terms)?,
+        (KeysKind::Credentials, _, Some(KeySource::Master(_))) | (_, None, _) => return Ok(None),
+        (KeysKind::Credentials, Some(wanted), _) => store_credentials(wanted, handed, terms)?,
+    };
+    let (path, address) = (source.path().to_owned(), sent.onion_address());
+    let (keys, is_sealed) = match Unlocker::closed().load(&source)? {
+        Found::Keys(keys) if keys.onion_address() == address => (keys, false),
+        Found::Keys(_) => return Err(NotTaken::OtherKey(path)),
+        Found::Sealed(_) => (vault.unlocker().adopt(&source, handed.contents.clone())?, true),
+    };
+    vault.set_source(&handed.service, source, is_sealed.then_some(address));
+    let path = path.display();
+    let how = match (handed.kind, is_sealed) {
+        (KeysKind::Master, true) => {
+            format!("the master key is open in memory, and sealed in {path}")
+        }
+        (KeysKind::Master, false) => format!(
+            "the master key is stored UNSEALED in {path}, as on the other node; `rustbalance \
+             doctor` says how to seal it"
+        ),
+        (KeysKind::Credentials, true) => "the credentials are in memory only".to_owned(),
+        (KeysKind::Credentials, false) => format!("the credentials are stored unsealed in {path}"),
+    };
+    Ok(Some((keys, how)))
+}
+
+/// Write the file of a master key, unless there is one.
+fn store_master(
+    wanted: &FromCluster,
+    handed: &Handed,
+    terms: &GrantTerms,
+) -> Result<KeySource, KeyError> {
+    let path = wanted.key_file.clone();
+    let contents = match &terms.sealed_file {
+        None if terms.is_from_sealed => return Ok(KeySource::Master(path)),
+        None => &handed.contents[..],
+        Some(sealed) => sealed,
+    };
+    match file::create_new(&path, contents) {
+        Ok(()) | Err(KeyError::Exists { .. }) => {}
+        Err(error) => return Err(error),
+    }
+    if terms.is_from_sealed && wanted.credentials_file.exists() {
+        file::wipe(&wanted.credentials_file)?;
+    }
+    Ok(KeySource::Master(path))
+}
+
+/// Write the file of credentials. Once they were in memory only, they stay so.
+fn store_credentials(
+    wanted: &FromCluster,
+    handed: &Handed,
+    terms: &GrantTerms,
+) -> Result<KeySource, NotTaken> {
+    let path = wanted.credentials_file.clone();
+    match terms.is_from_sealed {
+        _ if is_in_memory(&path) => {}
+        true => {
+            if path.exists() {
+                file::wipe(&path)?;
+            }
+            whole_file::replace(&path, &in_memory_file())?;
+        }
+        false => whole_file::replace(&path, &handed.contents)?,
+    }
+    Ok(KeySource::Credentials(path, wanted.warn_before))
+}

@@ -1,0 +1,118 @@
+//! Keys that come from another node, and the files in which they are kept.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, SystemTime};
+
+use rustbalance_cluster::keys::Handed;
+use rustbalance_onion::ServiceSettings;
+use rustbalance_proxy::config::CircuitLimits;
+use rustbalance_proxy::passed::PassedSockets;
+use rustbalance_vault::unlock::Unlocker;
+use rustbalance_vault::{Credentials, KeysKind, MasterKey, Window};
+use tokio::sync::watch;
+use zeroize::Zeroizing;
+
+use super::error::NotTaken;
+use super::{FromCluster, GrantTerms, Keys, Vault};
+use crate::change_lock::ChangeLock;
+use crate::command::RunCommand;
+use crate::daemons::{DaemonOptions, Daemons};
+use crate::listeners::Listeners;
+use crate::registry::testing::registry;
+
+/// The keys of a process whose service `shop` is to come; it changes services while the sender
+/// lives.
+fn keys(directory: &Path) -> (Keys, watch::Sender<RunCommand>) {
+    let registry = Arc::new(registry(directory));
+    let (command, reader) = watch::channel(RunCommand::Serve);
+    let change_lock = Arc::new(ChangeLock::new(reader));
+    let daemons = Arc::new(Daemons::new(DaemonOptions::default(), directory, &registry));
+    let overload = &registry.common().overload;
+    let listeners = Listeners::new(1, PassedSockets::default(), &registry, &daemons, overload);
+    let shop = FromCluster {
+        settings: ServiceSettings::new("shop"),
+        ports: Vec::new(),
+        circuit_limits: CircuitLimits::default(),
+        key_file: directory.join("shop.key"),
+        credentials_file: directory.join("shop.periods"),
+        warn_before: Duration::ZERO,
+    };
+    let vault = Arc::new(Vault::new(Unlocker::closed(), Vec::new(), 0, &registry, &change_lock));
+    (Keys::new(&registry, &change_lock, &Arc::new(listeners), &vault, vec![shop]), command)
+}
+
+/// Take keys that are not sealed at their source.
+fn take(keys: &Keys, handed: &Handed) -> Result<Option<String>, NotTaken> {
+    keys.take(handed, &GrantTerms::default(), &|| true)
+}
+
+/// The master key, as it comes.
+fn master(key: &MasterKey) -> Handed {
+    let contents = key.to_tor_file_bytes();
+    Handed { service: "shop".to_owned(), kind: KeysKind::Master, contents }
+}
+
+/// Credentials for so many time periods, as they come.
+fn credentials(key: &MasterKey, periods: u32) -> Handed {
+    let window = Window::new(SystemTime::now(), periods, 1440, 720).expect("it is in range");
+    let credentials = Credentials::derive(key, window).expect("they can be derived");
+    let contents = Zeroizing::new(credentials.as_bytes().to_vec());
+    Handed { service: "shop".to_owned(), kind: KeysKind::Credentials, contents }
+}
+
+#[test]
+fn a_service_is_served_once_its_keys_have_come_and_keeps_its_address() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let at = directory.path();
+    let (keys, _command) = keys(at);
+    let (own, other) = (MasterKey::generate(), MasterKey::generate());
+    assert_eq!(keys.missing(), ["shop"]);
+    take(&keys, &credentials(&own, 3)).expect("they are right");
+    assert!(!keys.missing().contains(&"shop".to_owned()) && keys.names() == ["shop"]);
+    let served = || keys.registry.served();
+    assert_eq!(served()[0].onion, own.onion_address().to_string());
+
+    let file = at.join("shop.periods");
+    let before = std::fs::read(&file).expect("it is kept");
+    for wrong in [master(&other), credentials(&other, 9)] {
+        assert!(matches!(take(&keys, &wrong), Err(NotTaken::OtherAddress)));
+    }
+    assert!(matches!(take(&keys, &credentials(&own, 2)), Err(NotTaken::NotLonger)));
+    assert!(std::fs::read(&file).expect("it is there") == before && !at.join("shop.key").exists());
+    take(&keys, &credentials(&own, 5)).expect("they end later");
+    assert!(std::fs::read(&file).expect("it is there") != before);
+
+    take(&keys, &master(&own)).expect("it has the same address");
+    assert!(at.join("shop.key").exists() && served().len() == 1);
+    assert!(keys.names().is_empty(), "nothing is better than the master key");
+}
+
+#[test]
+fn credentials_from_a_sealed_key_replace_plain_ones_and_stay_in_memory() {
+    use rustbalance_cluster::keys::vault::LocalKeys as _;
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let ((keys, _command), own) = (keys(directory.path()), MasterKey::generate());
+    let file = || std::fs::read(directory.path().join("shop.periods")).expect("it is there");
+    take(&keys, &credentials(&own, 3)).expect("they are right");
+    assert!(Credentials::is_one(&file()) && keys.local_services()[0].needs_keys);
+    let terms = GrantTerms { is_from_sealed: true, ..GrantTerms::default() };
+    keys.take(&credentials(&own, 5), &terms, &|| true).expect("they end later");
+    take(&keys, &credentials(&own, 30)).expect("a node with a plain key renews them");
+    let renewed = keys.local_services().remove(0);
+    assert!(file().len() < 100 && renewed.is_sealed && !renewed.needs_keys);
+    assert_eq!(keys.vault.lock(true).expect("they count as sealed"), ["shop"]);
+    let late = keys.take(&credentials(&own, 30), &terms, &|| false);
+    assert!(matches!(late, Err(NotTaken::Vault(_))), "{late:?}");
+}
+
+#[test]
+fn while_a_new_process_takes_over_nothing_is_kept() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let (keys, _command) = keys(directory.path());
+    keys.change_lock.handing_over.store(true, Ordering::Relaxed);
+    let taken = take(&keys, &master(&MasterKey::generate()));
+    assert!(matches!(taken, Err(NotTaken::Change(_))), "{taken:?}");
+    assert!(!directory.path().join("shop.key").exists());
+}

@@ -1,0 +1,552 @@
+//! The keys of the services while they run: those that are sealed can be locked, opened again, and
+//! wiped.
+//!
+//! ```text
+//!   configuration --sources--> Vault --Unlocker--> keys --> ServiceShared --> publisher
+//!                               ^ lock, unlock, wipe
+//!                  admin handler, `Running` (an embedding program)
+//! ```
+//!
+//! A service that starts locked needs its address, for introduction points and status. So the
+//! address is stored in the state directory when the keys are first open.
+
+#[cfg(feature = "cluster")]
+mod cluster;
+pub mod renewal;
+
+use std::io::ErrorKind;
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
+
+use futures::channel::oneshot;
+use rustbalance_config::{Config, Service};
+use rustbalance_types::bounded_file::read_text;
+use rustbalance_types::whole_file;
+use rustbalance_vault::file::{self, sealed_address_file};
+use rustbalance_vault::sealed::Passphrase;
+use rustbalance_vault::unlock::{Found, KeySource, Unlocker, is_in_memory};
+use rustbalance_vault::{KeyError, KeysKind, Locked, OnionAddress, ServiceKeys};
+use tokio::sync::watch;
+
+use crate::change_lock::ChangeLock;
+use crate::keys::stored_credentials;
+use crate::limits::{LINE_FILE_BYTES_MAX, UNLOCK_TRIES_A_MINUTE};
+use crate::registry::{ServiceRegistry, ServiceShared};
+
+/// Why nothing was locked, opened or wiped.
+#[derive(Debug, thiserror::Error)]
+pub enum VaultError {
+    /// No key is sealed.
+    #[error("no key is sealed: `rustbalance key seal` seals one")]
+    NothingSealed,
+    /// Everything is open.
+    #[error("nothing is locked")]
+    NothingLocked,
+    /// Too many passphrases were tried in the last minute.
+    #[error("{UNLOCK_TRIES_A_MINUTE} tries a minute are allowed; try again in a minute")]
+    TooManyTries,
+    /// The named service needs a passphrase: `[vault] unlock` does not open its keys.
+    #[error("service {0:?}: a passphrase is needed")]
+    WantsPassphrase(String),
+    /// A service's key file cannot be opened.
+    #[error("service {service:?}: {source}")]
+    Key {
+        /// The service.
+        service: String,
+        /// Why.
+        #[source]
+        source: KeyError,
+    },
+    /// The named service's file now has the keys of another address.
+    #[error("service {0:?}: the key file now has the keys of another onion address")]
+    OtherAddress(String),
+    /// The configuration names no file.
+    #[error("service {0:?} has no key file")]
+    NoFile(String),
+    /// An upgrade is under way, and its other process may have the keys as well.
+    #[error(
+        "an upgrade is under way, and its other process cannot be reached: nothing was locked; try \
+         again when the old process has ended"
+    )]
+    HandingOver,
+    /// The keys were locked while they were being opened.
+    #[error("the keys were locked meanwhile: try again")]
+    LockedMeanwhile,
+    /// Everything is locked, and something is still on the disk.
+    #[error("everything is locked, but a file is left: {0}")]
+    Left(#[source] KeyError),
+}
+
+/// Told of the operator's locks and unlocks, to pass them on to the other nodes.
+pub(crate) trait VaultObserver: Send + Sync {
+    /// The keys are about to be locked; if it `wipes`, their files are removed too.
+    fn locked(&self, wipes: bool);
+
+    /// Keys are open after `vault unlock`; returns whether another node was locked.
+    fn unlocked(&self) -> bool;
+}
+
+/// The keys of a process.
+pub struct Vault {
+    pub(crate) observer: OnceLock<Box<dyn VaultObserver>>,
+    /// Whether the configuration has `[vault] rejoin = "approve"`.
+    pub requires_approval: AtomicBool,
+    unlocker: Unlocker,
+    /// The file of each service's keys.
+    sources: Mutex<Vec<(String, KeySource)>>,
+    /// When passphrases were tried.
+    tries: Mutex<Vec<Instant>>,
+    /// For how many time periods credentials are stored beside sealed keys.
+    pub stored_periods: watch::Sender<u32>,
+    /// How often keys were locked. Held while keys that are open are put in use, or credentials
+    /// made from them written.
+    locks: Mutex<u64>,
+    /// What `locks` was when open keys were given to a new process.
+    pub locks_at_hand_over: Mutex<Option<u64>>,
+    change_lock: Arc<ChangeLock>,
+    registry: Arc<ServiceRegistry>,
+}
+
+/// Run slow work on its own thread: scrypt takes a second and 256 MiB, and deriving credentials
+/// takes some milliseconds for each time period.
+///
+/// # Errors
+/// When there is no thread, or the work panics.
+pub async fn on_own_thread<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> std::io::Result<T> {
+    let (tell, told) = oneshot::channel();
+    let work = move || drop(tell.send(work()));
+    std::thread::Builder::new().name("vault".to_owned()).spawn(work)?;
+    told.await.map_err(|_| std::io::Error::other("the vault operation failed; see the log"))
+}
+
+/// Where the keys of a service are.
+pub fn source(config: &Config, service: &Service) -> KeySource {
+    match &service.credentials_path {
+        Some(path) => KeySource::Credentials(path.clone(), config.vault.warn_before),
+        None => {
+            let (master, others) =
+                (config.key_file(service), config.clusters_credentials_file(service));
+            match service.has_clusters_key && !master.exists() && others.exists() {
+                true => KeySource::Credentials(others, config.vault.warn_before),
+                false => KeySource::Master(master),
+            }
+        }
+    }
+}
+
+/// The files of all keys.
+pub fn sources(config: &Config) -> Vec<(String, KeySource)> {
+    config.services.iter().map(|one| (one.settings.name.clone(), source(config, one))).collect()
+}
+
+/// The file that stores the address of a service with sealed keys.
+pub fn address_file(state_dir: &Path, service: &str) -> PathBuf {
+    state_dir.join(format!("address-{service}"))
+}
+
+/// The files that may have the address of sealed keys: beside the keys, as `rustbalance key seal`
+/// writes it, and in the state directory.
+fn address_files(config: &Config, service: &Service) -> [PathBuf; 2] {
+    let beside = sealed_address_file(source(config, service).path());
+    [beside, address_file(&config.state_dir, &service.settings.name)]
+}
+
+/// Store the address of the keys in `sealed`, for a start that cannot open them. A different
+/// address beside the keys belongs to earlier keys, and is overwritten.
+fn remember(state_dir: &Path, service: &str, sealed: &Path, address: OnionAddress) {
+    let text = format!("{address}\n");
+    let beside = Some(sealed_address_file(sealed)).filter(|file| file.exists());
+    let files = beside.into_iter().chain([address_file(state_dir, service)]);
+    let is_right =
+        |file: &PathBuf| read_text(file, LINE_FILE_BYTES_MAX).is_ok_and(|said| said == text);
+    for file in files.filter(|file| !is_right(file)) {
+        if let Err(error) = whole_file::replace(&file, text.as_bytes()) {
+            tracing::warn!("cannot write {}: {error}; a locked start needs it", file.display());
+        }
+    }
+}
+
+/// What a start or a reload knows of keys that stay closed.
+pub struct ClosedKeys<'a> {
+    /// What opens sealed files.
+    pub unlocker: &'a Unlocker,
+    /// The services that run.
+    pub served: Vec<Arc<ServiceShared>>,
+    /// In an upgrade, the old process's services, which the new one must be able to publish.
+    pub predecessors: Option<&'a [String]>,
+}
+
+impl ClosedKeys<'_> {
+    /// Whether the old process serves this service. With keys from a cluster, it may do so under a
+    /// name that the configuration no longer has.
+    pub fn has_served_it(&self, config: &Config, service: &Service) -> bool {
+        let is_gone = |name: &String| config.services.iter().all(|one| one.settings.name != *name);
+        let served = self.predecessors.unwrap_or_default();
+        served.contains(&service.settings.name)
+            || service.has_clusters_key && served.iter().any(is_gone)
+    }
+
+    /// The keys of a service, from what was found of them.
+    ///
+    /// # Errors
+    /// Why it cannot be served without them, in a sentence.
+    pub fn keys(
+        &self,
+        config: &Config,
+        service: &Service,
+        found: Found,
+    ) -> Result<Arc<ServiceKeys>, String> {
+        let name = &service.settings.name;
+        if let Found::Keys(keys) = found {
+            if self.unlocker.has_opened(&keys) {
+                let sealed = source(config, service);
+                remember(&config.state_dir, name, sealed.path(), keys.onion_address());
+            }
+            return Ok(keys);
+        }
+        if self.predecessors.is_some() {
+            return Err(format!(
+                "service {name:?}: its keys are sealed, and a process that takes over has to open \
+                 them: unlock the running process (`rustbalance vault unlock`), or give \
+                 --passphrase-fd"
+            ));
+        }
+        if let Some(running) = self.served.iter().find(|one| one.name() == name) {
+            let keys = Arc::clone(&running.keys.borrow());
+            return match *keys {
+                ServiceKeys::Locked(_) => Ok(keys),
+                _ => Err(format!(
+                    "service {name:?}: its key file was replaced by a sealed one: set [vault] \
+                     unlock, or restart with its passphrase"
+                )),
+            };
+        }
+        let known = address_files(config, service)
+            .into_iter()
+            .find_map(|path| read_text(&path, LINE_FILE_BYTES_MAX).ok()?.trim().parse().ok());
+        let Some(address): Option<OnionAddress> = known else {
+            return Err(format!(
+                "service {name:?}: its keys are sealed, and its address is not known: put the file \
+                 beside them that `rustbalance key seal` has made ({}), or start it once with its \
+                 passphrase (at a terminal, or with --passphrase-fd)",
+                sealed_address_file(source(config, service).path()).display()
+            ));
+        };
+        // The service was renamed.
+        if let Some(running) = self.served.iter().find(|one| one.onion == address.to_string()) {
+            let keys = Arc::clone(&running.keys.borrow());
+            if matches!(*keys, ServiceKeys::Locked(_)) {
+                return Ok(keys);
+            }
+        }
+        let stored = match config.vault.stored_periods {
+            0 => None,
+            _ => stored_credentials::load(&config.state_dir, name, address),
+        };
+        let kind = match source(config, service) {
+            KeySource::Credentials(..) => KeysKind::Credentials,
+            KeySource::Master(_) => KeysKind::Master,
+        };
+        tracing::warn!(
+            service = name,
+            "its keys are locked: `rustbalance vault unlock` opens them"
+        );
+        let locked = Locked { address, kind, since: SystemTime::now(), all: true, stored };
+        Ok(Arc::new(ServiceKeys::Locked(locked)))
+    }
+}
+
+impl Vault {
+    /// The vault for the key files `sources`. From now on `unlocker` does not prompt, and keeps no
+    /// passphrase.
+    pub fn new(
+        unlocker: Unlocker,
+        sources: Vec<(String, KeySource)>,
+        stored_periods: u32,
+        registry: &Arc<ServiceRegistry>,
+        change_lock: &Arc<ChangeLock>,
+    ) -> Vault {
+        unlocker.forget();
+        let vault = Vault {
+            observer: OnceLock::new(),
+            requires_approval: AtomicBool::new(false),
+            unlocker,
+            sources: Mutex::new(sources),
+            tries: Mutex::default(),
+            stored_periods: watch::channel(stored_periods).0,
+            locks: Mutex::default(),
+            locks_at_hand_over: Mutex::default(),
+            change_lock: Arc::clone(change_lock),
+            registry: Arc::clone(registry),
+        };
+        vault.remove_unwanted();
+        vault
+    }
+
+    /// How often keys were locked. No open keys are put in use, and none are locked, while the
+    /// guard lives.
+    pub fn locks(&self) -> MutexGuard<'_, u64> {
+        self.locks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// What a new process needs to open the keys that are open here; see [`Unlocker::hand_over`].
+    ///
+    /// # Errors
+    /// What the system says.
+    pub fn hand_over(&self) -> std::io::Result<Option<OwnedFd>> {
+        let locks = self.locks();
+        *self.locks_at_hand_over.lock().unwrap_or_else(PoisonError::into_inner) = Some(*locks);
+        self.unlocker.hand_over()
+    }
+
+    /// Drop the sealed keys of a process that will publish no more. The new process may be of a
+    /// release that locks and wipes without regard for this one.
+    pub fn drop_handed_over(&self) {
+        let _locks = self.locks();
+        for form in self.registry.all() {
+            let keys = Arc::clone(&form.keys.borrow());
+            if self.unlocker.has_opened(&keys) {
+                form.set_keys(Arc::new(ServiceKeys::Locked(Locked {
+                    address: keys.onion_address(),
+                    kind: keys.kind(),
+                    since: SystemTime::now(),
+                    all: false,
+                    stored: None,
+                })));
+            }
+        }
+        self.unlocker.lock();
+    }
+
+    /// Remove stored credentials that the configuration does not want.
+    fn remove_unwanted(&self) {
+        let wants_any = *self.stored_periods.borrow() > 0;
+        let kept = |service: &str| wants_any && self.source(service).is_some();
+        if let Err(error) = stored_credentials::remove_but(self.state_dir(), kept) {
+            tracing::warn!("cannot remove unused stored credentials: {error}");
+        }
+    }
+
+    /// The state directory.
+    pub fn state_dir(&self) -> &Path {
+        &self.registry.common().state_dir
+    }
+
+    /// What opens sealed files.
+    pub fn unlocker(&self) -> &Unlocker {
+        &self.unlocker
+    }
+
+    /// Use the key files of a reloaded configuration. The caller holds [`Self::locks`].
+    pub fn follow(&self, config: &Config) {
+        *self.sources.lock().unwrap_or_else(PoisonError::into_inner) = sources(config);
+        self.stored_periods.send_replace(config.vault.stored_periods);
+        self.requires_approval.store(config.vault.requires_approval, Ordering::Relaxed);
+        self.remove_unwanted();
+    }
+
+    /// The file of a service's keys.
+    fn source(&self, service: &str) -> Option<KeySource> {
+        let sources = self.sources.lock().unwrap_or_else(PoisonError::into_inner);
+        sources.iter().find(|(name, _)| name == service).map(|(_, source)| source.clone())
+    }
+
+    /// Whether a service's keys are from a sealed file, or locked.
+    pub(crate) fn is_sealed(&self, service: &ServiceShared) -> bool {
+        let keys = Arc::clone(&service.keys.borrow());
+        matches!(*keys, ServiceKeys::Locked(_)) || self.unlocker.has_opened(&keys)
+    }
+
+    /// Drop the keys that are sealed; with `all`, also the credentials of the time periods that are
+    /// published now, and all that are on the disk. Returns the names of their services.
+    ///
+    /// # Errors
+    /// [`VaultError::NothingSealed`], [`VaultError::HandingOver`]; with [`VaultError::Left`]
+    /// everything is locked all the same.
+    pub fn lock(&self, all: bool) -> Result<Vec<String>, VaultError> {
+        self.lock_as(all, &|| self.observer.get().into_iter().for_each(|one| one.locked(false)))
+    }
+
+    /// [`Self::lock`]; `tell` is called before the keys are dropped.
+    fn lock_as(&self, all: bool, tell: &dyn Fn()) -> Result<Vec<String>, VaultError> {
+        let locked = self.close(all, tell)?;
+        if all {
+            stored_credentials::remove_but(self.state_dir(), |_| false)
+                .map_err(VaultError::Left)?;
+        }
+        Ok(locked)
+    }
+
+    /// Lock the keys in memory, and leave the files alone.
+    fn close(&self, all: bool, tell: &dyn Fn()) -> Result<Vec<String>, VaultError> {
+        let mut locks = self.locks();
+        if self.change_lock.is_upgrading() {
+            return Err(VaultError::HandingOver);
+        }
+        if self.registry.all().iter().any(|service| self.is_sealed(service)) {
+            tell();
+        }
+        let may_use_stored = !all && *self.stored_periods.borrow() > 0;
+        let mut locked = Vec::new();
+        for service in self.registry.all() {
+            let keys = Arc::clone(&service.keys.borrow());
+            let (kind, since) = match &*keys {
+                ServiceKeys::Locked(known) => (known.kind, known.since),
+                keys_in_use if self.unlocker.has_opened(&keys) => {
+                    (keys_in_use.kind(), SystemTime::now())
+                }
+                _ => continue,
+            };
+            let address = keys.onion_address();
+            let stored = match may_use_stored {
+                true => stored_credentials::load(self.state_dir(), service.name(), address),
+                false => None,
+            };
+            let keys = ServiceKeys::Locked(Locked { address, kind, since, all, stored });
+            service.set_keys(Arc::new(keys));
+            // A service that changes has two forms for a while.
+            if !locked.iter().any(|name| name == service.name()) {
+                locked.push(service.name().to_owned());
+            }
+        }
+        if locked.is_empty() {
+            return Err(VaultError::NothingSealed);
+        }
+        *locks += 1;
+        self.unlocker.lock();
+        tracing::info!("the operator has locked the keys of {}", locked.join(", "));
+        Ok(locked)
+    }
+
+    /// Open what is locked, with this passphrase or as the configuration says. Returns the names of
+    /// the services whose keys are open now; others may have another passphrase. Takes a second for
+    /// each: never call it on a core that serves.
+    ///
+    /// # Errors
+    /// [`VaultError`], where none was opened.
+    pub fn unlock(&self, passphrase: Option<&Passphrase>) -> Result<Vec<String>, VaultError> {
+        let locks = *self.locks();
+        let is_locked =
+            |one: &Arc<ServiceShared>| matches!(**one.keys.borrow(), ServiceKeys::Locked(_));
+        let locked: Vec<_> = self.registry.all().into_iter().filter(is_locked).collect();
+        // A lock that comes meanwhile wins.
+        let tell = || {
+            let now = self.locks();
+            *now == locks && self.observer.get().is_some_and(|observer| observer.unlocked())
+        };
+        if locked.is_empty() {
+            let sealed = self.registry.served().into_iter().filter(|one| self.is_sealed(one));
+            let open: Vec<String> = sealed.map(|one| one.name().to_owned()).collect();
+            return (!open.is_empty() && tell()).then_some(open).ok_or(VaultError::NothingLocked);
+        }
+        if passphrase.is_some() {
+            self.count_try()?;
+        }
+        let (mut opened, mut failed) = (Vec::new(), None);
+        for service in locked {
+            match self.open(&service, passphrase, locks) {
+                Ok(()) => opened.push(service.name().to_owned()),
+                Err(error) => failed = failed.or(Some(error)),
+            }
+        }
+        if !opened.is_empty() {
+            tell();
+        }
+        match failed {
+            Some(error) if opened.is_empty() => Err(error),
+            Some(error) => {
+                tracing::warn!("{error}");
+                Ok(opened)
+            }
+            None => Ok(opened),
+        }
+    }
+
+    /// Open one service's keys, unless the count of locks is no longer `before`.
+    fn open(
+        &self,
+        service: &ServiceShared,
+        passphrase: Option<&Passphrase>,
+        before: u64,
+    ) -> Result<(), VaultError> {
+        let name = || service.name().to_owned();
+        let source = self.source(service.name()).ok_or_else(|| VaultError::NoFile(name()))?;
+        let found = self.unlocker.unlock(&source, passphrase.cloned());
+        let failed = |source| VaultError::Key { service: name(), source };
+        match found.map_err(failed)? {
+            Found::Keys(keys) if keys.onion_address().to_string() == service.onion => {
+                let locks = self.locks();
+                if *locks != before {
+                    return Err(VaultError::LockedMeanwhile);
+                }
+                remember(self.state_dir(), service.name(), source.path(), keys.onion_address());
+                service.set_keys(keys);
+                tracing::info!(service = service.name(), "its keys are open");
+                Ok(())
+            }
+            Found::Keys(_) => Err(VaultError::OtherAddress(name())),
+            Found::Sealed(_) if is_in_memory(source.path()) => {
+                let why = "this node keeps its credentials in memory only; run `rustbalance vault \
+                           unlock` on a node that has the sealed key";
+                let (action, path) = ("open it", source.path().to_owned());
+                let source = std::io::Error::other("it holds no keys");
+                Err(failed(KeyError::Io { action, path, source, fix: why }))
+            }
+            Found::Sealed(_) => Err(VaultError::WantsPassphrase(name())),
+        }
+    }
+
+    /// Refuse the try if there were too many.
+    fn count_try(&self) -> Result<(), VaultError> {
+        let mut tries = self.tries.lock().unwrap_or_else(PoisonError::into_inner);
+        tries.retain(|one| one.elapsed() < Duration::from_secs(60));
+        if tries.len() >= UNLOCK_TRIES_A_MINUTE {
+            return Err(VaultError::TooManyTries);
+        }
+        tries.push(Instant::now());
+        Ok(())
+    }
+
+    /// Lock everything, and remove the sealed files. Returns the paths that are gone.
+    ///
+    /// # Errors
+    /// [`VaultError`]; with [`VaultError::Left`] all other files are gone.
+    pub fn wipe(&self) -> Result<Vec<PathBuf>, VaultError> {
+        self.wipe_as(&|| self.observer.get().into_iter().for_each(|one| one.locked(true)))
+    }
+
+    /// [`Self::wipe`]; `tell` is called before the keys are dropped.
+    fn wipe_as(&self, tell: &dyn Fn()) -> Result<Vec<PathBuf>, VaultError> {
+        let services = self.close(true, tell)?;
+        let mut left = stored_credentials::remove_but(self.state_dir(), |_| false).err();
+        for form in self.registry.all().iter().filter(|form| self.is_sealed(form)) {
+            left = left.or(form.service.erase_stored_points().err().map(|source| KeyError::Io {
+                action: "erase the introduction points in it",
+                path: self.state_dir().to_owned(),
+                source,
+                fix: "remove its directory `points` yourself",
+            }));
+        }
+        let mut gone = Vec::new();
+        // A service that was removed from the configuration, and still drains, has no file.
+        for (service, source) in services.iter().filter_map(|one| Some((one, self.source(one)?))) {
+            match file::wipe_sealed(source.path()) {
+                Err(KeyError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {}
+                Ok(()) => {
+                    tracing::warn!(service, "the operator has removed its sealed keys");
+                    gone.push(source.path().to_owned());
+                }
+                Err(error) => left = left.or(Some(error)),
+            }
+        }
+        left.map_or(Ok(gone), |error| Err(VaultError::Left(error)))
+    }
+}
+
+#[cfg(all(test, feature = "sealed"))]
+mod tests;

@@ -1,0 +1,56 @@
+//! The vault's part in a cluster: sealed keys that go to other nodes or come from them, and lock
+//! commands from other nodes.
+
+use std::sync::{Arc, PoisonError};
+
+use rustbalance_cluster::keys::vault::ClosingCommand;
+use rustbalance_vault::OnionAddress;
+use rustbalance_vault::unlock::KeySource;
+
+use super::{Vault, VaultError, remember};
+use crate::registry::ServiceShared;
+
+impl Vault {
+    /// The file of a service's keys, if it is there.
+    pub(crate) fn existing_source(&self, service: &str) -> Option<KeySource> {
+        self.source(service).filter(|source| source.path().exists())
+    }
+
+    /// The sealed file that a service's keys are from.
+    pub(crate) fn sealed_file(&self, service: &ServiceShared) -> Option<Vec<u8>> {
+        let keys = Arc::clone(&service.keys.borrow());
+        self.unlocker.sealed_file(&self.source(service.name())?, &keys)
+    }
+
+    /// A service's keys are those of this file from now on. With an `address` the file is sealed.
+    pub(crate) fn set_source(
+        &self,
+        service: &str,
+        source: KeySource,
+        address: Option<OnionAddress>,
+    ) {
+        if let Some(address) = address {
+            remember(self.state_dir(), service, source.path(), address);
+        }
+        let mut sources = self.sources.lock().unwrap_or_else(PoisonError::into_inner);
+        sources.retain(|(name, _)| name != service);
+        sources.push((service.to_owned(), source));
+    }
+
+    /// Carry out a command for the whole cluster. Keys that are not sealed stay as they are.
+    /// Returns `false` where the keys are locked and a file is left.
+    pub(crate) fn obey(&self, command: ClosingCommand) -> Result<bool, VaultError> {
+        let obeyed = match command {
+            ClosingCommand::Lock(all) => self.lock_as(all, &|| ()).map(drop),
+            ClosingCommand::Wipe => self.wipe_as(&|| ()).map(drop),
+        };
+        match obeyed {
+            Ok(()) | Err(VaultError::NothingSealed) => Ok(true),
+            Err(error @ VaultError::Left(_)) => {
+                tracing::error!("{error}");
+                Ok(false)
+            }
+            Err(error) => Err(error),
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Keys of several services: what is sealed is locked and opened, and nothing else; credentials
+//! that are kept beside it.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use rustbalance_vault::config::Unlock;
+use rustbalance_vault::sealed::{SealTo, seal_with};
+use rustbalance_vault::unlock::Found;
+use rustbalance_vault::{MasterKey, Window, file};
+use tokio::sync::watch;
+
+use super::{
+    KeySource, Passphrase, ServiceKeys, ServiceRegistry, ServiceShared, Unlocker, Vault,
+    VaultError, stored_credentials,
+};
+use crate::change_lock::ChangeLock;
+use crate::command::RunCommand;
+use crate::registry::ServiceOptions;
+use crate::registry::testing::{options, registry};
+
+fn passphrase() -> Passphrase {
+    Passphrase::from_bytes(b"right").expect("it is a passphrase")
+}
+
+/// A service, `open`, with a common key, and another, `shut`, with a sealed one, which is open.
+fn process(directory: &Path) -> (Arc<ServiceRegistry>, Vault) {
+    let registry = Arc::new(registry(directory));
+    let path = directory.join("sealed.key");
+    let key = MasterKey::generate().to_tor_file_bytes();
+    // 2^4: little work, so that a test takes no second for each passphrase.
+    let sealed = seal_with(&key, &SealTo::Passphrase(passphrase()), 4).expect("it is sealed");
+    file::create_new(&path, &sealed).expect("the directory is ours");
+    let unlocker = Unlocker::new(Unlock::Wait).with_passphrase(passphrase());
+    let source = KeySource::Master(path);
+    let Found::Keys(keys) = unlocker.load(&source).expect("it opens") else { panic!("sealed") };
+    let open = options(directory, "open", "open", 3);
+    let shut = ServiceOptions { keys, ..options(directory, "unused", "shut", 3) };
+    let services = [open, shut].map(|one| registry.make(one, Vec::new()).expect("no counters yet"));
+    registry.add(services.to_vec());
+    let sources = vec![
+        ("open".to_owned(), KeySource::Master(directory.join("open"))),
+        ("shut".to_owned(), source),
+    ];
+    let (_, command) = watch::channel(RunCommand::Serve);
+    let change_lock = Arc::new(ChangeLock::new(command));
+    let vault = Vault::new(unlocker, sources, 3, &registry, &change_lock);
+    (registry, vault)
+}
+
+/// The service whose key is sealed.
+fn shut(registry: &ServiceRegistry) -> Arc<ServiceShared> {
+    registry.all().into_iter().find(|one| one.name() == "shut").expect("it is there")
+}
+
+#[test]
+fn of_two_services_the_sealed_one_is_locked_alone() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let (registry, vault) = process(directory.path());
+    let locked = |registry: &ServiceRegistry| -> Vec<String> {
+        let services = registry.all().into_iter();
+        let locked = services.filter(|one| matches!(**one.keys.borrow(), ServiceKeys::Locked(_)));
+        locked.map(|one| one.name().to_owned()).collect()
+    };
+    assert!(locked(&registry).is_empty());
+    assert_eq!(vault.lock(false).expect("one is sealed"), ["shut"]);
+    assert_eq!(locked(&registry), ["shut"]);
+    vault.unlock(None).expect_err("it needs a passphrase");
+    assert_eq!(vault.unlock(Some(&passphrase())).expect("it is right"), ["shut"]);
+    assert!(locked(&registry).is_empty());
+    assert_eq!(vault.wipe().expect("it can be removed"), [directory.path().join("sealed.key")]);
+    assert!(directory.path().join("open").exists(), "it is not sealed");
+}
+
+/// Proves that stored credentials are those of the keys that are open, are there while these are
+/// locked, and are gone after `lock --all`.
+#[test]
+fn credentials_are_kept_until_everything_is_locked() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let (registry, vault) = process(directory.path());
+    let service = shut(&registry);
+    let keys = Arc::clone(&service.keys.borrow());
+    let address = keys.onion_address();
+    let window = Window::new(std::time::SystemTime::now(), 3, 1440, 720).expect("it is in range");
+    let is_stored = || stored_credentials::load(directory.path(), "shut", address).is_some();
+    vault.store(&service, &keys, Some(window));
+    assert!(is_stored());
+    vault.store(&service, &keys, None);
+    assert!(!is_stored(), "the configuration wants none any more");
+    vault.store(&service, &keys, Some(window));
+
+    vault.lock(false).expect("one is sealed");
+    let now = Arc::clone(&service.keys.borrow());
+    let ServiceKeys::Locked(locked) = &*now else { panic!("it is open") };
+    assert_eq!(locked.stored.as_ref().map(|stored| stored.window()), Some(window));
+    vault.lock(true).expect("one is sealed");
+    assert!(!is_stored());
+    vault.store(&service, &keys, Some(window));
+    assert!(!is_stored(), "the keys were locked meanwhile");
+}
+
+/// Proves that nothing is left of services that are not configured any more, and of a write that
+/// was cut off.
+#[test]
+fn credentials_of_services_that_are_gone_are_removed() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let names = ["credentials-old", "credentials-shut.new", "credentials-shut", "published-old"];
+    for name in names {
+        std::fs::write(directory.path().join(name), "secret").expect("the directory is ours");
+    }
+    let left = || names.map(|name| directory.path().join(name).exists());
+    let (_, vault) = process(directory.path());
+    assert_eq!(left(), [false, false, true, true], "the configuration knows one of them");
+    vault.lock(true).expect("one is sealed");
+    assert_eq!(left(), [false, false, false, true]);
+}
+
+#[test]
+fn a_new_process_locks_and_wipes_nothing_until_the_old_one_has_ended() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let (_registry, vault) = process(directory.path());
+    vault.change_lock.beside_predecessor.store(true, Ordering::Relaxed);
+    assert!(matches!(vault.lock(false), Err(VaultError::HandingOver)));
+    assert!(matches!(vault.wipe(), Err(VaultError::HandingOver)));
+    assert!(directory.path().join("sealed.key").exists());
+    vault.change_lock.beside_predecessor.store(false, Ordering::Relaxed);
+    assert_eq!(vault.lock(false).expect("one key is sealed"), ["shut"]);
+}
+
+#[test]
+fn an_old_process_drops_its_sealed_keys() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let (registry, vault) = process(directory.path());
+    let keys = Arc::downgrade(&shut(&registry).keys.borrow());
+    vault.drop_handed_over();
+    assert!(keys.upgrade().is_none() && shut(&registry).keys.borrow().leaves_live());
+}

@@ -1,0 +1,41 @@
+//! The components of a running process, each with its state and the loop that keeps it.
+//!
+//! | module | owns |
+//! |---|---|
+//! | [`registry`] | the list of services, which every core watches |
+//! | [`listeners`], [`daemons`] | listeners; managed C tor daemons |
+//! | [`stacks`], [`cores`] | the Tor stacks; what drives the data cores |
+//! | [`keys`], [`clients`] | the services' keys, and their authorized clients |
+//! | [`hydra`], [`turbo`] | the loops that carry out the decisions of the crate `policy` |
+//! | [`health`], [`memory`] | which instances can serve; the memory budget |
+//! | [`cluster`] | this process as a node |
+//! | [`command`], [`change_lock`] | serve, drain or stop; the lock on changes of services |
+//!
+//! The crate `node` makes the components, and runs their loops on the control core.
+
+pub mod change_lock;
+pub mod circuits;
+pub mod clients;
+#[cfg(feature = "cluster")]
+pub mod cluster;
+#[cfg(not(feature = "cluster"))]
+#[path = "no_cluster.rs"]
+pub mod cluster;
+pub mod command;
+pub mod cores;
+mod cores_io;
+pub mod daemons;
+#[cfg(feature = "fault-injection")]
+pub mod fault;
+pub mod health;
+pub mod hydra;
+pub mod keys;
+pub mod limits;
+pub mod list_tasks;
+pub mod listeners;
+pub mod memory;
+pub mod onion_clients;
+pub mod registry;
+pub mod single_onion;
+pub mod stacks;
+pub mod turbo;

@@ -1,0 +1,136 @@
+//! Replaces `cluster.rs` where the feature `cluster` is off: this process is no node.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use rustbalance_admin::status::{ClusterStatus, RouletteStatus};
+use rustbalance_admin::{ClusterAnswer, ClusterCommand, ClusterRefused};
+use rustbalance_config::Cluster as Config;
+use rustbalance_onion::publish::fence::Fence;
+
+use crate::change_lock::ChangeLock;
+use crate::hydra::Hydra;
+use crate::keys::from_cluster::FromCluster;
+use crate::keys::vault::Vault;
+use crate::listeners::Listeners;
+use crate::registry::{ServiceRegistry, ServiceShared};
+
+/// No cluster: every method does nothing, or refuses.
+pub struct Cluster;
+
+/// Why `[cluster]` does not allow a start, in a sentence.
+pub fn problem(config: &Config) -> Option<String> {
+    let text = "[cluster] is enabled, and this program was built without the feature `cluster`";
+    config.enabled.then(|| text.to_owned())
+}
+
+/// Nothing listens.
+pub fn address_problem(_: &Config) -> Option<String> {
+    None
+}
+
+impl Cluster {
+    /// It needs nothing.
+    pub fn new(
+        _: &Config,
+        _: &[FromCluster],
+        _: &Path,
+        _: &Arc<ServiceRegistry>,
+        _: &Arc<ChangeLock>,
+        _: &Arc<Listeners>,
+        _: &Arc<Vault>,
+    ) -> Result<Cluster, String> {
+        Ok(Cluster)
+    }
+
+    /// No keys come.
+    pub fn follow(&self, _: Vec<FromCluster>) {}
+
+    /// There is no thread.
+    pub fn start(&self) -> std::io::Result<()> {
+        Ok(())
+    }
+
+    /// Nothing goes on.
+    pub fn go_on(&self) {}
+
+    /// Nothing begins.
+    pub fn begin(&self, _: bool) {
+        self.go_on();
+    }
+
+    /// There is room.
+    pub fn make_room(&self) {}
+
+    /// It has ended.
+    pub async fn end(&self) {
+        self.make_room();
+    }
+
+    /// Never returns.
+    pub async fn run(&self, _: &ServiceRegistry, _: &Hydra) {
+        std::future::pending().await
+    }
+
+    /// No other machine publishes.
+    pub fn fence(&self, _: &ServiceShared) -> Option<Arc<dyn Fence>> {
+        None
+    }
+
+    /// Never returns.
+    pub async fn attend(&self, _: &ServiceShared) {
+        std::future::pending().await
+    }
+
+    /// Refuses every command.
+    pub fn command(
+        &self,
+        _: ClusterCommand,
+    ) -> BoxFuture<'static, Result<ClusterAnswer, ClusterRefused>> {
+        let text = "this program was built without the feature `cluster`".to_owned();
+        futures::future::ready(Err(ClusterRefused(text))).boxed()
+    }
+
+    /// Refuses every command.
+    #[cfg(feature = "admin")]
+    pub fn command_vault(
+        &self,
+        _: rustbalance_admin::ClusterVaultCommand,
+    ) -> BoxFuture<'static, Result<rustbalance_admin::ClusterVaultAnswer, ClusterRefused>> {
+        self.command(ClusterCommand::Identity)
+            .map(|refused| refused.map(|_| Default::default()))
+            .boxed()
+    }
+
+    /// No other node has keys.
+    pub fn advice(&self, _: &ServiceShared) -> Option<String> {
+        None
+    }
+
+    /// No other node differs.
+    pub fn difference(&self, _: &ServiceShared) -> Option<String> {
+        None
+    }
+
+    /// No other node has instances.
+    pub fn silent_instances(&self, _: &ServiceShared) -> usize {
+        0
+    }
+
+    /// None: there is no cluster.
+    pub fn publisher(&self) -> Option<String> {
+        None
+    }
+
+    /// No node is drawn.
+    pub fn roulette(&self) -> RouletteStatus {
+        RouletteStatus::default()
+    }
+
+    /// There is none.
+    pub fn status(&self) -> Option<ClusterStatus> {
+        None
+    }
+}

@@ -1,0 +1,62 @@
+//! Other onion services as backends: the proxy connects through the calling core's Tor client.
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::{Arc, PoisonError, RwLock};
+
+use async_trait::async_trait;
+use rustbalance_runtime::{CoreId, current_core};
+use rustbalance_tor::OnionClient;
+use rustbalance_types::stream::{Apart, OnionStream, OpenOnion};
+use tokio::sync::Notify;
+
+/// The client of each core that has one. Written when a core comes and goes, read when a stream to
+/// an onion service begins.
+#[derive(Debug, Default)]
+pub struct OnionClients {
+    clients: RwLock<HashMap<CoreId, Arc<OnionClient>>>,
+    /// Notified when a core gets a client.
+    entered: Notify,
+}
+
+impl OnionClients {
+    /// Set a core's client.
+    pub fn enter(&self, core: CoreId, client: OnionClient) {
+        let mut clients = self.clients.write().unwrap_or_else(PoisonError::into_inner);
+        clients.insert(core, Arc::new(client));
+        drop(clients);
+        self.entered.notify_waiters();
+    }
+
+    /// Remove a core's client.
+    pub fn leave(&self, core: CoreId) {
+        self.clients.write().unwrap_or_else(PoisonError::into_inner).remove(&core);
+    }
+
+    /// The calling core's client.
+    fn here(&self) -> Option<Arc<OnionClient>> {
+        let clients = self.clients.read().unwrap_or_else(PoisonError::into_inner);
+        current_core().and_then(|core| clients.get(&core).cloned())
+    }
+}
+
+#[async_trait]
+impl OpenOnion for OnionClients {
+    async fn open_onion(&self, host: &str, port: u16, apart: Apart) -> io::Result<OnionStream> {
+        match self.here() {
+            Some(client) => client.open(host, port, apart).await,
+            None => Err(io::Error::new(io::ErrorKind::NotConnected, "not connected to Tor yet")),
+        }
+    }
+
+    async fn ready(&self) {
+        loop {
+            let mut entered = std::pin::pin!(self.entered.notified());
+            entered.as_mut().enable();
+            if self.here().is_some() {
+                return;
+            }
+            entered.await;
+        }
+    }
+}

@@ -1,0 +1,531 @@
+//! The service registry: the running services, as all threads see them.
+//!
+//! Each service follows a [`RunCommand`], as the whole process does: it serves; once its
+//! replacement has published, it serves late clients; it drains; it stops and leaves the registry.
+//! While a service changes, its address has two *forms*, the old and the new.
+
+#[cfg(any(test, feature = "fault-injection"))]
+pub mod testing;
+
+use std::collections::{BTreeSet, HashMap};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use rustbalance_config::full::{ConfigExtension, ServiceExtension};
+use rustbalance_onion::config::RemoteConfig;
+use rustbalance_onion::publish::permit::Reason;
+pub use rustbalance_onion::publish::revision::revisions_file;
+use rustbalance_onion::publish::revision::{RevisionError, Revisions};
+use rustbalance_onion::status::{Engine, PublisherStatus};
+use rustbalance_onion::{ExternalConfig, ExternalInstance, Instances, Service, ServiceSettings};
+use rustbalance_policy::hydra::peers::PeerState;
+use rustbalance_proxy::Plane;
+use rustbalance_proxy::config::{CircuitLimits, PortConfig};
+use rustbalance_proxy::handler::Handlers;
+use rustbalance_proxy::reach::Reach;
+use rustbalance_types::overload::Overload;
+use rustbalance_types::stream::OpenOnion;
+use rustbalance_vault::ServiceKeys;
+use tokio::sync::watch;
+
+use crate::command::RunCommand;
+use crate::list_tasks::for_each;
+use crate::onion_clients::OnionClients;
+
+/// One service, as a start or a change asks for it.
+pub struct ServiceOptions {
+    /// Introduction points and limits.
+    pub settings: ServiceSettings,
+    /// Virtual ports and what is behind them.
+    pub ports: Vec<PortConfig>,
+    /// What a client's circuit may do.
+    pub circuit_limits: CircuitLimits,
+    /// The service's identity: its master key, or credentials for a window of time periods.
+    pub keys: Arc<ServiceKeys>,
+}
+
+/// What every service is made with.
+#[derive(Clone, Default)]
+pub struct Common {
+    /// The state directory.
+    pub state_dir: PathBuf,
+    /// The numbers, from 1, of the C tor daemons that this process runs.
+    pub daemons: Arc<watch::Sender<BTreeSet<u16>>>,
+    /// The in-process instances.
+    pub instances: Arc<Instances>,
+    /// Whether memory is short.
+    pub overload: Arc<Overload>,
+    /// Whether the process has started in single onion mode.
+    pub is_single_onion: bool,
+    /// Backends inside this process.
+    pub handlers: Handlers,
+    /// Backends that are onion services.
+    pub onion_clients: Arc<OnionClients>,
+    /// The keys for which `ServiceOptions` has no field. Written by the start and by a reload,
+    /// before they make or change a service.
+    pub extension: watch::Sender<ConfigExtension>,
+}
+
+impl Common {
+    /// The backends that are not sockets, for the service with this name.
+    fn reach(&self, service: &str) -> Reach {
+        let onions: Arc<dyn OpenOnion> = Arc::clone(&self.onion_clients) as _;
+        Reach { handlers: self.handlers.for_service(service), onions: Some(onions) }
+    }
+}
+
+/// Where a service comes from.
+enum ServiceSource {
+    /// The configuration; with the earlier forms that the service replaces.
+    Configured(Vec<Arc<ServiceShared>>),
+    /// A request at run time; with the directory of the service's files.
+    Added(PathBuf),
+}
+
+/// What the control core alone uses of a service.
+pub struct Own {
+    /// Its revision counters.
+    pub revisions: Revisions,
+    /// The earlier forms that it replaces.
+    pub replaces: Vec<Arc<ServiceShared>>,
+}
+
+/// One service, as all threads see it.
+pub struct ServiceShared {
+    /// Points, queues, counters.
+    pub service: Arc<Service>,
+    /// Ports and backends, the same for all forms of one address.
+    pub plane: Arc<Plane>,
+    /// The address, `<56 characters>.onion`.
+    pub onion: String,
+    /// Whether it was added at run time. Such a service has one form, and no external instance.
+    pub is_added: bool,
+    /// The directory of its files: the state directory, unless it is added.
+    pub directory: PathBuf,
+    /// The most instances that keep its points; `None` for all.
+    pub intro_instances: Option<u16>,
+    /// A lasting warning about the address, for the status.
+    pub warning: Option<&'static str>,
+    /// Its keys. Written by a reload, the vault and the cluster; read by the publisher.
+    pub keys: watch::Sender<Arc<ServiceKeys>>,
+    /// What the publisher says.
+    pub publisher: watch::Sender<PublisherStatus>,
+    /// What other nodes of the cluster say.
+    pub(crate) peer_state: PeerState,
+    command: watch::Sender<RunCommand>,
+    /// Until the control core takes it.
+    own: Mutex<Option<Own>>,
+}
+
+impl ServiceShared {
+    fn new(
+        options: ServiceOptions,
+        extension: &ServiceExtension,
+        common: &Common,
+        source: ServiceSource,
+    ) -> Result<Arc<ServiceShared>, RevisionError> {
+        let ServiceOptions { mut settings, ports, circuit_limits, keys } = options;
+        let (is_added, directory, replaces) = match source {
+            ServiceSource::Configured(replaces) => (false, common.state_dir.clone(), replaces),
+            ServiceSource::Added(directory) => (true, directory, Vec::new()),
+        };
+        let revisions = Revisions::load(&revisions_file(&directory, &settings.name))?;
+        let onion = keys.onion_address().to_string();
+        // The mode is that of the process, which has no vanguards in single onion mode.
+        let own = settings.single_onion.take();
+        settings.single_onion = common.is_single_onion.then(|| own.unwrap_or_default());
+        // The address of an added service reaches no disk.
+        let warning = match is_added {
+            true => Ok(crate::single_onion::warning(&common.state_dir, &settings, &onion)),
+            false => crate::single_onion::begin(&common.state_dir, &settings, &onion),
+        };
+        let warning = warning.map_err(|source| RevisionError::Write {
+            path: revisions_file(&common.state_dir, &settings.name),
+            source,
+        })?;
+        let plane = match replaces.last() {
+            // The state of backends and circuits carries over. The caller sets this form's ports
+            // once nothing can fail any more.
+            Some(older) => Arc::clone(&older.plane),
+            None => {
+                let plane = Plane::with_reach(Vec::new(), common.reach(&settings.name));
+                plane.set_ports_with(ports, &extension.tor_line_ports);
+                plane.set_circuit_limits(circuit_limits);
+                plane
+            }
+        };
+        let externals =
+            if is_added { Vec::new() } else { externals(&settings, &common.daemons.borrow()) };
+        let overload = Arc::clone(&common.overload);
+        let intro_instances = extension.intro_instances;
+        let service =
+            common.instances.add_service_with(settings, externals, overload, intro_instances);
+        service.pow.iter().for_each(|pow| pow.set_rate_auto(extension.is_queue_rate_auto));
+        Ok(Arc::new(ServiceShared {
+            service,
+            plane,
+            onion,
+            is_added,
+            directory,
+            intro_instances,
+            warning,
+            keys: watch::channel(keys).0,
+            publisher: watch::channel(PublisherStatus::default()).0,
+            peer_state: PeerState::default(),
+            command: watch::channel(RunCommand::Serve).0,
+            own: Mutex::new(Some(Own { revisions, replaces })),
+        }))
+    }
+
+    /// Publish with these keys from now on; they are of the same address.
+    pub fn set_keys(&self, keys: Arc<ServiceKeys>) {
+        self.keys.send_if_modified(|now| {
+            let others = !now.is_same(&keys);
+            // Replaced even if equal: the new ones may come from a sealed file.
+            *now = keys;
+            others
+        });
+    }
+
+    /// What the control core alone uses; `None` from the second time on.
+    pub fn take_own(&self) -> Option<Own> {
+        self.own.lock().unwrap_or_else(PoisonError::into_inner).take()
+    }
+
+    /// Its name in configuration, log and status.
+    pub fn name(&self) -> &str {
+        &self.service.settings.name
+    }
+
+    /// The external instance that stands for C tor daemon `number`.
+    pub(crate) fn daemon_external(&self, number: u16) -> Option<Arc<ExternalInstance>> {
+        let config = daemon_config(number);
+        self.service.external_instances().iter().find(|one| one.config == config).cloned()
+    }
+
+    /// Give the service a command. An earlier command that goes further stays in force.
+    pub fn tell(&self, command: RunCommand) {
+        self.command.send_if_modified(|now| {
+            let before = *now;
+            *now = before.max(command);
+            *now != before
+        });
+    }
+
+    /// The command in force.
+    pub fn command(&self) -> RunCommand {
+        *self.command.borrow()
+    }
+
+    /// Watch the command in force.
+    pub fn commands(&self) -> watch::Receiver<RunCommand> {
+        self.command.subscribe()
+    }
+
+    /// Whether another form of it publishes in its place.
+    fn is_replaced(&self) -> bool {
+        self.service.publish_right.is_withheld(Reason::Replaced)
+    }
+
+    /// Wait until the command in force is `at_least` or goes further.
+    pub async fn told(&self, at_least: RunCommand) {
+        // Cannot fail: `self` holds the sender.
+        let _ = self.command.subscribe().wait_for(|command| *command >= at_least).await;
+    }
+}
+
+/// The external instances of a service: managed daemons, then remote instances.
+fn externals(settings: &ServiceSettings, daemons: &BTreeSet<u16>) -> Vec<ExternalConfig> {
+    let remote = |remote: &RemoteConfig| ExternalConfig {
+        engine: Engine::Remote,
+        label: remote.name.clone(),
+        address: Some(remote.address.to_string()),
+        weight: remote.weight,
+    };
+    let daemons = daemons.iter().copied().map(daemon_config);
+    daemons.chain(settings.remotes.iter().map(remote)).collect()
+}
+
+/// C tor daemon `number`, as an instance of a service.
+pub(crate) fn daemon_config(number: u16) -> ExternalConfig {
+    let label = format!("ctor-{number}");
+    ExternalConfig { engine: Engine::Ctor, label, address: None, weight: 1 }
+}
+
+/// The services that run, in the order in which they came.
+pub struct ServiceRegistry {
+    now: watch::Sender<Vec<Arc<ServiceShared>>>,
+    common: Common,
+    /// Whether no old process of an upgrade needs the stored points any more.
+    owns_points: AtomicBool,
+}
+
+impl ServiceRegistry {
+    /// No service yet; each that comes is made with this.
+    pub fn new(common: Common) -> ServiceRegistry {
+        ServiceRegistry {
+            now: watch::channel(Vec::new()).0,
+            common,
+            owns_points: AtomicBool::new(false),
+        }
+    }
+
+    /// What services are made with.
+    pub fn common(&self) -> &Common {
+        &self.common
+    }
+
+    /// Make a service that takes the place of `replaces`. It is not served until it is
+    /// [added](Self::add).
+    ///
+    /// # Errors
+    /// When its revision counters cannot be read.
+    pub fn make(
+        &self,
+        options: ServiceOptions,
+        replaces: Vec<Arc<ServiceShared>>,
+    ) -> Result<Arc<ServiceShared>, RevisionError> {
+        let extension = self.common.extension.borrow().service(&options.settings.name);
+        ServiceShared::new(options, &extension, &self.common, ServiceSource::Configured(replaces))
+    }
+
+    /// As [`Self::make`], for a service that is added at run time and has its files in `directory`.
+    ///
+    /// # Errors
+    /// When its revision counters cannot be read.
+    pub fn make_added(
+        &self,
+        options: ServiceOptions,
+        extension: &ServiceExtension,
+        directory: PathBuf,
+    ) -> Result<Arc<ServiceShared>, RevisionError> {
+        ServiceShared::new(options, extension, &self.common, ServiceSource::Added(directory))
+    }
+
+    /// All services, including older forms and those that drain.
+    pub fn all(&self) -> Vec<Arc<ServiceShared>> {
+        self.now.borrow().clone()
+    }
+
+    /// One form of each address that is served: the one that publishes.
+    pub fn served(&self) -> Vec<Arc<ServiceShared>> {
+        self.served_of(|_| true)
+    }
+
+    fn served_of(&self, is_meant: impl Fn(&ServiceShared) -> bool) -> Vec<Arc<ServiceShared>> {
+        let all = self.now.borrow();
+        let mut served: Vec<&Arc<ServiceShared>> = Vec::new();
+        let mut places = HashMap::new();
+        for form in all.iter().filter(|form| is_meant(form) && form.command() == RunCommand::Serve)
+        {
+            let place = *places.entry(&form.onion).or_insert(served.len());
+            match served.get_mut(place) {
+                Some(older) if older.is_replaced() => *older = form,
+                Some(_) => {}
+                None => served.push(form),
+            }
+        }
+        served.into_iter().cloned().collect()
+    }
+
+    /// As [`Self::served`], without the services that were added at run time.
+    pub fn configured(&self) -> Vec<Arc<ServiceShared>> {
+        self.served_of(|form| !form.is_added)
+    }
+
+    /// As [`Self::all`], without the services that were added at run time.
+    pub fn all_configured(&self) -> Vec<Arc<ServiceShared>> {
+        self.now.borrow().iter().filter(|form| !form.is_added).cloned().collect()
+    }
+
+    /// The services for which `meant` holds, one for each plane.
+    pub fn with_planes(&self, meant: impl Fn(&ServiceShared) -> bool) -> Vec<Arc<ServiceShared>> {
+        let mut found: Vec<Arc<ServiceShared>> = Vec::new();
+        for one in self.all().into_iter().filter(|one| meant(one)) {
+            if !found.iter().any(|other| Arc::ptr_eq(&other.plane, &one.plane)) {
+                found.push(one);
+            }
+        }
+        found
+    }
+
+    /// Watch the list of services.
+    pub fn subscribe(&self) -> watch::Receiver<Vec<Arc<ServiceShared>>> {
+        self.now.subscribe()
+    }
+
+    /// The forms of an address, including those that drain; the oldest first.
+    pub fn forms(&self, onion: &str) -> Vec<Arc<ServiceShared>> {
+        self.now.borrow().iter().filter(|form| form.onion == onion).cloned().collect()
+    }
+
+    /// Make `service`'s client authorization that of all forms of its address. Blocks.
+    pub fn configure_clients(&self, service: &Arc<ServiceShared>) {
+        let other = self.newest_form_of(service).unwrap_or_else(|| Arc::clone(service));
+        let read = service.service.configure_clients(&other.service, &service.directory);
+        if let Err(error) = read {
+            tracing::error!(service = service.name(), "{error}");
+        }
+    }
+
+    /// The newest form in the registry that has the address and the files of `service`.
+    fn newest_form_of(&self, service: &ServiceShared) -> Option<Arc<ServiceShared>> {
+        self.forms(&service.onion).into_iter().rfind(|form| form.directory == service.directory)
+    }
+
+    /// Wait until no form of the address serves: the service was removed.
+    pub async fn address_removed(&self, onion: &str) {
+        let serves = |form: &Arc<ServiceShared>| form.command() < RunCommand::Drain;
+        while let Some(form) = self.forms(onion).into_iter().find(serves) {
+            form.told(RunCommand::Drain).await;
+        }
+    }
+
+    /// Begin to serve these services. Blocks while it reads their clients and points.
+    pub fn add(&self, services: Vec<Arc<ServiceShared>>) {
+        for form in &services {
+            self.configure_clients(form);
+            let older = self.newest_form_of(form).map(|older| Arc::clone(&older.service));
+            let keys = Arc::clone(&form.keys.borrow());
+            form.service.inherit_points(older.as_deref(), &form.directory, &keys);
+        }
+        if !services.is_empty() {
+            self.now.send_modify(|now| now.extend(services));
+        }
+    }
+
+    /// End the points of removed services, and erase the stored points of every address that is not
+    /// served. The process must hold the state directory. Blocks.
+    pub fn erase_unused_points(&self) {
+        self.owns_points.store(true, Ordering::Relaxed);
+        let served: Vec<String> = self.configured().iter().map(|form| form.onion.clone()).collect();
+        let mut erased = Ok(());
+        for removed in self.all_configured().iter().filter(|form| !served.contains(&form.onion)) {
+            erased = erased.and(removed.service.end_points());
+        }
+        let unused = rustbalance_onion::erase_unused_points(&self.common.state_dir, &served);
+        if let Err(error) = erased.and(unused) {
+            tracing::warn!("cannot erase the introduction points of a removed service: {error}");
+        }
+    }
+
+    /// Repeat [`Self::erase_unused_points`] after a reload, unless its first call is still to come.
+    pub fn erase_removed_points(&self) {
+        if self.owns_points() {
+            self.erase_unused_points();
+        }
+    }
+
+    /// Whether no old process of an upgrade can get the services back.
+    pub fn owns_points(&self) -> bool {
+        self.owns_points.load(Ordering::Relaxed)
+    }
+
+    /// Remove a service that has ended.
+    pub fn remove(&self, gone: &Arc<ServiceShared>) {
+        self.now.send_modify(|now| now.retain(|one| !Arc::ptr_eq(one, gone)));
+    }
+
+    /// Run the future that `make` makes of each service, from its arrival on. Does not end.
+    pub async fn for_each<F: Future<Output = ()>>(
+        &self,
+        make: impl FnMut(Arc<ServiceShared>) -> F,
+    ) {
+        for_each(self.subscribe(), make).await;
+    }
+}
+
+/// Whether all nodes serve this service. The dashboard's has its own key on each node.
+#[cfg(feature = "cluster")]
+pub(crate) fn is_shared(service: &ServiceShared) -> bool {
+    service.name() != rustbalance_config::DASHBOARD_SERVICE
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering as Atomic};
+    use std::sync::{Arc, Mutex};
+
+    use futures::FutureExt as _;
+    use rustbalance_onion::publish::permit::Reason;
+
+    use super::testing::{registry, service};
+    use super::{RunCommand, ServiceRegistry};
+
+    /// Names of those that are served.
+    fn served(registry: &ServiceRegistry) -> Vec<String> {
+        registry.served().iter().map(|one| one.name().to_owned()).collect()
+    }
+
+    #[test]
+    fn of_an_address_the_form_that_publishes_is_served() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let registry = registry(directory.path());
+        let [old, other, new] = [("a", "old"), ("b", "other"), ("a", "new")]
+            .map(|(key, name)| service(&registry, key, name));
+        registry.add(vec![Arc::clone(&old), other]);
+        registry.add(vec![new]);
+        assert_eq!(served(&registry), ["old", "other"]);
+        old.service.publish_right.withhold(Reason::Replaced);
+        assert_eq!(served(&registry), ["new", "other"]);
+        old.tell(RunCommand::HandedOver);
+        assert_eq!((served(&registry).len(), registry.all().len()), (2, 3));
+        registry.remove(&old);
+        assert_eq!(registry.all().len(), 2);
+    }
+
+    #[test]
+    fn a_replaced_form_learns_that_its_address_is_removed() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let registry = registry(directory.path());
+        let [old, new] = ["old", "new"].map(|name| service(&registry, "a", name));
+        registry.add(vec![Arc::clone(&old), Arc::clone(&new), service(&registry, "b", "other")]);
+        old.tell(RunCommand::Drain);
+        let mut removed = Box::pin(registry.address_removed(&old.onion));
+        assert!((&mut removed).now_or_never().is_none());
+        new.tell(RunCommand::Drain);
+        assert!(removed.now_or_never().is_some());
+    }
+
+    #[test]
+    fn what_a_service_was_told_is_not_taken_back() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let one = service(&registry(directory.path()), "a", "one");
+        assert!(one.told(RunCommand::Drain).now_or_never().is_none());
+        one.tell(RunCommand::Drain);
+        one.tell(RunCommand::HandedOver);
+        assert_eq!(one.command(), RunCommand::Drain);
+        assert!(one.told(RunCommand::HandedOver).now_or_never().is_some());
+        assert!(one.take_own().is_some() && one.take_own().is_none());
+    }
+
+    #[test]
+    fn each_service_is_begun_once_and_one_that_has_ended_is_not_begun_again() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let registry = registry(directory.path());
+        let [first, second] = ["a", "b"].map(|key| service(&registry, key, key));
+        registry.add(vec![Arc::clone(&first)]);
+        let (begun, ended) = (Mutex::new(Vec::new()), AtomicUsize::new(0));
+        let mut all = Box::pin(registry.for_each(|one| {
+            begun.lock().expect("no panic").push(one.name().to_owned());
+            async {
+                let one = one;
+                one.told(RunCommand::Stop).await;
+                ended.fetch_add(1, Atomic::Relaxed);
+            }
+        }));
+        let mut turn = |expected: &[&str], done: usize| {
+            assert!((&mut all).now_or_never().is_none(), "it does not end");
+            assert_eq!(*begun.lock().expect("no panic"), expected);
+            assert_eq!(ended.load(Atomic::Relaxed), done);
+        };
+        turn(&["a"], 0);
+        registry.add(vec![second]);
+        turn(&["a", "b"], 0);
+        first.tell(RunCommand::Stop);
+        turn(&["a", "b"], 1);
+        registry.remove(&first);
+        turn(&["a", "b"], 1);
+    }
+}

@@ -1,0 +1,383 @@
+//! Both sides of an upgrade: handing over to a new process, and taking over from an old one.
+
+use std::io;
+use std::os::unix::net::UnixStream;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
+use rustbalance_admin::revocations::OldProcess;
+use rustbalance_admin::upgrade::{HandoverTerms, LinkSuccession, Succession, SuccessionError};
+use rustbalance_components::clients;
+use rustbalance_components::command::RunCommand;
+use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
+use rustbalance_config::DASHBOARD_SERVICE;
+use rustbalance_onion::publish::permit::Reason;
+use rustbalance_runtime as runtime;
+use rustbalance_tor::GuardShare;
+use rustbalance_types::circuit_number;
+use rustbalance_vault::ServiceKeys;
+use tokio::sync::watch;
+
+use super::ration::{creates_left, is_behind, share_guards, share_no_more, shares, slowly, up};
+use super::{AdminHandler, Predecessor, Successor, revocations};
+use crate::components::Components;
+use crate::limits;
+use crate::running::Progress;
+
+impl LinkSuccession for AdminHandler {
+    fn offer_with_links(&self, settings: Option<&str>) -> Result<HandoverTerms, SuccessionError> {
+        if *self.command.borrow() != RunCommand::Serve {
+            return Err(SuccessionError::Ending);
+        }
+        // A change of services that is under way ends first.
+        let _change = self.components.change_lock.lock();
+        if is_changing(&self.components.registry) {
+            return Err(SuccessionError::Changing);
+        }
+        if self.is_beside_predecessor() {
+            return Err(SuccessionError::BesidePredecessor);
+        }
+        self.begin_hand_over()?;
+        tracing::info!("a new process starts, to take over");
+        let (own, creates, rest_ms) = shares(creates_left(&self.components.stacks));
+        match self.links.offer(settings) {
+            // The ration of an upgrade that has just failed would stay otherwise.
+            Ok(()) => share_guards(&self.components.stacks, None),
+            Err(reason) => self.ration(own, reason),
+        }
+        // The new process reads its guards from the disk, where arti writes them once a minute.
+        up(&self.components.stacks).for_each(|stack| stack.store_state());
+        self.has_sent_services.store(false, Ordering::Relaxed);
+        let services = self.components.registry.configured();
+        let services = services.iter().map(|one| one.name());
+        // The dashboard's service has its own key on each machine.
+        let services = services.filter(|name| *name != DASHBOARD_SERVICE);
+        let services = services.map(str::to_owned).collect();
+        Ok(HandoverTerms {
+            state_dir: self.state_dir.path().to_owned(),
+            creates,
+            rest_ms,
+            services,
+            stands_by: stands_by(&self.components.registry),
+        })
+    }
+
+    fn shares_links(&self) -> bool {
+        self.links.are_shared()
+    }
+
+    fn send_links(&self, stream: UnixStream) -> BoxFuture<'static, io::Result<()>> {
+        self.links.send(stream)
+    }
+}
+
+impl Succession for AdminHandler {
+    fn offer(&self) -> Result<HandoverTerms, SuccessionError> {
+        self.offer_with_links(None)
+    }
+
+    fn links(&self) -> Option<&dyn LinkSuccession> {
+        Some(self)
+    }
+
+    fn yield_state(&self) -> Result<(), SuccessionError> {
+        self.state_dir.give_up()?;
+        self.components.cluster.make_room();
+        self.components.control_port.is_yielded.send_replace(true);
+        set_handed_over(&self.components.registry, true);
+        runtime::spawn(revocations::follow_books(Arc::clone(&self.components.registry)));
+        Ok(())
+    }
+
+    fn leave(&self) {
+        tracing::info!("the new process has published: this process ends soon");
+        self.warn_of_unsent_services();
+        self.components.vault.drop_handed_over();
+        if let Err(reason) = self.links.leave() {
+            self.ration(0, reason);
+        }
+        self.command.send_modify(|command| *command = (*command).max(RunCommand::HandedOver));
+    }
+
+    fn drains(&self) -> BoxFuture<'static, ()> {
+        let stacks = Arc::clone(&self.components.stacks);
+        let mut command = self.command.subscribe();
+        let share = (!self.links.are_shared()).then_some(GuardShare::Leaving);
+        async move {
+            let _ = command.wait_for(|command| *command >= RunCommand::Drain).await;
+            share_guards(&stacks, share);
+        }
+        .boxed()
+    }
+
+    fn go_on(&self) -> Result<(), SuccessionError> {
+        // This process still holds the lock, unless `yield_state` has released it.
+        self.state_dir.lock()?;
+        self.links.withdraw();
+        // Before the next descriptor: the new process may have changed the clients.
+        clients::read_all(&self.components.registry);
+        set_handed_over(&self.components.registry, false);
+        self.components.cluster.go_on();
+        self.components.control_port.is_yielded.send_replace(false);
+        let stacks = Arc::clone(&self.components.stacks);
+        let change_lock = Arc::clone(&self.components.change_lock);
+        change_lock.handing_over.store(false, Ordering::Relaxed);
+        // The new process's links may still be open.
+        runtime::spawn(async move { share_no_more(&stacks, &change_lock).await });
+        // The new process may have replaced or removed the socket files.
+        self.went_on.send_replace(());
+        let listeners = &self.components.listeners;
+        for error in listeners.take_over(&listeners.configs()) {
+            tracing::error!("{error}; free the address, and SIGHUP tries again");
+        }
+        tracing::warn!("the new process did not take over: this process continues");
+        Ok(())
+    }
+}
+
+impl AdminHandler {
+    /// Mark the hand-over as begun. The new process may have the keys, so no key can be locked
+    /// until the hand-over ends.
+    fn begin_hand_over(&self) -> Result<(), SuccessionError> {
+        let Components { vault, registry, change_lock, .. } = &self.components;
+        let locks = vault.locks();
+        // Taken, so the refusal comes once: the next new process gets the keys that are open then.
+        let given = vault.locks_at_hand_over.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if given.is_some_and(|then| then != *locks) {
+            return Err(SuccessionError::KeysLocked);
+        }
+        let locked =
+            |one: &Arc<ServiceShared>| matches!(**one.keys.borrow(), ServiceKeys::Locked(_));
+        if vault.unlocker().is_locked() && registry.served().iter().any(locked) {
+            return Err(SuccessionError::Locked);
+        }
+        match change_lock.handing_over.swap(true, Ordering::Relaxed) {
+            true => Err(SuccessionError::Succeeded),
+            false => Ok(()),
+        }
+    }
+
+    /// Limit this old process to so many circuits at once, and to a slow rate after them.
+    fn ration(&self, creates: u64, reason: &str) {
+        tracing::warn!("circuits are rationed, since the links cannot pass: {reason}");
+        share_guards(&self.components.stacks, Some(GuardShare::Old(creates)));
+    }
+
+    /// Connect to the old process, before this one takes a command or a client. No key can be
+    /// locked until the old process has ended. Blocks.
+    pub(crate) fn connect(&self, _: &Predecessor) {
+        self.components.change_lock.beside_predecessor.store(true, Ordering::Relaxed);
+        if let Some(path) = &self.admin_socket {
+            let old_process = self.old_process.get_or_init(|| OldProcess::connect(path));
+            circuit_number::begin_apart_from(old_process.next_serial());
+        }
+    }
+
+    /// Use the old process's links, or else limit this process's share of the guards, which will
+    /// see two links from one address. Call it before the first link opens.
+    pub(crate) async fn begin(&self, predecessor: &Predecessor) -> Result<(), String> {
+        let failed = |error| format!("cannot get the links of the old process: {error}");
+        if let Some(stream) = predecessor.ask_for_links().map_err(failed)? {
+            return self.links.inherit(stream).await.map_err(failed);
+        }
+        let HandoverTerms { creates, rest_ms, .. } = predecessor.offer;
+        let share = GuardShare::New(creates.min(limits::GUARD_CREATES_BURST));
+        share_guards(&self.components.stacks, Some(share));
+        if rest_ms > 0 {
+            tracing::info!("waiting, to stay below the guards' rate limit for new circuits");
+            let rest_ms = rest_ms.min(limits::HANDOVER_REST_MS_MAX);
+            tokio::time::sleep(Duration::from_millis(rest_ms)).await;
+        }
+        Ok(())
+    }
+
+    /// Returns only with an error, when this process has to leave the service to the old one.
+    pub(crate) async fn watch_inherited_links(&self) -> String {
+        self.links.lost_guard(|| self.old_process_runs()).await;
+        "a link to a guard has closed during the upgrade: the old process goes on; try again".into()
+    }
+
+    fn old_process_runs(&self) -> bool {
+        self.old_process.get().is_some_and(|old_process| old_process.is_connected())
+    }
+
+    /// Wait, within a bound, until every instance that fits into one descriptor has an introduction
+    /// point, and no further point waits ahead of the uploads: each would ask for another round.
+    /// Then have the old process release the state directory, and take it.
+    ///
+    /// # Errors
+    /// When the old process still holds the directory.
+    pub(crate) async fn take_over(&self, predecessor: Predecessor) -> Result<Successor, String> {
+        let Components { registry, stacks, .. } = &self.components;
+        let has_points = || registry.all().iter().all(|one| one.service.has_essential_points());
+        let enough = async {
+            while !has_points() || is_behind(stacks) {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        let longest = slowly(registry, limits::HANDOVER_POINTS_SECONDS_MAX);
+        if tokio::time::timeout(longest, enough).await.is_err() {
+            tracing::warn!("introduction points are still missing; taking over anyway");
+        }
+        self.links.settled().await;
+        let mut successor =
+            predecessor.wake().map_err(|error| format!("cannot take over: {error}"))?;
+        if let Err(error) = successor.take().await {
+            // If the old process has died, the directory is free.
+            tracing::warn!("the old process did not release the state directory: {error}");
+        }
+        self.state_dir.lock_soon().await.map_err(|error| format!("cannot take over: {error}"))?;
+        // If this process fails before it is ready, the old one still has its points.
+        defer_points(registry, true);
+        Ok(successor)
+    }
+
+    /// Tell the old process to leave once this one's descriptors are published, and wait for its
+    /// end. Returns only with an error.
+    pub(crate) async fn settle(
+        &self,
+        successor: Successor,
+        progress: &watch::Sender<Progress>,
+    ) -> String {
+        let Components { registry, stacks, change_lock, .. } = &self.components;
+        let revoke = async {
+            match self.old_process.get() {
+                Some(old_process) => revocations::send_changes(old_process, registry).await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            () = revoke => {}
+            replaced = self.replace(successor, progress) => {
+                if let Err(error) = replaced {
+                    return error;
+                }
+            }
+        }
+        change_lock.beside_predecessor.store(false, Ordering::Relaxed);
+        share_no_more(stacks, change_lock).await;
+        tracing::info!("the old process has ended");
+        std::future::pending().await
+    }
+
+    /// The part of [`Self::settle`] until the old process has ended.
+    async fn replace(
+        &self,
+        mut successor: Successor,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<(), String> {
+        let Components { registry, stacks, .. } = &self.components;
+        let longest = slowly(registry, limits::HANDOVER_PUBLISH_SECONDS_MAX);
+        let mut now = progress.subscribe();
+        let may_stand_by = successor.offer.stands_by;
+        let ready = now.wait_for(|now| now.ready || may_stand_by && now.stands_by);
+        let deadline = tokio::time::Instant::now() + longest;
+        let is_ready = tokio::time::timeout_at(deadline, ready).await.is_ok();
+        if !is_ready || !self.wait_for_added_services(deadline).await {
+            let seconds = longest.as_secs();
+            return Err(format!(
+                "nothing was published within {seconds} s: the old process goes on"
+            ));
+        }
+        // While uploads take circuits, the old process serves the clients that hold its descriptor.
+        let behind = async {
+            while is_behind(stacks) {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        };
+        let longest = Duration::from_secs(limits::HANDOVER_UPLOADS_SECONDS_MAX);
+        let _ = tokio::time::timeout(longest, behind).await;
+        #[cfg(feature = "fault-injection")]
+        rustbalance_components::fault::while_unready().await;
+        if *self.command.borrow() != RunCommand::Serve {
+            // This process drains and ends, and the old one goes on with its links and points.
+            return std::future::pending().await;
+        }
+        self.links.take().await;
+        let told = successor.published().await;
+        let is_rationed = !successor.shares_links();
+        if is_rationed && stacks.share().is_none() {
+            share_guards(stacks, Some(GuardShare::New(0)));
+        }
+        defer_points(registry, false);
+        registry.erase_unused_points();
+        self.components.added.erase_unused_files();
+        progress.send_modify(|progress| progress.takes_over = false);
+        match told {
+            Ok(()) => {
+                tracing::info!("took over: the old process ends soon");
+                // Until it drains, the old process serves the clients that hold its descriptor.
+                successor.drains().await;
+                share_guards(stacks, is_rationed.then_some(GuardShare::Serving));
+                tracing::info!("the old process takes no new clients, and drains");
+            }
+            Err(error) => tracing::warn!("the old process does not answer: {error}"),
+        }
+        // A process that is silent, or has given the dialogue up, still has clients and keys.
+        successor.ended().await;
+        while self.old_process_runs() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        Ok(())
+    }
+}
+
+/// Withhold or return the publish permit of every service.
+fn set_handed_over(registry: &ServiceRegistry, handed_over: bool) {
+    for one in registry.all().iter().filter(|one| one.command() == RunCommand::Serve) {
+        let permit = &one.service.publish_right;
+        match handed_over {
+            true => permit.withhold(Reason::HandedOver),
+            false => permit.give_back(Reason::HandedOver),
+        }
+    }
+}
+
+/// Leave the introduction points of every service to the old process, or take them.
+fn defer_points(registry: &ServiceRegistry, is_deferred: bool) {
+    registry.all().iter().for_each(|form| form.service.set_points_deferred(is_deferred));
+}
+
+/// Whether a service waits for its cluster, or has never been reachable.
+fn stands_by(registry: &ServiceRegistry) -> bool {
+    let served = registry.configured();
+    let waits = |one: &Arc<ServiceShared>| {
+        let now = one.publisher.borrow();
+        now.stands_by || !now.is_up
+    };
+    served.is_empty() || served.iter().any(waits)
+}
+
+/// Whether a service is about to be replaced by another form of itself.
+fn is_changing(registry: &ServiceRegistry) -> bool {
+    let serving = registry.all().iter().filter(|one| one.command() == RunCommand::Serve).count();
+    serving > registry.served().len()
+}
+
+#[cfg(test)]
+mod tests {
+    use rustbalance_components::command::RunCommand;
+    use rustbalance_components::registry::testing::{registry, service};
+    use rustbalance_onion::publish::permit::Reason;
+
+    use super::is_changing;
+
+    #[test]
+    fn a_service_changes_until_its_older_form_is_told_to_go() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let registry = registry(directory.path());
+        let [old, other, new] = [("a", "old"), ("b", "other"), ("a", "new")]
+            .map(|(key, name)| service(&registry, key, name));
+        registry.add(vec![std::sync::Arc::clone(&old), other]);
+        assert!(!is_changing(&registry));
+        registry.add(vec![new]);
+        assert!(is_changing(&registry));
+        old.service.publish_right.withhold(Reason::Replaced);
+        old.tell(RunCommand::HandedOver);
+        assert!(!is_changing(&registry));
+    }
+}

@@ -1,0 +1,195 @@
+//! Carries out the commands of the control port.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use rustbalance_components::keys::vault::on_own_thread;
+use rustbalance_config::builder::{PortBuilder, ServiceBuilder};
+use rustbalance_config::limits::POW_QUEUE_RATE_MAX;
+use rustbalance_proxy::config::BackendAddress;
+use rustbalance_torcontrol::{
+    AddOnionError, AddedOnion, Controlled, ListedOnion, OnionRequest, OnionTarget, UploadEvent,
+};
+use rustbalance_types::circuit_number;
+use rustbalance_vault::OnionAddress;
+use tokio::sync::{broadcast, oneshot};
+
+use crate::added::{NewService, ServiceError};
+use crate::admin_handler::AdminHandler;
+use crate::components::Components;
+use crate::control_port::ReloadQueue;
+use crate::limits::{POW_QUEUE_BURST_SECONDS, POW_QUEUE_RATE_DEFAULT};
+
+/// Why a command of the control port was not carried out.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ControlCommandError {
+    #[error(transparent)]
+    Service(#[from] ServiceError),
+    #[error(transparent)]
+    Thread(#[from] io::Error),
+    #[error("{0}")]
+    OldProcess(String),
+    #[error("the configuration was not applied; the log says why")]
+    NotApplied,
+}
+
+pub(super) struct ControlledProcess {
+    pub(super) components: Components,
+    pub(super) admin_handler: Arc<AdminHandler>,
+    pub(super) reloads: ReloadQueue,
+}
+
+impl Controlled for ControlledProcess {
+    type Error = ControlCommandError;
+
+    fn is_single_onion(&self) -> bool {
+        self.components.registry.common().is_single_onion
+    }
+
+    async fn add(&self, request: OnionRequest) -> Result<AddedOnion, AddOnionError> {
+        let refused = |error: &dyn std::error::Error| AddOnionError::Refused(error.to_string());
+        let service = new_service(request);
+        let added = Arc::clone(&self.components.added);
+        match on_own_thread(move || added.add(service)).await.map_err(|error| refused(&error))? {
+            Ok(mut service) => {
+                let address = service.onion().parse().expect("a service has an onion address");
+                Ok(AddedOnion { address, new_key: service.take_key() })
+            }
+            Err(ServiceError::AddressTaken) => Err(AddOnionError::Collision),
+            Err(ServiceError::Invalid(problems)) => {
+                Err(AddOnionError::Invalid(problems.join(". ")))
+            }
+            Err(error) => Err(refused(&error)),
+        }
+    }
+
+    fn added(&self) -> Vec<ListedOnion> {
+        let listed = |(address, ends_with_process): (OnionAddress, bool)| ListedOnion {
+            address,
+            is_detached: !ends_with_process,
+        };
+        self.components.added.addresses().into_iter().map(listed).collect()
+    }
+
+    async fn remove(&self, address: OnionAddress) -> Result<(), ControlCommandError> {
+        let added = Arc::clone(&self.components.added);
+        Ok(on_own_thread(move || added.remove(&address.to_string())).await??)
+    }
+
+    async fn close_circuit(&self, number: u32) -> Result<bool, ControlCommandError> {
+        let circuit = circuit_number::id(number);
+        let closed = self.admin_handler.close_in_either_process(&self.components, circuit).await;
+        closed.map_err(ControlCommandError::OldProcess)
+    }
+
+    fn can_reload(&self) -> bool {
+        self.reloads.is_some()
+    }
+
+    async fn reload(&self) -> Result<(), ControlCommandError> {
+        let (request, answer) = oneshot::channel();
+        if let Some(reloads) = &self.reloads {
+            // A request that the program does not take is dropped, which ends the wait below.
+            let _ = reloads.send(request).await;
+        }
+        match answer.await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(ControlCommandError::NotApplied),
+            Err(_) => Err(ServiceError::Ending.into()),
+        }
+    }
+
+    fn uploads(&self) -> broadcast::Receiver<UploadEvent> {
+        self.components.control_port.uploads.subscribe()
+    }
+}
+
+/// The service for `ADD_ONION`. Its arguments mean what `import torrc` makes of tor's options.
+fn new_service(request: OnionRequest) -> NewService {
+    let mut service = ports(&request).fold(ServiceBuilder::new(""), ServiceBuilder::port);
+    if request.streams_max > 0 {
+        service = service.set("streams_per_circuit_max", i64::from(request.streams_max));
+        if request.closes_circuit {
+            service = service.set("over_limit", "close");
+        }
+    }
+    if request.has_pow {
+        service = service.set("pow", pow_table(&request));
+    }
+    let mut table = service.into_table();
+    // The process chooses the name.
+    table.remove("name");
+    let mut service = NewService::from_table(table);
+    if let Some(key) = request.key {
+        service = service.key(key);
+    }
+    if !request.is_detached {
+        service = service.ends_with_process();
+    }
+    let clients = BTreeSet::from_iter(request.clients);
+    clients.into_iter().fold(service, |service, client| service.client(client.0))
+}
+
+/// Each virtual port, with all of its targets as backends.
+fn ports(request: &OnionRequest) -> impl Iterator<Item = PortBuilder> {
+    let mut ports = BTreeMap::<u16, BTreeSet<String>>::new();
+    for (port, target) in &request.ports {
+        let backend = match target {
+            OnionTarget::Tcp(address) => BackendAddress::Tcp(*address),
+            // The prefix keeps a path that begins with @ from naming an abstract socket.
+            OnionTarget::Unix(path) => BackendAddress::Unix(Path::new(".").join(path)),
+        };
+        ports.entry(*port).or_default().insert(backend.to_string());
+    }
+    let port = |(port, backends): (u16, BTreeSet<String>)| {
+        backends.into_iter().fold(PortBuilder::new(port), PortBuilder::backend)
+    };
+    ports.into_iter().map(port)
+}
+
+/// `[service.pow]`. tor's rate of 0, no limit, becomes the largest; a burst is at least the rate.
+fn pow_table(request: &OnionRequest) -> toml::Table {
+    let rate = match request.pow_queue_rate.unwrap_or(POW_QUEUE_RATE_DEFAULT) {
+        0 => POW_QUEUE_RATE_MAX,
+        rate => rate.min(POW_QUEUE_RATE_MAX),
+    };
+    let burst = request.pow_queue_burst.unwrap_or(rate * POW_QUEUE_BURST_SECONDS);
+    let burst = burst.clamp(rate, POW_QUEUE_RATE_MAX * POW_QUEUE_BURST_SECONDS);
+    toml::Table::from_iter([
+        ("enabled".to_owned(), true.into()),
+        ("queue_rate".to_owned(), rate.into()),
+        ("queue_burst".to_owned(), burst.into()),
+    ])
+}
+
+#[cfg(test)]
+mod tests {
+    use rustbalance_torcontrol::{OnionRequest, OnionTarget};
+    use rustbalance_vault::client_keys::ClientKey;
+
+    use super::new_service;
+    use crate::added::NewService;
+
+    #[test]
+    fn the_arguments_of_add_onion_become_the_keys_of_a_service() {
+        let tcp = OnionTarget::Tcp(([127, 0, 0, 1], 81).into());
+        let request = OnionRequest {
+            ports: vec![(80, tcp.clone()), (80, OnionTarget::Unix("@a".into())), (80, tcp)],
+            clients: vec![ClientKey([9; 32]); 2],
+            streams_max: 3,
+            closes_circuit: true,
+            has_pow: true,
+            pow_queue_rate: Some(10),
+            pow_queue_burst: Some(5),
+            ..OnionRequest::default()
+        };
+        let table = "streams_per_circuit_max = 3\nover_limit = 'close'\n\
+                     pow = { enabled = true, queue_rate = 10, queue_burst = 10 }\n\
+                     port = [{ virtual = 80, backends = ['127.0.0.1:81', 'unix:./@a'] }]";
+        let expected = NewService::from_table(table.parse().expect("the text is TOML"));
+        let expected = expected.client([9; 32]).ends_with_process();
+        assert_eq!(format!("{:?}", new_service(request)), format!("{expected:?}"));
+    }
+}

@@ -1,0 +1,109 @@
+//! The publisher's part where several machines have the key: it announces a round before it uploads
+//! it, and learns what the others have published.
+
+use std::time::{Duration, Instant};
+
+use super::Publisher;
+use super::action::PublisherAction;
+use super::announcement::{AnnouncementDone, Announcing};
+use super::live_periods::Live;
+use super::now::Now;
+use super::round::Round;
+use crate::limits;
+use crate::publish::fence::NotAnnounced;
+use crate::publish::published::Digest;
+use crate::service::permit::Reason;
+
+impl Publisher {
+    pub(super) fn take_announcements(&mut self, now: Instant) -> Vec<PublisherAction> {
+        if self.is_elsewhere() {
+            return Vec::new();
+        }
+        let due = self.periods.rounds_mut().filter_map(|round| round.take_announcement(now));
+        due.map(PublisherAction::Announce).collect()
+    }
+
+    pub(super) fn note_announced(&mut self, done: &AnnouncementDone, now: Now) {
+        let again = now.instant + Duration::from_millis(limits::ANNOUNCE_RETRY_MS);
+        let of_it = |round: &&mut Round| round.number() == done.round;
+        let Some(round) = self.periods.rounds_mut().find(of_it) else { return };
+        let key = round.blinded_id();
+        match &done.end {
+            Ok(()) => round.set_announcing(Announcing::Done),
+            Err(NotAnnounced::OldCounter) => {
+                round.give_up();
+                self.periods.want_of(key, now.instant);
+            }
+            Err(NotAnnounced::NotNow(why)) => {
+                tracing::debug!("a descriptor is not published yet: {why}");
+                round.note_refusal(why.clone());
+                round.set_announcing(Announcing::Waiting(again));
+            }
+        }
+    }
+
+    /// Take in what other machines have published: their counters are exceeded, and their
+    /// descriptors are ours.
+    pub(super) fn learn(&mut self, now: Now) {
+        let Some(fence) = &self.fence else { return };
+        for live in &self.periods.live {
+            let key = live.period.blinded_id();
+            let announced = fence.announced(*key.as_ref());
+            if announced.counter > 0 {
+                self.revisions.note_seen(key, announced.counter, now.seconds());
+            }
+            let documents = announced.documents.into_iter().map(Digest::from);
+            let news: Vec<Digest> =
+                documents.filter(|digest| !self.published.contains(digest)).collect();
+            if !news.is_empty() {
+                self.published.record(news.into_iter(), now.seconds());
+            }
+        }
+    }
+
+    /// Upload nothing more of rounds that another machine has replaced; whether there is one, or a
+    /// period without a round.
+    pub(super) fn give_up_replaced(&mut self) -> bool {
+        let Some(fence) = &self.fence else { return false };
+        let mut is_any = false;
+        for live in &mut self.periods.live {
+            let announced = fence.announced(*live.period.blinded_id().as_ref()).counter;
+            let is_last = |round: &&mut Round| round.revision() == announced;
+            if live.round.as_mut().filter(is_last).is_none() {
+                is_any = true;
+                if let Some(round) = &mut live.round {
+                    round.give_up();
+                }
+            }
+        }
+        is_any
+    }
+
+    /// Whether this machine serves, and waits for its cluster before anything is published.
+    pub(super) fn stands_by(&self) -> bool {
+        let permit = &self.service.publish_right;
+        let waits = [Reason::NotJoined, Reason::Alone].iter().any(|one| permit.is_withheld(*one));
+        waits && self.service.has_points()
+    }
+
+    /// Whether this machine serves, and only leaves publishing to another node.
+    pub(super) fn is_not_drawn(&self) -> bool {
+        let permit = &self.service.publish_right;
+        permit.is_withheld(Reason::NotDrawn)
+            && permit.withheld_count() == 1
+            && self.service.has_points()
+    }
+
+    /// Whether another machine has published every live period, and clients find this one's points.
+    pub(super) fn is_published_by_another(&self) -> bool {
+        let Some(fence) = &self.fence else { return false };
+        let is_published = |live: &Live| {
+            let key = live.period.blinded_id();
+            fence.announced(*key.as_ref()).counter > 0
+        };
+        self.is_elsewhere()
+            && self.service.has_points()
+            && !self.periods.live.is_empty()
+            && self.periods.live.iter().all(is_published)
+    }
+}

@@ -1,0 +1,261 @@
+//! The publisher's loop: waits for an event, tells the publisher the time and the state of Tor's
+//! network, and carries out what it decides. The only part of the publisher that reads a clock,
+//! draws from the system's random numbers, or builds circuits.
+//!
+//! ```text
+//!   points, directory, time ----> event, Now, NetworkView, rng ---> apply (synchronous, pure)
+//!         ^                                                           |
+//!         '---- an upload or a question has ended <---- action <------'
+//! ```
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::{Duration, Instant, SystemTime};
+
+use futures::{StreamExt as _, stream};
+use rustbalance_runtime::{self as runtime, Mailbox};
+use rustbalance_tor::stack::{CircuitPool, TorStack};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tor_linkspec::OwnedCircTarget;
+use tor_netdir::Timeliness;
+
+use super::action::PublisherAction;
+use super::announcement::{Announcement, AnnouncementDone};
+use super::network_view::NetworkView;
+use super::now::Now;
+use super::probe_request::{ProbeRequest, ProbeResult};
+use super::queued_upload::QueuedUpload;
+use super::round::{DueUpload, UploadDone, UploadEnd};
+use super::verification::{HsdirAnswer, Question};
+use super::{Event, Publisher};
+use crate::descriptor::period::ReadKeys;
+use crate::external::remote::probe::{Presence, probe};
+use crate::limits;
+use crate::publish::fence::Fence;
+use crate::publish::hsdir::{self, Held, UploadError};
+use crate::publish::notice::{UploadNotice, UploadObserver, UploadStep};
+use crate::service::Service;
+
+/// How often the loop polls what sends no event: the clock and links.
+const POLL: Duration = Duration::from_secs(limits::PUBLISHER_POLL_SECONDS);
+
+impl Now {
+    fn read() -> Now {
+        Now { instant: Instant::now(), wall: SystemTime::now() }
+    }
+}
+
+/// Tor's network, as the loop uses it.
+#[derive(Clone)]
+struct Network {
+    /// Asked for clock skew, and for guards that refuse.
+    stack: Arc<TorStack>,
+    /// Circuits of the control core.
+    pool: CircuitPool,
+    /// Asked whether an upload is still wanted.
+    service: Arc<Service>,
+    /// Asked where other machines have the key as well.
+    fence: Option<Arc<dyn Fence>>,
+    observer: Option<UploadObserver>,
+    announced: Mailbox<AnnouncementDone>,
+    done: Mailbox<UploadDone>,
+    answers: Mailbox<HsdirAnswer>,
+    /// Results of the partition probe.
+    probe_results: Mailbox<ProbeResult>,
+    /// Bounds how many HSDirs are asked at the same time.
+    questions: Arc<Semaphore>,
+}
+
+impl Publisher {
+    /// Publish for as long as the future is polled, with circuits of this `pool`. Call on the
+    /// control core.
+    pub async fn run(mut self, stack: Arc<TorStack>, pool: CircuitPool) {
+        let network = Network {
+            stack,
+            pool,
+            service: Arc::clone(&self.service),
+            fence: self.fence.clone(),
+            observer: self.observer.clone(),
+            announced: Mailbox::new(limits::ANSWERS_WAITING_MAX),
+            done: Mailbox::new(limits::UPLOADS_ENDED_MAX),
+            answers: Mailbox::new(limits::ANSWERS_WAITING_MAX),
+            probe_results: Mailbox::new(limits::ANSWERS_WAITING_MAX),
+            questions: Arc::clone(&self.questions),
+        };
+        // Clients come to inherited points before any upload.
+        self.note_directory(&network.view(), Instant::now());
+        self.follow_puzzles(Now::read());
+        let mut writer = self.service.begin_point_writer(self.keys.clone(), self.fence.is_some());
+        tokio::join!(self.follow_events(network), writer.run());
+    }
+
+    async fn follow_events(&mut self, network: Network) {
+        let mut directory_events = network.pool.directory().events();
+        let mut event = Event::Directory;
+        loop {
+            network.stack.meet_links().await;
+            let wake = self.take_in(event, &network);
+            event = tokio::select! {
+                () = self.service.points_changed() => Event::Points,
+                Some(_) = directory_events.next() => Event::Directory,
+                Ok(()) = self.keys.changed() => Event::Keys,
+                done = network.announced.recv() => Event::Announced(done),
+                done = network.done.recv() => Event::Done(done),
+                answer = network.answers.recv() => Event::Answer(answer),
+                probe_result = network.probe_results.recv() => Event::ProbeResult(probe_result),
+                () = self.service.check_requests.added() => Event::Tick,
+                () = self.service.publish_right.given_back() => Event::Tick,
+                () = runtime::sleep(wake) => Event::Tick,
+            };
+        }
+    }
+
+    /// Take in an event and begin what is decided; returns how long to sleep if no event comes.
+    fn take_in(&mut self, event: Event, network: &Network) -> Duration {
+        let view = network.view();
+        for action in self.apply(event, Now::read(), &view, &mut rand::rng()) {
+            network.begin(action);
+        }
+        let now = Now::read().instant;
+        let due = self.next_due(now, &view);
+        due.map_or(POLL, |at| at.saturating_duration_since(now).min(POLL))
+    }
+}
+
+impl Network {
+    /// The current state of the network.
+    fn view(&self) -> NetworkView {
+        let clock_skew_ms = self.stack.clock_skew_ms();
+        let proof = clock_skew_ms.and_then(|_| self.stack.proof_of_fast_clock());
+        NetworkView {
+            netdir: self.pool.directory().netdir(Timeliness::Timely).ok(),
+            clock_skew_ms,
+            proof_of_fast_clock: proof.map(|proof| proof.to_string()),
+            unreachable: self.stack.why_unreachable(),
+            is_refused_circuits: self.stack.is_refused_circuits(),
+        }
+    }
+
+    fn begin(&self, action: PublisherAction) {
+        let network = self.clone();
+        runtime::spawn(async move {
+            // A queue is full only when the publisher has stopped and reads no results.
+            match action {
+                PublisherAction::Announce(Announcement { round, key, counter, documents }) => {
+                    let Some(fence) = &network.fence else { return };
+                    let end = fence.announce(key, counter, documents).await;
+                    let _ = network.announced.push(AnnouncementDone { round, end });
+                }
+                PublisherAction::Probe(probe_request) => {
+                    let probe_result = network.probe(probe_request).await;
+                    let _ = network.probe_results.push(probe_result);
+                }
+                PublisherAction::Upload(queued, slot) => {
+                    let done = network.upload(queued, slot).await;
+                    let _ = network.done.push(done);
+                }
+                PublisherAction::Ask(question, to_answer, slot) => {
+                    let Question { hsdir, keys, .. } = *question;
+                    let held = network.held(hsdir, keys).await;
+                    drop(slot);
+                    let _ = network.answers.push(to_answer(held));
+                }
+            }
+        });
+    }
+
+    async fn held(&self, hsdir: OwnedCircTarget, keys: ReadKeys) -> Held {
+        let Service { settings, defence, .. } = &*self.service;
+        hsdir::held(&self.pool, defence, settings.defence.hsdir_bytes_max, hsdir, keys).await
+    }
+
+    async fn probe(&self, probe_request: ProbeRequest) -> ProbeResult {
+        // The semaphore is never closed.
+        let _question = self.questions.acquire().await;
+        match probe_request {
+            ProbeRequest::Hsdir { number, hsdir, keys } => {
+                let held = self.held(hsdir, keys).await;
+                ProbeResult::Hsdir { number, key: keys.blinded, held }
+            }
+            ProbeRequest::Points { number, points } => {
+                // The nodes of a cluster ask their relays for the same limit.
+                let may_limit = self.service.settings.intro_dos.is_some();
+                let asked = stream::iter(points).map(|point| {
+                    let pool = self.pool.clone();
+                    async move { probe(&pool, &point, may_limit).await }
+                });
+                let asked = asked.buffer_unordered(limits::ISLAND_PROBES_MAX);
+                // The first one that is there, or does not answer, ends it.
+                let are_gone = asked.all(async |presence| presence == Presence::Gone).await;
+                ProbeResult::Points { number, are_gone }
+            }
+        }
+    }
+
+    /// Do a step of an upload. The fence is checked each time that the step goes further: a process
+    /// that was stopped, and has lost its permit meanwhile, sends nothing.
+    async fn while_fence_is_open(
+        &self,
+        step: impl Future<Output = Result<(), UploadError>>,
+    ) -> Result<(), UploadError> {
+        let is_closed = || self.fence.as_ref().is_some_and(|fence| !fence.is_open());
+        let closed = poll_fn(|_| if is_closed() { Poll::Ready(()) } else { Poll::Pending });
+        tokio::select! {
+            biased;
+            () = closed => Err(UploadError::NotWanted),
+            result = step => result,
+        }
+    }
+
+    fn notify(&self, notice: Option<UploadNotice>, step: UploadStep) {
+        if let Some((observer, notice)) = self.observer.as_ref().zip(notice) {
+            observer(UploadNotice { step, ..notice });
+        }
+    }
+
+    /// Upload once; after a refusal or a lost receipt, ask the HSDir what it holds.
+    async fn upload(&self, queued: QueuedUpload, slot: OwnedSemaphorePermit) -> UploadDone {
+        // Before the wait for a circuit: a controller gives up once all uploads that it knows of
+        // have failed.
+        let notice = queued.notice();
+        self.notify(notice, UploadStep::Begun);
+        let turn = self.while_fence_is_open(hsdir::upload_turn(&self.pool)).await;
+        let DueUpload { name, hsdir, text, keys } = queued.begin();
+        let result = match turn {
+            Ok(()) if self.service.publish_right.is_elsewhere() => Err(UploadError::NotWanted),
+            Ok(()) => {
+                self.while_fence_is_open(hsdir::upload(&self.pool, hsdir.clone(), text)).await
+            }
+            Err(error) => Err(error),
+        };
+        // Other uploads can begin while this HSDir is asked.
+        drop(slot);
+        let step = match &result {
+            Ok(()) => UploadStep::Taken,
+            Err(UploadError::Refused(_)) => UploadStep::Refused,
+            Err(_) => UploadStep::Failed,
+        };
+        self.notify(notice, step);
+        if let Err(error) = &result {
+            tracing::debug!("upload: {error}");
+        }
+        // Polled only after a refusal or a lost receipt.
+        let held = async {
+            // The semaphore is never closed.
+            let _question = self.questions.acquire().await;
+            self.held(hsdir, keys).await
+        };
+        let signed = |held| match held {
+            Held::Descriptor(held) => Some((keys.blinded, held)),
+            _ => None,
+        };
+        let end = match &result {
+            Ok(()) => UploadEnd::Taken,
+            Err(UploadError::Refused(_)) => UploadEnd::Refused(signed(held.await)),
+            Err(UploadError::NoReceipt(_)) => UploadEnd::NoReceipt(signed(held.await)),
+            Err(_) => UploadEnd::Failed,
+        };
+        UploadDone { name, end, error: result.err().map(|error| error.to_string()) }
+    }
+}

@@ -1,0 +1,216 @@
+//! The publisher's part in rounds: builds them, says which uploads are due, and handles how uploads
+//! end.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use rand::CryptoRng;
+use tor_hscrypto::pk::HsBlindId;
+use tor_netdir::NetDir;
+
+use super::Publisher;
+use super::action::PublisherAction;
+use super::announcement::Announcing;
+use super::live_periods::SuspectHsDir;
+use super::network_view::NetworkView;
+use super::now::Now;
+use super::round::{Round, RoundError, UploadDone, UploadEnd, next_revision};
+use crate::descriptor::spread::{Board, spread};
+use crate::descriptor::{self, DescriptorError, short_name};
+use crate::limits::{ACCEPTED_BY_ALL_SECONDS_MAX, DESCRIPTOR_BYTES_GOOD_MAX};
+use crate::publish::hsdir::HeldDescriptor;
+use crate::status::DescriptorStatus;
+
+impl Publisher {
+    pub(super) fn begin_rounds(&mut self, view: &NetworkView, now: Now, rng: &mut dyn CryptoRng) {
+        // Checked first: without a directory the wanted rounds stay wanted.
+        let Some(netdir) = &view.netdir else { return };
+        for index in self.periods.take_due(now.instant) {
+            self.begin_round(index, netdir, now, rng);
+        }
+    }
+
+    /// Build the descriptor of a new round of a period.
+    fn begin_round(
+        &mut self,
+        index: usize,
+        netdir: &Arc<NetDir>,
+        now: Now,
+        rng: &mut dyn CryptoRng,
+    ) {
+        let readers = self.service.clients.published();
+        match self.build_round(index, netdir, now, rng) {
+            Ok(mut round) => {
+                if self.fence.is_some() {
+                    round.set_announcing(Announcing::Waiting(now.instant));
+                }
+                self.warn_of_size(&round);
+                self.service.note_published_points(round.points());
+                // A removal during the build has left the points that were not published yet.
+                self.service.clients.retire_points_for(readers.as_deref());
+                self.published.record(round.digests(), now.seconds());
+                self.verifier.note_published(now.instant, rng);
+                self.periods.note_begun(index, round, now.instant, rng);
+                self.unwritten_at = None;
+            }
+            Err(error) => {
+                if let Some(more) = self.not_built.say_at(now.instant) {
+                    tracing::error!("cannot build a descriptor: {error}{more}");
+                }
+                if matches!(error, RoundError::Revision(_)) {
+                    self.unwritten_at = Some(now.instant);
+                }
+                self.periods.note_failed(index, &error, now.instant);
+            }
+        }
+    }
+
+    /// Warn where the lines of authorized clients make a descriptor large.
+    fn warn_of_size(&self, round: &Round) {
+        let (bytes, settings) = (round.status().size_bytes, &self.service.settings);
+        if bytes > DESCRIPTOR_BYTES_GOOD_MAX && self.service.is_private() {
+            tracing::warn!(
+                service = settings.name,
+                "the descriptor has {bytes} bytes, and clients with the vanguards add-on refuse \
+                 more than 30,000; lower intro_points_max, or remove clients"
+            );
+        }
+    }
+
+    /// Deal the points and build the documents; with fewer points each, if one is too large.
+    fn build_round(
+        &mut self,
+        index: usize,
+        netdir: &Arc<NetDir>,
+        now: Now,
+        rng: &mut dyn CryptoRng,
+    ) -> Result<Round, RoundError> {
+        let instance_points = self.service.instance_points();
+        let params = netdir.params();
+        let offer = self.service.offer(params);
+        // After the points: those that have come up since a removal go with the list after it.
+        let clients = self.authorized_clients();
+        let settings = &self.service.settings;
+        let number = |value: i32| usize::try_from(value).unwrap_or(1).max(1);
+        let mut board = Board {
+            replicas: number(params.hsdir_n_replicas.get()),
+            asked: number(params.hsdir_spread_fetch.get().min(params.hsdir_spread_store.get())),
+            points_max: usize::from(settings.intro_points_max),
+            may_differ: settings.distinct_descriptors,
+        };
+        let period = self.periods.period(index);
+        let is_urgent = match &self.fence {
+            None => self.periods.runs_out(index, now) || self.is_dead(index),
+            // Another node publishes in place of one whose disk is full, if there is one.
+            Some(fence) => {
+                let key = period.blinded_id();
+                self.is_old(key, fence.announced(*key.as_ref()).counter, now)
+            }
+        };
+        let revision = next_revision(period, &mut self.revisions, netdir, now, is_urgent)?;
+        let is_single_onion = self.is_single_onion();
+        let terms = descriptor::DescriptorTerms {
+            offer: &offer,
+            clients: clients.as_deref(),
+            is_single_onion,
+        };
+        loop {
+            let dealt = spread(&instance_points, board, descriptor::at_same_relay);
+            match Round::build(period, dealt, terms, revision, netdir, now, rng) {
+                Err(RoundError::Descriptor(DescriptorError::TooLarge {
+                    points, bytes, ..
+                })) if points > 1 => {
+                    board.points_max = points - points.div_ceil(4);
+                    let fewer = board.points_max;
+                    tracing::warn!(
+                        "a descriptor with {points} introduction points is too large ({bytes} \
+                         bytes); using at most {fewer} points in each"
+                    );
+                }
+                built => return built,
+            }
+        }
+    }
+
+    /// Whether no point is left that the last descriptor of a period names.
+    fn is_dead(&self, index: usize) -> bool {
+        let round = self.periods.live[index].round.as_ref();
+        round.is_some_and(|round| self.is_gone(round))
+    }
+
+    pub(super) fn take_uploads(&mut self, now: Instant) -> Vec<PublisherAction> {
+        let mut actions = Vec::new();
+        if self.is_elsewhere() {
+            return actions;
+        }
+        let periods = &mut self.periods;
+        self.queued
+            .renew(|older| periods.rounds_mut().find_map(|round| round.take_successor(older, now)));
+        while let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned() {
+            let Some(attempt) = self.periods.take_upload(now) else { break };
+            actions.push(PublisherAction::Upload(self.queued.push(attempt), slot));
+        }
+        actions
+    }
+
+    pub(super) fn note_done(&mut self, done: UploadDone, now: Now, rng: &mut dyn CryptoRng) {
+        let counts = &mut self.uploads;
+        let count = match &done.end {
+            UploadEnd::Taken => &mut counts.taken_total,
+            UploadEnd::Refused(_) => &mut counts.refused_total,
+            UploadEnd::NoReceipt(_) => &mut counts.no_receipt_total,
+            UploadEnd::Failed => &mut counts.failed_total,
+        };
+        *count += 1;
+        if let Some((key, held)) = done.end.held() {
+            self.note_conflict(*key, held, now.seconds());
+        }
+        if let Some(SuspectHsDir { period, relay }) = self.periods.note_done(done, now, rng) {
+            self.verifier.note_suspect(period, relay, now.instant, rng);
+        }
+    }
+
+    /// Report the points that clients find, once all HSDirs that clients ask have each period's
+    /// descriptor. Half of them are enough after [`ACCEPTED_BY_ALL_SECONDS_MAX`].
+    pub(super) fn report_accepted(&self, now: Instant) {
+        let status = self.status.borrow();
+        let patience = Duration::from_secs(ACCEPTED_BY_ALL_SECONDS_MAX);
+        let is_half_enough = self.periods.rounds().all(|round| now >= round.began_at() + patience);
+        let is_accepted = |descriptor: &DescriptorStatus| {
+            descriptor.is_with_clients() || is_half_enough && descriptor.is_accepted()
+        };
+        let mut names = Vec::new();
+        let mut able = self.periods.live.iter().filter(|live| live.can_publish());
+        if self.obstacle.is_none()
+            && !status.by_another
+            && able.all(|live| live.round.is_some())
+            && status.descriptors.iter().all(is_accepted)
+        {
+            let points = self.periods.rounds().flat_map(Round::points);
+            names.extend(points.map(|point| short_name(point.ipt_sid_key())));
+            names.sort_unstable();
+            names.dedup();
+        }
+        self.service.set_accepted_points(names);
+    }
+
+    /// An HSDir has not taken a descriptor, and holds this one: the next counter will be higher.
+    fn note_conflict(&mut self, key: HsBlindId, held: &HeldDescriptor, now_seconds: u64) {
+        let Some(counter) = held.revision else { return };
+        let is_news = self.revisions.note_seen(key, counter, now_seconds);
+        if !is_news || self.published.contains(&held.digest) {
+            return;
+        }
+        match counter {
+            u64::MAX => tracing::error!(
+                "an HSDir holds a foreign descriptor with the maximum revision counter, and will \
+                 refuse this service's descriptors until the time period ends"
+            ),
+            _ => tracing::warn!(
+                "an HSDir holds a descriptor with revision counter {counter}, published by other \
+                 software or by an attacker who has the key; the next descriptor gets a higher \
+                 counter"
+            ),
+        }
+    }
+}
