@@ -1,9 +1,11 @@
 //! The released names below `rustbalance::admin`.
 
 #[cfg(feature = "admin")]
+pub use rustbalance_admin::compat::serve;
+#[cfg(feature = "admin")]
 pub use rustbalance_admin::{
     AdminError, BackendRequest, PathState, PathState as Place, StatusSource, VaultAnswer,
-    VaultCommand as VaultOrder, VaultRefused, VerdictRequest, check, serve,
+    VaultCommand as VaultOrder, VaultRefused, VerdictRequest, check,
 };
 pub use rustbalance_admin::{
     BackendCommand as BackendOrder, CircuitId, ClusterAnswer, ClusterCommand as ClusterOrder,
@@ -17,13 +19,15 @@ pub mod client {
     pub use crate::compat::admin_client::request;
     pub use rustbalance_admin::client::{
         AskError, close_circuit, descriptors, events, log_level, order_backend, order_cluster,
-        order_turbo, order_vault, set_verdict, status, swap, verify,
+        order_turbo, order_vault, set_verdict, swap, verify,
     };
+    pub use rustbalance_admin::compat::status;
 }
 
 #[cfg(feature = "admin")]
 pub mod http {
-    pub use rustbalance_admin::http::{HttpError, check, serve};
+    pub use rustbalance_admin::compat::serve_http as serve;
+    pub use rustbalance_admin::http::{HttpError, check};
 
     pub mod pages {
         pub use rustbalance_admin::http::pages::{
@@ -46,7 +50,7 @@ pub mod metrics {
 
 #[cfg(feature = "admin")]
 pub mod onionbalance {
-    pub use rustbalance_admin::onionbalance::serve;
+    pub use rustbalance_admin::compat::serve_onionbalance as serve;
 }
 
 pub mod status {

@@ -27,12 +27,14 @@ pub mod options {
 
 pub mod preflight {
     pub use rustbalance_node::preflight::{
-        Lasts, StartProblem, check_handlers, check_sources, existing_keys, problems,
+        Lasts, StartProblem, check_handlers, check_sources, existing_keys,
+        problems_without_control_port as problems,
     };
 }
 
 pub mod sizing {
-    pub use rustbalance_host::sizing::{chosen_instances, plan, plan_on};
+    pub use rustbalance_host::compat::plan_configuration_on as plan_on;
+    pub use rustbalance_host::sizing::{chosen_instances, plan};
 
     pub mod choice {
         pub use rustbalance_host::sizing::choice::{ConfiguredCount, TurboSetting};

@@ -28,7 +28,7 @@ pub mod checked {
 }
 
 pub mod explain {
-    pub use rustbalance_config::explain::explain;
+    pub use rustbalance_config::compat::explain;
 }
 
 #[cfg(feature = "cli")]
@@ -58,5 +58,5 @@ pub mod problem {
 }
 
 pub mod restart {
-    pub use rustbalance_config::restart::differences;
+    pub use rustbalance_config::compat::differences;
 }

@@ -15,7 +15,8 @@ pub mod config {
 }
 
 pub mod descriptor {
-    pub use rustbalance_onion::publish::descriptor::{Descriptor, DescriptorError, Offer, build};
+    pub use rustbalance_onion::compat::build_descriptor as build;
+    pub use rustbalance_onion::publish::descriptor::{Descriptor, DescriptorError, Offer};
 }
 
 pub mod eviction {

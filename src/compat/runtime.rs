@@ -48,7 +48,8 @@ pub mod net {
 }
 
 pub mod pinning {
-    pub use rustbalance_host::cpus::{Plan, cpus_beside, plan, plan_on, quota_cpus};
+    pub use rustbalance_host::compat::plan_on;
+    pub use rustbalance_host::cpus::{Plan, cpus_beside, plan, quota_cpus};
     pub use rustbalance_runtime::pinning::{
         PinError, available_cores, pin_current_thread, pin_process, unpin_current_thread,
     };

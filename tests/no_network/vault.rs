@@ -3,7 +3,7 @@
 use rustbalance::{FullConfig, Launch, MasterKey, Passphrase, Running, VaultError};
 use rustbalance_admin::status::KeysState::{self, Locked, Open};
 use rustbalance_vault::file;
-use rustbalance_vault::sealed::{SealTo, seal_with};
+use rustbalance_vault::sealed::{SealTo, seal_at_cost};
 use support::program::{NO_NETWORK, Place};
 
 /// The logarithm of scrypt's work factor: low, so that an unlock takes no second.
@@ -18,7 +18,7 @@ fn write_sealed_key(place: &Place, passphrase: Passphrase) {
     let key = MasterKey::generate();
     key.create_new(&place.path("unsealed.key")).expect("the file is new");
     let bytes = std::fs::read(place.path("unsealed.key")).expect("the file was written");
-    let sealed = seal_with(&bytes, &SealTo::Passphrase(passphrase), SCRYPT_LOG);
+    let sealed = seal_at_cost(&bytes, &SealTo::Passphrase(passphrase), SCRYPT_LOG);
     let path = place.path("sealed.key");
     file::create_new(&path, &sealed.expect("a key can be sealed")).expect("the file is new");
     let address = format!("{}\n", key.onion_address());

@@ -55,7 +55,8 @@ impl DropIn {
 
     /// Its status, once it answers.
     pub fn status(&self) -> Option<Value> {
-        serde_json::to_value(rustbalance_admin::client::status(&self.admin_socket()).ok()?).ok()
+        serde_json::to_value(rustbalance_admin::client::status(&self.admin_socket()).ok()?.process)
+            .ok()
     }
 
     /// Send a signal.

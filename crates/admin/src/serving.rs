@@ -10,7 +10,7 @@
 //! [`StatusSource`].
 
 pub mod client;
-mod compat;
+pub mod compat;
 mod deprecated_lines;
 pub mod http;
 pub mod metrics;
@@ -28,7 +28,7 @@ use futures::future::{BoxFuture, ready};
 use rustbalance_onion::service::clients::ClientsUpdate;
 
 pub use self::requests::{BackendRequest, VaultAnswer, VaultCommand, VaultRefused, VerdictRequest};
-pub use self::server::{AdminError, PathState, check, serve, serve_through_upgrades};
+pub use self::server::{AdminError, PathState, check, serve};
 use crate::status::{self, PublishedDescriptor, PublishedStatus, VerifiedStatus};
 use crate::{
     CircuitId, ClientsAnswer, ClientsCommand, ClientsRefused, ClusterAnswer, ClusterCommand,

@@ -8,7 +8,7 @@ pub const QUEUED_DATA_CELLS_MAX: usize = 127;
 
 /// Streams that wait for that queue are woken when it has no more cells than this: so a stream
 /// writes seldom and much, and few cells move within the queue.
-pub const QUEUED_DATA_CELLS_LOW: usize = 16;
+pub(crate) const QUEUED_DATA_CELLS_LOW: usize = 16;
 
 /// DATA cells that a circuit with congestion control sends at once: half of what a relay queues
 /// for it. Further ones are paced.
@@ -34,7 +34,7 @@ pub(crate) const SHARED_BYTES_MAX: usize = 2 * SHARED_BUFFER_BYTES_MAX;
 pub const GATHER_MS: u64 = 2;
 
 /// They wait until so many circuits have cells: the slots of the narrower vector code.
-pub const GATHERED_CIRCUITS: usize = 4;
+pub(crate) const GATHERED_CIRCUITS: usize = 4;
 
 /// A download is slow if its circuit's shortest round trip is at least so long.
 pub(crate) const SLOW_ROUND_TRIP_MS: u64 = 20 * GATHER_MS;
@@ -66,23 +66,23 @@ pub const HALF_CLOSED_SECONDS: u64 = 120;
 
 /// A circuit whose cells have waited this long for the link counts as blocked in congestion
 /// control.
-pub const BLOCKED_MS: u64 = 100;
+pub(crate) const BLOCKED_MS: u64 = 100;
 
 /// Streams that wait for a window get their turn after this time, if those before them have not
 /// used theirs.
-pub const TURN_MS_MAX: u64 = 100;
+pub(crate) const TURN_MS_MAX: u64 = 100;
 
 /// Empty buffers that an engine keeps for reuse; further ones are freed.
-pub const SPARE_BUFFERS_MAX: usize = 32;
+pub(crate) const SPARE_BUFFERS_MAX: usize = 32;
 
 /// A larger buffer is freed when it is empty.
-pub const SPARE_BUFFER_BYTES_MAX: usize = 256 * 1024;
+pub(crate) const SPARE_BUFFER_BYTES_MAX: usize = 256 * 1024;
 
 /// A buffer with more bytes than this grows to less than three times as many.
 pub(crate) const SMALL_BUFFER_BYTES: usize = 64 * 1024;
 
 /// An engine above its memory limit closes circuits, the largest first, down to this part of it.
-pub const MEMORY_LOW_PERCENT: usize = 90;
+pub(crate) const MEMORY_LOW_PERCENT: usize = 90;
 
 const _: () = assert!(QUANTUM_CELLS_MIN <= QUEUED_DATA_CELLS_LOW);
 const _: () = assert!(QUEUED_DATA_CELLS_LOW < QUEUED_DATA_CELLS_MAX);

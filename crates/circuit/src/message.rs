@@ -86,7 +86,7 @@ impl<'a> Message<'a> {
     }
 
     /// The same for CGO, which only relays speak: they have no message with a stream for us.
-    pub fn of_cgo(cell: &'a Cell) -> Option<Message<'a>> {
+    pub(crate) fn of_cgo(cell: &'a Cell) -> Option<Message<'a>> {
         let data = cell[CGO_DATA_AT..].get(..length_before(CGO_DATA_AT, cell))?;
         Some(Message { command: cell[CGO_COMMAND_AT], stream: 0, data })
     }

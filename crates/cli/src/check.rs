@@ -41,7 +41,7 @@ fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::i
     };
     let file = args.onionbalance.iter().chain(&args.config).next().map(|file| file.display());
     let file = file.expect("a configuration was loaded from one of the files");
-    let found = preflight::full_problems(&config);
+    let found = preflight::problems(&config);
     let mut problems: Vec<String> = crate::logging::check(&config.log).err().into_iter().collect();
     let mut warnings = config.warnings.clone();
     warnings.extend(file_warnings(&config, &found));
@@ -69,7 +69,7 @@ fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::i
         return Ok(EXIT_CONFIG);
     }
     if args.explain {
-        write!(out, "{}", explain::explain_full(&config))?;
+        write!(out, "{}", explain::explain(&config))?;
         writeln!(out, "\n# What keeps other users from the keys:")?;
         // The keys were read before without an error.
         let keys = existing_keys(&config, &Unlocker::closed()).unwrap_or_default();

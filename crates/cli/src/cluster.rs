@@ -85,7 +85,7 @@ pub(crate) fn run(args: &ClusterArgs) -> ExitCode {
 /// Whether the running process is in a cluster that has no node of this name or number.
 fn is_unknown(target: &Target, node: &str) -> bool {
     let status = socket(target).ok().and_then(|socket| client::status(&socket).ok());
-    let members = status.and_then(|status| status.cluster).map(|cluster| cluster.members);
+    let members = status.and_then(|status| status.process.cluster).map(|cluster| cluster.members);
     let is_meant = |member: &NodeStatus| member.node == node || member.member.to_string() == node;
     members.is_some_and(|all| !all.is_empty() && !all.iter().any(is_meant))
 }
@@ -155,7 +155,7 @@ fn status(target: &Target, as_json: bool) -> ExitCode {
     let is_healthy = |status: &Option<ClusterStatus>| {
         status.as_ref().is_some_and(|cluster| cluster.quorum && !lacks_keys(cluster))
     };
-    let ask = |socket: &Path| client::status(socket).map(|status| status.cluster);
+    let ask = |socket: &Path| client::status(socket).map(|status| status.process.cluster);
     let render = |status: &Option<ClusterStatus>| match (as_json, status) {
         (true, status) => json(status),
         (false, Some(status)) => {

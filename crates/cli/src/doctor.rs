@@ -51,7 +51,7 @@ fn configuration_findings(loaded: Option<Result<Config, ConfigError>>) -> Vec<Fi
         Some(Err(error)) => return vec![finding(Grade::Fail, "configuration", error.to_string())],
         None => Config::from_backends(&[], true),
     };
-    let problems = preflight::problems(&config);
+    let problems = preflight::problems_without_control_port(&config);
     let mut findings: Vec<Finding> = problems.iter().map(problem).collect();
     let is_fine = |what: &str| problems.iter().all(|problem| problem.what != what);
     if is_fine("state_dir") {

@@ -122,7 +122,7 @@ fn replace(socket: &Path, args: &SwapArgs) -> Result<String, Failed> {
             |one: &&ServiceStatus| args.service.as_ref().is_none_or(|name| one.name == *name);
         status.services.iter().filter(named).cloned().collect::<Vec<_>>()
     };
-    let before = meant(&client::status(socket)?);
+    let before = meant(&client::status(socket)?.process);
     if let (Some(name), true) = (&args.service, before.is_empty()) {
         return Err(Failed::Unknown(format!("there is no service {name}")));
     }
@@ -136,7 +136,7 @@ fn replace(socket: &Path, args: &SwapArgs) -> Result<String, Failed> {
     loop {
         std::thread::sleep(Duration::from_millis(limits::HYDRA_SWAP_POLL_MS));
         let seconds = begun.elapsed().as_secs_f64();
-        let mut now = client::status(socket)?.services;
+        let mut now = client::status(socket)?.process.services;
         now.retain(|service| swapped.contains(&service.name));
         match (progress(&now, args.instance), begun.elapsed() < longest) {
             (SwapProgress::Done, _) => {

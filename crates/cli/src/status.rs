@@ -16,9 +16,9 @@ use crate::target::socket;
 pub fn run(args: &StatusArgs) -> ExitCode {
     if args.ready {
         let render = |status: &FullStatus| Ok(readiness(status));
-        return show_and_judge(&args.target, client::full_status, render, FullStatus::is_ready);
+        return show_and_judge(&args.target, client::status, render, FullStatus::is_ready);
     }
-    show(&args.target, client::full_status, |status| match args.json {
+    show(&args.target, client::status, |status| match args.json {
         true => json(status),
         false => Ok(human(status)),
     })

@@ -27,7 +27,7 @@ pub fn run(args: &TurboArgs) -> ExitCode {
 }
 
 fn status(target: &Target, as_json: bool) -> ExitCode {
-    let ask = |socket: &Path| client::status(socket).map(|status| status.turbo_status);
+    let ask = |socket: &Path| client::status(socket).map(|status| status.process.turbo_status);
     show(target, ask, |turbo| match as_json {
         true => json(turbo),
         false => Ok(human(turbo)),
@@ -128,7 +128,7 @@ fn wait_for(socket: &Path, wait: &mut Wait) -> Result<(), String> {
             eprintln!("{}", wait.told);
         }
         std::thread::sleep(Duration::from_millis(limits::WATCH_MS));
-        polled = client::status(socket).map(|status| status.turbo_status);
+        polled = client::status(socket).map(|status| status.process.turbo_status);
     }
 }
 

@@ -150,7 +150,7 @@ impl ServiceShared {
             Some(older) => Arc::clone(&older.plane),
             None => {
                 let plane = Plane::with_reach(Vec::new(), common.reach(&settings.name));
-                plane.set_ports_with(ports, &extension.tor_line_ports);
+                plane.set_ports_and_tor_lines(ports, &extension.tor_line_ports);
                 plane.set_circuit_limits(circuit_limits);
                 plane
             }
@@ -160,7 +160,7 @@ impl ServiceShared {
         let overload = Arc::clone(&common.overload);
         let intro_instances = extension.intro_instances;
         let service =
-            common.instances.add_service_with(settings, externals, overload, intro_instances);
+            common.instances.create_service(settings, externals, overload, intro_instances);
         service.pow.iter().for_each(|pow| pow.set_rate_auto(extension.is_queue_rate_auto));
         Ok(Arc::new(ServiceShared {
             service,

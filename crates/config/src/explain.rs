@@ -16,16 +16,11 @@ use crate::keys::{
     RawSingleOnion, RawTurbo, RawVault,
 };
 use crate::kinds::RawTable;
-use crate::settings::{Config, Service};
+use crate::settings::Service;
 use crate::shown::{Shown, quoted_path};
 
-/// As [`explain_full`], with the defaults of the keys that `config` cannot carry.
-pub fn explain(config: &Config) -> String {
-    explain_full(&config.clone().into())
-}
-
 /// Print a configuration.
-pub fn explain_full(config: &FullConfig) -> String {
+pub fn explain(config: &FullConfig) -> String {
     let mut text = String::new();
     write_config(config, &mut text).expect("a String takes all that is written to it");
     text

@@ -193,7 +193,7 @@ mod tests {
     use super::FullConfig;
     use crate::Config;
     use crate::builder::{ConfigBuilder, PortBuilder, ServiceBuilder};
-    use crate::explain::explain_full;
+    use crate::explain::explain;
 
     /// Two services, with these values of `hostname_file`.
     fn with_files(files: [Option<&str>; 2]) -> ConfigBuilder {
@@ -212,7 +212,7 @@ mod tests {
         let full = builder.build_full().expect("the keys are right");
         assert_eq!(full.extension.service("shop").hostname_file, None);
         assert_eq!(full.extension.service("wiki").hostname_file, Some("/srv/hostname".into()));
-        let text = explain_full(&full);
+        let text = explain(&full);
         let file = Path::new("/etc/rustbalance.toml");
         let again = FullConfig::from_text(&text, file).expect("what is printed can be read");
         assert_eq!(again.extension, full.extension);
@@ -236,7 +236,7 @@ mod tests {
         let builder = ConfigBuilder::new("/srv/state").service(service);
         let full = builder.build_full().expect("the keys are right");
         assert_eq!(full.extension.service("shop").tor_line_ports, [81].into());
-        let again = FullConfig::from_text(&explain_full(&full), Path::new("/etc/rustbalance.toml"));
+        let again = FullConfig::from_text(&explain(&full), Path::new("/etc/rustbalance.toml"));
         assert_eq!(again.expect("what is printed can be read").extension, full.extension);
         let error = builder.build().expect_err("`Config` has no such version");
         let keys: Vec<&str> = error.problems().iter().map(|found| &*found.key).collect();

@@ -19,7 +19,7 @@ pub mod address;
 pub mod builder;
 mod characters;
 pub mod checked;
-mod compat;
+pub mod compat;
 mod declaration;
 pub mod explain;
 pub mod full;

@@ -6,7 +6,7 @@ use std::path::Path;
 use toml::Value;
 
 use crate::checked::from_raw;
-use crate::explain::explain_full;
+use crate::explain::explain;
 use crate::full::{ConfigExtension, FullConfig};
 use crate::limits::CONFIG_FILE_BYTES_MAX;
 use crate::problem::{ConfigError, Problem};
@@ -74,7 +74,7 @@ impl TryFrom<FullConfig> for Config {
         }
         // `check --explain` prints every key, so the lost keys are those that it prints otherwise.
         let printed = |config: &FullConfig| {
-            explain_full(config).parse().map_or(Value::Boolean(false), Value::Table)
+            explain(config).parse().map_or(Value::Boolean(false), Value::Table)
         };
         let carried = FullConfig::from(full.config.clone());
         let mut keys = differing_keys("", &printed(&full), Some(&printed(&carried)));

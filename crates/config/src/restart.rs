@@ -7,16 +7,10 @@ use crate::keys::{
 };
 use crate::kinds::RawTable;
 use crate::schema::{Effect, ExampleLine, Key, Table};
-use crate::settings::Config;
-
-/// As [`full_differences`], with the defaults of the keys that a `Config` cannot carry.
-pub fn differences(before: &Config, now: &Config) -> Vec<String> {
-    full_differences(&before.clone().into(), &now.clone().into())
-}
 
 /// The changes that take effect only at the next start: their keys, or the table's heading if that
 /// holds for all of its keys.
-pub fn full_differences(before: &FullConfig, now: &FullConfig) -> Vec<String> {
+pub fn differences(before: &FullConfig, now: &FullConfig) -> Vec<String> {
     let mut found = differing::<RawConfig>(before, now);
     found.extend(differing::<RawTurbo>(before, now));
     found.extend(differing::<RawHydra>(before, now));

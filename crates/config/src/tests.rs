@@ -409,7 +409,7 @@ fn remote_instances_are_addresses_with_a_name_and_a_weight() {
     assert_eq!((remotes[1].weight, remotes[1].probe), (1, true));
     assert_eq!(service.settings.remote_interval.min.as_secs(), 60);
     assert_eq!(config.turbo.instance_count(8), 0);
-    let again = explain::explain_full(&config);
+    let again = explain::explain(&config);
     assert!(again.contains(other) && again.contains("probe = false"), "{again}");
 
     let wrong = |tables: &str, line, key| problem(&format!("{MINIMAL}{tables}"), line, key);
@@ -537,9 +537,9 @@ mode = "lite"
 "#;
     for text in [MINIMAL, all, EXAMPLE] {
         let config = good(text);
-        let printed = explain::explain_full(&config);
+        let printed = explain::explain(&config);
         let again = good(&printed);
-        assert_eq!(explain::explain_full(&again), printed);
+        assert_eq!(explain::explain(&again), printed);
         assert_eq!(again.state_dir, config.state_dir);
         assert_eq!(again.turbo, config.turbo);
         assert_eq!(format!("{:?}", again.arti), format!("{:?}", config.arti));
@@ -557,7 +557,7 @@ fn explain_keeps_passwords_and_bridges_to_itself() {
         "{MINIMAL}[arti]\nproxy.outbound_proxy = \"socks5://user:hunter2@10.0.0.1:1080\"\n\
          [arti.bridges]\nenabled = true\nbridges = [\"192.0.2.1:443 0123456789abcdef\"]\n"
     );
-    let printed = explain::explain_full(&good(&text));
+    let printed = explain::explain(&good(&text));
     assert!(printed.contains("socks5://[redacted]@10.0.0.1:1080"), "{printed}");
     assert!(printed.contains("enabled = true"), "{printed}");
     assert!(!printed.contains("hunter2") && !printed.contains("192.0.2.1"), "{printed}");
@@ -571,7 +571,7 @@ fn relative_paths_are_below_the_files_directory_and_become_absolute() {
                 virtual = 80\nbackends = [\"unix:app.sock\"]\n";
     let config = Config::from_text(text, Path::new("sub/rustbalance.toml")).expect("it is right");
     assert_eq!(config.state_dir, here.join("sub/state"));
-    let printed = explain::explain(&config);
+    let printed = explain::explain(&config.clone().into());
     let elsewhere = Config::from_text(&printed, Path::new("/etc/effective.toml"));
     let elsewhere = elsewhere.unwrap_or_else(|error| panic!("{error}"));
     assert_eq!(elsewhere.state_dir, config.state_dir);

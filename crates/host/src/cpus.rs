@@ -68,16 +68,11 @@ pub fn quota_cpus() -> Option<f64> {
 /// others, and all would choose the same ones.
 pub fn plan(instances: Option<usize>, explicit: Option<&[usize]>) -> Plan {
     remember_available_cores();
-    plan_in(&available_topology(), quota_cpus(), instances, explicit)
-}
-
-/// [`plan`] for a process that may use these CPUs, without a quota.
-pub fn plan_on(cpus: &[usize], instances: Option<usize>, explicit: Option<&[usize]>) -> Plan {
-    plan_in(&Topology::read(Path::new("/"), cpus), None, instances, explicit)
+    plan_for_topology(&available_topology(), quota_cpus(), instances, explicit)
 }
 
 /// [`plan`] for a machine with these CPUs and this quota.
-pub fn plan_in(
+pub(crate) fn plan_for_topology(
     topology: &Topology,
     quota: Option<f64>,
     instances: Option<usize>,
@@ -166,24 +161,24 @@ fn quota_of(group: &Path) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Plan, Topology, cpus_beside, plan_in, quota_below};
+    use super::{Plan, Topology, cpus_beside, plan_for_topology, quota_below};
 
     /// Without a quota.
     fn plan_for(cpus: &[usize], instances: Option<usize>, explicit: Option<&[usize]>) -> Plan {
-        plan_in(&Topology::flat(cpus), None, instances, explicit)
+        plan_for_topology(&Topology::flat(cpus), None, instances, explicit)
     }
 
     #[test]
     fn a_quota_bounds_the_instances_unless_their_number_is_given() {
         let eight = Topology::flat(&[0, 1, 2, 3, 4, 5, 6, 7]);
-        let plan = plan_in(&eight, Some(1.5), None, None);
+        let plan = plan_for_topology(&eight, Some(1.5), None, None);
         assert_eq!((plan.control, plan.data), (None, vec![1, 2]));
         assert!(plan.warnings[0].contains("1.5 CPUs"), "{:?}", plan.warnings);
-        let plan = plan_in(&eight, Some(0.2), None, None);
+        let plan = plan_for_topology(&eight, Some(0.2), None, None);
         assert_eq!(plan.data, vec![1]);
-        let plan = plan_in(&eight, Some(1.5), Some(3), None);
+        let plan = plan_for_topology(&eight, Some(1.5), Some(3), None);
         assert_eq!((plan.data, plan.warnings.len()), (vec![1, 2, 3], 1));
-        let plan = plan_in(&eight, Some(8.0), None, None);
+        let plan = plan_for_topology(&eight, Some(8.0), None, None);
         assert!(plan.warnings.is_empty(), "{:?}", plan.warnings);
     }
 

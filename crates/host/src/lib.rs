@@ -6,6 +6,7 @@
 //! | [`tune`] | compares the kernel's settings with `tuning/*.toml`, and changes them |
 //! | [`doctor`] | finds what would go wrong on this machine |
 
+pub mod compat;
 pub mod cpus;
 pub mod doctor;
 pub mod limits;

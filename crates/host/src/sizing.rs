@@ -3,8 +3,6 @@
 
 pub mod choice;
 
-use std::path::Path;
-
 use rustbalance_config::{Config, InstanceCount, Turbo};
 use rustbalance_onion::status::Engine;
 use rustbalance_runtime::pinning;
@@ -46,16 +44,11 @@ pub fn plan(config: &Config) -> Plan {
     plan_for(&turbo_now(config))
 }
 
-/// [`plan`] for a process that may use these CPUs, without a bound on their time.
-pub fn plan_on(config: &Config, cpus: &[usize]) -> Plan {
-    plan_in(config, &Topology::read(Path::new("/"), cpus), None)
-}
-
 /// [`plan`] for a process with these CPUs and this quota of their time.
-pub(crate) fn plan_in(config: &Config, topology: &Topology, quota: Option<f64>) -> Plan {
+pub(crate) fn plan_for_topology(config: &Config, topology: &Topology, quota: Option<f64>) -> Plan {
     let turbo = turbo_now(config);
     let cores = cores_wanted(&turbo, topology.order().len());
-    let plan = crate::cpus::plan_in(topology, quota, cores, turbo.cores.as_deref());
+    let plan = crate::cpus::plan_for_topology(topology, quota, cores, turbo.cores.as_deref());
     if turbo.pin { plan } else { plan.unpinned() }
 }
 

@@ -129,9 +129,7 @@ impl AdminHandler {
             return std::future::pending().await;
         }
         let (source, went_on) = (Arc::clone(self) as _, self.went_on.subscribe());
-        match rustbalance_admin::serve_through_upgrades(path, path_state(replace), source, went_on)
-            .await
-        {
+        match rustbalance_admin::serve(path, path_state(replace), source, went_on).await {
             Ok(()) => std::future::pending().await,
             Err(error) => error.to_string(),
         }
@@ -154,8 +152,7 @@ impl AdminHandler {
         let mut logged = String::new();
         loop {
             let went_on = self.went_on.subscribe();
-            let ended =
-                onionbalance::serve_through_upgrades(path, path_state, &source, went_on).await;
+            let ended = onionbalance::serve(path, path_state, &source, went_on).await;
             let error = ended.err().map(|error| error.to_string()).unwrap_or_default();
             // The error's text is written for the admin socket.
             let error = error.replace("the admin socket", "the socket");

@@ -71,9 +71,8 @@ pub(crate) enum Neighbour {
     Predecessor,
 }
 
-/// Everything that would keep the binary from a start with this configuration and without passed
-/// sockets.
-pub fn problems(config: &Config) -> Vec<StartProblem> {
+/// As [`problems`], without those of the control port, whose keys a `Config` cannot carry.
+pub fn problems_without_control_port(config: &Config) -> Vec<StartProblem> {
     let (handlers, sockets) = (Handlers::default(), PassedSockets::default());
     let (mut problems, _) =
         check(&config.clone().into(), &handlers, &sockets, Neighbour::Absent, &Unlocker::closed());
@@ -85,9 +84,10 @@ pub fn problems(config: &Config) -> Vec<StartProblem> {
     problems
 }
 
-/// As [`problems`], with those of the keys that a `Config` cannot carry.
-pub fn full_problems(config: &FullConfig) -> Vec<StartProblem> {
-    let mut found = problems(config);
+/// Everything that would keep the binary from a start with this configuration and without passed
+/// sockets.
+pub fn problems(config: &FullConfig) -> Vec<StartProblem> {
+    let mut found = problems_without_control_port(config);
     let runs = found.iter().any(|problem| problem.lasts == Lasts::Running);
     let neighbour = if runs { Neighbour::Predecessor } else { Neighbour::Absent };
     found.extend(control_problem(config, neighbour));

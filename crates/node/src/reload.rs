@@ -136,7 +136,7 @@ impl Running {
             tell(Notice::Warning(warning));
         }
         if let Some(before) = &self.started_with {
-            for key in restart::full_differences(before, config) {
+            for key in restart::differences(before, config) {
                 let text = format!("{key}: the change takes effect after a restart");
                 tell(Notice::Warning(text));
             }
@@ -291,7 +291,7 @@ fn change_services(
     }
     for (plane, (name, ports, tor_line_ports, circuit_limits)) in ports {
         plane.rename_service(&name);
-        plane.set_ports_with(ports, &tor_line_ports);
+        plane.set_ports_and_tor_lines(ports, &tor_line_ports);
         plane.set_circuit_limits(circuit_limits);
     }
     for gone in all.iter().filter(|one| !kept.contains(&one.onion)) {

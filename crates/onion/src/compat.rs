@@ -1,18 +1,49 @@
-//! Methods of a release, as forwards. Rust allows them only in the crate of their type.
+//! The released shapes of functions and methods that have changed since. Rust allows methods only
+//! in the crate of their type.
 
 use std::num::NonZeroU8;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Instant, SystemTime};
 
+use rand::CryptoRng;
 use rustbalance_types::overload::Overload;
 use rustbalance_types::role::Role;
 use rustbalance_types::stream::CircuitId;
+use tor_netdir::params::NetParameters;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
+use crate::descriptor::period::PeriodKeys;
+use crate::descriptor::{self, Descriptor, DescriptorError, Offer};
 use crate::service::permit::Reason;
 use crate::status::ExternalState;
 use crate::table::{LocalInstance, OwnPoints};
 use crate::{ExternalConfig, ExternalInstance, InstanceEntry, Instances, Service, ServiceSettings};
+
+/// [`descriptor::build`] for a public, anonymous service.
+pub fn build_descriptor(
+    period: &PeriodKeys,
+    points: &[(usize, IntroPointDesc)],
+    revision: u64,
+    offer: &Offer,
+    params: &NetParameters,
+    now: SystemTime,
+    rng: &mut dyn CryptoRng,
+) -> Result<Descriptor, DescriptorError> {
+    descriptor::build(period, points, revision, offer, params, now, rng)
+}
+
+#[doc(hidden)]
+impl Instances {
+    /// A service with introduction points on every instance.
+    pub fn add_service(
+        &self,
+        settings: ServiceSettings,
+        externals: Vec<ExternalConfig>,
+        overload: Arc<Overload>,
+    ) -> Arc<Service> {
+        self.create_service(settings, externals, overload, None)
+    }
+}
 
 #[doc(hidden)]
 impl Service {

@@ -81,7 +81,7 @@ pub struct Offer {
 
 /// The contents that all descriptors of a round have besides their points.
 #[derive(Clone, Copy)]
-pub(crate) struct DescriptorTerms<'a> {
+pub struct DescriptorTerms<'a> {
     /// The features that the instances support.
     pub(crate) offer: &'a Offer,
     /// The clients that can read them; `None` for everybody.
@@ -180,32 +180,20 @@ fn line_keys(
 
 /// Build and sign the descriptor of one period, with the period's credentials. `points` come with
 /// the numbers of their instances, at most [`limits::INTRO_POINTS_MAX`] of them. `rng` makes the
-/// keys of the encrypted layers.
+/// keys of the encrypted layers. An [`Offer`] as `terms` means a public, anonymous service.
 ///
 /// # Errors
 /// [`DescriptorError`].
-pub fn build(
+pub fn build<'a>(
     period: &PeriodKeys,
     points: &[(usize, IntroPointDesc)],
     revision: u64,
-    offer: &Offer,
-    params: &NetParameters,
-    now: SystemTime,
-    rng: &mut dyn CryptoRng,
-) -> Result<Descriptor, DescriptorError> {
-    build_for(period, points, revision, offer.into(), params, now, rng)
-}
-
-/// [`build`], on these terms.
-pub(crate) fn build_for(
-    period: &PeriodKeys,
-    points: &[(usize, IntroPointDesc)],
-    revision: u64,
-    DescriptorTerms { offer, clients, is_single_onion }: DescriptorTerms<'_>,
+    terms: impl Into<DescriptorTerms<'a>>,
     params: &NetParameters,
     now: SystemTime,
     mut rng: &mut dyn CryptoRng,
 ) -> Result<Descriptor, DescriptorError> {
+    let DescriptorTerms { offer, clients, is_single_onion } = terms.into();
     let count = points.len();
     if count > usize::from(limits::INTRO_POINTS_MAX) {
         return Err(DescriptorError::TooManyPoints { count, max: limits::INTRO_POINTS_MAX });

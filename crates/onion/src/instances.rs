@@ -95,19 +95,10 @@ impl Instances {
         self.now.subscribe()
     }
 
-    /// A service that runs on every instance, also on those added later.
-    pub fn add_service(
-        &self,
-        settings: ServiceSettings,
-        externals: Vec<ExternalConfig>,
-        overload: Arc<Overload>,
-    ) -> Arc<Service> {
-        self.add_service_with(settings, externals, overload, None)
-    }
-
-    /// As [`Self::add_service`]; at most `holders_max` instances keep introduction points.
+    /// A service that runs on every instance, also on those added later. At most `holders_max`
+    /// instances keep introduction points.
     #[doc(hidden)]
-    pub fn add_service_with(
+    pub fn create_service(
         &self,
         settings: ServiceSettings,
         externals: Vec<ExternalConfig>,

@@ -30,7 +30,7 @@
 //! the master key signs the only descriptor. [External instances](external) report points with keys
 //! of their own; the publisher merges those points like all others.
 
-mod compat;
+pub mod compat;
 pub mod config;
 pub mod defence;
 pub mod descriptor;

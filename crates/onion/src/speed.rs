@@ -126,8 +126,12 @@ impl MeasuredService {
     fn new(threads: u16, queue_rate: u32) -> MeasuredService {
         let pow = PowSettings { enabled: true, queue_rate, queue_burst: queue_rate };
         let settings = ServiceSettings { pow, ..ServiceSettings::new("speed") };
-        let service =
-            Instances::new(threads, threads).add_service(settings, Vec::new(), Arc::default());
+        let service = Instances::new(threads, threads).create_service(
+            settings,
+            Vec::new(),
+            Arc::default(),
+            None,
+        );
         service.subcredentials.set(PERIODS.map(Subcredential::from).to_vec());
         service.local_instances().iter().for_each(|local| local.set_alive(true));
         MeasuredService(service)

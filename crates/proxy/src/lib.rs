@@ -122,13 +122,13 @@ impl Plane {
     pub fn set_ports(&self, ports: Vec<PortConfig>) {
         let before = self.ports();
         let kept = before.iter().filter(|port| port.has_tor_line);
-        self.set_ports_with(ports, &kept.map(|port| port.config.virtual_first).collect());
+        self.set_ports_and_tor_lines(ports, &kept.map(|port| port.config.virtual_first).collect());
     }
 
     /// As [`Plane::set_ports`]. The ports that begin at one of `tor_line_ports` write version 1 of
     /// the PROXY header as C tor does.
     #[doc(hidden)]
-    pub fn set_ports_with(&self, ports: Vec<PortConfig>, tor_line_ports: &BTreeSet<u16>) {
+    pub fn set_ports_and_tor_lines(&self, ports: Vec<PortConfig>, tor_line_ports: &BTreeSet<u16>) {
         let mut place = self.ports.write().unwrap_or_else(PoisonError::into_inner);
         let port = |config: PortConfig| {
             let same: Vec<&Port> =

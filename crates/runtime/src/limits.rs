@@ -54,7 +54,7 @@ pub(crate) const PIECE_QUICK_MS: u64 = 100;
 
 /// The most that a backlogged link receives at a time: the windows of several uploads, which then
 /// share the vector code. The pool keeps no larger vector.
-pub const LINK_PIECE_BYTES_MAX: usize = 256 * 1024;
+pub(crate) const LINK_PIECE_BYTES_MAX: usize = 256 * 1024;
 
 /// A smaller vector that a writer hands to a socket is copied.
 pub(crate) const SOCKET_ADOPTED_BYTES_MIN: usize = 4 * 1024;

@@ -1,7 +1,7 @@
 //! The circuits that `rustbalance_onion` asks for and that carry no client's streams:
 //!
-//! * [`CircuitPool::establish_point`]: the circuit of an introduction point; passes on what comes
-//!   through it;
+//! * [`CircuitPool::build_point_circuit`]: the circuit of an introduction point; once established,
+//!   it passes on what comes through it;
 //! * [`CircuitPool::introduce`]: INTRODUCE1 to a point of another instance;
 //! * [`CircuitPool::ask_hsdir`]: one directory request.
 //!

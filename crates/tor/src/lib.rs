@@ -8,6 +8,7 @@
 
 mod advance_builds;
 pub mod circuits;
+mod compat;
 pub mod config;
 mod direct;
 mod directory;

@@ -183,11 +183,11 @@ impl fmt::Debug for Opener {
 /// [`SealedError::Seal`], also for a passphrase of several lines; [`SealedError::NoPassphrase`] for
 /// one of which nothing is visible.
 pub fn seal(contents: &[u8], to: &SealTo) -> Result<Vec<u8>, SealedError> {
-    seal_with(contents, to, SCRYPT_LOG_NEW)
+    seal_at_cost(contents, to, SCRYPT_LOG_NEW)
 }
 
 /// [`seal`], with 2^`log` as scrypt's work for a passphrase.
-pub fn seal_with(contents: &[u8], to: &SealTo, log: u8) -> Result<Vec<u8>, SealedError> {
+pub fn seal_at_cost(contents: &[u8], to: &SealTo, log: u8) -> Result<Vec<u8>, SealedError> {
     let failed = |error: &dyn fmt::Display| SealedError::Seal(error.to_string());
     let of_passphrase;
     let recipients: Vec<&dyn age::Recipient> = match to {

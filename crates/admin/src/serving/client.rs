@@ -12,9 +12,7 @@ use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use super::requests::{BackendRequest, VaultAnswer, VaultCommand, VerdictRequest};
-use super::status::{
-    EventStatus, FullStatus, ProcessStatus, PublishedStatus, TurboStatus, VerifiedStatus,
-};
+use super::status::{EventStatus, FullStatus, PublishedStatus, TurboStatus, VerifiedStatus};
 use super::{CircuitId, ClusterAnswer, ClusterCommand, SwapAnswer, SwapRequest, TurboCommand};
 use crate::{
     ClientsAnswer, ClientsCommand, ClusterVaultAnswer, ClusterVaultCommand, SecretText, limits,
@@ -95,12 +93,7 @@ pub enum AskError {
 }
 
 /// Ask for the status.
-pub fn status(path: &Path) -> Result<ProcessStatus, AskError> {
-    get(path, "/api/v1/status")
-}
-
-/// Ask for the status with its later fields.
-pub fn full_status(path: &Path) -> Result<FullStatus, AskError> {
+pub fn status(path: &Path) -> Result<FullStatus, AskError> {
     get(path, "/api/v1/status")
 }
 
@@ -232,7 +225,7 @@ pub fn command_clients(path: &Path, command: &ClientsCommand) -> Result<ClientsA
 }
 
 /// A `GET` that the server answers at once.
-fn get<T: DeserializeOwned>(path: &Path, target: &str) -> Result<T, AskError> {
+pub(super) fn get<T: DeserializeOwned>(path: &Path, target: &str) -> Result<T, AskError> {
     ask(path, &format!("GET {target}"), "", limits::ADMIN_SECONDS_MAX)
 }
 

@@ -1,8 +1,51 @@
-//! Forwards for released fields, which Rust allows only in the crate of their type.
+//! The released shapes of functions that have changed since, for `src/compat/`; and forwards for
+//! released fields, which Rust allows only in the crate of their type.
 
+use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
+use std::path::Path;
+use std::sync::Arc;
 
+use tokio::sync::watch;
+
+use super::client::{self, AskError};
+use super::http::{self, HttpError};
 use super::upgrade::{HandoverTerms, Predecessor};
+use super::{AdminError, PathState, StatusSource, onionbalance, server};
+use crate::status::ProcessStatus;
+
+/// [`server::serve`], for a process that never goes on after a failed upgrade.
+pub async fn serve(
+    path: &Path,
+    path_state: PathState,
+    source: Arc<dyn StatusSource>,
+) -> Result<(), AdminError> {
+    server::serve(path, path_state, source, watch::channel(()).1).await
+}
+
+/// [`onionbalance::serve`], for a process that never goes on after a failed upgrade.
+pub async fn serve_onionbalance(
+    path: &Path,
+    path_state: PathState,
+    source: &Arc<dyn StatusSource>,
+) -> Result<(), AdminError> {
+    onionbalance::serve(path, path_state, source, watch::channel(()).1).await
+}
+
+/// [`http::serve`], without further host names.
+pub async fn serve_http(
+    place: (SocketAddr, &str),
+    state_dir: &Path,
+    source: Arc<dyn StatusSource>,
+    drains: impl Future<Output = ()>,
+) -> Result<(), HttpError> {
+    http::serve(Vec::new(), place, state_dir, source, drains).await
+}
+
+/// [`client::status`], without the fields for which [`ProcessStatus`] has no place.
+pub fn status(path: &Path) -> Result<ProcessStatus, AskError> {
+    client::get(path, "/api/v1/status")
+}
 
 /// `predecessor.state_dir` is `predecessor.offer.state_dir`.
 #[doc(hidden)]

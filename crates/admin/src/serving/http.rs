@@ -87,25 +87,16 @@ pub fn check(address: SocketAddr) -> Result<(), HttpError> {
     listener.map(drop).map_err(|source| HttpError::Listen { address, source })
 }
 
-/// Answer requests for as long as the future is polled; then every connection ends. `place` is the
-/// TCP address, and the file name of the socket to which the dashboard's onion service leads:
-/// another user could take a TCP port that is free for a moment, but not that socket. The socket
-/// and the tokens are in `state_dir`, which this process has to own. Live pages end when `drains`
-/// is ready, since they would keep the process from ending.
+/// Answer requests for as long as the future is polled; then every connection ends. `address` is
+/// the TCP address, and `socket` the file name of the socket to which the dashboard's onion service
+/// leads: another user could take a TCP port that is free for a moment, but not that socket. The
+/// socket and the tokens are in `state_dir`, which this process has to own. Live pages end when
+/// `drains` is ready, since they would keep the process from ending. `hosts` are further host
+/// names.
 ///
 /// # Errors
 /// [`HttpError`], at the start.
 pub async fn serve(
-    place: (SocketAddr, &str),
-    state_dir: &Path,
-    source: Arc<dyn StatusSource>,
-    drains: impl Future<Output = ()>,
-) -> Result<(), HttpError> {
-    serve_as(Vec::new(), place, state_dir, source, drains).await
-}
-
-/// [`serve`], under these further host names.
-pub async fn serve_as(
     hosts: Vec<String>,
     (address, socket): (SocketAddr, &str),
     state_dir: &Path,

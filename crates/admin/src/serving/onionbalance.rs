@@ -66,19 +66,12 @@ enum Instance {
 
 /// Answer for as long as the future is polled; the socket goes away with it.
 ///
+/// `went_on` changes when this process goes on after an upgrade that has failed: a
+/// socket that is not ours any more is made again, unless OnionBalance itself has it by then.
+///
 /// # Errors
 /// [`AdminError`], at the start.
 pub async fn serve(
-    path: &Path,
-    path_state: PathState,
-    source: &Arc<dyn StatusSource>,
-) -> Result<(), AdminError> {
-    serve_through_upgrades(path, path_state, source, watch::channel(()).1).await
-}
-
-/// As [`serve`]. `went_on` changes when this process goes on after an upgrade that has failed: a
-/// socket that is not ours any more is made again, unless OnionBalance itself has it by then.
-pub async fn serve_through_upgrades(
     path: &Path,
     path_state: PathState,
     source: &Arc<dyn StatusSource>,

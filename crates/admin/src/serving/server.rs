@@ -118,19 +118,12 @@ pub enum PathState {
 
 /// Answer requests for as long as the future is polled; the socket goes away with it.
 ///
+/// `went_on` changes when this process goes on after an upgrade that has failed: the
+/// socket stays if it is still ours, and else takes the place of the other process's.
+///
 /// # Errors
 /// [`AdminError`], at the start.
 pub async fn serve(
-    path: &Path,
-    path_state: PathState,
-    source: Arc<dyn StatusSource>,
-) -> Result<(), AdminError> {
-    serve_through_upgrades(path, path_state, source, watch::channel(()).1).await
-}
-
-/// As [`serve`]. `went_on` changes when this process goes on after an upgrade that has failed: the
-/// socket stays if it is still ours, and else takes the place of the other process's.
-pub async fn serve_through_upgrades(
     path: &Path,
     path_state: PathState,
     source: Arc<dyn StatusSource>,

@@ -287,7 +287,12 @@ fn while_served<T: Send + 'static>(
 ) -> T {
     let driver = tokio::runtime::Builder::new_current_thread().enable_all().build();
     driver.expect("a driver").block_on(async {
-        let mut served = std::pin::pin!(serve(path, PathState::Free, Arc::new(Sample)));
+        let mut served = std::pin::pin!(serve(
+            path,
+            PathState::Free,
+            Arc::new(Sample),
+            tokio::sync::watch::channel(()).1
+        ));
         // One poll binds the socket, or says why not.
         tokio::select! {
             biased;
@@ -309,7 +314,7 @@ fn refusal(path: &Path) -> AdminError {
     driver.expect("a driver").block_on(async {
         let served = tokio::time::timeout(
             Duration::from_secs(60),
-            serve(path, PathState::Free, Arc::new(Sample)),
+            serve(path, PathState::Free, Arc::new(Sample), tokio::sync::watch::channel(()).1),
         );
         served.await.expect("it has bound the socket").expect_err("it has bound the socket")
     })
@@ -427,7 +432,7 @@ fn the_api_is_spoken_on_the_socket_as_well_and_needs_no_token_there() {
         let unlock = "{\"order\":\"unlock\",\"passphrase\":\"right\"}";
         let refused = ask("POST /api/v1/vault/order", unlock);
         assert!(refused.contains("unknown field `passphrase`"), "{refused}");
-        assert_eq!(client::status(&path).expect("the other requests go on"), sample());
+        assert_eq!(client::status(&path).expect("the other requests go on").process, sample());
     });
 }
 
@@ -436,7 +441,7 @@ fn the_status_arrives_as_it_is_and_the_socket_is_ours_alone() {
     let (_directory, path) = place();
     let (status, mode) = while_served(&path, |path| {
         let mode = std::fs::metadata(&path).expect("it is there").permissions().mode();
-        (client::status(&path).expect("an answer"), mode & 0o777)
+        (client::status(&path).expect("an answer").process, mode & 0o777)
     });
     assert_eq!((status, mode), (sample(), 0o600));
     assert!(!path.exists(), "the socket goes away with its server");

@@ -145,12 +145,13 @@ fn warnings_do_not_make_it_wrong() {
 #[test]
 #[cfg(all(feature = "cluster", feature = "sealed"))]
 fn a_missing_unlock_file_fails_and_a_taken_address_of_the_cluster_is_named() {
-    use rustbalance_vault::sealed::{Passphrase, SealTo, seal_with};
+    use rustbalance_vault::sealed::{Passphrase, SealTo, seal_at_cost};
     use rustbalance_vault::{MasterKey, file};
 
     let directory = tempfile::tempdir().expect("a temporary directory");
     let to = SealTo::Passphrase(Passphrase::from_bytes(b"right").expect("it is one"));
-    let sealed = seal_with(&MasterKey::generate().to_tor_file_bytes(), &to, 4).expect("it seals");
+    let sealed =
+        seal_at_cost(&MasterKey::generate().to_tor_file_bytes(), &to, 4).expect("it seals");
     file::create_new(&directory.path().join("sealed"), &sealed).expect("the directory is ours");
     let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("loopback is there");
     let address = taken.local_addr().expect("it is bound");

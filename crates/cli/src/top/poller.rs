@@ -35,7 +35,7 @@ impl StatusPoller {
     /// # Errors
     /// [`AskError`].
     pub(super) fn poll(&mut self) -> Result<StatusSample, AskError> {
-        let status = client::status(&self.socket)?;
+        let status = client::status(&self.socket)?.process;
         // A service of an earlier version has none.
         let events = self.events().unwrap_or_default();
         Ok(StatusSample { at: Instant::now(), status, events })

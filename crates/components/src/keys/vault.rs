@@ -369,11 +369,13 @@ impl Vault {
     /// [`VaultError::NothingSealed`], [`VaultError::HandingOver`]; with [`VaultError::Left`]
     /// everything is locked all the same.
     pub fn lock(&self, all: bool) -> Result<Vec<String>, VaultError> {
-        self.lock_as(all, &|| self.observer.get().into_iter().for_each(|one| one.locked(false)))
+        self.notify_and_lock(all, &|| {
+            self.observer.get().into_iter().for_each(|one| one.locked(false))
+        })
     }
 
     /// [`Self::lock`]; `tell` is called before the keys are dropped.
-    fn lock_as(&self, all: bool, tell: &dyn Fn()) -> Result<Vec<String>, VaultError> {
+    fn notify_and_lock(&self, all: bool, tell: &dyn Fn()) -> Result<Vec<String>, VaultError> {
         let locked = self.close(all, tell)?;
         if all {
             stored_credentials::remove_but(self.state_dir(), |_| false)
@@ -517,11 +519,11 @@ impl Vault {
     /// # Errors
     /// [`VaultError`]; with [`VaultError::Left`] all other files are gone.
     pub fn wipe(&self) -> Result<Vec<PathBuf>, VaultError> {
-        self.wipe_as(&|| self.observer.get().into_iter().for_each(|one| one.locked(true)))
+        self.notify_and_wipe(&|| self.observer.get().into_iter().for_each(|one| one.locked(true)))
     }
 
     /// [`Self::wipe`]; `tell` is called before the keys are dropped.
-    fn wipe_as(&self, tell: &dyn Fn()) -> Result<Vec<PathBuf>, VaultError> {
+    fn notify_and_wipe(&self, tell: &dyn Fn()) -> Result<Vec<PathBuf>, VaultError> {
         let services = self.close(true, tell)?;
         let mut left = stored_credentials::remove_but(self.state_dir(), |_| false).err();
         for form in self.registry.all().iter().filter(|form| self.is_sealed(form)) {

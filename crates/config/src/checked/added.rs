@@ -74,7 +74,7 @@ mod tests {
     use std::path::Path;
 
     use crate::FullConfig;
-    use crate::explain::explain_full;
+    use crate::explain::explain;
 
     const FILE: &str = "/etc/rustbalance.toml";
 
@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn an_added_service_has_the_defences_and_the_mode_of_a_process_without_services() {
-        let printed = FullConfig::from_text(&explain_full(&process()), Path::new(FILE));
+        let printed = FullConfig::from_text(&explain(&process()), Path::new(FILE));
         for config in [process(), printed.expect("what is printed can be read")] {
             let checked = config.check_added(&table("", "127.0.0.1:80"), Path::new("/"));
             let (service, extension) = checked.expect("the table is right");

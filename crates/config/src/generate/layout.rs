@@ -20,7 +20,7 @@ impl Layout {
     }
 
     /// The name of a service's key file.
-    pub fn key_name(service: &str) -> String {
+    pub(crate) fn key_name(service: &str) -> String {
         format!("{service}.key")
     }
 
@@ -87,7 +87,7 @@ impl Layout {
     }
 
     /// OnionBalance's status socket.
-    pub fn onionbalance_status(&self) -> PathBuf {
+    pub(crate) fn onionbalance_status(&self) -> PathBuf {
         self.root.join("run/onionbalance.sock")
     }
 
@@ -97,17 +97,17 @@ impl Layout {
     }
 
     /// The torrc of the tor that OnionBalance works through; on Debian it is `tor@default`.
-    pub fn publisher_torrc(&self) -> PathBuf {
+    pub(crate) fn publisher_torrc(&self) -> PathBuf {
         self.root.join("torrc.publisher")
     }
 
     /// Its own files.
-    pub fn publisher_data(&self) -> PathBuf {
+    pub(crate) fn publisher_data(&self) -> PathBuf {
         self.root.join("tor.publisher")
     }
 
     /// Its control port.
-    pub fn publisher_control(&self) -> PathBuf {
+    pub(crate) fn publisher_control(&self) -> PathBuf {
         self.publisher_data().join("control")
     }
 }

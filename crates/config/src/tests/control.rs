@@ -1,8 +1,8 @@
 //! `[control]`.
 
 use super::{MINIMAL, good, problem};
-use crate::explain::explain_full;
-use crate::restart::full_differences;
+use crate::explain::explain;
+use crate::restart::differences;
 
 /// What `tor --hash-password` has printed.
 pub(super) const HASH: &str = "16:D0804BF81D1EDF8760F39503556721D23C5AA9887793EA98B19476ADA1";
@@ -33,7 +33,7 @@ fn a_password_and_its_hash_are_never_printed_and_a_new_hash_is_reported() {
         assert!(text.contains("tor --hash-password") && !text.contains(wrong), "{text}");
     }
     let config = good(&line(HASH));
-    let printed = format!("{}{config:?}", explain_full(&config));
+    let printed = format!("{}{config:?}", explain(&config));
     assert!(printed.contains("hashed_password = \"[redacted]\"") && !printed.contains(&HASH[3..]));
-    assert_eq!(full_differences(&config, &good(&line(&HASH.replace('A', "B")))), ["[control]"]);
+    assert_eq!(differences(&config, &good(&line(&HASH.replace('A', "B")))), ["[control]"]);
 }

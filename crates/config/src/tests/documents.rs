@@ -3,7 +3,7 @@
 //! with `RUSTBALANCE_BLESS=1` in the environment it writes them instead.
 
 use super::{EXAMPLE, MINIMAL, good, read};
-use crate::explain::explain_full;
+use crate::explain::explain;
 use crate::keys::{RawBackend, RawConfig};
 use crate::kinds::RawTable;
 use crate::schema::{Effect, ExampleLine, Form, Key, Table};
@@ -66,7 +66,7 @@ fn every_key_is_explained() {
     let limits = "dos_rate_per_second = 1\nstreams_per_circuit_per_second = 1\n\
                   bytes_per_circuit_per_second = 1\n";
     let service = MINIMAL.replace("[[service]]\n", &format!("[[service]]\n{limits}"));
-    let all = explain_full(&good(&format!("{service}{more}")));
+    let all = explain(&good(&format!("{service}{more}")));
     for table in RawConfig::TABLE.all() {
         assert!(all.contains(table.heading), "{} is missing in\n{all}", table.heading);
         // Tables are found by their headings; arti's are printed only where there are some.
@@ -89,7 +89,7 @@ fn every_key_is_explained() {
 #[test]
 fn what_holds_from_the_next_start_on_is_told_and_nothing_else() {
     let before = good(MINIMAL);
-    assert_eq!(restart::full_differences(&before, &before), Vec::<String>::new());
+    assert_eq!(restart::differences(&before, &before), Vec::<String>::new());
     let values = [
         "7",
         "2",
@@ -116,15 +116,13 @@ fn what_holds_from_the_next_start_on_is_told_and_nothing_else() {
             let found = values.iter().find_map(|value| {
                 let line = format!("{} = {value}", key.name);
                 let now = read(&super::refused::with(table, key.name, &line)).ok()?;
-                (explain_full(&now) != explain_full(&before))
-                    .then(|| restart::full_differences(&before, &now))
+                (explain(&now) != explain(&before)).then(|| restart::differences(&before, &now))
             });
             match key.effect {
                 // Neither of these two keys can change alone.
                 Effect::Restart if table.heading == "[single_onion]" => {
                     let both = "[single_onion]\nenabled = true\nlocation_is_public = true";
-                    let found =
-                        restart::full_differences(&before, &good(&format!("{MINIMAL}{both}")));
+                    let found = restart::differences(&before, &good(&format!("{MINIMAL}{both}")));
                     assert!(found.contains(&restart::name(table, key)), "{found:?}");
                 }
                 Effect::Restart if key.default.line != ExampleLine::Foreign => {
@@ -132,10 +130,7 @@ fn what_holds_from_the_next_start_on_is_told_and_nothing_else() {
                 }
                 Effect::Restart => {
                     let now = good(&format!("{MINIMAL}[arti.vanguards]\nmode = \"lite\"\n"));
-                    assert_eq!(
-                        restart::full_differences(&before, &now),
-                        [restart::name(table, key)]
-                    );
+                    assert_eq!(restart::differences(&before, &now), [restart::name(table, key)]);
                 }
                 Effect::Reload | Effect::Start => {
                     assert_eq!(found.unwrap_or_default(), Vec::<String>::new(), "{}", key.name);
@@ -318,7 +313,7 @@ fn the_example_shows_the_defaults_that_hold() {
     assert_eq!(all.key_file(&all.services[0]), as_it_is.key_file(&as_it_is.services[0]));
     let print = |mut config: FullConfig| {
         config.services[0].key_path = None;
-        explain_full(&config)
+        explain(&config)
     };
     let (all, as_it_is) = (print(all), print(as_it_is));
     assert_eq!(all, as_it_is);

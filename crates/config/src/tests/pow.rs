@@ -23,7 +23,7 @@ fn the_automatic_rate_is_carried_printed_and_refused_by_a_released_entry_point()
     let file = std::path::Path::new("/etc/rustbalance.toml");
     let full = crate::FullConfig::from_text(&text, file).expect("the value is right");
     assert!(full.extension.service(&full.services[0].settings.name).is_queue_rate_auto);
-    assert!(crate::explain::explain_full(&full).contains("queue_rate = \"auto\""));
+    assert!(crate::explain::explain(&full).contains("queue_rate = \"auto\""));
     let refused = crate::Config::from_text(&text, file).expect_err("`Config` has no such value");
     assert_eq!(refused.problems()[0].key, "service[0].pow.queue_rate");
     problem(&with("queue_rate = \"fast\""), 6, "service[0].pow.queue_rate");

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::Topology;
-use crate::cpus::{cpus_beside, plan_in};
+use crate::cpus::{cpus_beside, plan_for_topology};
 
 /// The number of a CPU, by its socket, core and thread.
 type Numbering = fn(usize, usize, usize) -> usize;
@@ -56,7 +56,7 @@ fn physical_cores_come_first_node_by_node_and_siblings_last() {
     for number in NUMBERINGS {
         let all = [threads(number, 0), threads(number, 1)].concat();
         for instances in [16, 31, 40, 100] {
-            let plan = plan_in(&whole(number), None, Some(instances), None);
+            let plan = plan_for_topology(&whole(number), None, Some(instances), None);
             assert_eq!((plan.control, &plan.data[..]), (Some(all[0]), &all[1..=instances]));
             assert_eq!(plan.cpu_of(120), all[121], "an instance that is added later");
             assert!(plan.warnings.is_empty(), "{:?}", plan.warnings);
@@ -68,7 +68,7 @@ fn physical_cores_come_first_node_by_node_and_siblings_last() {
 fn auto_takes_the_physical_cores_and_leaves_their_siblings_to_others() {
     for number in NUMBERINGS {
         let topology = whole(number);
-        let plan = plan_in(&topology, None, None, None);
+        let plan = plan_for_topology(&topology, None, None, None);
         assert_eq!(plan.data, threads(number, 0)[1..]);
         assert_eq!(cpus_beside(&plan, topology.order(), 64), threads(number, 1));
     }
@@ -80,7 +80,7 @@ fn a_cpu_whose_sibling_may_not_be_used_is_a_physical_core() {
         let seconds = threads(number, 1);
         let topology = topology(number, &seconds);
         assert_eq!((topology.order(), topology.physical_cores()), (&seconds[..], 64));
-        let plan = plan_in(&topology, None, None, None);
+        let plan = plan_for_topology(&topology, None, None, None);
         let used: BTreeSet<usize> = plan.data.iter().copied().chain(plan.control).collect();
         assert_eq!(used.len(), 48, "a quarter of the CPUs stays free");
     }
@@ -89,12 +89,12 @@ fn a_cpu_whose_sibling_may_not_be_used_is_a_physical_core() {
 #[test]
 fn a_container_with_a_quota_takes_no_cpus_of_its_host() {
     let topology = whole(NUMBERINGS[0]);
-    let plan = plan_in(&topology, Some(2.0), None, None);
+    let plan = plan_for_topology(&topology, Some(2.0), None, None);
     assert_eq!((plan.is_pinned(), plan.control, plan.data.len()), (false, None, 2));
     assert!(cpus_beside(&plan, topology.order(), 2).is_empty(), "nor do its daemons");
-    let named = plan_in(&topology, Some(2.0), None, Some(&[8, 9]));
+    let named = plan_for_topology(&topology, Some(2.0), None, Some(&[8, 9]));
     assert_eq!((named.is_pinned(), named.control, named.data), (true, None, vec![8, 9]));
-    assert!(plan_in(&topology, Some(128.0), None, None).is_pinned());
+    assert!(plan_for_topology(&topology, Some(128.0), None, None).is_pinned());
 }
 
 #[test]

@@ -243,7 +243,7 @@ fn numbers(cpus: impl Iterator<Item = usize>) -> impl Iterator<Item = u16> {
 
 /// The CPUs that a service with this configuration pins its threads and daemons to, if it does.
 fn pinned(config: &Config, topology: &Topology, quota: Option<f64>) -> Option<BTreeSet<u16>> {
-    let plan = sizing::plan_in(config, topology, quota);
+    let plan = sizing::plan_for_topology(config, topology, quota);
     let daemons = cpus::cpus_beside(&plan, topology.order(), usize::from(config.ctor.instances));
     let all = plan.data.iter().copied().chain(plan.control).chain(daemons);
     plan.is_pinned().then(|| numbers(all).collect())

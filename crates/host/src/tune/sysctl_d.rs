@@ -27,7 +27,7 @@ pub(super) struct Setter {
 
 /// All lines that set sysctls.
 #[derive(Clone, Debug, Default)]
-pub struct Setters {
+pub(crate) struct Setters {
     /// For each sysctl that a line names, the line that wins.
     named: BTreeMap<String, Setter>,
     /// Lines with `*` or `?` in their key, in their order.

@@ -17,7 +17,7 @@ pub enum Value {
 
 /// How a value is written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Notation {
+pub(crate) enum Notation {
     /// Numbers with blanks between them.
     Numbers,
     /// A word; where a file lists all choices, the one in brackets.
@@ -31,7 +31,7 @@ pub enum Notation {
 /// Which way a setting may be changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum AllowedChange {
+pub(crate) enum AllowedChange {
     /// Only up: a larger value stays. A range only grows, a set too; a mask is set where it is
     /// empty.
     Raise,

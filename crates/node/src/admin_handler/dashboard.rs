@@ -37,7 +37,7 @@ impl AdminHandler {
                     let _ = command.wait_for(|command| *command >= RunCommand::Drain).await;
                 };
                 let (listen, state_dir) = ((address, DASHBOARD_SOCKET), self.state_dir.path());
-                let ended = http::serve_as(hosts.clone(), listen, state_dir, source, drains).await;
+                let ended = http::serve(hosts.clone(), listen, state_dir, source, drains).await;
                 let error = ended.err().map(|error| error.to_string()).unwrap_or_default();
                 // Once the old process has ended, the same error is worth logging.
                 let beside = replace && self.is_beside_predecessor();

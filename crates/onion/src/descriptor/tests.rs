@@ -152,7 +152,7 @@ fn lines_come_in_sixteens_and_only_authorized_keys_read_a_private_descriptor() {
     let build = |clients: Option<usize>, count: u8| {
         let clients: Option<Vec<_>> = clients.map(|clients| (0..clients).map(public).collect());
         let offer = super::DescriptorTerms { clients: clients.as_deref(), ..(&OFFER).into() };
-        super::build_for(&keys, &points(count), 7, offer, &params, now, &mut rand::rng())
+        build(&keys, &points(count), 7, offer, &params, now, &mut rand::rng())
     };
     let sizes = [(None, 16, 16, 30_000), (Some(0), 16, 16, 30_000), (Some(16), 16, 32, 30_000)];
     let large = [(Some(175), 16, 176, 50_000), (Some(limits::CLIENTS_MAX), 3, 352, 50_000)];
@@ -180,7 +180,7 @@ fn single_onion_mode_is_in_the_descriptor() {
         let points = [(0, point(1))];
         let params = NetParameters::default();
         let now = SystemTime::now();
-        let built = super::build_for(&keys, &points, 1, terms, &params, now, &mut rand::rng());
+        let built = build(&keys, &points, 1, terms, &params, now, &mut rand::rng());
         let read = keys.read_keys().decrypt(built.expect("it is built").text());
         let read = read.expect("it is ours").if_valid_at(&now);
         assert_eq!(read.expect("it is new").is_single_onion_service(), is_single_onion);

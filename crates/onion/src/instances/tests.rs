@@ -17,7 +17,7 @@ use crate::{ExternalConfig, Service, ServiceSettings, limits};
 
 /// A service without external instances.
 fn service(instances: &Instances) -> Arc<Service> {
-    instances.add_service(ServiceSettings::for_tests("main"), Vec::new(), Arc::default())
+    instances.create_service(ServiceSettings::for_tests("main"), Vec::new(), Arc::default(), None)
 }
 
 /// For each instance its number, its core and whether it drains, as a service sees it.

@@ -54,7 +54,7 @@ mod tests {
 
     fn add(instances: &Instances, name: &str, holders: u16) -> Arc<Service> {
         let settings = ServiceSettings::for_tests(name);
-        instances.add_service_with(settings, Vec::new(), Arc::default(), Some(holders))
+        instances.create_service(settings, Vec::new(), Arc::default(), Some(holders))
     }
 
     /// The numbers of the instances that shall have points.

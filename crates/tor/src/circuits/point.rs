@@ -20,7 +20,7 @@ use tor_llcrypto::pk::ed25519;
 use tor_netdir::NetDir;
 
 use self::native::NativePoint;
-use super::{CircuitError, PathSlot, PointPaths};
+use super::{CircuitError, PathSlot};
 use crate::limits;
 use crate::load::CountedCircuit;
 use crate::stack::CircuitPool;
@@ -103,57 +103,6 @@ impl BuiltPointCircuit {
 }
 
 impl CircuitPool {
-    /// Establish an introduction point at `relay` under `session_id`, when its turn has come.
-    /// `introduced` gets each message that arrives, on the circuit's core; it must not wait. `dos`
-    /// is sent to relays that support it.
-    ///
-    /// # Errors
-    /// [`CircuitError`]; the circuit is closed then.
-    pub async fn establish_point(
-        &self,
-        relay: &OwnedCircTarget,
-        session_id: &ed25519::Keypair,
-        dos: Option<DosParams>,
-        introduced: impl FnMut(Introduce2) + Send + 'static,
-    ) -> Result<PointCircuit, CircuitError> {
-        self.establish_point_as(Purpose::Point, relay, session_id, dos, introduced).await
-    }
-
-    /// [`Self::establish_point`], in the turn of this `purpose`.
-    ///
-    /// # Errors
-    /// [`CircuitError`]; the circuit is closed then.
-    pub async fn establish_point_as(
-        &self,
-        purpose: Purpose,
-        relay: &OwnedCircTarget,
-        session_id: &ed25519::Keypair,
-        dos: Option<DosParams>,
-        introduced: impl FnMut(Introduce2) + Send + 'static,
-    ) -> Result<PointCircuit, CircuitError> {
-        let alone = PointPaths::default();
-        let circuit = self.build_point_circuit(purpose, false, relay, alone.slot(None)).await?;
-        circuit.establish(relay, session_id, dos, introduced).await
-    }
-
-    /// [`Self::establish_point_as`] in single onion mode. A released name.
-    ///
-    /// # Errors
-    /// [`CircuitError`]; the circuit is closed then.
-    #[doc(hidden)]
-    pub async fn establish_direct_point(
-        &self,
-        purpose: Purpose,
-        relay: &OwnedCircTarget,
-        session_id: &ed25519::Keypair,
-        dos: Option<DosParams>,
-        introduced: impl FnMut(Introduce2) + Send + 'static,
-    ) -> Result<PointCircuit, CircuitError> {
-        let alone = PointPaths::default();
-        let circuit = self.build_point_circuit(purpose, true, relay, alone.slot(None)).await?;
-        circuit.establish(relay, session_id, dos, introduced).await
-    }
-
     /// Build a circuit for a point at `relay`, in the turn of `purpose`. One that `is_direct`, in
     /// single onion mode, has one hop; or three where no such circuit can be built.
     ///

@@ -264,13 +264,13 @@ fn a_dump_has_nothing_that_is_secret() {
 #[cfg(feature = "sealed")]
 #[test]
 fn nothing_is_left_of_a_key_that_is_locked() {
-    use crate::sealed::{Passphrase, SealTo, seal_with};
+    use crate::sealed::{Passphrase, SealTo, seal_at_cost};
     let key = MasterKey::generate();
     let bytes = key.to_tor_file_bytes();
     let passphrase: [u8; 16] = rand::random();
     let passphrase = passphrase.map(|byte| format!("{byte:02x}")).concat();
     let sealed = Passphrase::from_bytes(passphrase.as_bytes())
-        .and_then(|passphrase| seal_with(&bytes, &SealTo::Passphrase(passphrase), 4));
+        .and_then(|passphrase| seal_at_cost(&bytes, &SealTo::Passphrase(passphrase), 4));
     let (directory, path) = file(&sealed.expect("it is sealed"));
     crate::file::create_new(&directory.path().join("master.passphrase"), passphrase.as_bytes())
         .expect("the directory is ours");

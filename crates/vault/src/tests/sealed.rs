@@ -9,7 +9,7 @@ use rustbalance_types::testing::skipped;
 use super::private_directory;
 use crate::config::Unlock;
 use crate::error::SealedError;
-use crate::sealed::{Opener, Passphrase, SealTo, seal, seal_with};
+use crate::sealed::{Opener, Passphrase, SealTo, seal, seal_at_cost};
 use crate::unlock::{Found, KeySource, Unlocker};
 use crate::{KeyError, MasterKey, ServiceKeys, file};
 
@@ -21,7 +21,7 @@ fn passphrase(text: &str) -> Passphrase {
 }
 
 fn by_passphrase(contents: &[u8]) -> Vec<u8> {
-    seal_with(contents, &SealTo::Passphrase(passphrase("right")), LITTLE).expect("it is sealed")
+    seal_at_cost(contents, &SealTo::Passphrase(passphrase("right")), LITTLE).expect("it is sealed")
 }
 
 fn open(with: &str, sealed: &[u8]) -> Result<Vec<u8>, SealedError> {
@@ -62,7 +62,7 @@ fn sealed_to_exactly(text: &str) -> Vec<u8> {
 fn what_a_person_cannot_see_is_no_part_of_a_passphrase() {
     let typed = "blue d\u{f6}or";
     for given in ALIKE {
-        let sealed = seal_with(b"secret", &SealTo::Passphrase(passphrase(given)), LITTLE);
+        let sealed = seal_at_cost(b"secret", &SealTo::Passphrase(passphrase(given)), LITTLE);
         let sealed = sealed.expect("it is one line");
         let by_age = age::decrypt(&age::scrypt::Identity::new(typed.into()), &sealed);
         assert_eq!(by_age.ok(), Some(b"secret".into()), "{given:?}");
@@ -75,7 +75,7 @@ fn what_a_person_cannot_see_is_no_part_of_a_passphrase() {
 
 #[test]
 fn nothing_is_sealed_to_several_lines_or_to_nothing_visible() {
-    let refusal = |given| seal_with(b"", &SealTo::Passphrase(passphrase(given)), LITTLE).err();
+    let refusal = |given| seal_at_cost(b"", &SealTo::Passphrase(passphrase(given)), LITTLE).err();
     for given in ["blue\ndoor", "blue\rdoor\n", "blue\r\nuser: me\r\n", "blue\u{2028}door"] {
         let error = refusal(given).expect("it is refused").to_string();
         assert!(error.contains("several lines"), "{given:?}: {error}");

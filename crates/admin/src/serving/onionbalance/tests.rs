@@ -91,7 +91,12 @@ fn whoever_connects_is_told_and_the_connection_ends() {
     let driver = tokio::runtime::Builder::new_current_thread().enable_all().build();
     driver.expect("a driver").block_on(async {
         let source: Arc<dyn StatusSource> = Arc::new(Told);
-        let mut served = std::pin::pin!(serve(&path, PathState::Free, &source));
+        let mut served = std::pin::pin!(serve(
+            &path,
+            PathState::Free,
+            &source,
+            tokio::sync::watch::channel(()).1
+        ));
         // One poll binds the socket, or says why not.
         tokio::select! {
             biased;

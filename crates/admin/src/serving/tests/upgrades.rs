@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::watch;
 
 use super::{Sample, place};
-use crate::{PathState, client, serve, serve_through_upgrades};
+use crate::{PathState, client, serve};
 
 /// Serve at `path` while `work` is done, which can say that the process goes on.
 fn while_served(path: &Path, work: impl AsyncFnOnce(watch::Sender<()>)) {
@@ -21,7 +21,7 @@ fn while_served(path: &Path, work: impl AsyncFnOnce(watch::Sender<()>)) {
         let (go_on, went_on) = watch::channel(());
         tokio::select! {
             biased;
-            ended = serve_through_upgrades(path, PathState::Free, Arc::new(Sample), went_on) => {
+            ended = serve(path, PathState::Free, Arc::new(Sample), went_on) => {
                 panic!("it has ended: {ended:?}")
             }
             () = work(go_on) => {}
@@ -75,7 +75,7 @@ fn the_path_is_never_empty_while_one_process_takes_it_from_another() {
     let driver = driver.expect("a driver");
     let _entered = driver.enter();
     let bind = |place| {
-        let mut served = Box::pin(serve(&path, place, Arc::new(Sample)));
+        let mut served = Box::pin(serve(&path, place, Arc::new(Sample), watch::channel(()).1));
         assert!(served.as_mut().now_or_never().is_none(), "the socket cannot be made");
         served
     };

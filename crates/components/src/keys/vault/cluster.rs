@@ -41,8 +41,8 @@ impl Vault {
     /// Returns `false` where the keys are locked and a file is left.
     pub(crate) fn obey(&self, command: ClosingCommand) -> Result<bool, VaultError> {
         let obeyed = match command {
-            ClosingCommand::Lock(all) => self.lock_as(all, &|| ()).map(drop),
-            ClosingCommand::Wipe => self.wipe_as(&|| ()).map(drop),
+            ClosingCommand::Lock(all) => self.notify_and_lock(all, &|| ()).map(drop),
+            ClosingCommand::Wipe => self.notify_and_wipe(&|| ()).map(drop),
         };
         match obeyed {
             Ok(()) | Err(VaultError::NothingSealed) => Ok(true),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use rustbalance_vault::config::Unlock;
-use rustbalance_vault::sealed::{SealTo, seal_with};
+use rustbalance_vault::sealed::{SealTo, seal_at_cost};
 use rustbalance_vault::unlock::Found;
 use rustbalance_vault::{MasterKey, Window, file};
 use tokio::sync::watch;
@@ -30,7 +30,7 @@ fn process(directory: &Path) -> (Arc<ServiceRegistry>, Vault) {
     let path = directory.join("sealed.key");
     let key = MasterKey::generate().to_tor_file_bytes();
     // 2^4: little work, so that a test takes no second for each passphrase.
-    let sealed = seal_with(&key, &SealTo::Passphrase(passphrase()), 4).expect("it is sealed");
+    let sealed = seal_at_cost(&key, &SealTo::Passphrase(passphrase()), 4).expect("it is sealed");
     file::create_new(&path, &sealed).expect("the directory is ours");
     let unlocker = Unlocker::new(Unlock::Wait).with_passphrase(passphrase());
     let source = KeySource::Master(path);

@@ -65,8 +65,8 @@ fn the_printed_configuration_is_the_one_that_is_run() {
         let file = Path::new("/etc/onionbalance/config.yaml");
         let printed = Config::from_text(&printed, file).unwrap_or_else(|error| panic!("{error}"));
         let run = found.into_config(None, in_process).expect("it is right");
-        let explained = crate::explain::explain(&run);
-        assert_eq!(crate::explain::explain(&printed), explained);
+        let explained = crate::explain::explain(&run.into());
+        assert_eq!(crate::explain::explain(&printed.into()), explained);
         assert!(explained.contains("onionbalance_socket = \"/run/onionbalance/control\""));
     }
 }

@@ -59,7 +59,8 @@ impl TestMachine {
     fn prepare(&self) -> TestProcess {
         let clients_directory = self.is_private.then(|| self.state_dir.join("clients"));
         let settings = ServiceSettings { clients_directory, ..ServiceSettings::for_tests("main") };
-        let service = Instances::new(1, 1).add_service(settings, Vec::new(), Arc::default());
+        let service =
+            Instances::new(1, 1).create_service(settings, Vec::new(), Arc::default(), None);
         service.read_clients(&self.state_dir).expect("the clients can be read");
         let mut files = PointFiles::new(self.directory(), self.is_single_onion);
         files.boot[0] ^= self.boot;

@@ -224,9 +224,8 @@ impl Round {
     ) -> Result<Round, RoundError> {
         let Now { instant, wall } = now;
         let params = netdir.params();
-        let document = |set: &Vec<_>| {
-            descriptor::build_for(&period.keys, set, revision, terms, params, wall, rng)
-        };
+        let document =
+            |set: &Vec<_>| descriptor::build(&period.keys, set, revision, terms, params, wall, rng);
         let variants = spread.sets.iter().map(document).collect::<Result<_, _>>()?;
         let target = |(index, hsdir): (usize, OwnedCircTarget)| UploadTarget {
             ids: RelayIds::from_relay_ids(&hsdir),

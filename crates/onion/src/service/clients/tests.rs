@@ -14,7 +14,7 @@ use crate::{Instances, Service, ServiceSettings};
 fn service(at: &Path) -> Arc<Service> {
     let clients_directory = Some(at.join("clients"));
     let settings = ServiceSettings { clients_directory, ..ServiceSettings::for_tests("main") };
-    let service = Instances::new(1, 1).add_service(settings, Vec::new(), Arc::default());
+    let service = Instances::new(1, 1).create_service(settings, Vec::new(), Arc::default(), None);
     service.read_clients(at).expect("all files are right");
     service
 }
@@ -78,7 +78,7 @@ fn a_node_without_the_table_publishes_for_the_clients_of_the_others() {
     let (private, key) = (service(place.path()), generate().0);
     private.add_client("alice", key).expect("it is new");
     let settings = ServiceSettings::for_tests("main");
-    let public = Instances::new(1, 1).add_service(settings, Vec::new(), Arc::default());
+    let public = Instances::new(1, 1).create_service(settings, Vec::new(), Arc::default(), None);
     assert_eq!(public.clients.published(), None);
     let (theirs, retirements) = (private.client_entries().expect("some"), public.retirements());
     assert!(public.merge_clients(&theirs).is_err() && public.merge_clients(&theirs).is_ok());
@@ -105,7 +105,7 @@ fn one_client_more_than_a_descriptor_holds_is_refused_with_the_number() {
 /// A form of the service "main" or of another `name`, which has not read its clients.
 fn form(name: &str, clients_directory: Option<std::path::PathBuf>) -> Arc<Service> {
     let settings = ServiceSettings { clients_directory, ..ServiceSettings::for_tests(name) };
-    Instances::new(1, 1).add_service(settings, Vec::new(), Arc::default())
+    Instances::new(1, 1).create_service(settings, Vec::new(), Arc::default(), None)
 }
 
 /// Whether a form closes its circuits once the grace of a revocation is over.

@@ -77,7 +77,7 @@ fn a_public_form_publishes_no_public_descriptor_once_its_address_is_private() {
     let state_dir = tempfile::tempdir().expect("a temporary directory");
     let clients_directory = Some(state_dir.path().join("clients"));
     let settings = ServiceSettings { clients_directory, ..ServiceSettings::for_tests("main") };
-    let private = Instances::new(1, 1).add_service(settings, Vec::new(), Arc::default());
+    let private = Instances::new(1, 1).create_service(settings, Vec::new(), Arc::default(), None);
     let public = &world.processes[&0].service;
     private.configure_clients(public, state_dir.path()).expect("the directory is writable");
     world.set_terms(ClusterTerms { is_private: Some(false), ..ClusterTerms::default() });

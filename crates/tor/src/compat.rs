@@ -1,0 +1,64 @@
+//! Released methods that the program no longer calls. Rust allows them only in the crate of their
+//! type.
+
+use tor_cell::relaycell::hs::est_intro::DosParams;
+use tor_cell::relaycell::msg::Introduce2;
+use tor_linkspec::OwnedCircTarget;
+use tor_llcrypto::pk::ed25519;
+
+use crate::circuits::{CircuitError, PointCircuit, PointPaths};
+use crate::stack::CircuitPool;
+use crate::turns::Purpose;
+
+impl CircuitPool {
+    /// Establish an introduction point at `relay` under `session_id`, when its turn has come.
+    /// `introduced` gets each message that arrives, on the circuit's core; it must not wait. `dos`
+    /// is sent to relays that support it.
+    ///
+    /// # Errors
+    /// [`CircuitError`]; the circuit is closed then.
+    pub async fn establish_point(
+        &self,
+        relay: &OwnedCircTarget,
+        session_id: &ed25519::Keypair,
+        dos: Option<DosParams>,
+        introduced: impl FnMut(Introduce2) + Send + 'static,
+    ) -> Result<PointCircuit, CircuitError> {
+        self.establish_point_as(Purpose::Point, relay, session_id, dos, introduced).await
+    }
+
+    /// [`Self::establish_point`], in the turn of this `purpose`.
+    ///
+    /// # Errors
+    /// [`CircuitError`]; the circuit is closed then.
+    pub async fn establish_point_as(
+        &self,
+        purpose: Purpose,
+        relay: &OwnedCircTarget,
+        session_id: &ed25519::Keypair,
+        dos: Option<DosParams>,
+        introduced: impl FnMut(Introduce2) + Send + 'static,
+    ) -> Result<PointCircuit, CircuitError> {
+        let alone = PointPaths::default();
+        let circuit = self.build_point_circuit(purpose, false, relay, alone.slot(None)).await?;
+        circuit.establish(relay, session_id, dos, introduced).await
+    }
+
+    /// [`Self::establish_point_as`] in single onion mode.
+    ///
+    /// # Errors
+    /// [`CircuitError`]; the circuit is closed then.
+    #[doc(hidden)]
+    pub async fn establish_direct_point(
+        &self,
+        purpose: Purpose,
+        relay: &OwnedCircTarget,
+        session_id: &ed25519::Keypair,
+        dos: Option<DosParams>,
+        introduced: impl FnMut(Introduce2) + Send + 'static,
+    ) -> Result<PointCircuit, CircuitError> {
+        let alone = PointPaths::default();
+        let circuit = self.build_point_circuit(purpose, true, relay, alone.slot(None)).await?;
+        circuit.establish(relay, session_id, dos, introduced).await
+    }
+}
