@@ -41,6 +41,9 @@ pub const HYDRA_SWAP_SECONDS_WAIT_MAX: u64 = 90;
 /// Between two polls of `rustbalance upgrade`.
 pub(crate) const UPGRADE_POLL_MS: u64 = 100;
 
+/// Between two polls of `rustbalance service add --wait`.
+pub(crate) const SERVICE_POLL_MS: u64 = 100;
+
 /// How long `rustbalance upgrade` waits for a new process to appear; then the upgrade has failed.
 pub(crate) const UPGRADE_START_SECONDS_MAX: u64 = 30;
 

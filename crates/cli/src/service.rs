@@ -88,6 +88,6 @@ fn wait_until_reachable(socket: &Path, onion: &str) -> Result<()> {
         if listed.context("the service was removed before it was published")?.reachable {
             return Ok(());
         }
-        std::thread::sleep(Duration::from_millis(limits::UPGRADE_POLL_MS));
+        std::thread::sleep(Duration::from_millis(limits::SERVICE_POLL_MS));
     }
 }

@@ -54,7 +54,7 @@ impl ChangeLock {
 
     /// Whether another process runs beside this one, on either side of an upgrade.
     pub(crate) fn is_upgrading(&self) -> bool {
-        self.handing_over.load(Ordering::Relaxed) || self.beside_predecessor.load(Ordering::Relaxed)
+        self.is_handing_over() || self.beside_predecessor.load(Ordering::Relaxed)
     }
 
     /// Whether a new process takes over, or has done so.
@@ -65,7 +65,7 @@ impl ChangeLock {
     /// Whether the process ends, or a new one takes over.
     #[cfg_attr(not(feature = "cluster"), expect(dead_code, reason = "only nodes ask"))]
     pub(crate) fn is_ending(&self) -> bool {
-        *self.command.borrow() != RunCommand::Serve || self.handing_over.load(Ordering::Relaxed)
+        *self.command.borrow() != RunCommand::Serve || self.is_handing_over()
     }
 
     /// Wait until no service changes; none does while the guard lives.
@@ -94,7 +94,7 @@ impl ChangeLock {
         if *self.command.borrow() > last {
             return Err(ChangeError::Ending);
         }
-        if self.handing_over.load(Ordering::Relaxed) {
+        if self.is_handing_over() {
             return Err(ChangeError::HandingOver);
         }
         Ok(guard)

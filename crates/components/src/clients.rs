@@ -13,9 +13,9 @@ use crate::registry::ServiceRegistry;
 
 /// A sentence for each file of a service's client authorization that cannot be used.
 pub fn problems(config: &Config, service: &Service) -> Vec<String> {
-    let (settings, mut problems) = (&service.settings, Vec::new());
+    let settings = &service.settings;
+    let mut problems = Vec::from_iter(directory_problem(service));
     if let Some(directory) = &settings.clients_directory {
-        problems.extend(read_directory(directory).err().map(|error| error.to_string()));
         let book = ClientBook::load(&ClientBook::path(&config.state_dir, &settings.name));
         let kept = book.as_ref().ok().and_then(Option::as_ref);
         problems.extend(
@@ -28,7 +28,7 @@ pub fn problems(config: &Config, service: &Service) -> Vec<String> {
     problems
 }
 
-/// Why the client directory of a service that is added at run time cannot be read.
+/// Why a service's client directory cannot be read: the only check of a service added at run time.
 pub fn directory_problem(service: &Service) -> Option<String> {
     let directory = service.settings.clients_directory.as_ref()?;
     read_directory(directory).err().map(|error| error.to_string())

@@ -42,6 +42,7 @@ pub mod restart;
 mod schema;
 mod settings;
 mod shown;
+pub mod tor_pow;
 mod value;
 
 #[cfg(test)]

@@ -62,7 +62,7 @@ pub const INTRO_DOS_BURST_DEFAULT: u32 = 200;
 pub const INTRO_DOS_MAX: u32 = i32::MAX as u32;
 
 /// The highest `queue_rate` of `[service.pow]`.
-pub const POW_QUEUE_RATE_MAX: u32 = 1_000_000;
+pub(crate) const POW_QUEUE_RATE_MAX: u32 = 1_000_000;
 
 /// Streams for a circuit that can be configured at most (the stream id has 16 bits, and 0 is none).
 pub const STREAMS_PER_CIRCUIT_MAX: u32 = 65_535;

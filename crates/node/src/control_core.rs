@@ -380,14 +380,8 @@ impl ControlCore {
             self.progress.send_if_modified(|progress| {
                 let before = progress.clone();
                 progress.onions.clone_from(&onions);
-                progress.ready |= match states.is_empty() {
-                    true => !self.is_node && waiting_for.is_none(),
-                    false => states.iter().all(|one| one.is_up),
-                };
-                // A process without a service must not replace one that may have services.
-                progress.stands_by |= (!states.is_empty() || self.is_node && *self.owner.borrow())
-                    && states.iter().all(|one| one.is_up || one.stands_by)
-                    || progress.ready;
+                progress.ready |= self.is_ready(&states, waiting_for.is_none());
+                progress.stands_by |= self.stands_by(&states) || progress.ready;
                 let worst = states.iter().find(|one| one.state != ServiceState::Ready);
                 let otherwise = match progress.ready || self.is_node {
                     true => ServiceState::Ready,
@@ -408,6 +402,24 @@ impl ControlCore {
                 _ = registry.changed() => {}
                 _ = futures::future::select_all(changed.chain([never])) => {}
             }
+        }
+    }
+
+    /// Whether every configured service is up. Without a service, a process that is no node is
+    /// ready once its bootstrap is done.
+    fn is_ready(&self, publishers: &[PublisherStatus], is_bootstrapped: bool) -> bool {
+        match publishers.is_empty() {
+            true => !self.is_node && is_bootstrapped,
+            false => publishers.iter().all(|publisher| publisher.is_up),
+        }
+    }
+
+    /// Whether every configured service is up or stands by.
+    fn stands_by(&self, publishers: &[PublisherStatus]) -> bool {
+        match publishers.is_empty() {
+            // A process without a service must not replace one that may have services.
+            true => self.is_node && *self.owner.borrow(),
+            false => publishers.iter().all(|publisher| publisher.is_up || publisher.stands_by),
         }
     }
 }

@@ -6,6 +6,7 @@
 //! the old form close its points. The old form's open streams run to their end. All
 //! forms have the clients of the newest one at once.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rustbalance_components::change_lock::{ChangeError, ChangeLock};
@@ -16,6 +17,8 @@ use rustbalance_config::full::ServiceExtension;
 use rustbalance_config::{Config, FullConfig, Service, restart};
 use rustbalance_host::sizing::turbo_options;
 use rustbalance_onion::status::Engine;
+use rustbalance_proxy::Plane;
+use rustbalance_proxy::config::{CircuitLimits, PortConfig};
 use rustbalance_proxy::listener::Occupied;
 use rustbalance_vault::ServiceKeys;
 use rustbalance_vault::unlock::Found;
@@ -246,6 +249,15 @@ fn set_services(
     change_services(registry, wanted)
 }
 
+/// The new settings of a running service's proxy. They are applied once nothing can fail.
+struct ProxyUpdate {
+    plane: Arc<Plane>,
+    name: String,
+    ports: Vec<PortConfig>,
+    tor_line_ports: BTreeSet<u16>,
+    circuit_limits: CircuitLimits,
+}
+
 /// Make the registry's services those of `wanted`. The caller holds the lock of [`ChangeLock`].
 fn change_services(
     registry: &ServiceRegistry,
@@ -254,7 +266,7 @@ fn change_services(
     let mut changes = Changes::default();
     let mut all = registry.all_configured();
     all.retain(|one| one.command() < RunCommand::Drain);
-    let (mut come, mut ports, mut kept) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut come, mut updates, mut kept) = (Vec::new(), Vec::new(), Vec::new());
     let mut keys = Vec::new();
     for options in wanted {
         let name = options.settings.name.clone();
@@ -266,9 +278,13 @@ fn change_services(
         // the new backends.
         let ServiceExtension { tor_line_ports, intro_instances, .. } =
             registry.common().extension.borrow().service(&name);
-        let limits = options.circuit_limits.clone();
-        let served = (name.clone(), options.ports.clone(), tor_line_ports, limits);
-        ports.extend(forms.last().map(|form| (Arc::clone(&form.plane), served)));
+        updates.extend(forms.last().map(|form| ProxyUpdate {
+            plane: Arc::clone(&form.plane),
+            name: name.clone(),
+            ports: options.ports.clone(),
+            tor_line_ports,
+            circuit_limits: options.circuit_limits.clone(),
+        }));
         let same = |form: &&Arc<ServiceShared>| {
             form.service.settings == options.settings && form.intro_instances == intro_instances
         };
@@ -289,7 +305,7 @@ fn change_services(
         service.set_keys(keys);
         registry.configure_clients(&service);
     }
-    for (plane, (name, ports, tor_line_ports, circuit_limits)) in ports {
+    for ProxyUpdate { plane, name, ports, tor_line_ports, circuit_limits } in updates {
         plane.rename_service(&name);
         plane.set_ports_and_tor_lines(ports, &tor_line_ports);
         plane.set_circuit_limits(circuit_limits);

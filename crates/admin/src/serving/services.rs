@@ -9,7 +9,9 @@
 //! ```
 //!
 //! They are no routes of the API: they carry master keys, which the buffers of an HTTP server would
-//! keep, and which the dashboard's token must not reach. Every buffer here is wiped.
+//! keep, and which the dashboard's token must not reach. The server wipes its buffers. The command
+//! wipes its request and the whole answer, but not the smaller buffers that `exchange` outgrows
+//! while it reads.
 
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::net::UnixStream;

@@ -2,7 +2,6 @@
 //! process takes over.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rustbalance_admin::{StatusSource, http};
@@ -52,7 +51,7 @@ impl AdminHandler {
             }
         };
         let mut command = self.command.subscribe();
-        let is_upgrade = || self.components.change_lock.handing_over.load(Ordering::Relaxed);
+        let is_upgrade = || self.components.change_lock.is_handing_over();
         tokio::select! {
             () = served => {}
             // The new process waits for the address.

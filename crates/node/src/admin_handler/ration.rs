@@ -2,7 +2,6 @@
 //! where the guard may see a link from each.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rustbalance_components::change_lock::ChangeLock;
@@ -38,7 +37,7 @@ pub(super) fn share_guards(stacks: &Stacks, share: Option<GuardShare>) {
 /// Lift the limit once the links of the other process are gone, unless another upgrade has begun.
 pub(super) async fn share_no_more(stacks: &Stacks, change_lock: &ChangeLock) {
     tokio::time::sleep(Duration::from_millis(limits::SHARE_AFTER_MS)).await;
-    if !change_lock.handing_over.load(Ordering::Relaxed) {
+    if !change_lock.is_handing_over() {
         share_guards(stacks, None);
     }
 }

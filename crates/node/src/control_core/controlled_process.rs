@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use rustbalance_components::keys::vault::on_own_thread;
 use rustbalance_config::builder::{PortBuilder, ServiceBuilder};
-use rustbalance_config::limits::POW_QUEUE_RATE_MAX;
+use rustbalance_config::tor_pow::queue_rate_and_burst;
 use rustbalance_proxy::config::BackendAddress;
 use rustbalance_torcontrol::{
     AddOnionError, AddedOnion, Controlled, ListedOnion, OnionRequest, OnionTarget, UploadEvent,
@@ -20,7 +20,6 @@ use crate::added::{NewService, ServiceError};
 use crate::admin_handler::AdminHandler;
 use crate::components::Components;
 use crate::control_port::ReloadQueue;
-use crate::limits::{POW_QUEUE_BURST_SECONDS, POW_QUEUE_RATE_DEFAULT};
 
 /// Why a command of the control port was not carried out.
 #[derive(Debug, thiserror::Error)]
@@ -149,14 +148,9 @@ fn ports(request: &OnionRequest) -> impl Iterator<Item = PortBuilder> {
     ports.into_iter().map(port)
 }
 
-/// `[service.pow]`. tor's rate of 0, no limit, becomes the largest; a burst is at least the rate.
+/// The request's `[service.pow]`.
 fn pow_table(request: &OnionRequest) -> toml::Table {
-    let rate = match request.pow_queue_rate.unwrap_or(POW_QUEUE_RATE_DEFAULT) {
-        0 => POW_QUEUE_RATE_MAX,
-        rate => rate.min(POW_QUEUE_RATE_MAX),
-    };
-    let burst = request.pow_queue_burst.unwrap_or(rate * POW_QUEUE_BURST_SECONDS);
-    let burst = burst.clamp(rate, POW_QUEUE_RATE_MAX * POW_QUEUE_BURST_SECONDS);
+    let (rate, burst) = queue_rate_and_burst(request.pow_queue_rate, request.pow_queue_burst);
     toml::Table::from_iter([
         ("enabled".to_owned(), true.into()),
         ("queue_rate".to_owned(), rate.into()),

@@ -12,9 +12,9 @@ use crate::DASHBOARD_SERVICE;
 use crate::import::escape::{is_plain, shell_word, shown};
 use crate::import::{AUTHORIZED_CLIENTS, client_files};
 use crate::limits::{
-    INTRO_DOS_MAX, INTRO_POINTS_DEFAULT, POW_QUEUE_BURST_SECONDS, POW_QUEUE_RATE_MAX,
-    STREAMS_PER_CIRCUIT_DEFAULT, TORRC_PATH_BYTES_MAX,
+    INTRO_DOS_MAX, INTRO_POINTS_DEFAULT, STREAMS_PER_CIRCUIT_DEFAULT, TORRC_PATH_BYTES_MAX,
 };
+use crate::tor_pow::queue_rate_and_burst;
 
 /// The option that begins a service.
 pub(super) const DIRECTORY: &str = "HiddenServiceDir";
@@ -185,13 +185,9 @@ impl<'lines> TorrcSettings<'lines> {
         self.0.get(option).map_or_else(default, |(value, _)| *value)
     }
 
-    /// Rate and burst of `[service.pow]`. tor's rate of 0, no limit, becomes the largest.
+    /// Rate and burst of `[service.pow]`.
     fn pow_queue(&self) -> (u32, u32) {
-        let rate = match self.get(POW_RATE) {
-            0 => POW_QUEUE_RATE_MAX,
-            rate => rate.min(POW_QUEUE_RATE_MAX),
-        };
-        (rate, self.get(POW_BURST).clamp(rate, POW_QUEUE_RATE_MAX * POW_QUEUE_BURST_SECONDS))
+        queue_rate_and_burst(Some(self.get(POW_RATE)), Some(self.get(POW_BURST)))
     }
 
     /// The line of `[[service]]` that stands for an option.
