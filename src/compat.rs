@@ -1,10 +1,10 @@
-//! The paths that the releases had, as forwards to the crates that have their items now. Only
-//! programs that were written against a release use them.
+//! Re-exports that keep the module paths of earlier releases working. Only programs that were
+//! written against such a release use them.
 //!
-//! Each module lists its names: a glob, or a forward of a whole module, would release every later
-//! item too. A forwarded method or `Deref` stands in the `compat.rs` of its type's crate, as Rust
-//! demands. `tests/no_network/released/` holds all forwards, and `CHANGELOG.md` names what has
-//! none.
+//! Each module lists its names, because a glob or a re-exported module would also publish every
+//! item added later. A method or `Deref` that is kept for compatibility is in the `compat.rs` of
+//! its type's crate, as Rust requires. `tests/no_network/released/` tests all these paths, and
+//! `CHANGELOG.md` lists the items that were not kept.
 
 #![expect(missing_docs, reason = "hidden, and documented where each item is")]
 

@@ -1,6 +1,6 @@
 //! One onion address on every core of a machine, and then on many machines, inside your program.
 //!
-//! Build a [`FullConfig`], give it to [`Launch`], and keep the [`Running`] that comes back. The
+//! Build a [`FullConfig`], give it to [`Launch`], and keep the [`Running`] that it returns. The
 //! service runs on threads of its own, so the program needs no particular runtime.
 //!
 //! ```no_run
@@ -44,7 +44,7 @@
 //! | watch | [`Running::progress`], [`Running::full_status`] |
 //! | end | [`Running::drain`] or [`Running::stop`], then [`Running::join`] |
 //!
-//! [`Config`] and [`ProcessStatus`] never get a field, so that a program that builds or matches
+//! [`Config`] and [`ProcessStatus`] never gain a field, so that a program that builds or matches
 //! them keeps compiling. [`FullConfig`] and [`FullStatus`] contain them, and grow.
 //!
 //! # What the program has to do

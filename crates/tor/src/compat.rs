@@ -11,9 +11,9 @@ use crate::stack::CircuitPool;
 use crate::turns::Purpose;
 
 impl CircuitPool {
-    /// Establish an introduction point at `relay` under `session_id`, when its turn has come.
-    /// `introduced` gets each message that arrives, on the circuit's core; it must not wait. `dos`
-    /// is sent to relays that support it.
+    /// Establish an introduction point at `relay` under `session_id`, once the rate limit allows a
+    /// circuit. `introduced` is called with each INTRODUCE2, on the circuit's core, and must not
+    /// block. `dos` is sent to relays that support it.
     ///
     /// # Errors
     /// [`CircuitError`]; the circuit is closed then.
@@ -27,7 +27,7 @@ impl CircuitPool {
         self.establish_point_as(Purpose::Point, relay, session_id, dos, introduced).await
     }
 
-    /// [`Self::establish_point`], in the turn of this `purpose`.
+    /// [`Self::establish_point`], rate-limited as `purpose`.
     ///
     /// # Errors
     /// [`CircuitError`]; the circuit is closed then.
@@ -39,8 +39,8 @@ impl CircuitPool {
         dos: Option<DosParams>,
         introduced: impl FnMut(Introduce2) + Send + 'static,
     ) -> Result<PointCircuit, CircuitError> {
-        let alone = PointPaths::default();
-        let circuit = self.build_point_circuit(purpose, false, relay, alone.slot(None)).await?;
+        let paths = PointPaths::default();
+        let circuit = self.build_point_circuit(purpose, false, relay, paths.slot(None)).await?;
         circuit.establish(relay, session_id, dos, introduced).await
     }
 
@@ -57,8 +57,8 @@ impl CircuitPool {
         dos: Option<DosParams>,
         introduced: impl FnMut(Introduce2) + Send + 'static,
     ) -> Result<PointCircuit, CircuitError> {
-        let alone = PointPaths::default();
-        let circuit = self.build_point_circuit(purpose, true, relay, alone.slot(None)).await?;
+        let paths = PointPaths::default();
+        let circuit = self.build_point_circuit(purpose, true, relay, paths.slot(None)).await?;
         circuit.establish(relay, session_id, dos, introduced).await
     }
 }

@@ -1,6 +1,6 @@
 //! arti's configuration: the `[arti]` tables of our file, checked, with our own defaults added.
 //!
-//! Our defaults: the place of arti's state (`storage.*` belongs to the state directory and is
+//! Our defaults: the location of arti's state (`storage.*` belongs to the state directory and is
 //! refused); full vanguards unless another mode is set (arti's `auto` means lite even for
 //! services); no preemptive circuits, since there is no local client; no limit to the attempts to
 //! get a directory; no learned circuit timeout, by which arti would give up guards under load; and
@@ -34,7 +34,7 @@ const WITHOUT_EFFECT: [&str; 4] = [
     "path_rules.long_lived_ports",
 ];
 
-/// What is wrong with the `[arti]` tables.
+/// An error in the `[arti]` tables.
 #[derive(Debug, thiserror::Error)]
 pub enum ArtiSettingsError {
     /// A key that only RustBalance sets.
@@ -52,7 +52,7 @@ pub enum ArtiSettingsError {
     /// arti refuses a value.
     #[error("[arti]: {problem}; correct the value, or remove the key")]
     Refused {
-        /// arti's own words.
+        /// arti's error message.
         problem: String,
     },
     /// Other users can change the directory where arti will keep its state.
@@ -65,7 +65,7 @@ pub enum ArtiSettingsError {
     Exposed {
         /// The state directory.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The permission check's error.
         #[source]
         source: fs_mistrust::Error,
     },
@@ -74,7 +74,7 @@ pub enum ArtiSettingsError {
 /// A checked arti configuration.
 #[derive(Clone, Debug)]
 pub struct ArtiSettings {
-    /// What every manager of the stack reads.
+    /// The configuration that all managers of the stack read.
     config: TorClientConfig,
     /// Parameters that override the consensus's (testing networks).
     override_net_params: NetParams<i32>,
@@ -87,11 +87,11 @@ pub struct ArtiSettings {
     /// How much the queues of circuits and streams may hold (`system.memory`).
     memory: tor_memquota::Config,
     memory_is_set: bool,
-    /// Bytes of data in queues that `memory` was made for, by [`ArtiSettings::bounded`].
+    /// The limit in bytes from which [`ArtiSettings::bounded`] has computed `memory`.
     queued_bytes_max: Option<u64>,
-    /// Whether another process may hold arti's state.
+    /// Whether another process may hold the lock on arti's state.
     shares_state: bool,
-    /// The number in `system.memory.max`.
+    /// The value of `system.memory.max`, if it is a number of bytes.
     memory_bytes_max: Option<u64>,
     /// Whether `channel.padding` is `reduced`.
     has_reduced_padding: bool,
@@ -102,7 +102,7 @@ pub struct ArtiSettings {
 }
 
 impl ArtiSettings {
-    /// Check `tables` (what is below `[arti]`) and add our defaults. Touches no file.
+    /// Check `tables` (the contents of `[arti]`) and add our defaults. Touches no file.
     ///
     /// `state_dir` is RustBalance's state directory.
     ///
@@ -120,7 +120,7 @@ impl ArtiSettings {
             }
         }
         // arti would repeat the value in its error, with the password.
-        let proxy = written(tables, "channel.outbound_proxy").and_then(toml::Value::as_str);
+        let proxy = value_at(tables, "channel.outbound_proxy").and_then(toml::Value::as_str);
         if proxy.is_some_and(|url| !url.trim().is_empty() && url.parse::<ProxyProtocol>().is_err())
         {
             table.remove("channel");
@@ -152,8 +152,8 @@ impl ArtiSettings {
         self.allows_local_addrs
     }
 
-    /// The same, for a process that takes over from another: the other locks arti's state until it
-    /// ends; until then this process only reads it.
+    /// Returns the settings for the new process of an upgrade. The old process locks arti's state
+    /// until it exits; until then the new one only reads the state.
     #[must_use]
     pub fn sharing_state(self) -> ArtiSettings {
         ArtiSettings { shares_state: true, ..self }
@@ -168,8 +168,7 @@ impl ArtiSettings {
         &self.memory
     }
 
-    /// The same with at most so many bytes in the queues of circuits, unless the user has set a
-    /// number.
+    /// Limits the queues of circuits to `bytes`, unless the user has set `system.memory`.
     #[must_use]
     pub fn bounded(mut self, bytes: u64) -> ArtiSettings {
         if !self.memory_is_set
@@ -180,12 +179,12 @@ impl ArtiSettings {
         self
     }
 
-    /// The bytes of [`Self::bounded`], where they hold.
+    /// Returns the limit of [`Self::bounded`] in bytes, if it is in force.
     pub(crate) fn queued_bytes_max(&self) -> Option<u64> {
         self.queued_bytes_max
     }
 
-    /// Bytes that the queues of circuits may hold, where the user or the memory budget sets that.
+    /// Bytes that the queues of circuits may hold, if the user or the memory budget sets a limit.
     pub(crate) fn data_bytes_max(&self) -> Option<u64> {
         self.queued_bytes_max.or(self.memory_bytes_max)
     }
@@ -194,7 +193,7 @@ impl ArtiSettings {
         self.has_reduced_padding
     }
 
-    /// The same, with clients' circuits on the circuit engine or on arti.
+    /// Sets whether clients' circuits run on the circuit engine or on arti.
     #[doc(hidden)]
     #[must_use]
     pub fn with_native_circuits(self, has_native_circuits: bool) -> ArtiSettings {
@@ -207,7 +206,7 @@ impl ArtiSettings {
         self.has_native_circuits
     }
 
-    /// The same, in single onion mode or not. The mode needs the circuit engine.
+    /// Switches single onion mode on or off. The mode needs the circuit engine.
     #[doc(hidden)]
     #[must_use]
     pub fn with_single_onion(self, is_single_onion: bool) -> ArtiSettings {
@@ -248,25 +247,26 @@ impl ArtiSettings {
     }
 }
 
-/// A sentence for each key that arti accepts and that changes nothing.
+/// Returns a message for each key that arti accepts but that has no effect.
 #[doc(hidden)]
 pub fn without_effect(table: &toml::Table) -> impl Iterator<Item = String> {
-    let for_streams = WITHOUT_EFFECT.into_iter().filter(|key| written(table, key).is_some());
+    let for_streams = WITHOUT_EFFECT.into_iter().filter(|key| value_at(table, key).is_some());
     // arti ignores a parameter that it does not know, and has no list of those that it knows.
-    let with = |name: &str, value: i32| {
+    let params_with = |name: &str, value: i32| {
         let params: NetParams<i32> = [(name, value)].into_iter().collect();
         format!("{:?}", NetParameters::from_map(&params))
     };
-    let params = written(table, "override_net_params").and_then(toml::Value::as_table);
+    let params = value_at(table, "override_net_params").and_then(toml::Value::as_table);
     let params = params.into_iter().flat_map(toml::Table::keys);
-    let unknown = params.filter(move |name| with(name, i32::MIN) == with(name, i32::MAX));
+    let unknown =
+        params.filter(move |name| params_with(name, i32::MIN) == params_with(name, i32::MAX));
     for_streams
         .map(|key| format!("{key} is for a Tor client's streams, and has no effect here"))
         .chain(unknown.map(|name| format!("override_net_params has {name:?}, which arti ignores")))
 }
 
-/// The value of a key with dots, if it is set.
-fn written<'table>(table: &'table toml::Table, key: &str) -> Option<&'table toml::Value> {
+/// Returns the value of a dotted key, if it is set.
+fn value_at<'table>(table: &'table toml::Table, key: &str) -> Option<&'table toml::Value> {
     let mut steps = key.split('.');
     let first = table.get(steps.next()?)?;
     steps.try_fold(first, |value, step| value.get(step))
@@ -304,12 +304,12 @@ fn put_defaults(table: &mut toml::Table, state_dir: &Path) {
     put_default(table, &["preemptive_circuits", "disable_at_threshold"], 0.into());
     let no_ports = toml::Value::Array(Vec::new());
     put_default(table, &["preemptive_circuits", "initial_predicted_ports"], no_ports);
-    // Callers have deadlines of their own, which blame no guard: see `super::guards`.
+    // Callers have their own timeouts, which do not count against a guard: see `super::guards`.
     let timeout = i64::try_from(limits::GUARD_ANSWER_MS_MAX).unwrap_or(i64::MAX);
     put_default(table, &["override_net_params", "cbtdisabled"], 1.into());
     put_default(table, &["override_net_params", "cbtinitialtimeout"], timeout.into());
     // arti takes a list of authorities only together with one of fallback directories.
-    if written(table, "tor_network.authorities.v3idents").is_none() {
+    if value_at(table, "tor_network.authorities.v3idents").is_none() {
         put_default(table, &["tor_network", "authorities", "v3idents"], authorities::identities());
         put_default(table, &["tor_network", "fallback_caches"], authorities::fallback_caches());
     }
@@ -338,15 +338,15 @@ fn resolve(table: &toml::Table) -> Result<ArtiSettings, Vec<ArtiSettingsError>> 
     let (memory, memory_is_set) = queue_memory(table).map_err(|error| vec![error])?;
     let directory = config.dir_mgr_config().map_err(|error| refused(report(&error)))?;
     let override_net_params = directory.override_net_params;
-    let channel = written(table, "channel").cloned().map(toml::Value::try_into).transpose();
+    let channel = value_at(table, "channel").cloned().map(toml::Value::try_into).transpose();
     let channel: Option<ChannelConfigBuilder> =
         channel.map_err(|error: toml::de::Error| refused(error.message().to_owned()))?;
     let channel = channel.unwrap_or_default().build().map_err(|error| refused(report(&error)))?;
-    let allows_local_addrs = written(table, "address_filter.allow_local_addrs");
+    let allows_local_addrs = value_at(table, "address_filter.allow_local_addrs");
     let allows_local_addrs = allows_local_addrs.and_then(toml::Value::as_bool).unwrap_or(false);
-    let memory_max = written(table, "system.memory.max").cloned();
+    let memory_max = value_at(table, "system.memory.max").cloned();
     let memory_max = memory_max.and_then(|bytes| bytes.try_into::<ByteQty>().ok());
-    let padding = written(table, "channel.padding").and_then(toml::Value::as_str);
+    let padding = value_at(table, "channel.padding").and_then(toml::Value::as_str);
     Ok(ArtiSettings {
         config,
         override_net_params,
@@ -364,11 +364,11 @@ fn resolve(table: &toml::Table) -> Result<ArtiSettings, Vec<ArtiSettingsError>> 
     })
 }
 
-/// The user's `system.memory`, which arti has checked and does not show, and whether it was set; by
-/// default C tor's value of `MaxMemInQueues` for this machine.
+/// Returns the quota of `system.memory`, and whether the user has set it. arti checks this table
+/// but does not expose it. The default is C tor's `MaxMemInQueues` for this machine.
 fn queue_memory(table: &toml::Table) -> Result<(tor_memquota::Config, bool), ArtiSettingsError> {
     let refused = |problem| ArtiSettingsError::Refused { problem };
-    let written = written(table, "system.memory");
+    let written = value_at(table, "system.memory");
     let builder = match written {
         Some(memory) => memory.clone().try_into().map_err(|error| refused(error.to_string()))?,
         None => tor_memquota::ConfigBuilder::default(),
@@ -377,22 +377,22 @@ fn queue_memory(table: &toml::Table) -> Result<(tor_memquota::Config, bool), Art
     Ok((memory, written.is_some()))
 }
 
-/// The user's `path_rules.reachable_addrs`, which arti has checked and does not show.
+/// Returns the user's `path_rules.reachable_addrs`, which arti checks but does not expose.
 fn reachable_addresses(table: &toml::Table) -> Vec<AddrPortPattern> {
-    let listed = written(table, "path_rules.reachable_addrs").and_then(toml::Value::as_array);
-    let parse = |one: &toml::Value| one.as_str()?.parse().ok();
+    let listed = value_at(table, "path_rules.reachable_addrs").and_then(toml::Value::as_array);
+    let parse = |pattern: &toml::Value| pattern.as_str()?.parse().ok();
     match listed {
         Some(listed) => listed.iter().filter_map(parse).collect(),
         None => vec![AddrPortPattern::new_all()],
     }
 }
 
-/// What is wrong with `<56 characters>.onion`, if anything.
+/// Returns why `text` is not a valid `<56 characters>.onion`, or `None` if it is valid.
 pub fn onion_address_problem(text: &str) -> Option<String> {
     text.parse::<HsId>().err().map(|error| report(&error))
 }
 
-/// An error and its causes, in one line.
+/// Formats an error and its causes as one line.
 pub fn report(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut cause = error.source();

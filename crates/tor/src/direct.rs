@@ -1,9 +1,9 @@
 //! Direct links, for single onion mode: links to the relays at which circuits of one hop end.
 //!
-//! arti opens and verifies each, so a relay has one link; arti closes a link after 180 to 270 s
-//! without a circuit. The core that asks first owns the link. Clients choose these relays, so no
-//! such link counts as a guard's or is used to measure clock skew. As in C tor, circuits of one hop
-//! do not cause a link to be padded.
+//! arti opens and verifies each link, so a relay has one link; arti closes a link after 180 to 270
+//! s without a circuit. The core that first requests a link owns it. Clients choose these relays,
+//! so no such link counts as a guard's or is used to measure clock skew. As in C tor, circuits of
+//! one hop do not cause a link to be padded.
 
 mod keepalive;
 
@@ -27,7 +27,7 @@ use tor_proto::client::circuit::{PendingClientTunnel, TimeoutEstimator};
 use self::keepalive::Keepalives;
 use crate::limits;
 
-/// For circuits that arti's manager does not build: their callers have deadlines.
+/// A fixed timeout for circuits that arti's manager does not build: their callers have deadlines.
 pub(crate) struct NoTimeouts;
 
 impl TimeoutEstimator for NoTimeouts {
@@ -37,13 +37,13 @@ impl TimeoutEstimator for NoTimeouts {
 }
 
 pub(crate) struct DirectLinks {
-    /// The stack's links.
+    /// The stack's link manager.
     manager: Arc<ChanMgr<CoreRuntime>>,
     /// Addresses that may be dialled.
     reachable: Vec<AddrPortPattern>,
-    /// How many there may be: backends and state files need descriptors too.
-    most: usize,
-    /// Those that were opened here. Locked for a new link, never for a client of an open one.
+    /// The maximum number of direct links: backends and state files need file descriptors too.
+    links_max: usize,
+    /// The direct links. Locked only to add a link, never to use an open one.
     open: Mutex<Vec<Weak<Channel>>>,
     keepalives: Keepalives,
 }
@@ -54,11 +54,12 @@ impl DirectLinks {
         reachable: Vec<AddrPortPattern>,
     ) -> DirectLinks {
         let files = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft);
-        let most = usize::try_from(files / 4).unwrap_or(usize::MAX).min(limits::DIRECT_LINKS_MAX);
+        let links_max =
+            usize::try_from(files / 4).unwrap_or(usize::MAX).min(limits::DIRECT_LINKS_MAX);
         DirectLinks {
             manager,
             reachable,
-            most,
+            links_max,
             open: Mutex::default(),
             keepalives: Keepalives::default(),
         }
@@ -69,11 +70,12 @@ impl DirectLinks {
         self.open.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(links);
     }
 
-    /// The link to a relay, at an address that the consensus lists; `None` if none opens, or if
-    /// there are [`limits::DIRECT_LINKS_MAX`] with a circuit each.
+    /// Returns a link to `relay`, at an address that the consensus lists. `None` if no link opens,
+    /// or if [`limits::DIRECT_LINKS_MAX`] links are open and none is idle.
     pub(crate) async fn channel(&self, relay: &Relay<'_>) -> Option<Arc<Channel>> {
         let mut target = OwnedChanTarget::from_chan_target(relay);
-        let may_dial = |address: &_| self.reachable.iter().any(|one| one.matches_sockaddr(address));
+        let may_dial =
+            |address: &_| self.reachable.iter().any(|pattern| pattern.matches_sockaddr(address));
         target.chan_method_mut().retain_addrs(may_dial).ok()?;
         // The usage decides only whether arti pads the link.
         let open = as_direct(self.manager.get_or_launch(&target, ChannelUsage::Dir));
@@ -86,19 +88,20 @@ impl DirectLinks {
         Some(channel)
     }
 
-    /// Count a new link, and close the one that is idle for longest if there are too many.
+    /// Count a new link. At the limit, close the link that has been idle longest; returns `false`
+    /// if no link is idle.
     fn admit(&self, channel: &Arc<Channel>) -> bool {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        // arti calls a link new for every caller that has waited for it.
-        if open.iter().rev().any(|one| std::ptr::eq(one.as_ptr(), Arc::as_ptr(channel))) {
+        // arti reports `NewlyCreated` to every caller that has waited for the link.
+        if open.iter().rev().any(|link| std::ptr::eq(link.as_ptr(), Arc::as_ptr(channel))) {
             return true;
         }
-        if open.len() >= self.most {
-            open.retain(|one| one.upgrade().is_some_and(|one| !one.is_closing()));
+        if open.len() >= self.links_max {
+            open.retain(|link| link.upgrade().is_some_and(|link| !link.is_closing()));
         }
-        if open.len() >= self.most {
+        if open.len() >= self.links_max {
             let idle =
-                |(at, one): (_, &Weak<Channel>)| Some((one.upgrade()?.duration_unused()?, at));
+                |(at, link): (_, &Weak<Channel>)| Some((link.upgrade()?.duration_unused()?, at));
             let Some((_, at)) = open.iter().enumerate().filter_map(idle).max() else {
                 return false;
             };
@@ -108,7 +111,8 @@ impl DirectLinks {
         true
     }
 
-    /// Have the relay of a link keep a circuit of one hop open until it has `closed`.
+    /// Send keepalives on `channel` until `closed` resolves, so that the relay keeps an idle
+    /// one-hop circuit open.
     pub(crate) fn keep_alive(
         &self,
         netdir: &NetDir,
@@ -120,8 +124,8 @@ impl DirectLinks {
         Some(())
     }
 
-    /// A circuit of arti's with this relay as its only hop, on the calling core. The relay keeps it
-    /// open however long it is idle ([`keepalive`]).
+    /// Build an arti circuit with this relay as its only hop, on the calling core. The relay keeps
+    /// it open however long it is idle ([`keepalive`]).
     pub(crate) async fn tunnel(&self, netdir: &NetDir, relay: &Relay<'_>) -> Option<ClientTunnel> {
         let params = exit_circparams_from_netparams(netdir.params()).ok()?;
         let channel = self.channel(relay).await?;

@@ -1,12 +1,12 @@
-//! The network's directory, as arti's managers and the rest of the program have it.
+//! The network's directory, for arti's managers and the rest of the program.
 //!
 //! arti's directory manager ends its task at the first file that it cannot write, and its vanguard
 //! manager at the first directory that is not timely. Neither restarts: a disk that was full for a
 //! moment, or a clock that was set, would take the service down hours later. So this module
 //!
 //! * hides a directory that is not timely, and announces it once it is;
-//! * replaces a manager that has fetched no consensus for long; the new manager keeps its cache in
-//!   memory while the disk cannot be written;
+//! * replaces a manager that has fetched no consensus for a long time; the new manager keeps its
+//!   cache in memory while the disk cannot be written;
 //! * adds and announces microdescriptors that arrive late ([`completed_directory`]).
 
 mod completed_directory;
@@ -36,21 +36,21 @@ use crate::limits;
 
 type Manager = DirMgr<CoreRuntime>;
 
-/// How often to check whether the directory has become timely, which sends no event.
+/// How often to check whether the directory has become timely: arti sends no event for that.
 const POLL: Duration = Duration::from_secs(limits::DIRECTORY_POLL_SECONDS);
 
 /// The directory of all stacks: arti's manager, replaced when it gets no consensus.
 pub(crate) struct Directory {
     manager: RwLock<Arc<Manager>>,
-    /// Its directory with the microdescriptors that it has left out.
+    /// The manager's directory, plus the microdescriptors that the manager has left out.
     completed: Completed,
     /// Kept to start a new manager with.
     config: DirMgrConfig,
     /// The cache; clones share it.
     store: DirMgrStore<CoreRuntime>,
-    /// Device and inode of its database: SQLite writes to no other.
+    /// Device and inode of the cache's database at the start: SQLite writes only to that file.
     database: Option<(u64, u64)>,
-    /// Where the manager has its cache instead, if it has.
+    /// The temporary directory in memory that replaces the cache, if one is in use.
     in_memory: Mutex<Option<TempDir>>,
     circmgr: Arc<CircMgr<CoreRuntime>>,
     /// Announces changes of the directory.
@@ -58,7 +58,7 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
-    /// A directory that is still to be fetched. Call on the control core.
+    /// Create a directory that has not been fetched yet. Call on the control core.
     ///
     /// # Errors
     /// When its cache cannot be used.
@@ -68,17 +68,20 @@ impl Directory {
     ) -> Result<Arc<Directory>, StackError> {
         let store = DirMgrStore::new(&config, CoreRuntime, false)
             .map_err(manager("open the directory cache"))?;
-        let (made, circuits) = (config.clone(), Arc::clone(&circmgr));
-        let manager = DirMgr::create_unbootstrapped(made, CoreRuntime, store.clone(), circuits)
-            .map_err(manager("start the directory manager"))?;
+        let dir_config = config.clone();
+        let circuits = Arc::clone(&circmgr);
+        let manager =
+            DirMgr::create_unbootstrapped(dir_config, CoreRuntime, store.clone(), circuits)
+                .map_err(manager("start the directory manager"))?;
         let (events, _) = broadcast::channel(limits::DIRECTORY_EVENTS_MAX);
         let database = database(&config);
-        let (manager, in_memory) = (RwLock::new(manager), Mutex::default());
+        let manager = RwLock::new(manager);
+        let in_memory = Mutex::default();
         let completed = Completed::default();
         let directory =
             Directory { manager, completed, config, store, database, in_memory, circmgr, events };
         let directory = Arc::new(directory);
-        runtime::spawn(pass_on(Arc::downgrade(&directory)));
+        runtime::spawn(forward_events(Arc::downgrade(&directory)));
         Ok(directory)
     }
 
@@ -89,21 +92,21 @@ impl Directory {
     /// Whether the manager's cache is on a disk that cannot be written: its task has ended, or will
     /// soon.
     pub(crate) fn is_stuck(&self) -> bool {
-        !self.is_in_memory() && !self.takes_writes()
+        !self.is_in_memory() && !self.is_cache_writable()
     }
 
-    /// Whether the manager has its cache in memory, and the disk can be written again. A process
-    /// that takes over begins with what is on the disk.
+    /// Whether the manager has its cache in memory, and the disk can be written again. The new
+    /// process of an upgrade starts from the cache on disk.
     pub(crate) fn can_return(&self) -> bool {
-        self.is_in_memory() && self.takes_writes()
+        self.is_in_memory() && self.is_cache_writable()
     }
 
     fn is_in_memory(&self) -> bool {
         self.in_memory.lock().unwrap_or_else(PoisonError::into_inner).is_some()
     }
 
-    /// Whether the cache has room for a directory, and is where it was.
-    fn takes_writes(&self) -> bool {
+    /// Whether the cache's disk has room for a directory, and the database file was not replaced.
+    fn is_cache_writable(&self) -> bool {
         let netdir = self.netdir(Timeliness::Unchecked);
         let bytes = cache_bytes(netdir.map_or(0, |netdir| netdir.all_relays().count()));
         let written = tempfile::tempfile_in(&self.config.cache_dir)
@@ -117,9 +120,10 @@ impl Directory {
     /// # Errors
     /// When the new manager cannot start or cannot fetch a directory.
     pub(crate) async fn renew(&self) -> Result<(), StackError> {
-        let (mut config, mut store, mut in_memory) =
-            (self.config.clone(), self.store.clone(), None);
-        if !self.takes_writes() {
+        let mut config = self.config.clone();
+        let mut store = self.store.clone();
+        let mut in_memory = None;
+        if !self.is_cache_writable() {
             let place = memory_dir().map_err(manager("make a directory in memory"))?;
             let place = in_memory.insert(place);
             place.path().clone_into(&mut config.cache_dir);
@@ -132,12 +136,12 @@ impl Directory {
         let next = DirMgr::create_unbootstrapped(config, CoreRuntime, store, circmgr)
             .map_err(manager("start another directory manager"))?;
         next.bootstrap().await.map_err(manager("fetch a directory"))?;
-        // What it has found on the disk may be older than what is in use.
-        let begins = |manager: &Manager| {
-            let now = manager.netdir(Timeliness::Unchecked).ok();
-            now.map(|netdir| netdir.lifetime().valid_after())
+        // The consensus that the new manager has loaded from disk may be older than the one in use.
+        let valid_after = |manager: &Manager| {
+            let netdir = manager.netdir(Timeliness::Unchecked).ok();
+            netdir.map(|netdir| netdir.lifetime().valid_after())
         };
-        while begins(&next) < begins(&self.manager()) {
+        while valid_after(&next) < valid_after(&self.manager()) {
             runtime::sleep(POLL).await;
         }
         *self.manager.write().unwrap_or_else(PoisonError::into_inner) = next;
@@ -146,7 +150,7 @@ impl Directory {
     }
 }
 
-/// Room that a disk needs for the directory of so many relays.
+/// Returns the free bytes that a disk needs for a directory of `relays` relays.
 fn cache_bytes(relays: usize) -> i64 {
     let relays = i64::try_from(relays).unwrap_or(i64::MAX);
     relays.saturating_mul(limits::DIRECTORY_BYTES_PER_RELAY).max(limits::DIRECTORY_BYTES_MAX)
@@ -158,20 +162,20 @@ fn database(config: &DirMgrConfig) -> Option<(u64, u64)> {
     Some((found.dev(), found.ino()))
 }
 
-/// The beginning of the names of directories in memory; the number of their process follows.
+/// The name prefix of temporary directories in memory; the process ID follows.
 const IN_MEMORY: &str = "rustbalance-directory-";
 
-/// A directory in memory for our own user alone, which is gone when it is dropped. Those of
-/// processes that were killed go with it.
+/// Create a private temporary directory in memory, which is removed when dropped. Also removes the
+/// directories that killed processes have left behind.
 fn memory_dir() -> io::Result<TempDir> {
     let given = std::env::var_os("RUNTIME_DIRECTORY").map(PathBuf::from);
     let places = given.into_iter().chain(["/dev/shm".into(), std::env::temp_dir()]);
     let prefix = format!("{IN_MEMORY}{}-", std::process::id());
     let mut last = io::Error::from(io::ErrorKind::NotFound);
     for place in places {
-        remove_left(&place);
+        remove_stale_dirs(&place);
         match tempfile::Builder::new().prefix(&prefix).tempdir_in(place) {
-            Ok(made) => return Ok(made),
+            Ok(created) => return Ok(created),
             Err(error) => last = error,
         }
     }
@@ -179,13 +183,13 @@ fn memory_dir() -> io::Result<TempDir> {
 }
 
 /// Remove the directories of processes that have ended.
-fn remove_left(place: &Path) {
+fn remove_stale_dirs(place: &Path) {
     for found in std::fs::read_dir(place).into_iter().flatten().flatten() {
         let name = found.file_name();
         let process =
             name.to_str().and_then(|name| name.strip_prefix(IN_MEMORY)?.split('-').next());
         if process.is_some_and(|process| !Path::new("/proc").join(process).exists()) {
-            // It may be another user's.
+            // Removal fails for another user's directory.
             let _ = std::fs::remove_dir_all(found.path());
         }
     }
@@ -224,10 +228,10 @@ impl NetDirProvider for Directory {
     }
 }
 
-/// Pass the manager's events on, for as long as the directory is used. A consensus is announced
+/// Forward the manager's events, for as long as the directory is used. A consensus is announced
 /// only while it is timely, and again each time that it becomes timely. Late microdescriptors send
 /// no event, so they are polled.
-async fn pass_on(directory: Weak<Directory>) {
+async fn forward_events(directory: Weak<Directory>) {
     let mut subscription: Option<(Weak<Manager>, BoxStream<'static, DirEvent>)> = None;
     let mut is_announced = false;
     loop {
@@ -238,15 +242,15 @@ async fn pass_on(directory: Weak<Directory>) {
             },
             None => None,
         };
-        // No other strong reference lasts over a wait.
-        let Some(now) = directory.upgrade() else { return };
-        let manager = now.manager();
-        if subscription.as_ref().is_none_or(|(of, _)| of.as_ptr() != Arc::as_ptr(&manager)) {
+        // This strong reference is dropped before the next wait.
+        let Some(directory) = directory.upgrade() else { return };
+        let manager = directory.manager();
+        if subscription.as_ref().is_none_or(|(known, _)| known.as_ptr() != Arc::as_ptr(&manager)) {
             subscription = Some((Arc::downgrade(&manager), manager.events()));
             is_announced = false;
         }
-        let has_more = now.completed.add_cached(&manager);
-        let is_timely = now.netdir(Timeliness::Timely).is_ok();
+        let has_more = directory.completed.add_cached(&manager);
+        let is_timely = directory.netdir(Timeliness::Timely).is_ok();
         let event = match event {
             Some(DirEvent::NewConsensus) => is_timely.then_some(DirEvent::NewConsensus),
             None => (is_timely && !is_announced).then_some(DirEvent::NewConsensus),
@@ -255,7 +259,7 @@ async fn pass_on(directory: Weak<Directory>) {
         is_announced = is_timely && (is_announced || matches!(event, Some(DirEvent::NewConsensus)));
         for event in event.into_iter().chain(has_more.then_some(DirEvent::NewDescriptors)) {
             // The event may have no receiver.
-            let _ = now.events.send(event);
+            let _ = directory.events.send(event);
         }
     }
 }

@@ -7,8 +7,8 @@
 //!   core:   CoreEngine: stems --> NativeCircuit, NativeStream --> EngineDriver: Engine, its task
 //! ```
 //!
-//! A stem is a circuit up to the hop before its point. This module is not part of the library's
-//! interface.
+//! A stem is a circuit up to the hop before its rendezvous or introduction point. This module is
+//! not part of the library's interface.
 
 mod build;
 mod circuit;

@@ -12,10 +12,10 @@ pub enum StackError {
     State {
         /// The directory.
         path: PathBuf,
-        /// arti's own words.
+        /// arti's error message.
         problem: String,
     },
-    /// Another process holds arti's state.
+    /// Another process holds the lock on arti's state.
     #[error("another process uses the Tor state in {path}")]
     Locked {
         /// The directory.
@@ -26,18 +26,18 @@ pub enum StackError {
     Manager {
         /// The action that failed.
         action: &'static str,
-        /// arti's own words.
+        /// arti's error message.
         problem: String,
     },
     /// The directory cannot be fetched at all.
     #[error("cannot get a Tor directory: {problem}")]
     Bootstrap {
-        /// arti's own words.
+        /// arti's error message.
         problem: String,
     },
 }
 
-/// Turn an error of arti's into [`StackError::Manager`].
+/// Returns a function that converts an arti error to [`StackError::Manager`].
 pub(crate) fn manager<E: std::error::Error>(action: &'static str) -> impl FnOnce(E) -> StackError {
     move |error| StackError::Manager { action, problem: report(&error) }
 }

@@ -1,22 +1,23 @@
 //! Keeps a stack's guards while their links are open.
 //!
-//! arti takes a guard for unreachable when a CREATE gets no CREATED, and then dials another one.
+//! arti marks a guard unreachable when a CREATE gets no CREATED, and then dials another one.
 //! Clients can cause that by load, and repeat it until the guard is a relay of theirs.
 //!
-//! | the CREATE | arti | here |
+//! | the CREATE | arti marks the guard unreachable | this module |
 //! |---|---|---|
-//! | is answered late, or never | after a learned time, about 1 s | not: the verdict is undone |
-//! | is answered with DESTROY | at once | not: the verdict is undone |
-//! | is lost with its link | at once | not: the verdict is undone |
-//! | cannot be sent: no link opens | at once | at once |
+//! | is answered late, or never | after a learned time, about 1 s | undoes that |
+//! | is answered with DESTROY | at once | undoes that |
+//! | is lost with its link | at once | undoes that |
+//! | cannot be sent: no link opens | at once | leaves it so |
 //!
-//! arti passes its verdicts in one task. While they are wrong, each of its polls is followed by
-//! `mark_all_guards_retriable`, and no task that chooses guards runs between the two. The call
-//! cannot tell guards apart: one that is really gone is dialled again, and once that has failed,
-//! verdicts stand for [`crate::limits::GUARD_DOWN_MS`], so that another guard takes its place.
+//! A *verdict* is arti's decision that a guard is unreachable; arti makes them all in one task.
+//! While verdicts would be wrong, each poll of that task is followed by
+//! `mark_all_guards_retriable`, and no task that chooses guards runs in between. That call resets
+//! all guards, so a guard that is really down is dialled again. Once that dial has failed, verdicts
+//! stand for [`crate::limits::GUARD_DOWN_MS`], so that another guard takes its place.
 //!
-//! A link that has fallen silent is closed, so a relay that hangs is judged by the next connection.
-//! While no link to a primary guard is open, requests for circuits wait for a [`probe`].
+//! A link that has fallen silent is closed, so a relay that hangs is tested by the next connection
+//! attempt. While no link to a primary guard is open, requests for circuits wait for a [`probe`].
 
 mod pool_task_directory;
 mod probe;
@@ -62,9 +63,10 @@ pub(crate) struct GuardKeeper {
     reachability: watch::Sender<Reachability>,
     /// Set by the probe while the network may be down: all verdicts are undone then.
     is_network_in_doubt: AtomicBool,
-    /// Held by the one build of arti's that may run while no primary guard is reachable.
+    /// Held by the single arti circuit build that may run while no primary guard is reachable.
     single_build: Mutex<()>,
-    /// Read during each poll that may choose a guard; written while a verdict is passed and undone.
+    /// Read-locked during each poll that may choose a guard; write-locked while a verdict is made
+    /// and undone.
     choice: RwLock<()>,
 }
 
@@ -87,7 +89,7 @@ impl GuardKeeper {
             choice: RwLock::new(()),
         });
         for mut task in tasks {
-            // The tasks end with the manager, so they must not keep it.
+            // The tasks end with the manager, so they must not keep it alive.
             let guards = Arc::downgrade(&guards);
             runtime::spawn(poll_fn(move |cx| match guards.upgrade() {
                 Some(guards) => guards.undoing_verdicts(|| Pin::new(&mut task).poll(cx)),
@@ -115,7 +117,7 @@ impl GuardKeeper {
         let silent: Vec<_> =
             silent.map(|relay| OwnedChanTarget::from_chan_target(&relay)).collect();
         for relay in silent {
-            // The link is open, so this only finds it.
+            // The link is open, so this only looks it up.
             let open = self.links.get_or_launch(&relay, ChannelUsage::Dir);
             let wait = Duration::from_millis(limits::guards::GUARD_PROBE_MS_MAX);
             if let Ok(Ok((channel, _))) = runtime::timeout(wait, Box::pin(open)).await {
@@ -140,7 +142,7 @@ impl GuardKeeper {
         Some(netdir.by_id(&Ed25519Identity::new(*relay))?.addrs().any(|own| own == address))
     }
 
-    /// Let arti pass its verdicts, and undo them if they are wrong.
+    /// Run `pass`, in which arti may make verdicts, and undo them if they are wrong.
     fn undoing_verdicts<T>(&self, pass: impl FnOnce() -> T) -> T {
         let are_wrong = || {
             if self.is_network_in_doubt.load(Ordering::Relaxed) {

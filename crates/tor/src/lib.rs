@@ -3,8 +3,8 @@
 //! `rustbalance_node` builds the first stack on the control core; by default every core of the
 //! process shares it: one guard set, one vanguard set, one link to a guard. Further stacks, if
 //! configured, are built on data cores ([`stack`]). `rustbalance_onion` asks for circuits
-//! ([`circuits`]), and for those of clients from the circuit [`engine`]; nothing here knows our
-//! onion services.
+//! ([`circuits`]), and gets clients' circuits from the circuit [`engine`]. Nothing here depends on
+//! our onion services.
 
 mod advance_builds;
 pub mod circuits;

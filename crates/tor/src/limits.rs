@@ -5,11 +5,11 @@ pub(crate) use rustbalance_types::limits::*;
 
 pub(crate) mod guards;
 
-/// Links of a stack in single onion mode. Beyond it the one that is idle for longest closes; where
-/// none is idle, the client gets three hops.
+/// Direct links of a stack in single onion mode. At the limit the link that has been idle longest
+/// closes; if none is idle, the client gets a three-hop circuit.
 pub(crate) const DIRECT_LINKS_MAX: usize = 5000;
 
-/// How long an introduction point's circuit of one hop may take, before one of three is built.
+/// How long the one-hop build to an introduction point may take, before three hops are built.
 pub(crate) const DIRECT_POINT_MS_MAX: u64 = 10_000;
 
 /// A relay closes an idle circuit of one hop once it has sent no cell on the link for this time
@@ -22,112 +22,115 @@ pub(crate) const DIRECT_KEEPALIVE_SECONDS: u64 = 20;
 // One keepalive may fail.
 const _: () = assert!(2 * DIRECT_KEEPALIVE_SECONDS < RELAY_IDLE_ONE_HOP_SECONDS);
 
-/// Bytes in the buffers of all engines together, where no memory limit says otherwise.
+/// Bytes in the buffers of all engines together, if no memory limit is set.
 pub(crate) const ENGINE_MEMORY_BYTES_DEFAULT: u64 = 1 << 30;
 
-/// A core whose engine holds this fraction of its memory counts as busy, and shares new clients.
+/// A core counts as busy, and hands new clients to other cores, once its engine holds more than its
+/// memory limit divided by this number.
 pub(crate) const BUSY_MEMORY_DIVISOR: usize = 4;
 
 /// Stems that a core has ready without any client.
 pub(crate) const STEMS_MIN: usize = 2;
 
-/// Stems that a core builds ahead at most; further clients wait for a whole build.
+/// Stems that a core builds in advance at most; further clients wait for a whole build.
 pub(crate) const STEMS_MAX: usize = 128;
 
-/// A core replaces a quarter of its stems at a time, and at most so many: their cells share writes
-/// and wake-ups.
+/// A core replaces a quarter of its stems at a time, and at most this many: their cells share
+/// writes and wake-ups.
 pub(crate) const STEMS_TOGETHER_MAX: usize = 16;
 
-/// Stems that a core builds at a time; with more, no rendezvous asks for one.
+/// Stems that a core builds at a time; at the limit a rendezvous starts no build.
 pub(crate) const STEMS_BUILDING_MAX: usize = 2048;
 
-/// The stems that a burst of clients calls for fall by a factor of e in this time.
+/// After a burst of clients, the demand for stems falls by a factor of e in this time.
 pub(crate) const STEM_PEAK_SECONDS: f64 = 300.0;
 
-/// A stem that clients do not call for closes at this age.
+/// A surplus stem closes at this age.
 pub(crate) const STEM_SPARE_SECONDS: u64 = 120;
 
-/// Any stem closes at an age between these, since its vanguards may have been replaced.
+/// Any stem closes at a random age in this range, since its vanguards may have been replaced.
 pub(crate) const STEM_AGE_SECONDS: std::ops::Range<u64> = 1800..3600;
 
-/// Least and most time from one check of a core's stems to the next.
+/// Minimum and maximum time from one check of a core's stems to the next.
 pub(crate) const STEM_CHECK_MS: std::ops::Range<u64> = 250..16_000;
 
-/// After this many failed extensions in a row a vanguard is passed over, if its set has another.
+/// After this many failed extensions in a row a vanguard is skipped, if its set has another.
 pub(crate) const VANGUARD_FAILURES_MAX: u32 = 3;
 
-/// How long a failing vanguard is passed over.
+/// How long a failing vanguard is skipped.
 pub(crate) const VANGUARD_PASSED_OVER_SECONDS: u64 = 60;
 
-/// Circuits that arti builds at a time in one process; with more, no rendezvous asks for one. arti
-/// goes on with each for up to `GUARD_ANSWER_MS_MAX` after its client has left, in 42 kB. At 100
-/// kB/s a link sends all their CREATEs in a third of that time.
+/// Circuits that arti builds at a time in one process; at the limit a rendezvous starts no build.
+/// arti continues each build for up to `GUARD_ANSWER_MS_MAX` after its client has left, and each
+/// takes 42 kB. At 100 kB/s a link sends all their CREATEs in a third of that time.
 pub(crate) const CIRCUIT_BUILDS_MAX: usize = 4096;
 
 /// The circuit to an introduction point is given up after this time: a relay on its path is silent.
 pub(crate) const POINT_BUILD_MS_MAX: u64 = 15_000;
 
-/// Introduction points that wait for their turn to ask for a circuit.
+/// Introduction points that may wait for a turn, the permission to start a circuit (`turns`).
 pub const POINT_TURNS_MAX: usize = 8192;
 
-/// Uploads and polls of HSDirs that wait for their turn: all that services start at once.
+/// Uploads and polls of HSDirs that wait for their turn: as many as all services start at once.
 pub const DESCRIPTOR_TURNS_MAX: usize = 2 * UPLOADS_AT_ONCE_MAX * SERVICES_MAX;
 
-/// Least time between the beginnings of two uploads, or of two polls, of all services together.
-/// Hundreds of circuits that begin together delay each other, and those of clients.
+/// Minimum time between the starts of two uploads, or of two polls, of all services together.
+/// Hundreds of circuits that begin together delay each other, and clients' circuits.
 pub const DESCRIPTOR_TURNS_APART_MS: u64 = 2;
 
-/// Polls of HSDirs and points wait behind all other requests, but one goes after this many turns.
+/// Polls of HSDirs and points wait behind all other requests, but one poll is served after this
+/// many turns.
 pub const TURNS_PER_POLL: u32 = 8;
 
-/// While more uploads than these wait in an upgrade, they all come before clients: so clients delay
-/// the upgrade by at most so many turns.
+/// While more than this many uploads wait in an upgrade, uploads precede all clients. So clients
+/// delay the upgrade by at most this many turns.
 pub(crate) const UPLOADS_BESIDE_CLIENTS_MAX: usize = 64;
 
 /// Rendezvous that wait for their turn; one more drops the oldest.
 pub const RENDEZVOUS_TURNS_MAX: usize = 40;
 
-/// Circuits that a guard makes in a second for an address with two links or more
-/// (`DoSCircuitCreationRate` of the public network; arti does not tell the consensus's value).
+/// Circuits that a guard accepts each second for an address with two links or more
+/// (`DoSCircuitCreationRate` of the public network; arti does not expose the consensus's value).
 pub const GUARD_CREATES_PER_SECOND: u64 = 2;
 
-/// Circuits that it makes at once (`DoSCircuitCreationBurst` of the public network).
+/// Circuits that a guard accepts in a burst (`DoSCircuitCreationBurst` of the public network).
 pub const GUARD_CREATES_BURST: u64 = 60;
 
-/// Of these, how many both processes of an upgrade leave unused: for circuits that were under way,
-/// and for those that arti makes on its own.
+/// The part of the burst that both processes of an upgrade leave unused: for circuits that were
+/// already being built, and for circuits that arti builds on its own.
 pub const GUARD_CREATES_RESERVE: u64 = 10;
 
-/// Between two circuits of the old process while clients come to it.
+/// Pause between two circuits of the old process of an upgrade, while it still gets new clients.
 pub const SHARE_PAUSE_MS_OLD: u64 = 850;
 
-/// The same for the new process, which asks for its points, its uploads and its first clients.
+/// Pause between two circuits of the new process, while it builds those of its points, uploads and
+/// first clients.
 pub const SHARE_PAUSE_MS_NEW: u64 = 1_400;
 
-/// The same for the process to which all clients come while the other drains.
+/// Pause between two circuits of the process that gets all new clients while the other drains.
 pub const SHARE_PAUSE_MS_SERVING: u64 = 700;
 
-/// The same for the process that ends.
+/// Pause between two circuits of the process that drains.
 pub const SHARE_PAUSE_MS_LEAVING: u64 = 3_000;
 
-/// While there is no directory, one is asked for at least this often. arti leaves relays alone that
-/// have just failed, and does so for longer: 150 s and more.
+/// While there is no directory, a download is retried at least this often. On its own arti waits
+/// longer before it retries a relay that has failed: 150 s and more.
 pub const NETWORK_RETRY_SECONDS: u64 = 30;
 
 /// How often to check whether a directory has become timely: a clock may have been set.
 pub const DIRECTORY_POLL_SECONDS: u64 = 5;
 
-/// Directory events that wait for one receiver; an hour brings a few.
+/// Directory events queued for one receiver; there are a few each hour.
 pub const DIRECTORY_EVENTS_MAX: usize = 16;
 
-/// Room that a disk needs for the directory of a network of few relays.
+/// Free disk space needed for the directory of a small network.
 pub const DIRECTORY_BYTES_MAX: i64 = 32 << 20;
 
-/// Room that it needs for each relay of a larger one. arti's cache takes 5 kB for a relay of the
-/// public network; most of that is the family in its microdescriptor.
+/// Free disk space needed for each relay of a larger network. arti's cache takes 5 kB for a relay
+/// of the public network; most of that is the family in its microdescriptor.
 pub(crate) const DIRECTORY_BYTES_PER_RELAY: i64 = 8 << 10;
 
-/// For so long a consensus's lists of subprotocols are obeyed: longer than arti uses the consensus.
+/// How long a consensus's lists of subprotocols are obeyed: longer than arti uses the consensus.
 /// Afterwards a process may fetch another consensus, whose lists may differ.
 pub(crate) const PROTOCOLS_OBEYED_SECONDS: u64 = 4 * 24 * 3600;
 
@@ -135,44 +138,45 @@ pub(crate) const PROTOCOLS_OBEYED_SECONDS: u64 = 4 * 24 * 3600;
 /// allows three days). After three times as long arti's directory manager is replaced; that wait
 /// doubles with each replacement.
 pub const DIRECTORY_RENEW_SECONDS: u64 = 300;
-/// The longest such wait: the manager may have ended, as at a full disk, and only a new one helps.
+/// The longest wait before the directory manager is replaced. The manager may have ended, for
+/// example on a full disk, and then only a new one helps.
 pub const DIRECTORY_RENEW_SECONDS_MAX: u64 = 3600;
 
 /// How often the results of connections to relays are checked while there is no directory.
 pub const NETWORK_POLL_MS: u64 = 1_000;
 
-/// Downloads of a directory before arti gives up for good, and the process with it: a network may
-/// be away for months.
+/// Attempts to download a directory before arti gives up and the process exits. The network may be
+/// down for months.
 pub const DIRECTORY_ATTEMPTS_MAX: u32 = u32::MAX;
 
-/// How often a Tor stack with which no service publishes checks for new links. A check is quick.
+/// How often a Tor stack without a publisher checks for new links. A check is quick.
 pub const LINKS_POLL_SECONDS: u64 = 5;
 
-/// Circuits that a guard refuses within `REFUSED_WINDOW_MS` before fewer are asked for. A busy
+/// Circuits that a guard refuses within `REFUSED_WINDOW_MS` before requests are slowed down. A busy
 /// relay refuses one now and then.
 pub const REFUSED_MAX: usize = 3;
 
-/// Between two circuits that are asked for once a guard refuses them: the rate that the public
+/// Initial pause between two circuits once a guard refuses circuits: the rate that the public
 /// network's guards allow (`DoSCircuitCreationRate=2`).
 pub const REFUSED_PAUSE_MS_MIN: u64 = 500;
 
-/// The same after many refusals.
+/// The longest pause between two circuits, reached after many refusals.
 pub const REFUSED_PAUSE_MS_MAX: u64 = 4_000;
 
 /// A client gets no turn to ask for a circuit once its introduction is this old. On the public
 /// network a C tor client leaves its rendezvous point after about 4 s, and the circuit takes 1 s.
 pub const REFUSED_WAIT_MS_MAX: u64 = 3_000;
 
-/// Wait for INTRO_ESTABLISHED, besides the circuit timeouts.
+/// Timeout for INTRO_ESTABLISHED, in addition to the circuit timeouts.
 pub const POINT_ESTABLISH_MS_MAX: u64 = 30_000;
 
 /// Uploads that run at the same time.
 pub const UPLOADS_AT_ONCE_MAX: usize = 16;
 
-/// One attempt to upload one descriptor to one HSDir.
+/// Timeout of one attempt to upload one descriptor to one HSDir.
 pub const UPLOAD_ATTEMPT_MS_MAX: u64 = 30_000;
 
-/// Wait for a link that is already open, to learn what its relay said about our clock.
+/// Timeout for looking up an open link, to read the clock skew that its relay has reported.
 pub const CLOCK_SKEW_ASK_MS_MAX: u64 = 5_000;
 
 /// With a clock that is proven to be ahead by this much the process publishes nothing: a revision
@@ -182,12 +186,13 @@ pub const CLOCK_SKEW_PUBLISH_MS_MAX: u64 = 300_000;
 /// Relays whose median proves a skew: with this many, one relay that lies changes nothing.
 pub const CLOCK_RELAYS_MIN: usize = 3;
 
-/// What arti's quota counts for a circuit or a stream whose queues are empty, at most: 16 KiB for
-/// each end of a queue (`MAX_CACHE` in tor-memquota). A stream has two queues; a circuit has two,
-/// and an end of its link's.
+/// The most that arti's quota reserves in advance for a circuit or a stream with empty queues: 16
+/// KiB for each end of a queue (`MAX_CACHE` in tor-memquota). A stream has two queues; a circuit
+/// has two, and one end of its link's queue.
 pub const QUEUE_ADVANCES_BYTES_MAX: u64 = 5 * 16 * 1024;
 
-/// The same for a new one, in whose two queues only one end has an advance.
+/// The bytes reserved for a new circuit or stream: only one end of each of its two queues has a
+/// reservation.
 pub const QUEUE_ADVANCES_BYTES_NEW: u64 = 2 * 16 * 1024;
 
 const _: () = assert!(POINT_BUILD_MS_MAX < GUARD_ANSWER_MS_MAX);

@@ -1,16 +1,16 @@
-//! Counts, for each link, our open circuits and those that its relay has refused. While all guards
-//! refuse circuits, or another process has a link to the guard, fewer circuits are asked for:
-//! [`crate::turns`] decides whose turn it is. Uploads and polls, which all services may want at the
-//! same moment, always begin one after another.
+//! Counts, for each link, our open circuits and the circuits that its relay has refused. While all
+//! guards refuse circuits, or another process has a link to the guard, requests for circuits are
+//! rate-limited: each waits for a *turn* from [`crate::turns`]. Uploads and HSDir polls always
+//! start one after another, because all services may want them at the same moment.
 //!
-//! A guard refuses a circuit by DESTROY instead of CREATED, which is what its defence against
-//! denial of service does (dos-spec, `DoSCircuitCreation*`): asking on at full speed keeps that
-//! defence up. Only the relay at the other end of a link can answer so: refusals by later relays
-//! look different, and do not slow us down. Nor does one busy guard while another makes circuits.
+//! A guard's defence against denial of service refuses a circuit with DESTROY instead of CREATED
+//! (dos-spec, `DoSCircuitCreation*`), and further requests at full speed keep that defence active.
+//! Only the first hop can answer this way: refusals by later relays look different, and cause no
+//! slowdown. Neither does one busy guard while another accepts circuits.
 //!
-//! The circuit pools of one stack share this, as they share its links. Circuits that arti builds
-//! ahead are counted when we use them; refusals of them are not seen here. arti builds one at a
-//! time, and pauses for half a minute when several have failed.
+//! The circuit pools of one stack share one `Load`, as they share the links. Circuits that arti
+//! builds in advance are counted when we use them, and their refusals are not seen here. arti
+//! builds them one at a time, and pauses for half a minute when several have failed.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -35,28 +35,29 @@ pub use self::{CircuitLaunchError as LaunchError, CountedCircuit as OpenCircuit}
 /// Why there is no circuit.
 #[derive(Debug, thiserror::Error)]
 pub enum CircuitLaunchError {
-    /// It was not asked for: no guard is reachable; or guards refuse circuits or do not answer, or
-    /// another process has a link to them, and too many requests wait.
+    /// No build was started. Either no guard is reachable, or too many requests wait while circuits
+    /// are rate-limited: guards refuse circuits or do not answer, or another process has a link to
+    /// them.
     #[error("no guard is reachable, or circuits are rate-limited and too many requests wait")]
     Braked,
-    /// It could not be built.
+    /// The build has failed.
     #[error(transparent)]
     Circuit(#[from] ArtiError),
 }
 
 #[derive(Debug, Default)]
 struct LinkLoad {
-    /// Circuits of ours that are open on it.
+    /// Our open circuits on the link.
     open: AtomicU64,
     /// Circuits that its relay refused to make.
     refused_total: AtomicU64,
 }
 
-/// Links, by arti's number of the channel.
+/// The counts of each link, by arti's channel number.
 #[derive(Debug, Default)]
 struct Links {
     by_channel: BTreeMap<u64, Arc<LinkLoad>>,
-    /// arti's number of each link, by ours.
+    /// Maps our link numbers to arti's channel numbers.
     channels: BTreeMap<u64, u64>,
 }
 
@@ -88,22 +89,23 @@ pub(crate) struct Load {
     turns: Mutex<Turns>,
     /// Held by the upload that begins next, for [`limits::DESCRIPTOR_TURNS_APART_MS`].
     next_upload: tokio::sync::Mutex<()>,
-    /// The same for polls.
+    /// Held by the poll that begins next, for the same time.
     next_poll: tokio::sync::Mutex<()>,
-    /// What guards still allow.
+    /// Estimates how many more circuits the guards would accept.
     allowance: Mutex<GuardAllowance>,
-    /// Circuits that relays refused to make, on links that have closed as well.
+    /// Circuits that relays have refused, also on links that have since closed.
     refused_total: AtomicU64,
 }
 
 impl Load {
-    /// No circuits yet; with this share of what guards allow.
+    /// Create empty counts. `share` is this process's part of the guards' rate limit.
     pub(crate) fn new(stack: u16, share: Option<GuardShare>) -> Load {
         let now = Instant::now();
         let mut turns = Turns::default();
         turns.share(share, now);
         let allowance = Mutex::new(GuardAllowance::new(now));
-        let (links, refused_total) = (Mutex::default(), AtomicU64::new(0));
+        let links = Mutex::default();
+        let refused_total = AtomicU64::new(0);
         let (next_upload, next_poll) = Default::default();
         let turns = Mutex::new(turns);
         Load { stack, links, turns, next_upload, next_poll, allowance, refused_total }
@@ -121,8 +123,8 @@ impl Load {
         self.allowance.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Note which of arti's channels a link is.
-    pub(crate) fn name(&self, link: u64, channel: &Channel) {
+    /// Record which arti channel belongs to `link`.
+    pub(crate) fn set_channel(&self, link: u64, channel: &Channel) {
         if let Some(channel) = channel_number(channel) {
             self.links().channels.insert(link, channel);
         }
@@ -146,8 +148,8 @@ impl Load {
         Some(Arc::clone(self.links().by_channel.entry(channel).or_default()))
     }
 
-    /// Open circuits on a link, and those that its relay refused; `None` for a link that was opened
-    /// only for the directory, or a moment ago.
+    /// Returns the numbers of open and of refused circuits on a link; `None` for a link that was
+    /// opened only for the directory, or a moment ago.
     pub(crate) fn of_link(&self, link: u64) -> Option<(u64, u64)> {
         let links = self.links();
         let load = links.by_channel.get(links.channels.get(&link)?);
@@ -160,7 +162,7 @@ impl Load {
         CountedCircuit::on(self.link_of(circuit))
     }
 
-    /// The same for a circuit of the engine, on this channel.
+    /// Like [`Self::open`], for a circuit of the engine on `channel`.
     pub(crate) fn open_on(&self, channel: &Channel) -> CountedCircuit {
         CountedCircuit::on(self.of_channel(channel))
     }
@@ -187,7 +189,7 @@ impl Load {
         self.turns().is_behind()
     }
 
-    /// Ask for a circuit whose turn has come.
+    /// Await a build that has had its turn, and record its outcome.
     pub(crate) async fn build<T>(
         &self,
         circuit: impl Future<Output = Result<T, ArtiError>>,
@@ -212,7 +214,8 @@ impl Load {
             let was_slow = self.turns().is_slow(Instant::now());
             self.queue(purpose, Instant::now()).await?;
             // A busy core wakes the sleeper late, so circuits begin no faster than the core builds
-            // them. A bound on their number would also slow them down where only relays are far.
+            // them. A limit on concurrent builds would also slow them down when the relays are
+            // merely far away.
             let _next = spacing.lock().await;
             runtime::sleep(Duration::from_millis(limits::DESCRIPTOR_TURNS_APART_MS)).await;
             // A turn does not count if refusals or an upgrade have begun since.
@@ -222,7 +225,7 @@ impl Load {
         }
     }
 
-    /// Wait for the turn of a client whose introduction has `arrived`.
+    /// Wait for the turn of a client whose introduction was received at `arrived`.
     pub(crate) async fn client_turn(&self, arrived: Instant) -> Result<(), CircuitLaunchError> {
         if rustbalance_link::rtcompat::circuit_builds() >= limits::CIRCUIT_BUILDS_MAX {
             return Err(CircuitLaunchError::Braked);
@@ -256,7 +259,7 @@ impl Load {
         }
     }
 
-    /// Set our share of what guards allow; `None`: all of it.
+    /// Set this process's share of the guards' rate limit; `None` gives it the whole limit.
     pub(crate) fn share(&self, share: Option<GuardShare>) {
         self.turns().share(share, Instant::now());
         if share.is_none() {
@@ -264,8 +267,8 @@ impl Load {
         }
     }
 
-    /// Note how many circuits were `started` on our links so far; returns how many more guards
-    /// would make now.
+    /// Record the total of circuits `started` on our links; returns how many more circuits the
+    /// guards would accept now.
     pub(crate) fn note_started(&self, started: u64) -> u64 {
         let mut allowance = self.allowance();
         allowance.note(started, Instant::now());
@@ -280,12 +283,12 @@ impl Load {
         self.note_refused(unique_id.as_ref().and_then(|circuit| self.link_of(circuit)));
     }
 
-    /// The relay of this channel has refused a circuit of the engine.
+    /// Record that the relay of this channel has refused a circuit of the engine.
     pub(crate) fn note_refused_on(&self, channel: &Channel) {
         self.note_refused(self.of_channel(channel));
     }
 
-    /// The relay of a link has refused a circuit.
+    /// Record that the relay of a link has refused a circuit.
     fn note_refused(&self, link: Option<Arc<LinkLoad>>) {
         self.refused_total.fetch_add(1, Ordering::Relaxed);
         if let Some(link) = link {
@@ -317,7 +320,7 @@ fn channel_number(channel: &Channel) -> Option<u64> {
     number_after(&channel.unique_id().to_string(), "Chan ")
 }
 
-/// The number that stands behind `prefix`, and nothing else.
+/// Parse the number after `prefix`; `None` if `text` contains anything else.
 fn number_after(text: &str, prefix: &str) -> Option<u64> {
     text.strip_prefix(prefix)?.parse().ok()
 }
@@ -335,7 +338,7 @@ mod tests {
     use super::{CircuitLaunchError, GuardShare, Load, Purpose, number_after};
     use crate::limits;
 
-    /// A circuit that ended so at the first hop.
+    /// The error of a circuit that has failed at the first hop.
     fn failed(error: ProtocolError) -> ArtiError {
         ArtiError::Protocol { action: "creating first hop", peer: None, error, unique_id: None }
     }
@@ -375,7 +378,7 @@ mod tests {
         assert!(poll!(&mut upload).is_pending());
         let shared = Instant::now();
         load.share(Some(GuardShare::Old(0)));
-        upload.await.expect("its turn comes");
+        upload.await.expect("the upload gets a turn");
         assert!(shared.elapsed() >= Duration::from_millis(limits::SHARE_PAUSE_MS_OLD));
     }
 
@@ -383,9 +386,9 @@ mod tests {
     async fn once_a_guard_refuses_clients_that_have_left_get_no_turn() {
         let load = Load::new(0, None);
         let fail = |error| async { Err::<(), _>(failed(error)) };
-        // What fails further on is no refusal.
+        // A failure other than a refusal does not slow requests down.
         for _ in 0..10 {
-            load.build(fail(ProtocolError::CircuitClosed)).await.expect_err("it fails");
+            load.build(fail(ProtocolError::CircuitClosed)).await.expect_err("the build fails");
         }
         let patience = Duration::from_millis(limits::REFUSED_WAIT_MS_MAX);
         let long_ago = Instant::now().checked_sub(patience).expect("the machine runs for longer");
@@ -402,8 +405,8 @@ mod tests {
         let mut waiting = pin!(load.turn(Purpose::Rendezvous));
         assert!(poll!(&mut waiting).is_pending());
         assert_eq!(load.client_turns_free(), 0);
-        // A point has its turn before it.
-        load.turn(Purpose::Point).await.expect("it waits for one pause");
+        // A point has its turn before the waiting client.
+        load.turn(Purpose::Point).await.expect("a point waits for one pause");
         assert!(!matches!(poll!(&mut waiting), std::task::Poll::Ready(Ok(()))), "it came first");
     }
 }

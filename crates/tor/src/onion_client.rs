@@ -1,4 +1,4 @@
-//! Streams to other onion services, for one core: the part of a Tor client.
+//! Opens streams to other onion services from one core, as a Tor client does.
 //!
 //! ```text
 //!   descriptor (from an HSDir) -> introduction -> rendezvous circuit -- stream, stream, ...
@@ -6,7 +6,7 @@
 //!
 //! arti's connector finds the service, caches its descriptor, and keeps a circuit for ten minutes
 //! after the last stream began on it. Circuits to services are built from the core's pool, with the
-//! same vanguards as all others; they are separate from the circuits of our own clients.
+//! same vanguards as all other circuits; they are separate from the circuits of our own clients.
 
 use std::io;
 use std::pin::Pin;
@@ -42,7 +42,7 @@ impl std::fmt::Debug for OnionClient {
     }
 }
 
-/// arti's numbers of attempts.
+/// arti's retry limits.
 struct RetryCounts(CircuitTiming);
 
 impl AsRef<CircuitTiming> for RetryCounts {
@@ -68,13 +68,13 @@ impl IsolationHelper for Isolation {
 }
 
 impl OnionClient {
-    /// A client on the calling core, with circuits from its `pool`.
+    /// Create a client on the calling core, with circuits from its `pool`.
     ///
     /// # Errors
     /// When the core is shutting down.
     pub fn new(pool: &CircuitPool, settings: &ArtiSettings) -> Result<OnionClient, StackError> {
         let directory = pool.directory();
-        // At each new consensus the connector drops what is out of date.
+        // At each new consensus the connector drops its outdated state.
         let events = directory
             .events()
             .filter_map(async |event| matches!(event, DirEvent::NewConsensus).then_some(()));
@@ -118,13 +118,13 @@ impl OnionClient {
     }
 }
 
-/// A writer that sends the bytes of each write: arti's writer keeps those of a cell that is not
-/// full until it is flushed.
+/// A writer that flushes after each write: arti's writer holds back a partly filled cell until it
+/// is flushed.
 #[derive(Debug)]
 struct FlushingWriter {
     inner: DataWriter,
     /// Bytes of the current write that arti's writer has taken and is still sending. A caller that
-    /// was told to wait calls again with the same bytes.
+    /// gets `Pending` calls again with the same bytes.
     taken: Option<usize>,
 }
 
@@ -162,9 +162,9 @@ mod tests {
 
     #[test]
     fn streams_of_two_services_share_no_circuit() {
-        let [one, other] = [Apart::from_all_others(), Apart::from_all_others()];
-        assert!(Isolation(one).compatible_same_type(&Isolation(one)));
-        assert!(!Isolation(one).compatible_same_type(&Isolation(other)));
-        assert!(Isolation(one).join_same_type(&Isolation(other)).is_none());
+        let [first, second] = [Apart::from_all_others(), Apart::from_all_others()];
+        assert!(Isolation(first).compatible_same_type(&Isolation(first)));
+        assert!(!Isolation(first).compatible_same_type(&Isolation(second)));
+        assert!(Isolation(first).join_same_type(&Isolation(second)).is_none());
     }
 }

@@ -2,9 +2,9 @@
 //!
 //! A hash of its identity assigns every relay to exactly one share, and a stack uses only relays of
 //! its share as guards. Stacks whose links have different source addresses of this machine use the
-//! same share and the same guards: a guard then has one link from each address, and does not take
-//! them for one client that asks too much. The first of these stacks chooses the guards and the
-//! others follow ([`GuardPlan::leader`]).
+//! same share and the same guards: a guard then has one link from each address, and does not
+//! mistake them for one client that exceeds its rate limit. The first of these stacks chooses the
+//! guards and the others follow ([`GuardPlan::leader`]).
 //!
 //! arti has no option to exclude relays as guards, but a filter of reachable addresses; this filter
 //! is made from every new directory ([`patterns`]). For choosing one guard, a share of the relays
@@ -13,8 +13,8 @@
 //!
 //! A guard manager's own tasks weigh every guard of the directory against the filter once a second.
 //! With several stacks these tasks see no directory ([`GuardPlan::directory`]), and
-//! [`RelayShare::apply`] updates the manager at each change instead. So a stack at rest costs next
-//! to nothing, and a manager takes in a new directory together with the filter for it.
+//! [`RelayShare::apply`] updates the manager at each change instead. So an idle stack costs almost
+//! nothing, and a manager gets each new directory together with its filter.
 
 mod patterns;
 
@@ -43,7 +43,8 @@ pub struct GuardPlan {
 }
 
 impl GuardPlan {
-    /// For so many stacks, and so many source addresses: 0 where the kernel chooses the address.
+    /// Create a plan from the numbers of stacks and of source addresses. `sources` is 0 if the
+    /// kernel chooses the address.
     pub fn new(stacks: u16, sources: u16) -> GuardPlan {
         GuardPlan { stacks: stacks.max(1), sources: sources.max(1) }
     }
@@ -53,7 +54,7 @@ impl GuardPlan {
         self.stacks
     }
 
-    /// The stack whose guards are those of `stack` as well: itself or an earlier one.
+    /// Returns the stack that chooses the guards of `stack`: `stack` itself or an earlier one.
     pub fn leader(self, stack: u16) -> u16 {
         stack - stack % self.sources
     }
@@ -71,8 +72,8 @@ impl GuardPlan {
     }
 }
 
-/// A directory that the background tasks of guard managers do not see. A request for a guard does,
-/// so a sample that has no usable guard left still grows.
+/// A directory that the background tasks of guard managers do not see. A request for a guard does
+/// see it, so a sample that has no usable guard left still grows.
 struct HiddenFromGuardTasks(Arc<dyn NetDirProvider>);
 
 impl NetDirProvider for HiddenFromGuardTasks {
@@ -98,7 +99,7 @@ impl NetDirProvider for HiddenFromGuardTasks {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RelayShare {
-    /// Its number, from 0.
+    /// The share's number, from 0.
     pub(crate) number: u16,
     /// How many shares there are.
     pub(crate) of: u16,
@@ -117,7 +118,8 @@ impl RelayShare {
 
     /// The relays that stacks of this share may use as guards, by this consensus.
     fn filter(self, reachable: &[AddrPortPattern], netdir: &NetDir) -> GuardFilter {
-        let (mut own, mut others) = (Vec::new(), Vec::new());
+        let mut own = Vec::new();
+        let mut others = Vec::new();
         for relay in netdir.relays() {
             if self.owns(relay.rsa_id().as_bytes()) {
                 own.extend(relay.addrs());

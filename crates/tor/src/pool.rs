@@ -1,5 +1,5 @@
-//! The circuits of one core: arti's pool, behind the stack's turns ([`crate::load`]) and guards
-//! ([`crate::guards`]). `TorStack::circuit_pool` makes it.
+//! The circuits of one core: arti's pool, behind the stack's rate limit ([`crate::load`]) and
+//! guards ([`crate::guards`]). `TorStack::circuit_pool` makes it.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub struct CircuitPool {
     /// Circuits by link, and refusals.
     pub(crate) load: Arc<Load>,
     pub(crate) allows_local_addrs: bool,
-    /// The core's circuit engine, where clients' circuits are native.
+    /// The core's circuit engine, if clients' circuits run on it.
     pub(crate) engine: Option<CoreEngine>,
     /// The stack's direct links, in single onion mode.
     pub(crate) direct: Option<Arc<DirectLinks>>,
@@ -42,9 +42,9 @@ impl CircuitPool {
         &self.pool
     }
 
-    /// Ask for a circuit: when its turn has come, if a guard refuses circuits or another process
-    /// has a link to it; else at once. The future is boxed: arti's futures that build circuits are
-    /// large, and the tasks that ask for them live on with what is built.
+    /// Build a circuit. While a guard refuses circuits or another process has a link to it, first
+    /// wait for a turn. The future is boxed because arti's build futures are large, and the calling
+    /// task outlives the build.
     ///
     /// # Errors
     /// [`CircuitLaunchError`].
@@ -57,8 +57,8 @@ impl CircuitPool {
         self.build(circuit).await
     }
 
-    /// Wait until a circuit may be asked for, which [`Self::build`] then does: for callers whose
-    /// deadline begins with the turn.
+    /// Wait for a turn, the permission to call [`Self::build`] once. For callers whose timeout must
+    /// not include this wait.
     ///
     /// # Errors
     /// [`CircuitLaunchError`].
@@ -66,8 +66,9 @@ impl CircuitPool {
         self.load.turn(purpose).await
     }
 
-    /// [`Self::turn`] for a client whose introduction has `arrived`: where circuits are asked for
-    /// slowly, the newest client is first, and one that has left by now gets no turn.
+    /// [`Self::turn`] for a client whose introduction was received at `arrived`. While circuits are
+    /// rate-limited the newest client is first, and a client that has probably given up gets no
+    /// turn.
     ///
     /// # Errors
     /// [`CircuitLaunchError`].
@@ -75,13 +76,13 @@ impl CircuitPool {
         self.load.client_turn(arrived).await
     }
 
-    /// Returns for how many further clients [`Self::client_turn`] has a turn soon.
+    /// Returns how many more clients would soon get a turn from [`Self::client_turn`].
     #[doc(hidden)]
     pub fn client_turns_free(&self) -> usize {
         self.load.client_turns_free()
     }
 
-    /// Ask for a circuit whose turn has come; see [`Self::launch`] for the box.
+    /// Build a circuit after [`Self::turn`]. [`Self::launch`] explains the box.
     ///
     /// # Errors
     /// [`CircuitLaunchError`].
@@ -93,14 +94,14 @@ impl CircuitPool {
         built.unwrap_or(Err(CircuitLaunchError::Braked))
     }
 
-    /// Wait until a guard is reachable again: a request that has failed for want of one may then be
-    /// made at once.
+    /// Wait until a guard is reachable again: a request that has failed for lack of a guard can
+    /// then be retried at once.
     #[doc(hidden)]
     pub async fn guard_is_back(&self) {
         self.guards.found().await;
     }
 
-    /// Whether a circuit that has closed `at` this time may have ended with a guard's link.
+    /// Whether a circuit that closed at `at` may have been lost with a guard's link.
     #[doc(hidden)]
     pub fn has_lost_link_around(&self, at: Instant) -> bool {
         self.guards.has_lost_link_around(at)

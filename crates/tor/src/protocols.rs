@@ -1,8 +1,9 @@
 //! The subprotocols that the consensus requires of clients, or recommends (tor-spec, "Subprotocol
 //! versioning").
 //!
-//! A program that lacks a required one must not use the network: [`crate::stack`] is not made then,
-//! and `rustbalance_node` ends the process. One that lacks a recommended one warns.
+//! A program that lacks a required subprotocol must not use the network: no [`crate::stack`] is
+//! created, and `rustbalance_node` ends the process. A missing recommended subprotocol causes a
+//! warning.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -17,10 +18,10 @@ use crate::error::StackError;
 use crate::limits;
 
 /// When arti 0.47 was released, in seconds since the epoch (2026-10-01). An earlier consensus may
-/// require what has been abolished since, and is not obeyed (proposal 297).
+/// require subprotocols that have since been removed, and is not obeyed (proposal 297).
 const ARTI_RELEASED_SECONDS: u64 = 1_790_812_800;
 
-/// What arti's crates support, as arti-client puts it together.
+/// Returns the subprotocols that arti's crates support, combined as in arti-client.
 fn supported() -> Protocols {
     tor_proto::supported_client_protocols()
         .union(&tor_netdoc::supported_protocols())
@@ -28,7 +29,8 @@ fn supported() -> Protocols {
         .union(&tor_hsclient::supported_hsclient_protocols())
 }
 
-/// What this program lacks of a consensus's lists, if the consensus is to be obeyed at `now`.
+/// Returns the subprotocols in a consensus's lists that this program lacks, if the consensus is to
+/// be obeyed at `now`.
 fn lacking(
     (valid_after, lists): &(SystemTime, Arc<ProtoStatuses>),
     now: SystemTime,
@@ -60,9 +62,10 @@ pub(crate) fn check(directory: &dyn NetDirProvider) -> Result<Option<Protocols>,
     }
 }
 
-/// Check every consensus, until one requires what this program lacks.
+/// Check every consensus, until one requires a subprotocol that this program lacks.
 pub(crate) async fn watch(directory: &dyn NetDirProvider) -> StackError {
-    let (mut events, mut warned_of) = (directory.events(), None);
+    let mut events = directory.events();
+    let mut warned_of = None;
     loop {
         let recommended = match check(directory) {
             Ok(recommended) => recommended,

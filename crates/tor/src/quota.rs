@@ -1,10 +1,10 @@
 //! arti's quota for the queues of links, circuits and streams, kept at a part of the memory budget.
 //!
 //! Above its quota, tor-memquota closes the owners of queues that hold data, the oldest data first,
-//! until its count is below a low-water mark. The count also has an advance for each end of each
-//! queue, which an empty queue keeps and which is no memory. If the advances alone are above the
-//! mark, every queue with a cell in it is closed: that of a link too, with all of its circuits. So
-//! the quota and the mark follow the number of circuits and streams.
+//! until its count is below a low-water mark. The count also includes an *advance* for each end of
+//! each queue: quota that is reserved even for an empty queue, and uses no memory. If the advances
+//! alone are above the mark, every queue with a cell in it is closed: a link's queue too, with all
+//! of its circuits. So the quota and the mark follow the number of circuits and streams.
 
 use std::sync::Arc;
 
@@ -19,22 +19,22 @@ use crate::limits;
 /// The quota for arti's queues. All stacks of a process share it.
 #[derive(Clone, Debug)]
 pub struct QueueQuota {
-    /// Counts what queues hold.
+    /// Counts the bytes in the queues.
     pub(crate) tracker: Arc<MemoryQuotaTracker>,
-    /// Bytes of data that they may hold; `None` where `[arti.system.memory]` decides.
+    /// Bytes of data that the queues may hold; `None` if `[arti.system.memory]` decides.
     data_bytes_max: Option<u64>,
 }
 
 impl QueueQuota {
-    /// As `settings` say. Starts a task on the calling core.
+    /// Create the quota from `settings`. Starts a task on the calling core.
     pub(crate) fn new(settings: &ArtiSettings) -> Result<QueueQuota, StartupError> {
         let tracker = MemoryQuotaTracker::new(&CoreRuntime, settings.memory().clone())?;
         Ok(QueueQuota { tracker, data_bytes_max: settings.queued_bytes_max() })
     }
 
-    /// Leave room for the advances of so many `open` circuits and streams, counted together. Data
-    /// can fill the part of that room which advances do not take. So while the memory budget
-    /// `is_overrun`, the room is only what new queues need.
+    /// Adjust the quota to leave room for the advances of `open` circuits and streams, counted
+    /// together. Data can fill whatever part of that room the advances do not take. So while the
+    /// memory budget `is_overrun`, only the smaller advance of a new queue is allowed for each.
     pub fn follow(&self, open: u64, is_overrun: bool) {
         let advances = open.saturating_mul(match is_overrun {
             true => limits::QUEUE_ADVANCES_BYTES_NEW,
@@ -60,10 +60,10 @@ mod tests {
     use super::QueueQuota;
     use crate::config::queues::quota;
 
-    /// What queues may hold here.
+    /// The bytes that queues may hold in these tests.
     const DATA_BYTES_MAX: u64 = 4_000_000;
 
-    /// Stands for so many bytes in a queue.
+    /// Stands for this many bytes in a queue.
     #[derive(Debug)]
     struct QueuedBytes(usize);
 
@@ -75,24 +75,25 @@ mod tests {
 
     /// A queue with an account of its own.
     fn queue(
-        of: &QueueQuota,
+        quota: &QueueQuota,
     ) -> (Sender<QueuedBytes, MpscSpec>, Receiver<QueuedBytes, MpscSpec>, Account) {
-        let account = of.tracker.new_account(None).expect("the tracker lives");
+        let account = quota.tracker.new_account(None).expect("the tracker lives");
         let ends = MpscSpec::new(8).new_mq(DynTimeProvider::new(CoreRuntime), &account);
         let (sender, receiver) = ends.expect("the account lives");
         (sender, receiver, account)
     }
 
-    /// Whether a queue with so many bytes in it stays open beside 500 streams with empty queues,
-    /// `known` of which the quota was told of.
+    /// Whether a queue that holds `bytes` stays open beside 500 streams with empty queues, when the
+    /// quota allows for `known` streams.
     fn stays_open(bytes: usize, known: u64, is_overrun: bool) -> bool {
         let mut tasks = LocalPool::new();
-        let config = quota(DATA_BYTES_MAX, 0).expect("it is large enough");
+        let config = quota(DATA_BYTES_MAX, 0).expect("the quota is large enough");
         let tracker = MemoryQuotaTracker::new(&tasks.spawner(), config).expect("tasks run");
         let quota = QueueQuota { tracker, data_bytes_max: Some(DATA_BYTES_MAX) };
         let (mut sender, _receiver, _account) = queue(&quota);
-        let mut takes =
-            |bytes| sender.send(QueuedBytes(bytes)).now_or_never().expect("it has room").is_ok();
+        let mut takes = |bytes| {
+            sender.send(QueuedBytes(bytes)).now_or_never().expect("the queue has room").is_ok()
+        };
         assert!(takes(bytes));
         let _empty: Vec<_> = (0..2 * 500).map(|_| queue(&quota)).collect();
         quota.follow(known, is_overrun);

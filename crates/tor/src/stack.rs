@@ -1,6 +1,6 @@
-//! A Tor stack: link manager, guard manager, circuit manager and directory, without a TorClient.
-//! One for the whole process by default; further ones have their own guards, or those of another
-//! stack ([`TorStack::beside`]).
+//! A Tor stack: link manager, guard manager, circuit manager and directory, without a TorClient. By
+//! default the whole process has one stack. Further stacks have their own guards, or share another
+//! stack's ([`TorStack::beside`]).
 //!
 //! ```text
 //!      data core 0         data core 1          control core
@@ -63,48 +63,48 @@ pub struct TorStack {
     /// Addresses that guards may have, as the user restricted them.
     reachable: Vec<AddrPortPattern>,
     allows_local_addrs: bool,
-    /// What relays report of our clock.
+    /// The clock skews that relays report.
     skews: Skews,
     /// Circuits by link, and refusals.
     load: Arc<Load>,
-    /// What its circuit engines need to build circuits.
+    /// The state that the stack's circuit engines need to build circuits.
     pub(crate) paths: Option<Arc<StackPaths>>,
     advance_builds: AdvanceBuilds,
-    /// Bounds what circuits and streams of all stacks hold in their queues: above `[arti]
-    /// system.memory.max` arti closes the circuit whose data has waited longest. Without the bound
-    /// a client could make one stream's queue grow to a gigabyte.
+    /// Bounds the queued data of the circuits and streams of all stacks: above
+    /// `[arti] system.memory.max` arti closes the circuit whose data has waited longest. Without
+    /// the bound a client could make one stream's queue grow to a gigabyte.
     memory: QueueQuota,
     /// Schedules of the managers' tasks: dropping one stops it.
     #[expect(dead_code, reason = "kept for its Drop")]
     tasks: Vec<TaskHandle>,
 }
 
-/// How far the bootstrap is, for people.
+/// The progress of the bootstrap, for display.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BootstrapProgress {
     /// 0.0 to 1.0.
     pub fraction: f32,
-    /// What is being done.
+    /// A description of the current step.
     pub text: String,
     /// Why the bootstrap does not advance.
     pub trouble: Option<String>,
-    /// When it is tried again at the latest.
+    /// The latest time of the next attempt.
     pub next_try: SystemTime,
 }
 
-/// How often a directory is asked for while there is none.
+/// How often a download is retried while there is no directory.
 const NETWORK_RETRY: Duration = Duration::from_secs(limits::NETWORK_RETRY_SECONDS);
-/// How often a new consensus is asked for while the last one is of use though it has run out.
+/// How often a new consensus is asked for while the last one has expired but is still usable.
 const DIRECTORY_RENEW: Duration = Duration::from_secs(limits::DIRECTORY_RENEW_SECONDS);
-/// Longest time from one change of arti's directory manager to the next.
+/// Longest time from one replacement of arti's directory manager to the next.
 const DIRECTORY_RENEW_MAX: Duration = Duration::from_secs(limits::DIRECTORY_RENEW_SECONDS_MAX);
 /// How often the failures of connections are read during a bootstrap.
 const NETWORK_POLL: Duration = Duration::from_millis(limits::NETWORK_POLL_MS);
 
 impl TorStack {
-    /// Make the first stack of a process, which has the directory; with this `share` of what guards
-    /// allow, if another process has links to them. Call on the control core, when the data cores
-    /// are in the group.
+    /// Make the first stack of a process, which owns the directory. `share` is this process's part
+    /// of the guards' rate limit, if another process has links to them. Call on the control core,
+    /// when the data cores are in the group.
     ///
     /// # Errors
     /// [`StackError`]; nothing is running afterwards.
@@ -139,9 +139,9 @@ impl TorStack {
         }))
     }
 
-    /// Make a further stack. Its guards are those of its leader in the plan; a stack that leads has
-    /// guards that no other leader has. Call on the data core that the stack belongs to, when
-    /// `first` has a directory and the leader has written its guards ([`TorStack::store_state`]).
+    /// Make a further stack. It uses the guards of its leader ([`GuardPlan::leader`]); no two
+    /// leaders share a guard. Call on the data core that the stack belongs to, when `first` has a
+    /// directory and the leader has written its guards ([`TorStack::store_state`]).
     ///
     /// # Errors
     /// [`StackError`]; nothing is running afterwards.
@@ -156,10 +156,11 @@ impl TorStack {
         let managers = Managers::new(settings, plan, number, &memory)?;
         let directory = first.directory();
         let (advance_builds, tasks) = managers.launch(&directory, share)?;
-        // Before any task of the managers runs and asks for a guard.
+        // Restrict the guards before any task of the managers runs and asks for a guard.
         let reachable = settings.reachable().to_vec();
         plan.share(number).apply(&reachable, &managers.guards.manager, &directory);
-        let (fetched, skews) = (None, Skews::default());
+        let fetched = None;
+        let skews = Skews::default();
         let load = Arc::new(Load::new(number, share));
         Ok(Arc::new(TorStack {
             paths: managers.paths(settings, number, &load, &directory)?,
@@ -205,8 +206,8 @@ impl TorStack {
         }
     }
 
-    /// Ends when a consensus requires a subprotocol that this program lacks: the process has to end
-    /// then. Warns of recommended ones.
+    /// Resolves when a consensus requires a subprotocol that this program lacks; the process must
+    /// then exit. Warns of missing recommended subprotocols.
     pub async fn watch_protocols(&self) -> StackError {
         protocols::watch(self.directory.as_ref()).await
     }
@@ -215,13 +216,13 @@ impl TorStack {
     /// dropping.
     ///
     /// # Errors
-    /// When something on this machine makes it impossible.
+    /// When a local problem prevents the download.
     pub async fn bootstrap(&self) -> Result<(), StackError> {
         let Some(fetched) = &self.fetched else { return Ok(()) };
         loop {
             match fetched.manager().bootstrap().await {
                 Ok(()) if self.directory.netdir(Timeliness::Unchecked).is_ok() => return Ok(()),
-                // arti gives up when the network is away for long enough: try again.
+                // arti gives up when the network is down for long enough: try again.
                 Ok(()) | Err(tor_dirmgr::Error::CantAdvanceState) => {}
                 Err(error) => return Err(StackError::Bootstrap { problem: report(&error) }),
             }
@@ -229,21 +230,22 @@ impl TorStack {
         }
     }
 
-    /// Call `tell` with each step of the bootstrap and with its obstacles, for as long as the
+    /// Call `on_progress` with each step of the bootstrap and any problem, for as long as the
     /// future is polled.
-    pub async fn watch_bootstrap(&self, mut tell: impl FnMut(BootstrapProgress)) {
+    pub async fn watch_bootstrap(&self, mut on_progress: impl FnMut(BootstrapProgress)) {
         let Some(fetched) = &self.fetched else { return std::future::pending().await };
         let mut directories = fetched.manager().bootstrap_events();
         let mut links = self.managers.chanmgr.bootstrap_events();
         let mut skews = self.managers.circmgr.skew_events();
-        let (mut directory, mut reported) = (None, DirectoryReport::default());
-        // By a clock that cannot be set.
+        let mut directory = None;
+        let mut reported = DirectoryReport::default();
+        // Uses the monotonic clock, because the system time may be set.
         let mut retry_at = Instant::now() + NETWORK_RETRY;
         loop {
             tokio::select! {
-                Some(now) = directories.next() => directory = Some(now),
-                Some(now) = links.next() => reported.links = now.blockage(),
-                Some(now) = skews.next() => reported.skew = now,
+                Some(status) = directories.next() => directory = Some(status),
+                Some(status) = links.next() => reported.links = status.blockage(),
+                Some(skew) = skews.next() => reported.skew = skew,
                 // The counters of connections send no events, so they are polled.
                 () = runtime::sleep(NETWORK_POLL) => {}
             }
@@ -257,13 +259,14 @@ impl TorStack {
             reported.directory = directory.blockage(now);
             let failures = runtime::connect_attempts().failures;
             let trouble = network::trouble(failures, &reported);
-            let (fraction, text) = (directory.frac_at(now), directory.to_string());
-            tell(BootstrapProgress { fraction, text, trouble, next_try });
+            let fraction = directory.frac_at(now);
+            let text = directory.to_string();
+            on_progress(BootstrapProgress { fraction, text, trouble, next_try });
         }
     }
 
-    /// Have arti ask for a directory at once if it is waiting: its waits double without a bound, so
-    /// that it would sleep for hours after the network is back.
+    /// Make arti retry a directory download now. Its delays double without a bound, so it would
+    /// sleep for hours after the network is back.
     fn retry_directory(&self) {
         let manager = self.fetched.as_ref().map(|fetched| fetched.manager());
         if let Some(task) = manager.as_ref().and_then(DirProvider::download_task_handle) {
@@ -271,44 +274,46 @@ impl TorStack {
         }
     }
 
-    /// Make arti ask for a directory while the current one has run out, for as long as the future
+    /// Make arti ask for a directory while the current one has expired, for as long as the future
     /// is polled; and replace its directory manager if that does not help.
     pub async fn keep_directory(&self) {
         let Some(fetched) = &self.fetched else { return std::future::pending().await };
-        let have = |timeliness| self.directory.netdir(timeliness).ok();
+        let netdir = |timeliness| self.directory.netdir(timeliness).ok();
         let mut asked_at: Option<Instant> = None;
-        // Since when there was no other consensus, and how long the manager is left to itself.
-        let (mut out_since, mut renew_after) = (None, DIRECTORY_RENEW * 3);
+        // When the consensus was first seen expired, and how long to wait before replacing the
+        // manager.
+        let mut expired_at = None;
+        let mut renew_after = DIRECTORY_RENEW * 3;
         loop {
             runtime::sleep(NETWORK_RETRY).await;
-            let Some(last) = have(Timeliness::Unchecked) else { continue };
-            let has_run_out = last.lifetime().valid_until() < SystemTime::now();
-            let is_of_use = have(Timeliness::Timely).is_some();
-            if !has_run_out {
-                (asked_at, out_since, renew_after) = (None, None, DIRECTORY_RENEW * 3);
+            let Some(last) = netdir(Timeliness::Unchecked) else { continue };
+            let has_expired = last.lifetime().valid_until() < SystemTime::now();
+            let is_usable = netdir(Timeliness::Timely).is_some();
+            if !has_expired {
+                (asked_at, expired_at, renew_after) = (None, None, DIRECTORY_RENEW * 3);
             }
-            if !is_of_use
-                || has_run_out && asked_at.is_none_or(|at| at.elapsed() >= DIRECTORY_RENEW)
+            if !is_usable
+                || has_expired && asked_at.is_none_or(|at| at.elapsed() >= DIRECTORY_RENEW)
             {
                 asked_at = Some(Instant::now());
                 self.retry_directory();
             }
-            let mut waited = || out_since.get_or_insert_with(Instant::now).elapsed();
-            let is_over = has_run_out && (fetched.is_stuck() || waited() >= renew_after);
-            if is_over || fetched.can_return() {
+            let mut waited = || expired_at.get_or_insert_with(Instant::now).elapsed();
+            let is_overdue = has_expired && (fetched.is_stuck() || waited() >= renew_after);
+            if is_overdue || fetched.can_return() {
                 tracing::debug!("another manager asks for a directory");
                 if let Ok(Err(error)) = runtime::timeout(DIRECTORY_RENEW, fetched.renew()).await {
                     tracing::warn!("{error}");
                 }
                 // If the network has no consensus, or the clock is wrong, a new manager does not
                 // help: wait longer each time.
-                (out_since, renew_after) = (None, (renew_after * 2).min(DIRECTORY_RENEW_MAX));
+                (expired_at, renew_after) = (None, (renew_after * 2).min(DIRECTORY_RENEW_MAX));
             }
         }
     }
 
-    /// Why there is no link to any relay, in words; `None` if one is open or no connection has
-    /// failed.
+    /// Returns a message that explains why there is no link to any relay; `None` if one is open or
+    /// no connection has failed.
     pub fn why_unreachable(&self) -> Option<String> {
         match open_links().is_empty() {
             true => network::unreachable(runtime::connect_attempts().failures),
@@ -326,7 +331,7 @@ impl TorStack {
         &self.memory
     }
 
-    /// A circuit pool for the calling core: circuits asked of it run there.
+    /// Create a circuit pool whose circuits run on the calling core.
     ///
     /// # Errors
     /// When the core is shutting down.
@@ -349,7 +354,8 @@ impl TorStack {
             let guards = Arc::clone(&guards);
             runtime::spawn(async move { guards.choosing(future).await });
         }
-        let (load, tasks) = (Arc::clone(&self.load), Arc::new(tasks));
+        let load = Arc::clone(&self.load);
+        let tasks = Arc::new(tasks);
         self.advance_builds.add(&tasks);
         let allows_local_addrs = self.allows_local_addrs;
         Ok(CircuitPool {
@@ -365,8 +371,8 @@ impl TorStack {
         })
     }
 
-    /// Take no more than this share of what guards allow from now on, and have arti build nothing
-    /// in advance; `None` removes the limit. For a stack whose guards another process has links to.
+    /// Limit this stack to `share` of the guards' rate limit, and stop arti's builds in advance;
+    /// `None` removes the limit. Use it while another process has links to the same guards.
     pub fn share_guards(&self, share: Option<GuardShare>) {
         if self.advance_builds.set(share) {
             self.load.share(share);
@@ -378,12 +384,13 @@ impl TorStack {
         self.load.is_behind()
     }
 
-    /// How many circuits a guard would still make at once if another link to it opened now.
+    /// Returns how many circuits a guard would still accept in a burst if another link to it opened
+    /// now.
     pub fn creates_left(&self) -> u64 {
         self.load.note_started(circuits_started(self.number))
     }
 
-    /// Call [`Self::meet_links`] again and again, for as long as the future is polled: for a stack
+    /// Call [`Self::meet_links`] periodically, for as long as the future is polled: for a stack
     /// without a publisher.
     pub async fn keep_meeting_links(&self) {
         loop {
@@ -392,7 +399,7 @@ impl TorStack {
         }
     }
 
-    /// Find the channels of new links, and read what their relays report of our clock. Close the
+    /// Find the channels of new links, and read the clock skew that their relays report. Close the
     /// links that have fallen silent.
     pub async fn meet_links(&self) {
         self.creates_left();
@@ -404,8 +411,8 @@ impl TorStack {
         self.load.keep_only(&numbers);
         let Ok(netdir) = self.directory.netdir(Timeliness::Unchecked) else { return };
         self.managers.guards.close_silent_links(&netdir).await;
-        // When arti gets the lock of its state after an upgrade, it learns a circuit timeout until
-        // it is told the parameters again.
+        // When arti gets the lock on its state after an upgrade, it starts learning a circuit
+        // timeout. Setting the parameters again stops that.
         self.managers.circmgr.builder().update_network_parameters(netdir.params());
         for link in links.into_iter().filter(|link| !self.skews.knows(link.number)) {
             let Some(identity) = link.first_hop().relay else { continue };
@@ -415,12 +422,12 @@ impl TorStack {
                 self.skews.note_silent(link.number);
                 continue;
             };
-            // The link is open, so this only finds it.
+            // The link is open, so this only looks it up.
             let open = self.managers.chanmgr.get_or_launch(&relay, ChannelUsage::UserTraffic);
             let wait = Duration::from_millis(limits::CLOCK_SKEW_ASK_MS_MAX);
             match (runtime::timeout(wait, open).await, relay.rsa_identity()) {
                 (Ok(Ok((channel, _))), Some(identity)) => {
-                    self.load.name(link.number, &channel);
+                    self.load.set_channel(link.number, &channel);
                     self.skews.note(link.number, *identity, channel.clock_skew());
                 }
                 _ => self.skews.note_silent(link.number),
@@ -440,18 +447,18 @@ impl TorStack {
         self.skews.proof_of_fast(netdir.as_ref().map(|netdir| netdir.lifetime()))
     }
 
-    /// Our open circuits on a link, and those that its relay refused; `None` for a link that was
+    /// Returns the numbers of open and of refused circuits on a link; `None` for a link that was
     /// opened only for the directory, or a moment ago.
     pub fn circuits_on(&self, link: u64) -> Option<(u64, u64)> {
         self.load.of_link(link)
     }
 
-    /// Circuits that relays refused so far, on links that have closed as well.
+    /// Circuits that relays refused so far, also on links that have since closed.
     pub fn creates_refused_total(&self) -> u64 {
         self.load.refused_total()
     }
 
-    /// Whether a guard has recently refused several circuits, so that fewer are asked for.
+    /// Whether a guard has recently refused several circuits, so that requests are rate-limited.
     pub fn is_refused_circuits(&self) -> bool {
         self.load.is_refused()
     }

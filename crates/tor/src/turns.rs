@@ -1,19 +1,19 @@
-//! The order of requests for circuits while they have to be made slowly: a relay refuses circuits,
-//! or another process has a link to the same guard.
+//! Orders requests for circuits while they are rate-limited, because a relay refuses circuits or
+//! another process has a link to the same guard. A *turn* is the permission to start one circuit.
 //!
 //! ```text
 //!   points       --.
-//!   uploads      ---+--> one at a time: the first that waits in the first row that has one,
-//!   rendezvous   ---+    and a poll after several others (a full row: refused at once)
+//!   uploads      ---+--> one at a time: the head of the first queue that is not empty,
+//!   rendezvous   ---+    and a poll after several others (a full queue refuses at once)
 //!   polls        --'
 //! ```
 //!
-//! The first rendezvous is that of the newest client, and a full row of them drops the oldest: a
-//! client waits for some seconds only, so in the order of arrival each turn would come too late.
-//! During an upgrade every second turn may be a client's: an HSDir sends clients to the new process
-//! as soon as it has taken an upload, and they cannot wait for all other uploads.
+//! The rendezvous queue serves the newest client first, and drops the oldest when full: a client
+//! waits only a few seconds, so in arrival order every turn would be too late. During an upgrade
+//! every second turn may go to a client: an HSDir sends clients to the new process as soon as it
+//! has accepted an upload, and they cannot wait for all other uploads.
 //!
-//! [`crate::load`] uses it, and does the waiting. Nothing here waits or reads a clock.
+//! [`crate::load`] uses this module, and does the waiting. Nothing here waits or reads a clock.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -22,16 +22,16 @@ use tokio::sync::oneshot;
 
 use crate::limits;
 
-/// What a circuit is for, in the order in which they have their turns.
+/// The purpose of a circuit, in order of priority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// An introduction point: without one no client can come.
+    /// An introduction point: without one no client can connect.
     Point,
     /// An upload to an HSDir.
     Upload,
     /// A client's rendezvous.
     Rendezvous,
-    /// A poll: to see what an HSDir holds, or whether another instance's point is there; or an
+    /// The lowest priority: a poll of an HSDir's descriptor or of another instance's point, or an
     /// introduction point that the service can do without.
     Look,
 }
@@ -45,30 +45,30 @@ impl Purpose {
         }
     }
 
-    /// Until when a request that has waited `since` then is of use. Points, uploads and polls wait
-    /// for as long as it takes: their own deadlines begin with their turns.
+    /// Returns when a request made at `since` expires. Points, uploads and polls never expire:
+    /// their own timeouts start with their turns.
     pub(crate) fn deadline(self, since: Instant) -> Option<Instant> {
         let longest = Duration::from_millis(limits::REFUSED_WAIT_MS_MAX);
         (self == Purpose::Rendezvous).then_some(since + longest)
     }
 }
 
-/// What this process may take of what a guard allows one address, while two processes have links
+/// This process's share of a guard's rate limit for one address, while two processes have links
 /// from that address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GuardShare {
-    /// Clients come to this process, and another takes over from it: so many circuits at once.
+    /// The old process of an upgrade, which still gets new clients; with its burst of circuits.
     Old(u64),
-    /// This process takes over: so many circuits at once.
+    /// The new process of an upgrade; with its burst of circuits.
     New(u64),
-    /// All new clients come to this process.
+    /// This process gets all new clients.
     Serving,
-    /// No new client comes to this process, which ends soon.
+    /// This process gets no new clients, and exits soon.
     Leaving,
 }
 
 impl GuardShare {
-    /// Between two circuits.
+    /// Returns the pause between two circuits.
     fn pause(self) -> Duration {
         Duration::from_millis(match self {
             GuardShare::Old(_) => limits::SHARE_PAUSE_MS_OLD,
@@ -82,7 +82,7 @@ impl GuardShare {
 #[derive(Debug)]
 pub(crate) enum Turn {
     Now,
-    /// The receiver is told when the turn has come.
+    /// The receiver is signalled when the request has its turn.
     Later(oneshot::Receiver<()>),
     /// Too many requests wait, or the client has left.
     Never,
@@ -90,7 +90,7 @@ pub(crate) enum Turn {
 
 #[derive(Debug)]
 struct TurnRequest {
-    /// When it was made; for a rendezvous, when the client's introduction arrived.
+    /// When the request was made; for a rendezvous, when the client's introduction arrived.
     since: Instant,
     /// Signalled when the request has its turn.
     grant: oneshot::Sender<()>,
@@ -112,7 +112,7 @@ pub(crate) struct Turns {
 }
 
 impl Turns {
-    /// Ask for a turn, for what has waited `since` then.
+    /// Ask for a turn for a request that was made at `since`.
     pub(crate) fn ask(&mut self, purpose: Purpose, since: Instant, now: Instant) -> Turn {
         self.advance(now);
         if self.is_slow(now) && purpose.deadline(since).is_some_and(|until| until <= now) {
@@ -123,25 +123,26 @@ impl Turns {
             self.take(now);
             return Turn::Now;
         }
-        let row = &mut self.waiting[purpose as usize];
-        row.retain(|waiting| !waiting.grant.is_closed());
+        let queue = &mut self.waiting[purpose as usize];
+        queue.retain(|waiting| !waiting.grant.is_closed());
         let place = match purpose {
-            Purpose::Rendezvous => row.partition_point(|waiting| waiting.since > since),
-            Purpose::Point | Purpose::Upload | Purpose::Look => row.len(),
+            Purpose::Rendezvous => queue.partition_point(|waiting| waiting.since > since),
+            Purpose::Point | Purpose::Upload | Purpose::Look => queue.len(),
         };
         if place >= purpose.waiting_max() {
             return Turn::Never;
         }
         let (grant, granted) = oneshot::channel();
-        row.insert(place, TurnRequest { since, grant });
-        row.truncate(purpose.waiting_max());
+        queue.insert(place, TurnRequest { since, grant });
+        queue.truncate(purpose.waiting_max());
         Turn::Later(granted)
     }
 
     /// Give the turns that are due to the waiting requests.
     pub(crate) fn advance(&mut self, now: Instant) {
         let clients = &mut self.waiting[Purpose::Rendezvous as usize];
-        let is_in_time = |one: &TurnRequest| Purpose::Rendezvous.deadline(one.since) > Some(now);
+        let is_in_time =
+            |request: &TurnRequest| Purpose::Rendezvous.deadline(request.since) > Some(now);
         clients.truncate(clients.partition_point(is_in_time));
         while self.next(now) <= now {
             let Some(first) = self.first() else { return };
@@ -152,8 +153,8 @@ impl Turns {
         }
     }
 
-    /// The request with the next turn. Polls come last, but one goes after
-    /// [`limits::TURNS_PER_POLL`] others.
+    /// Remove and return the request with the next turn. Polls are last, but one is served after
+    /// [`limits::TURNS_PER_POLL`] other requests.
     fn first(&mut self) -> Option<TurnRequest> {
         use Purpose::{Look, Point, Rendezvous, Upload};
         let is_poll_due = self.since_poll >= limits::TURNS_PER_POLL;
@@ -171,13 +172,13 @@ impl Turns {
         Some(first)
     }
 
-    /// Whether circuits have to be asked for slowly.
+    /// Whether circuits are rate-limited now.
     pub(crate) fn is_slow(&self, now: Instant) -> bool {
         self.pace.is_some() || self.back_off.is_on(now)
     }
 
-    /// Returns for how many further clients there is a turn soon. While circuits are rationed that
-    /// is one at most, since this row knows no effort of proof of work.
+    /// Returns how many more clients would soon get a turn. While circuits are rate-limited that is
+    /// at most one, because this queue does not sort by proof-of-work effort.
     pub(crate) fn client_turns_free(&self, now: Instant) -> usize {
         let mut clients = self.waiting[Purpose::Rendezvous as usize].iter();
         match self.is_slow(now) {
@@ -206,7 +207,7 @@ impl Turns {
         }
     }
 
-    /// Set our share of what guards allow; `None`: all of it.
+    /// Set this process's share of the guards' rate limit; `None` gives it the whole limit.
     pub(crate) fn share(&mut self, share: Option<GuardShare>, now: Instant) {
         self.pace = share.map(|share| match (self.pace.take(), share) {
             (Some(pace), GuardShare::Serving | GuardShare::Leaving) => pace.slowed(share, now),
@@ -219,7 +220,7 @@ impl Turns {
     }
 }
 
-/// So many circuits at once, and then one after each pause.
+/// A token bucket: a burst of circuits, and then one after each pause.
 #[derive(Debug)]
 struct CircuitRate {
     /// Circuits that may be asked for now.
@@ -227,12 +228,12 @@ struct CircuitRate {
     left_max: u64,
     /// When a circuit was last added to `left`.
     since: Instant,
-    /// Time after which one is added.
+    /// The time after which one circuit is added to `left`.
     pause: Duration,
 }
 
 impl CircuitRate {
-    /// With so many circuits at once.
+    /// Create a bucket with a burst of `creates` circuits.
     fn new(creates: u64, share: GuardShare, now: Instant) -> CircuitRate {
         CircuitRate { left: creates, left_max: creates.max(1), since: now, pause: share.pause() }
     }
@@ -242,12 +243,12 @@ impl CircuitRate {
         CircuitRate { pause: share.pause(), ..self }
     }
 
-    /// When the next may be asked for.
+    /// When the next circuit may be asked for.
     fn next(&self, now: Instant) -> Instant {
         if self.left > 0 { now } else { self.since + self.pause }
     }
 
-    /// Add the circuits that time has brought.
+    /// Refill `left` for the time that has passed.
     fn fill(&mut self, now: Instant) {
         while self.left < self.left_max && self.since + self.pause <= now {
             self.left += 1;
@@ -264,19 +265,19 @@ impl CircuitRate {
     }
 }
 
-/// An estimate of what is left of what a guard allows this address: every circuit that was started
+/// Estimates how many more circuits a guard would accept from this address. Every started circuit
 /// counts, whether arti or we asked for it, and at whichever guard.
 #[derive(Debug)]
 pub(crate) struct GuardAllowance {
-    /// Thousandths of a circuit.
+    /// The remaining allowance, in thousandths of a circuit.
     left_milli: u64,
-    /// The time of this value.
+    /// When `left_milli` was computed.
     at: Instant,
-    /// Circuits that were started until then.
+    /// The total of circuits started until `at`.
     started: u64,
 }
 
-/// The most that a guard allows at once.
+/// A guard's full burst, in thousandths of a circuit.
 const ALLOWANCE_MILLI: u64 = limits::GUARD_CREATES_BURST * 1_000;
 
 impl GuardAllowance {
@@ -284,7 +285,7 @@ impl GuardAllowance {
         GuardAllowance { left_milli: ALLOWANCE_MILLI, at: now, started: 0 }
     }
 
-    /// So many circuits were started by now.
+    /// Update the estimate with the total of circuits `started` until `now`.
     pub(crate) fn note(&mut self, started: u64, now: Instant) {
         let elapsed = now.saturating_duration_since(self.at).as_millis();
         let elapsed = u64::try_from(elapsed).unwrap_or(u64::MAX);
@@ -294,7 +295,7 @@ impl GuardAllowance {
         (self.left_milli, self.at, self.started) = (left.saturating_sub(spent), now, started);
     }
 
-    /// Another process has used a part of it: only the reserve is certain.
+    /// Record that another process has used a part of the allowance: only the reserve is certain.
     pub(crate) fn was_shared(&mut self) {
         self.left_milli = self.left_milli.min(limits::GUARD_CREATES_RESERVE * 1_000);
     }
@@ -310,11 +311,11 @@ impl GuardAllowance {
 #[derive(Debug, Default)]
 pub(crate) struct BackOff {
     refused: VecDeque<Instant>,
-    /// On until then.
+    /// The back-off is on until this time.
     until: Option<Instant>,
-    /// Between two circuits.
+    /// The pause between two circuits.
     pause: Duration,
-    /// When the next may be asked for.
+    /// When the next circuit may be asked for.
     next: Option<Instant>,
 }
 
@@ -338,7 +339,7 @@ impl BackOff {
         }
     }
 
-    /// A circuit was refused; returns whether that has switched the back-off on.
+    /// Record a refused circuit; returns whether that has switched the back-off on.
     pub(crate) fn note_refused(&mut self, now: Instant) -> bool {
         let window = Duration::from_millis(limits::REFUSED_WINDOW_MS);
         self.refused.retain(|at| now.saturating_duration_since(*at) < window);

@@ -1,5 +1,5 @@
-//! The arguments of `ADD_ONION`, and its reply (control-spec, section 3.27). The checks come in
-//! tor's order, so that a command with two mistakes gets tor's refusal.
+//! The arguments of `ADD_ONION`, and its reply (control-spec, section 3.27). The checks run in
+//! tor's order, so that a command with two mistakes gets the same error as from tor.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::str::FromStr;
@@ -15,7 +15,7 @@ const COMMAND: &str = "ADD_ONION";
 
 const KEY_TYPE: &str = "ED25519-V3";
 
-/// Room for one line of the reply.
+/// Bytes reserved for one line of the reply.
 const REPLY_LINE_BYTES: usize = 128;
 
 #[derive(Clone, Copy)]
@@ -39,7 +39,7 @@ const KEYWORDS: [(&str, OnionKeyword); 7] = [
     ("PoWQueueBurst", OnionKeyword::PowBurst),
 ];
 
-/// A command `ADD_ONION`.
+/// A parsed `ADD_ONION` command.
 #[derive(Default)]
 pub(crate) struct AddOnion<'line> {
     pub(crate) request: OnionRequest,
@@ -100,7 +100,8 @@ impl<'line> AddOnion<'line> {
                 request.streams_max = value.parse().map_err(|_| invalid(name))?;
             }
             OnionKeyword::Client => {
-                // Our reader also takes the form of a file, which has colons.
+                // `ClientKey` also parses the form in a `.auth` file, which has colons; reject that
+                // here.
                 let client = value.parse().ok().filter(|_| !value.contains(':'));
                 let wrong = || ControlReply::line(512, "Cannot decode v3 client auth key");
                 request.clients.push(client.ok_or_else(wrong)?);
@@ -127,7 +128,8 @@ impl<'line> AddOnion<'line> {
             "maxstreamsclosecircuit" => &mut self.request.closes_circuit,
             "nonanonymous" => &mut self.is_non_anonymous,
             "v3auth" => &mut self.has_client_flag,
-            // No flag of tor's. Fortify sends it, and after a refusal goes without proof of work.
+            // tor has no such flag. Fortify sends it, and runs without proof of work if it is
+            // refused.
             "powdefensesenabled" => &mut self.request.has_pow,
             _ => {
                 return Err(ControlReply::line(
@@ -153,7 +155,7 @@ impl AddOnionEcho<'_> {
     }
 }
 
-/// A word `NAME=VALUE`: the name as tor spells it, the keyword, and the value.
+/// Parse `NAME=VALUE` into the name as tor spells it, the keyword, and the value.
 fn keyword(word: &str) -> Result<(&'static str, OnionKeyword, &str), ControlReply> {
     let pair = word.split_once('=').filter(|(name, _)| !name.is_empty() && !word.contains('"'));
     let (name, value) = pair.ok_or_else(|| bad_arguments(COMMAND, UNPARSABLE))?;
@@ -163,8 +165,8 @@ fn keyword(word: &str) -> Result<(&'static str, OnionKeyword, &str), ControlRepl
     }
 }
 
-/// `VIRTPORT[,TARGET]`. A target without an address is on 127.0.0.1, and one without a port has
-/// the virtual port. No host name is looked up.
+/// Parse `VIRTPORT[,TARGET]`. A target without an address is on 127.0.0.1, and one without a port
+/// has the virtual port. No host name is looked up.
 fn port(value: &str) -> Option<(u16, OnionTarget)> {
     let number = |text: &str| text.parse::<u16>().ok().filter(|port| *port > 0);
     let (virtual_port, target) = value.split_once(',').unwrap_or((value, ""));
@@ -184,7 +186,7 @@ fn port(value: &str) -> Option<(u16, OnionTarget)> {
     Some((virtual_port, OnionTarget::Tcp(address)))
 }
 
-/// An IP address, also in brackets, or `localhost`.
+/// Parse an IP address, with or without brackets, or `localhost`.
 fn host(text: &str) -> Option<IpAddr> {
     if text.eq_ignore_ascii_case("localhost") {
         return Some(Ipv4Addr::LOCALHOST.into());
@@ -193,7 +195,7 @@ fn host(text: &str) -> Option<IpAddr> {
     IpAddr::from_str(inside.unwrap_or(text)).ok()
 }
 
-/// `TYPE:KEY`; `None` where it asks for a new key.
+/// Parse `TYPE:KEY`; returns `None` if the word asks for a new key.
 fn secret_key(word: &str) -> Result<Option<MasterKey>, ControlReply> {
     let parts: Vec<&str> = word.split(':').filter(|part| !part.is_empty()).collect();
     let [kind, blob] = parts[..] else {

@@ -1,4 +1,5 @@
-//! The words of a command line (control-spec, section 2.2), with tor's refusals of their form.
+//! Splits a command line into arguments (control-spec, section 2.2), with tor's error replies for
+//! bad syntax.
 
 use std::fmt::Display;
 
@@ -7,7 +8,7 @@ use zeroize::Zeroizing;
 
 use crate::reply::ControlReply;
 
-/// Why words are no list of `KEY=VALUE`, or of values.
+/// tor's error text for arguments that are neither `KEY=VALUE` pairs nor plain values.
 pub(crate) const UNPARSABLE: &str = "Cannot parse keyword argument(s)";
 
 /// An argument of a login, which may be a secret.
@@ -18,21 +19,21 @@ pub(crate) enum LoginArgument {
     Hexadecimal(Zeroizing<Vec<u8>>),
     /// A word with `=`.
     Keyword,
-    /// Another word.
+    /// Any other word.
     Unreadable,
 }
 
-/// The bytes before the first white space, and the rest.
+/// Returns the bytes before the first white space, and the rest.
 pub(crate) fn first_word(line: &[u8]) -> (&[u8], &[u8]) {
     line.split_at(line.iter().position(u8::is_ascii_whitespace).unwrap_or(line.len()))
 }
 
-/// tor's refusal of the form of a command's arguments.
+/// Returns tor's error reply for malformed arguments.
 pub(crate) fn bad_arguments(command: &str, reason: impl Display) -> ControlReply {
     ControlReply::line(512, format_args!("Bad arguments to {command}: {reason}"))
 }
 
-/// The first word, which the command needs, and the others.
+/// Returns the required first argument, and the remaining ones.
 pub(crate) fn at_least_one<'a, 'w>(
     command: &str,
     words: &'a [&'w str],
@@ -41,7 +42,7 @@ pub(crate) fn at_least_one<'a, 'w>(
     words.split_first().map(|(first, others)| (*first, others)).ok_or_else(missing)
 }
 
-/// The word of a command that takes one.
+/// Returns the argument of a command that takes exactly one.
 pub(crate) fn exactly_one<'w>(command: &str, words: &[&'w str]) -> Result<&'w str, ControlReply> {
     match at_least_one(command, words)? {
         (word, []) => Ok(word),
@@ -49,14 +50,14 @@ pub(crate) fn exactly_one<'w>(command: &str, words: &[&'w str]) -> Result<&'w st
     }
 }
 
-/// The arguments of `AUTHENTICATE`, or those after the method of `AUTHCHALLENGE`.
+/// Parse the arguments of `AUTHENTICATE`, or those after the method of `AUTHCHALLENGE`.
 pub(crate) fn login_arguments(
     command: &str,
     text: &[u8],
 ) -> Result<Vec<LoginArgument>, ControlReply> {
     let mut arguments = Vec::new();
     let mut rest = text.trim_ascii_start();
-    // Two are too many for both commands, so the others are not read.
+    // Two arguments are already too many for both commands, so further ones are not read.
     while !rest.is_empty() && arguments.len() < 2 {
         let (argument, after) = match rest.strip_prefix(b"\"") {
             Some(inside) => quoted(inside).ok_or_else(|| bad_arguments(command, UNPARSABLE))?,
@@ -68,7 +69,8 @@ pub(crate) fn login_arguments(
     Ok(arguments)
 }
 
-/// A string up to its closing quote, and the rest. A backslash stands for the byte after it.
+/// Parse a string up to its closing quote, and return it with the rest. A backslash escapes the
+/// next byte.
 fn quoted(text: &[u8]) -> Option<(LoginArgument, &[u8])> {
     let mut value = Zeroizing::new(Vec::with_capacity(text.len()));
     let mut bytes = text.iter();
@@ -81,7 +83,7 @@ fn quoted(text: &[u8]) -> Option<(LoginArgument, &[u8])> {
     }
 }
 
-/// A word without quotes, and the rest.
+/// Parse an unquoted word, and return it with the rest.
 fn bare(text: &[u8]) -> (LoginArgument, &[u8]) {
     let (word, rest) = first_word(text);
     let mut value = Zeroizing::new(vec![0; word.len() / 2]);

@@ -1,5 +1,5 @@
-//! What the control port needs of the process. No method returns the key of a service that exists,
-//! and none changes a configured service.
+//! The interface through which the control port acts on the process. No method returns the key of a
+//! service that exists, and none changes a configured service.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -18,7 +18,7 @@ pub trait Controlled: Send + Sync {
     /// Whether the process is in single onion mode.
     fn is_single_onion(&self) -> bool;
 
-    /// Begin to serve a service.
+    /// Add a service and start serving it.
     fn add(
         &self,
         request: OnionRequest,
@@ -27,11 +27,11 @@ pub trait Controlled: Send + Sync {
     /// The services that were added at run time, in any way; the oldest first.
     fn added(&self) -> Vec<ListedOnion>;
 
-    /// End a service of [`Controlled::added`].
+    /// Remove a service that [`Controlled::added`] lists.
     fn remove(&self, address: OnionAddress)
     -> impl Future<Output = Result<(), Self::Error>> + Send;
 
-    /// Close the circuit with the number of a PROXY line; returns whether it was open.
+    /// Close the circuit with this number, as a PROXY line gives it; returns whether it was open.
     fn close_circuit(&self, number: u32) -> impl Future<Output = Result<bool, Self::Error>> + Send;
 
     /// Whether the process has a configuration file to read again.
@@ -40,7 +40,7 @@ pub trait Controlled: Send + Sync {
     /// Read and apply the configuration file.
     fn reload(&self) -> impl Future<Output = Result<(), Self::Error>> + Send;
 
-    /// The uploads of all services' descriptors, from now on.
+    /// Subscribe to the upload events of all services' descriptors.
     fn uploads(&self) -> broadcast::Receiver<UploadEvent>;
 }
 
@@ -49,13 +49,13 @@ pub trait Controlled: Send + Sync {
 pub struct OnionRequest {
     /// The key; `None` asks for a new one.
     pub key: Option<MasterKey>,
-    /// Virtual ports with a backend each; a port may come several times. Never empty.
+    /// Virtual ports with a backend each; a port may appear several times. Never empty.
     pub ports: Vec<(u16, OnionTarget)>,
     /// The authorized clients; empty for a public service.
     pub clients: Vec<ClientKey>,
     /// Whether the service outlives the connection.
     pub is_detached: bool,
-    /// Open streams of one circuit; 0 where none was asked for.
+    /// The limit of open streams on one circuit; 0 if the command sets none.
     pub streams_max: u16,
     /// Whether a stream beyond `streams_max` closes the circuit.
     pub closes_circuit: bool,
@@ -67,7 +67,7 @@ pub struct OnionRequest {
     pub pow_queue_burst: Option<u32>,
 }
 
-/// Where a virtual port leads.
+/// The backend of a virtual port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OnionTarget {
     /// A TCP address.
@@ -76,7 +76,7 @@ pub enum OnionTarget {
     Unix(PathBuf),
 }
 
-/// A service that [`Controlled::add`] has begun.
+/// A service that [`Controlled::add`] has started.
 #[derive(Debug)]
 pub struct AddedOnion {
     /// Its address.

@@ -20,7 +20,7 @@ pub struct UploadEvent {
     pub stage: UploadStage,
 }
 
-/// An upload begins, and then has one of three ends.
+/// The stage of an upload: `Begun`, and then one of three outcomes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UploadStage {
     /// The upload has begun.
@@ -33,7 +33,7 @@ pub enum UploadStage {
     Failed,
 }
 
-/// An address as the protocol writes it, without `.onion`.
+/// Returns an address as the protocol writes it, without `.onion`.
 pub(crate) fn service_id(address: OnionAddress) -> String {
     address.to_string().replace(".onion", "")
 }

@@ -1,5 +1,5 @@
-//! The entry of the fuzz target for what a controller writes to the control port, and the process
-//! in memory that it shares with the unit tests.
+//! The entry of the fuzz target for a controller's input to the control port, and a mock process
+//! that the unit tests also use.
 //!
 //! Called by `fuzz/` and by the test that replays its corpus. The entry panics when an invariant is
 //! broken, and returns whether a login has succeeded. It opens no socket and no file.
@@ -19,14 +19,14 @@ use crate::lines::LineBuffer;
 use crate::login::{COOKIE_BYTES, ControlCookie, ControlSecrets};
 use crate::session::{ControlSession, OnionOwners};
 
-/// What `tor --hash-password pw` has printed.
+/// The output of `tor --hash-password pw`.
 const HASH: &str = "16:D0804BF81D1EDF8760F39503556721D23C5AA9887793EA98B19476ADA1";
 
-/// The key that the process gives out.
+/// The key that the mock process returns for every new service.
 const KEY: &str = "ED25519-V3:GED8ktokFpR1CXnubPWC8tXX0o4YM13gWrxU0FYOD1MChgxlK/CNVgJSql50IQVG82n7\
                    u86MEs/HlXsmUv6adQ==";
 
-/// The addresses that the process gives out, in turn.
+/// The addresses that the mock process assigns, in order.
 pub(crate) const SERVICE_IDS: [&str; 2] = [
     "25njqamcweflpvkl73j4szahhihoc4xt3ktcgjnpaingr5yhkenl5sid",
     "sltib6sxkuxh2scmtuvd5w2g7pahnzkovefxpo4e4ptnkzl5kkq5h2ad",
@@ -35,7 +35,7 @@ pub(crate) const SERVICE_IDS: [&str; 2] = [
 /// Lines of an input that are answered; each login hashes 64 KiB.
 const LINES_MAX: usize = 64;
 
-/// A process with room for two services and the one circuit 7.
+/// A mock process with room for two services, and one open circuit, number 7.
 pub(crate) struct ModelProcess {
     pub(crate) events: broadcast::Sender<UploadEvent>,
     state: Mutex<ModelState>,
@@ -47,7 +47,7 @@ pub(crate) struct ModelState {
     /// Removals that are refused before one succeeds.
     pub(crate) refusals: usize,
     pub(crate) services: Vec<ListedOnion>,
-    /// Every call that changes something, in words.
+    /// A log of every call that changes state.
     pub(crate) calls: Vec<String>,
 }
 
@@ -72,7 +72,8 @@ impl Controlled for &ModelProcess {
         assert!(!request.ports.is_empty() && request.ports.iter().all(|(port, _)| *port > 0));
         let mut state = self.state();
         state.calls.push(format!("{request:?}"));
-        let is_free = |address: &_| state.services.iter().all(|other| other.address != *address);
+        let is_free =
+            |address: &_| state.services.iter().all(|service| service.address != *address);
         let free = SERVICE_IDS.into_iter().map(address).find(is_free);
         let address = free.ok_or_else(|| AddOnionError::Refused("no\r\nroom".to_owned()))?;
         state.services.push(ListedOnion { address, is_detached: request.is_detached });
@@ -129,14 +130,15 @@ pub(crate) fn secrets() -> ControlSecrets {
     ControlSecrets { cookie: Some(cookie), password: HASH.parse().ok() }
 }
 
-/// Commands of a controller.
+/// Fuzz entry: runs `data` as a controller's commands, once whole and once in small pieces.
 pub fn control_command(data: &[u8]) -> bool {
     let [whole, cut] = [data.len().max(1), 1 + data.len() % 7].map(|size| converse(data, size));
     assert_eq!(whole, cut, "the split changes the replies");
     whole.0
 }
 
-/// Whether the login has succeeded, and the replies, for bytes that arrive in pieces.
+/// Feed `data` to a session in pieces of `piece_bytes`. Returns whether the login has succeeded,
+/// and the replies.
 fn converse(mut data: &[u8], piece_bytes: usize) -> (bool, Vec<String>) {
     let process = &ModelProcess::new();
     let secrets = secrets();
@@ -169,7 +171,8 @@ fn converse(mut data: &[u8], piece_bytes: usize) -> (bool, Vec<String>) {
     (session.is_logged_in(), replies)
 }
 
-/// A reply has one code and one last line, so no input makes a controller see a second reply.
+/// Assert that a reply has one code and one last line, so no input makes a controller see a second
+/// reply.
 fn check_form(reply: &str) {
     let mut lines = reply.split_terminator("\r\n").peekable();
     while let Some(line) = lines.next() {

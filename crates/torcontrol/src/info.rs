@@ -9,8 +9,8 @@ use crate::event::service_id;
 use crate::limits::CONTROL_KEYS_MAX;
 use crate::reply::ControlReply;
 
-/// Controllers choose their commands by tor's version, so this is the version whose replies ours
-/// are compared with. The tag has no dot, since some controllers split the text at dots.
+/// Controllers choose their commands by tor's version, so this is the tor version against which our
+/// replies are tested. The tag has no dot, since some controllers split the text at dots.
 pub(crate) const VERSION: &str = "0.4.9.11-rustbalance";
 
 /// The only event.
@@ -78,7 +78,7 @@ pub(crate) fn get_conf(process: &impl Controlled, keys: &[&str]) -> ControlReply
     }
 }
 
-/// Both of tor's features are always on, as in tor.
+/// Answer `USEFEATURE`. Both features are always on, as in tor.
 pub(crate) fn use_feature(features: &[&str]) -> ControlReply {
     let is_known = |feature: &str| {
         ["EXTENDED_EVENTS", "VERBOSE_NAMES"].iter().any(|name| name.eq_ignore_ascii_case(feature))

@@ -2,7 +2,8 @@
 
 use rustbalance_vault::limits::CLIENTS_MAX;
 
-/// Longest line, with its end. A longer one gets `500 Line too long.`, and the connection closes.
+/// Longest line, with its line ending. A longer one gets `500 Line too long.`, and the connection
+/// closes.
 pub(crate) const CONTROL_LINE_BYTES_MAX: usize = 32 * 1024;
 
 // `ADD_ONION` has room for as many clients as a descriptor, and for its other arguments.
@@ -11,7 +12,7 @@ const _: () = assert!(CLIENTS_MAX * (" ClientAuthV3=".len() + 52) + 4096 <= CONT
 /// Keys of one `GETINFO`, each of which may list all services. More get a 512.
 pub(crate) const CONTROL_KEYS_MAX: usize = 64;
 
-/// Open connections. Further ones wait in the kernel's queue, which holds as many again.
+/// Open connections. Further ones wait in the kernel's queue, which has the same size.
 pub const CONTROL_CONNECTIONS_MAX: usize = 256;
 
 /// A connection that has not logged in after this time is closed.
@@ -21,9 +22,9 @@ pub(crate) const CONTROL_LOGIN_SECONDS_MAX: u64 = 10;
 /// a password to [`CONTROL_CONNECTIONS_MAX`] a second.
 pub(crate) const CONTROL_REFUSED_MS: u64 = 1_000;
 
-/// Events that a connection may be behind. Beyond them it loses the oldest, and the log warns.
+/// Events queued for a slow connection. Beyond this it loses the oldest, and the log warns.
 pub const CONTROL_EVENTS_MAX: usize = 1024;
 
-/// Pause before the services of a closed connection are removed again, after the process has
-/// refused that, as it does during an upgrade.
+/// Pause between attempts to remove a closed connection's services. The process refuses removals
+/// during an upgrade, for example.
 pub(crate) const CONTROL_REMOVE_RETRY_MS: u64 = 1_000;

@@ -22,7 +22,7 @@ impl LineBuffer {
         LineBuffer { bytes, start: 0, searched: 0, end: 0 }
     }
 
-    /// The room for further bytes. Empty if the first line is too long.
+    /// Returns the free space for further bytes, which is empty if the first line is too long.
     pub(crate) fn room(&mut self) -> &mut [u8] {
         if self.start > 0 {
             let length = self.end - self.start;
@@ -35,12 +35,12 @@ impl LineBuffer {
         &mut self.bytes[self.end..]
     }
 
-    /// Note that so many bytes were written to [`LineBuffer::room`].
+    /// Note that `count` bytes were written to [`LineBuffer::room`].
     pub(crate) fn filled(&mut self, count: usize) {
         self.end += count;
     }
 
-    /// The first line without its LF or CR LF, if it is complete.
+    /// Returns the first line without its LF or CR LF, if it is complete.
     pub(crate) fn first(&mut self) -> Option<&[u8]> {
         let unsearched = &self.bytes[self.searched..self.end];
         self.searched += unsearched.iter().take_while(|byte| **byte != b'\n').count();

@@ -6,8 +6,8 @@
 //!                                     '--> logged in <----------------'   cookie's HMAC
 //! ```
 //!
-//! Any other command before the login, and any wrong secret, closes the connection. A web page can
-//! send a request to a loopback port, and so gets no further than its first line.
+//! Any other command before the login, and any wrong secret, closes the connection. So an HTTP
+//! request that a web page sends to a loopback port fails at its first line.
 
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::PathBuf;
@@ -31,18 +31,18 @@ pub const COOKIE_BYTES: usize = 32;
 const SERVER_KEY: &[u8] = b"Tor safe cookie authentication server-to-controller hash";
 const CONTROLLER_KEY: &[u8] = b"Tor safe cookie authentication controller-to-server hash";
 
-/// What tor adds where a password may lack its quotes.
+/// The hint that tor adds to an error if a password may lack its quotes.
 const QUOTES: &str = "If so, the standard requires that you put it in double quotes.";
 
 /// The secret that a controller reads from a file.
 pub struct ControlCookie {
     /// The file, as an absolute path.
     pub file: PathBuf,
-    /// Its contents.
+    /// The file's contents.
     pub bytes: SecretBytes<COOKIE_BYTES>,
 }
 
-/// What a controller can log in with. Without both, every login fails.
+/// The secrets with which a controller can log in. If neither is set, every login fails.
 pub struct ControlSecrets {
     /// For the methods `COOKIE` and `SAFECOOKIE`.
     pub cookie: Option<ControlCookie>,
@@ -57,13 +57,13 @@ pub(crate) enum LoginMethod {
     Password,
 }
 
-/// How far a connection's login has come.
+/// The progress of a connection's login.
 #[derive(Default)]
 pub(crate) struct LoginState {
     /// `Some` once the controller has logged in.
     pub(crate) method: Option<LoginMethod>,
     has_protocol_info: bool,
-    /// The answer to the last challenge.
+    /// The expected answer to the last challenge.
     expected: Option<SecretBytes<COOKIE_BYTES>>,
 }
 
@@ -94,7 +94,7 @@ impl ControlCookie {
 }
 
 impl LoginState {
-    /// Whether the command with this name, in upper case, may come now.
+    /// Whether the command with this name, in upper case, is allowed now.
     pub(crate) fn allows(&self, command: &str) -> bool {
         match command {
             _ if self.method.is_some() => true,

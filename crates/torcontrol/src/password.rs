@@ -16,7 +16,7 @@ const SALT_BYTES: usize = 8;
 /// The only count that tor writes. A higher one would let each guess stall the control core.
 const COUNT: u8 = 0x60;
 
-/// The bytes that [`COUNT`] stands for.
+/// The number of hashed bytes that [`COUNT`] encodes.
 const HASHED_BYTES: usize = 65_536;
 
 /// The hash of the control port's password. Prints as `[redacted]`: it allows guessing offline.
@@ -26,7 +26,7 @@ pub struct HashedPassword {
     digest: [u8; 20],
 }
 
-/// A text is no hash of a password. The message does not repeat the text, which may be a password.
+/// The text is not a password hash. The message does not repeat the text, which may be a password.
 #[derive(Debug, thiserror::Error)]
 #[error("this is not the output of `tor --hash-password`: 16: and 58 hexadecimal digits")]
 pub struct HashedPasswordError;

@@ -12,7 +12,7 @@ pub(crate) struct ControlReply {
 }
 
 impl ControlReply {
-    /// No line yet. The text does not move while it stays within `capacity` bytes.
+    /// An empty reply. The text is not reallocated while it stays within `capacity` bytes.
     pub(crate) fn with_capacity(capacity: usize) -> ControlReply {
         ControlReply { text: Zeroizing::new(String::with_capacity(capacity)), is_last: false }
     }

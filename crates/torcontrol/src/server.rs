@@ -21,20 +21,20 @@ use crate::login::ControlSecrets;
 use crate::reply::ControlReply;
 use crate::session::{ControlSession, OnionOwners};
 
-/// What the connections of a control port share.
+/// The state that the connections of a control port share.
 pub struct ControlServer<P> {
     process: P,
     owners: OnionOwners,
     slots: Arc<Semaphore>,
     connections_total: AtomicU64,
     is_closed: watch::Sender<bool>,
-    /// Each bounds one warning.
+    /// Rate limits for three warnings: no free slot, a failed login, and lost events.
     full: Repeats,
     refused: Repeats,
     behind: Repeats,
 }
 
-/// The room for one connection.
+/// A permit for one open connection.
 pub struct ConnectionSlot {
     _permit: OwnedSemaphorePermit,
 }
@@ -124,7 +124,8 @@ impl<P: Controlled> ControlServer<P> {
             };
             tokio::select! {
                 biased;
-                // A script may send its commands and close without reading. They still count.
+                // A script may send its commands and close without reading. The commands are still
+                // carried out.
                 _ = stream.write_all(reply.text.as_bytes()) => {}
                 () = self.ends(deadline) => return None,
             }
@@ -134,7 +135,7 @@ impl<P: Controlled> ControlServer<P> {
         }
     }
 
-    /// Ready when the server is closed, or at the deadline.
+    /// Resolves when the server is closed, or at the deadline.
     async fn ends(&self, deadline: Option<Instant>) {
         let mut is_closed = self.is_closed.subscribe();
         tokio::select! {

@@ -1,5 +1,5 @@
-//! One connection's commands: a line goes in, and a reply comes out. A session reads no socket and
-//! no clock.
+//! Carries out one connection's commands: takes a line and returns a reply. A session reads no
+//! socket and no clock.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -16,11 +16,13 @@ use crate::info::{self, RELOAD_SIGNALS, UPLOADS_EVENT};
 use crate::login::{ControlSecrets, LoginMethod, LoginState};
 use crate::reply::ControlReply;
 
-/// Longer than the name of any command. Only so much of a first word is copied and quoted.
+/// Longer than the name of any command. Only this many bytes of a line's first word are copied and
+/// quoted.
 const NAME_BYTES_MAX: usize = 32;
 
-/// The number of the connection with which a service ends. Written by all sessions: another
-/// connection may add an address again that the operator has removed.
+/// Maps each service to the number of the connection that owns it; the service ends with that
+/// connection. Written by all sessions: another connection may add an address again that the
+/// operator has removed.
 #[derive(Default)]
 pub(crate) struct OnionOwners(Mutex<HashMap<OnionAddress, u64>>);
 
@@ -80,7 +82,7 @@ impl<'a, P: Controlled> ControlSession<'a, P> {
     /// Remove the services that end with the connection; returns whether all are gone.
     pub(crate) async fn remove_own(&self) -> bool {
         for address in self.own() {
-            // The check below finds a service that has stayed.
+            // The check below finds a service that was not removed.
             let _ = self.process.remove(address).await;
         }
         let is_done = self.own().is_empty();
@@ -138,7 +140,7 @@ impl<'a, P: Controlled> ControlSession<'a, P> {
         ControlReply::ok()
     }
 
-    /// Unlike tor's, the reply comes after the reload, and tells its outcome.
+    /// Answer `SIGNAL`. Unlike tor, this replies after the reload, with its outcome.
     async fn signal(&self, signal: &str) -> ControlReply {
         let is_reload = RELOAD_SIGNALS.iter().any(|name| name.eq_ignore_ascii_case(signal));
         if !is_reload || !self.process.can_reload() {
@@ -150,8 +152,9 @@ impl<'a, P: Controlled> ControlSession<'a, P> {
     async fn add_onion(&self, words: &[&str]) -> Result<ControlReply, ControlReply> {
         let AddOnion { request, echo, .. } =
             AddOnion::parse(words, self.process.is_single_onion())?;
-        // The process connects as its own user, so a path, or a link that is put there later, could
-        // lead to the admin socket. The cookie shows that the controller has that user's rights.
+        // The process connects as its own user, so a path, or a symbolic link that is put there
+        // later, could lead to the admin socket. The cookie shows that the controller has that
+        // user's rights.
         let has_path = request.ports.iter().any(|(_, to)| matches!(to, OnionTarget::Unix(_)));
         if has_path && self.login.method != Some(LoginMethod::Cookie) {
             let text = "Invalid VIRTPORT/TARGET: a unix socket needs a login with the cookie";
@@ -171,7 +174,8 @@ impl<'a, P: Controlled> ControlSession<'a, P> {
         Ok(echo.reply(&added))
     }
 
-    /// As in tor, a configured service and one of another connection are unknown.
+    /// Answer `DEL_ONION`. As in tor, configured services and other connections' services are
+    /// reported as unknown.
     async fn delete_onion(&self, service_id: &str) -> ControlReply {
         let address = format!("{service_id}.onion").parse::<OnionAddress>().ok();
         let Some(address) = address.filter(|_| !service_id.contains('.')) else {
@@ -188,7 +192,8 @@ impl<'a, P: Controlled> ControlSession<'a, P> {
         outcome(removed)
     }
 
-    /// tor ignores flags that it does not know. Its one flag would keep a circuit open.
+    /// Answer `CLOSECIRCUIT`. Unknown flags are ignored, as in tor. `IfUnused` is refused, because
+    /// in tor it keeps a circuit with streams open.
     async fn close_circuit(&self, words: &[&str]) -> Result<ControlReply, ControlReply> {
         let (circuit, flags) = at_least_one("CLOSECIRCUIT", words)?;
         if flags.iter().any(|flag| flag.eq_ignore_ascii_case("IfUnused")) {

@@ -1,13 +1,15 @@
-//! Circuit numbers as tor has them: one number for a client's circuit, on whichever instance.
-//! `onion` draws them, `proxy` writes them into tor's PROXY line, `components` finds their
+//! Circuit numbers in tor's style: one number for a client's circuit, on whichever instance.
+//! `onion` allocates them, `proxy` writes them into tor's PROXY line, `components` finds their
 //! circuits.
 //!
-//! A number is 1 to [`CIRCUIT_NUMBER_MAX`]. One counter serves the process: a number returns only
-//! after all others. The circuit of an instance has its number as its serial. The serial of a
-//! listener's circuit is another program's, so such a circuit gets a number when a line needs one.
+//! A number is 1 to [`CIRCUIT_NUMBER_MAX`]. The process has one counter, so a number is reused only
+//! after all others. For a circuit of an instance, the number is the serial in its ID. For a
+//! listener's circuit another program chooses the serial, so the circuit gets a number when a PROXY
+//! line needs one.
 //!
-//! tor's address for number N is that of the ID `0/N`. That ID therefore names the circuit with the
-//! number N on any instance, in every command that takes an ID; see [`id`].
+//! In a PROXY line, tor's address for number N equals the address of the ID `0/N`. That ID
+//! therefore names the circuit with the number N on any instance, in every command that takes an
+//! ID; see [`id`].
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -18,7 +20,7 @@ use crate::limits::{
 };
 use crate::stream::CircuitId;
 
-/// Counts the numbers. Written by every data core, once for a circuit.
+/// The counter of circuit numbers. Written by every data core, once for each circuit.
 struct NumberSource(AtomicU32);
 
 /// The numbers of listeners' circuits. No listener learns of a circuit's end, so a circuit is
@@ -39,20 +41,20 @@ struct NumberTable {
 static COUNTER: NumberSource = NumberSource(AtomicU32::new(1));
 static LISTENER_NUMBERS: LazyLock<Mutex<ListenerNumbers>> = LazyLock::new(Mutex::default);
 
-/// Draw the number of a new circuit.
+/// Allocate the number of a new circuit.
 pub fn draw() -> u32 {
     COUNTER.draw()
 }
 
-/// The number from which the next circuit's is drawn.
+/// Returns the counter's current value, from which the next number is allocated.
 pub fn next() -> u32 {
     COUNTER.0.load(Ordering::Relaxed) & CIRCUIT_NUMBER_MAX
 }
 
-/// Number circuits far from those of the old process of an upgrade, whose [`next`] is `theirs`.
-/// Call it before the first circuit opens.
-pub fn begin_apart_from(theirs: u32) {
-    COUNTER.begin_apart_from(theirs);
+/// Start numbering far from the old process of an upgrade; `old_next` is that process's [`next`].
+/// Call before the first circuit opens.
+pub fn begin_apart_from(old_next: u32) {
+    COUNTER.begin_apart_from(old_next);
 }
 
 /// The number of a circuit.
@@ -88,8 +90,8 @@ impl NumberSource {
         }
     }
 
-    fn begin_apart_from(&self, theirs: u32) {
-        self.0.store(theirs.wrapping_add(CIRCUIT_NUMBERS_APART), Ordering::Relaxed);
+    fn begin_apart_from(&self, old_next: u32) {
+        self.0.store(old_next.wrapping_add(CIRCUIT_NUMBERS_APART), Ordering::Relaxed);
     }
 }
 

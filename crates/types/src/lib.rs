@@ -1,4 +1,5 @@
-//! What all crates of RustBalance share. This crate depends on none of them, and knows no Tor code.
+//! The types and helpers that all crates of RustBalance share. This crate depends on none of them,
+//! and contains no Tor code.
 //!
 //! | for | modules |
 //! |---|---|

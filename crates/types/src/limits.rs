@@ -1,4 +1,4 @@
-//! The bounds of this crate, and those that crates share which do not depend on each other.
+//! The bounds of this crate, and the bounds shared by crates that do not depend on each other.
 //!
 //! A change here compiles the whole workspace again, so every other bound is in the crate that uses
 //! it.
@@ -10,15 +10,16 @@ pub const RING_MULTISHOT_RETRIES: usize = 32;
 /// Clients that another node is asked to serve at a time.
 pub const REFERRALS_AT_ONCE: usize = 32;
 
-/// A file of the state directory. The largest are arti's guards, and the digests of descriptors.
+/// Size of a file in the state directory. The largest are arti's guards, and the digests of
+/// descriptors.
 pub const STATE_FILE_BYTES_MAX: usize = 64 << 20;
 
 /// Introduction points in a descriptor: above this C tor clients reject the whole descriptor
 /// (`HS_CONFIG_V3_MAX_INTRO_POINTS`).
 pub const INTRO_POINTS_MAX: u8 = 20;
 
-/// Lifetime of an introduction point at least and at most; drawn at random between them (C tor:
-/// `INTRO_POINT_LIFETIME_MIN_SECONDS`, `..MAX..`).
+/// Minimum and maximum lifetime of an introduction point; each lifetime is drawn at random between
+/// them (C tor: `INTRO_POINT_LIFETIME_MIN_SECONDS`, `..MAX..`).
 pub const POINT_LIFETIME_SECONDS_MIN: u64 = 18 * 3600;
 /// See [`POINT_LIFETIME_SECONDS_MIN`].
 pub const POINT_LIFETIME_SECONDS_MAX: u64 = 24 * 3600;
@@ -29,31 +30,32 @@ pub const POINT_LINGER_SECONDS: u64 = DESCRIPTOR_LIFETIME_MINUTES as u64 * 60;
 /// Lifetime written into a descriptor (C tor: 3 hours).
 pub const DESCRIPTOR_LIFETIME_MINUTES: u16 = 180;
 
-/// After the burst, one round in this time, unless every published point is gone.
+/// Minimum time between a publisher's rounds of uploads once its burst is used up, unless every
+/// published point is gone.
 pub const PUBLISH_ROUND_INTERVAL_SECONDS: u64 = 60;
 
 /// The buffer of each direction of a stream: two full TLS records' worth of cells.
 pub const RELAY_BUFFER_BYTES: usize = 32 * 1024;
 
-/// The first listener's number among instances: above every instance's number, so that the ids of
-/// circuits at listeners and those at instances never meet.
+/// The instance number of the first listener. It is above every real instance's number, so that the
+/// IDs of listeners' and instances' circuits never collide.
 pub const LISTEN_INSTANCE_FIRST: u16 = 1024;
 
 /// The largest number of a circuit: scripts that read tor's PROXY line compute with 32 signed bits.
 pub const CIRCUIT_NUMBER_MAX: u32 = (1 << 31) - 1;
 
-/// Distance between the circuit numbers of the two processes of an upgrade. The old process would
-/// need a day of a flood to open so many more circuits, and the eighth upgrade is the first to
-/// return near earlier numbers, which a front end may still have banned.
+/// Distance between the circuit numbers of the two processes of an upgrade. Even under a flood the
+/// old process needs a day to open this many circuits. Only the eighth upgrade wraps around to
+/// earlier numbers, which a front end may still have banned.
 pub(crate) const CIRCUIT_NUMBERS_APART: u32 = 1 << 28;
 
 /// Circuits of listeners whose numbers are remembered: about 50 bytes each.
 pub(crate) const LISTENER_NUMBERS_MAX: usize = 131_072;
 
-/// Time periods that are published for at the same time (rend-spec-v3, section 2.2.4).
+/// Time periods for which descriptors are published at the same time (rend-spec-v3, section 2.2.4).
 pub const PERIODS_LIVE_MAX: usize = 2;
 
-/// Different documents of one period: one for each of three positions that clients ask of two
+/// Different descriptors of one period: one for each HSDir that clients ask, three in each of two
 /// replicas (`hsdir_spread_fetch`, `hsdir_n_replicas`).
 pub const DOCUMENTS_PER_PERIOD_MAX: usize = 6;
 
@@ -68,13 +70,13 @@ pub const STATE_BYTES_MIN: u64 = 1 << 20;
 /// See [`STATE_BYTES_MIN`].
 pub const STATE_FILES_MIN: u64 = 16;
 
-/// One cause is warned of once in this time; what was left out is counted.
+/// A warning is logged once in this time for each cause; suppressed repeats are counted.
 pub const REPEAT_SECONDS: u64 = 60;
 
 /// Causes whose last warning is remembered; each costs the text of a line.
 pub const REPEAT_CAUSES_MAX: usize = 256;
 
-/// Events that a log book keeps; a new one takes the place of the oldest.
+/// Events that a `LogBook` keeps; a new event replaces the oldest.
 pub const EVENTS_MAX: usize = 1000;
 
 /// Bytes of one event's text; the rest is cut off.

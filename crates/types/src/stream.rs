@@ -1,4 +1,4 @@
-//! What a client's stream is to the rest of the program.
+//! The traits through which the rest of the program uses a client's stream.
 //!
 //! `rustbalance_onion` implements these traits, `rustbalance_proxy` consumes them, and
 //! `rustbalance_components` connects the two; neither side knows the other.
@@ -67,8 +67,7 @@ impl CircuitId {
     }
 }
 
-/// A party in a queue: the streams of one party take turns among themselves, and the
-/// parties among each other.
+/// The unit of fair queueing: parties take turns, and so do the streams within one party.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Party {
     /// The streams of a circuit.
@@ -108,9 +107,9 @@ impl std::fmt::Display for CircuitId {
 /// Reading gives 0 bytes when the client has ended the stream in good order (END with DONE), and an
 /// error when the client reset the stream or its circuit broke.
 pub trait ClientStream: AsyncRead + AsyncWrite + Send + Unpin + 'static {
-    /// End the stream as a failed one; what is not flushed is lost.
+    /// End the stream as a failed one; unflushed bytes are lost.
     ///
-    /// An implementation that can tell the client `reason` does so. Otherwise the stream is
+    /// An implementation that can send `reason` to the client does so. Otherwise the stream is
     /// dropped, and must not look like a stream that ended in good order.
     fn abort(self, reason: EndReason)
     where
@@ -128,7 +127,7 @@ pub trait ClientStream: AsyncRead + AsyncWrite + Send + Unpin + 'static {
         self.abort(EndReason::ResourceLimit);
     }
 
-    /// A write of bytes that the stream may keep until they are sent, in place of a copy.
+    /// Write without a copy: the stream may keep a reference to `bytes` until they are sent.
     #[doc(hidden)]
     fn poll_write_shared(
         &mut self,
@@ -138,7 +137,8 @@ pub trait ClientStream: AsyncRead + AsyncWrite + Send + Unpin + 'static {
         Pin::new(self).poll_write(cx, bytes)
     }
 
-    /// Take the stream's own buffer with all unread bytes; `None` where they have to be read.
+    /// Take the stream's own buffer with all unread bytes; `None` if the caller has to use
+    /// `poll_read` instead.
     #[doc(hidden)]
     fn take_unread(&mut self) -> Option<Vec<u8>> {
         None
@@ -148,16 +148,17 @@ pub trait ClientStream: AsyncRead + AsyncWrite + Send + Unpin + 'static {
 /// A stream that a client has begun and that waits for an answer. Dropping it refuses the stream.
 #[async_trait]
 pub trait IncomingStream: Send + 'static {
-    /// What it becomes.
+    /// The type of the accepted stream.
     type Stream: ClientStream;
 
     /// The port that the client asked for.
     fn virtual_port(&self) -> u16;
 
-    /// The circuit it came over.
+    /// The circuit that carries the stream.
     fn circuit_id(&self) -> CircuitId;
 
-    /// Its party in a queue: its circuit, unless each stream gets a circuit number of its own.
+    /// The stream's party in fair queueing: its circuit, unless each stream gets a circuit number
+    /// of its own.
     fn party(&self) -> Party {
         Party::Circuit(self.circuit_id())
     }
@@ -199,8 +200,8 @@ impl Apart {
 pub trait OnionRead: tokio::io::AsyncRead + std::fmt::Debug + Send + Unpin {}
 impl<T: tokio::io::AsyncRead + std::fmt::Debug + Send + Unpin> OnionRead for T {}
 
-/// Its writing side. Bytes that a write has taken are on their way: there is no need to flush it.
-/// Tor has no half-close: shutting it down ends the stream both ways.
+/// The writing side of a stream to another onion service. Written bytes are sent without a flush.
+/// Tor has no half-close: a shutdown ends the stream in both directions.
 pub trait OnionWrite: tokio::io::AsyncWrite + std::fmt::Debug + Send + Unpin {}
 impl<T: tokio::io::AsyncWrite + std::fmt::Debug + Send + Unpin> OnionWrite for T {}
 
@@ -220,11 +221,11 @@ pub trait OpenOnion: std::fmt::Debug + Send + Sync {
     /// limit. It shares its circuit only with streams of the same core and the same `apart`.
     ///
     /// # Errors
-    /// When there is no Tor yet, or the service cannot be reached or refuses.
+    /// When the Tor stack is not ready yet, or the service cannot be reached or refuses.
     async fn open_onion(&self, host: &str, port: u16, apart: Apart) -> io::Result<OnionStream>;
 
-    /// Wait until there is Tor on the calling core. An attempt before that says nothing about the
-    /// service.
+    /// Wait until the Tor stack is ready on the calling core. An attempt before that says nothing
+    /// about the service.
     async fn ready(&self) {}
 }
 
@@ -243,8 +244,8 @@ mod tests {
             assert_eq!(wrong.parse::<CircuitId>(), Err(NoCircuitId), "{wrong:?}");
         }
     }
-    /// The table that tells operators how to read an address: its rows, an address as text and the
-    /// circuit's id.
+    /// Returns the rows of the table of addresses in `docs/backends.md`: an address, and its
+    /// circuit's ID.
     fn documented() -> Vec<(String, String)> {
         let page = include_str!("../../../docs/backends.md");
         let cells = |line: &str| {
@@ -259,10 +260,10 @@ mod tests {
         let rows = documented();
         assert!(rows.len() >= 5, "{rows:?}");
         for (text, id) in rows {
-            let circuit: CircuitId = text.parse().expect("it stands for a circuit");
+            let circuit: CircuitId = text.parse().expect("the address names a circuit");
             assert_eq!(circuit.to_string(), id, "{text}");
             assert_eq!(id.parse(), Ok(circuit));
-            let address: std::net::Ipv6Addr = text.parse().expect("it is an address");
+            let address: std::net::Ipv6Addr = text.parse().expect("the cell holds an address");
             assert_eq!(circuit.address(), address, "{text}");
             // As the documentation page says: the sixth group, and the last two.
             let groups = address.segments();
@@ -281,8 +282,8 @@ mod tests {
                 // As we write it; as RFC 5952 does, which compresses zeros; with leading zeros.
                 let address = circuit.address();
                 let ours = format!("fc00:dead:beef:4dad:0:{instance:x}:{high:x}:{low:x}");
-                let all = address.segments().map(|group| format!("{group:04x}")).join(":");
-                for text in [ours, address.to_string(), all] {
+                let padded = address.segments().map(|group| format!("{group:04x}")).join(":");
+                for text in [ours, address.to_string(), padded] {
                     assert_eq!(text.parse(), Ok(circuit), "{text}");
                 }
                 if instance == 0 {

@@ -8,10 +8,11 @@ use std::{fmt, io};
 
 use crate::client_keys;
 
-/// Links that are followed from a key's path: as many as Linux follows (path_resolution(7)).
+/// Symbolic links that are followed from a key's path: as many as Linux follows
+/// (path_resolution(7)).
 const LINKS_MAX: usize = 40;
 
-/// What shows, or may hide, that C tor serves an address to some clients only.
+/// Evidence that C tor serves, or may serve, an address to authorized clients only.
 #[derive(Debug)]
 pub enum AuthorizedClients {
     /// The file of one of the clients.
@@ -21,7 +22,8 @@ pub enum AuthorizedClients {
 }
 
 impl AuthorizedClients {
-    /// Look beside a file of keys that exists, and beside each file that it is a symbolic link to.
+    /// Search for `authorized_clients` beside an existing key file, and beside each target if the
+    /// file is a symbolic link.
     pub fn beside(key: &Path) -> Option<AuthorizedClients> {
         key.metadata().ok()?;
         let target = |link: &PathBuf| Some(link.parent()?.join(link.read_link().ok()?));
@@ -36,7 +38,7 @@ impl AuthorizedClients {
         })
     }
 
-    /// What a command says that copies the key, or names it in a configuration.
+    /// Returns the warning for a command that copies the key, or names it in a configuration.
     pub fn warning(&self) -> String {
         format!(
             "{self}; RustBalance serves everybody who knows the address, unless `directory` in \
@@ -60,8 +62,8 @@ impl fmt::Display for AuthorizedClients {
     }
 }
 
-/// A file in the directory that C tor takes for a client's. C tor makes the directory for every
-/// service, so an empty one says nothing.
+/// Returns the first file in `directory` that C tor would read as a client's key. C tor creates the
+/// directory for every service, so an empty directory means nothing.
 fn first_client(directory: &Path) -> io::Result<Option<PathBuf>> {
     for entry in std::fs::read_dir(directory)? {
         let entry = entry?;

@@ -1,6 +1,6 @@
-//! The request by which the owner of an onion name proves it to a certificate authority: PKCS#10
-//! (RFC 2986), signed by the master key, with a nonce of each side (CA/Browser Forum, Baseline
-//! Requirements, appendix B). Called by `rustbalance key csr`.
+//! The request by which an operator proves ownership of an onion address to a certificate
+//! authority: PKCS#10 (RFC 2986), signed by the master key, with a nonce of each side (CA/Browser
+//! Forum, Baseline Requirements, appendix B). Called by `rustbalance key csr`.
 //!
 //! The request is a proof and nothing more: no certificate is made for the master key.
 
@@ -32,7 +32,7 @@ pub struct CaNonce(Vec<u8>);
 /// Why a text is not a [`CaNonce`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CaNonceError {
-    /// Another character, or half a byte.
+    /// The text has a character that is not hexadecimal, or an odd number of digits.
     #[error("write two hexadecimal digits for each byte of the nonce, and nothing else")]
     NotHex,
     /// Too few or too many bytes.

@@ -5,7 +5,7 @@
 //! | `NAME.auth`, at the service | `descriptor:x25519:PUBLIC` |
 //! | `NAME.auth_private`, at the client | `ADDRESS:descriptor:x25519:SECRET` |
 //!
-//! Every command reads these files here. A file that tor loads is read, whatever its spelling; one
+//! All commands read these files through this module. Every file that tor loads is accepted; a file
 //! that tor would skip with a warning is an error that names the cause.
 
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ use zeroize::Zeroizing;
 use crate::limits::{CLIENT_FILE_BYTES_MAX, CLIENTS_MAX};
 use crate::{KeyError, file};
 
-/// What stands before a key.
+/// The text before a key.
 const PREFIX: &str = "descriptor:x25519:";
 
 /// Characters of a key in Base32.
@@ -35,24 +35,24 @@ const KEY_CHARS: usize = 52;
 #[serde(try_from = "String", into = "String")]
 pub struct ClientKey(pub [u8; 32]);
 
-/// The last change of each client's name.
+/// The last change to each client, by the client's name.
 pub type ClientEntries = BTreeMap<String, ClientEntry>;
 
-/// A client was added or removed.
+/// The addition or removal of a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientEntry {
-    /// When, in milliseconds from 1970.
+    /// The time of the change, in milliseconds since 1970.
     pub at_ms: u64,
-    /// Whether its removal closes all circuits.
+    /// Whether the client's removal closes all circuits.
     pub disconnects: bool,
-    /// Its key; `None` after a removal.
+    /// The client's key; `None` after a removal.
     pub key: Option<ClientKey>,
 }
 
 /// A client's file in a directory.
 #[derive(Debug)]
 pub struct ClientFile {
-    /// The file's name without `.auth`, with `%XX` for each byte that is no printable text.
+    /// The file's name without `.auth`, with `%XX` for each byte that is not printable.
     pub name: String,
     /// The client's key.
     pub key: ClientKey,
@@ -60,7 +60,7 @@ pub struct ClientFile {
     pub is_loaded_by_tor: bool,
 }
 
-/// Why a text is no public key of a client. No message repeats the text, which may be a secret.
+/// Why a text is not a client's public key. No message repeats the text, which may be a secret.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientKeyError {
     /// There is only white space.
@@ -78,21 +78,21 @@ pub enum ClientKeyError {
     /// A comment or another line follows the key.
     #[error("text follows the key; remove it")]
     Trailing,
-    /// The key ends as `base32` prints it.
+    /// The key ends with the padding `=`, as the `base32` command prints it.
     #[error("the key ends with the padding =; remove that")]
     Padding,
-    /// The character at this place, from 1, is not one of Base32.
+    /// The character at this position, counted from 1, is not Base32.
     #[error("character {0} of the key is none of Base32's A-Z and 2-7; copy the key again")]
     Character(usize),
     /// The key has this many characters.
     #[error("the key has {0} characters; write the {KEY_CHARS} characters of its Base32")]
     Length(usize),
-    /// A line of `.auth_private`.
+    /// The text is a private key, in the form of an `.auth_private` file.
     #[error(
         "this is a client's private key, which belongs on the client alone; give the public key"
     )]
     Private,
-    /// Everybody could read the descriptor.
+    /// The key has a small order, so anyone could decrypt the descriptor.
     #[error("this key has a small order, and protects nothing; make another")]
     Weak,
 }
@@ -123,7 +123,7 @@ enum ClientFileCause {
 }
 
 impl ClientFileError {
-    /// The system's answer, if the directory itself cannot be listed.
+    /// Returns the I/O error, if the directory itself cannot be listed.
     pub fn unlisted(&self) -> Option<&io::Error> {
         match &self.cause {
             ClientFileCause::List(error) => Some(error),
@@ -132,19 +132,20 @@ impl ClientFileError {
     }
 }
 
-/// The text that tor reads of a file: it ends at a zero byte, and has no carriage return.
+/// Returns the text as tor reads it: up to the first zero byte, and without carriage returns.
 fn visible(text: &str) -> Zeroizing<String> {
     let mut visible = Zeroizing::new(String::with_capacity(text.len()));
     visible.extend(text.chars().take_while(|&c| c != '\0').filter(|&c| c != '\r'));
     visible
 }
 
-/// The fields between the colons, without the white space around each and a byte order mark.
+/// Split the text at colons, and strip a byte order mark and the white space around each field.
 fn fields(text: &str) -> Vec<&str> {
     text.trim_start_matches('\u{feff}').split(':').map(str::trim).collect()
 }
 
-/// A key in Base32 of any letter case. As tor, this ignores the four bits beyond the key's end.
+/// Decode a key from Base32 in any letter case. Like tor, this ignores the four bits beyond the
+/// key's end.
 fn decode(text: &str) -> Result<Zeroizing<[u8; 32]>, ClientKeyError> {
     let mut key = Zeroizing::new([0; 32]);
     for (index, character) in text.chars().enumerate() {
@@ -164,7 +165,7 @@ fn decode(text: &str) -> Result<Zeroizing<[u8; 32]>, ClientKeyError> {
 impl FromStr for ClientKey {
     type Err = ClientKeyError;
 
-    /// With or without [`PREFIX`].
+    /// Parse a key with or without [`PREFIX`].
     fn from_str(text: &str) -> Result<ClientKey, ClientKeyError> {
         let visible = visible(text);
         let key = match fields(&visible)[..] {
@@ -202,14 +203,15 @@ impl From<ClientKey> for String {
     }
 }
 
-/// A new pair of keys: the public one, and what follows the address and a colon in `.auth_private`.
+/// Generate a key pair. Returns the public key, and the text that follows `ADDRESS:` in an
+/// `.auth_private` file.
 pub fn generate() -> (ClientKey, Zeroizing<String>) {
     let secret = StaticSecret::random_from_rng(rand::rng());
     let line = Zeroizing::new(ClientKey(secret.to_bytes()).to_string());
     (ClientKey(*PublicKey::from(&secret).as_bytes()), line)
 }
 
-/// The secret key in a file `.auth_private`, which has to be as safe as any key file.
+/// Read the secret key from an `.auth_private` file, which must be protected like any key file.
 ///
 /// # Errors
 /// [`KeyError`].
@@ -226,7 +228,7 @@ pub fn read_private(path: &Path) -> Result<Zeroizing<[u8; 32]>, KeyError> {
     })
 }
 
-/// The secret key in the contents of a file `.auth_private`.
+/// Parse the secret key from the contents of an `.auth_private` file.
 pub(crate) fn parse_private(bytes: &[u8]) -> Option<Zeroizing<[u8; 32]>> {
     let visible = visible(std::str::from_utf8(bytes).ok()?);
     match fields(&visible)[..] {
@@ -235,7 +237,7 @@ pub(crate) fn parse_private(bytes: &[u8]) -> Option<Zeroizing<[u8; 32]>> {
     }
 }
 
-/// The clients in a directory, by their names. A directory that is not there has none.
+/// Read the clients in a directory, by name. A missing directory has no clients.
 ///
 /// # Errors
 /// As [`read_files`].
@@ -248,10 +250,10 @@ pub fn read_directory(directory: &Path) -> Result<BTreeMap<String, ClientKey>, C
     }
 }
 
-/// The files `*.auth` of a directory, by name. As C tor, this passes over other files.
+/// Read the `*.auth` files of a directory, sorted by name. Like C tor, this skips other files.
 ///
 /// # Errors
-/// [`ClientFileError`], also beyond [`CLIENTS_MAX`].
+/// [`ClientFileError`], also for more than [`CLIENTS_MAX`] files.
 pub fn read_files(directory: &Path) -> Result<Vec<ClientFile>, ClientFileError> {
     let failed = |path: &Path, cause| ClientFileError { path: path.to_owned(), cause };
     let unlisted = |error| failed(directory, ClientFileCause::List(error));
@@ -270,9 +272,9 @@ pub fn read_files(directory: &Path) -> Result<Vec<ClientFile>, ClientFileError> 
     files.map(|(name, path)| read_file(name, &path).map_err(|cause| failed(&path, cause))).collect()
 }
 
-/// Whether a client's name is that of a file in one directory, and can be printed.
+/// Whether a client's name is printable and can be used as a file name.
 pub fn is_file_name(name: &str) -> bool {
-    name.len() <= 250 && !name.chars().any(|one| one == '/' || one.is_control())
+    name.len() <= 250 && !name.chars().any(|character| character == '/' || character.is_control())
 }
 
 /// The name of a client's file without `.auth`; `None` for another file.
@@ -280,7 +282,7 @@ pub(crate) fn stem(file_name: &OsStr) -> Option<&[u8]> {
     file_name.as_encoded_bytes().strip_suffix(b".auth")
 }
 
-/// A file's name as a client's.
+/// Convert a file's stem to a client's name, escaping unprintable bytes as `%XX`.
 fn printable(stem: &[u8]) -> String {
     let escaped = |byte: &u8| match byte {
         b' '..=b'~' => char::from(*byte).to_string(),
@@ -290,10 +292,10 @@ fn printable(stem: &[u8]) -> String {
     text.map_or_else(|| stem.iter().map(escaped).collect(), str::to_owned)
 }
 
-/// The client in the beginning of a regular file.
+/// Read a client's key from the beginning of a regular file.
 fn read_file(name: String, path: &Path) -> Result<ClientFile, ClientFileCause> {
     let file = bounded_file::open_regular(path).map_err(ClientFileCause::Read)?;
-    // By mistake it may hold a private key.
+    // The file may hold a private key by mistake, so it is read as a secret.
     let bytes = secret::read(file, CLIENT_FILE_BYTES_MAX).map_err(ClientFileCause::Read)?;
     let text = Zeroizing::new(String::from_utf8_lossy(&bytes).into_owned());
     let key = text.parse().map_err(|error| match bytes.len() < CLIENT_FILE_BYTES_MAX {
@@ -311,21 +313,22 @@ mod tests {
 
     #[test]
     fn files_are_read_as_c_tor_reads_them_and_a_wrong_one_is_named() {
-        let (directory, (key, private)) = (tempfile::tempdir().expect("room"), generate());
+        let directory = tempfile::tempdir().expect("room");
+        let (key, private) = generate();
         let write = |name: &str, text: &str| std::fs::write(directory.path().join(name), text);
         let line = key.to_string();
         for text in
             [&line, &line.to_lowercase(), &format!("\u{feff}{line}\r\n"), &line[PREFIX.len()..]]
         {
             write("Alice Smith.auth", text).and_then(|()| write("notes", "no key")).expect("room");
-            let read = read_directory(directory.path()).expect("it is right");
+            let read = read_directory(directory.path()).expect("the file is valid");
             assert_eq!(Vec::from_iter(read), [("Alice Smith".to_owned(), key)]);
         }
         let spaced = format!("{} : {}\r\n", "a".repeat(56), private.replace(':', " : "));
-        let secret = private.parse::<ClientKey>().expect("it has the form of a public key").0;
+        let secret = private.parse::<ClientKey>().expect("both keys have one form").0;
         assert_eq!(parse_private(spaced.as_bytes()).as_deref(), Some(&secret));
         write("bob.auth", &format!("{}:{}", "a".repeat(56), *private)).expect("there is room");
-        let error = read_directory(directory.path()).expect_err("it is private").to_string();
+        let error = read_directory(directory.path()).expect_err("the key is private").to_string();
         assert!(error.contains("bob.auth") && !error.contains(&private[PREFIX.len()..]), "{error}");
         assert_eq!("A".repeat(52).parse::<ClientKey>(), Err(ClientKeyError::Weak));
         assert_eq!(line[..line.len() - 1].parse::<ClientKey>(), Err(ClientKeyError::Length(51)));

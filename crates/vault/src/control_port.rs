@@ -10,7 +10,7 @@ use crate::error::KeyFormatError;
 use crate::format::{TOR_FILE_BYTES, TOR_HEADER};
 use crate::{MasterKey, stack};
 
-/// What stands before the key, in any letter case.
+/// The text before the key, accepted in any letter case.
 const LABEL: &[u8] = b"ED25519-V3:";
 
 /// Characters of 64 bytes in base64, without padding.
@@ -19,18 +19,18 @@ const KEY_CHARS: usize = 86;
 /// Why a text with the label holds no key.
 #[derive(Debug, thiserror::Error)]
 pub enum ControlKeyError {
-    /// More than one label.
+    /// The text has more than one label.
     #[error("it has several ED25519-V3 keys; give one at a time")]
     Several,
-    /// No 64 bytes.
+    /// The label is missing, or is not followed by 64 bytes in base64.
     #[error("ED25519-V3: is not followed by 64 bytes in base64; copy the whole key, on one line")]
     Damaged,
-    /// 64 bytes that are no key.
+    /// The 64 bytes are not a valid key.
     #[error(transparent)]
     Key(KeyFormatError),
 }
 
-/// What follows each label in a text.
+/// Returns the rest of `text` after each occurrence of the label.
 fn labelled(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     let windows = text.windows(LABEL.len()).enumerate();
     let labels = windows.filter(|(_, window)| window.eq_ignore_ascii_case(LABEL));
@@ -52,7 +52,8 @@ pub fn print(key: &MasterKey) -> SecretText {
     SecretText::new(text)
 }
 
-/// The key in a text, which may be a whole reply (`250-PrivateKey=ED25519-V3:...`) or command.
+/// Parse the key in a text, which may be a whole reply (`250-PrivateKey=ED25519-V3:...`) or
+/// command.
 pub fn parse(text: &[u8]) -> Result<MasterKey, ControlKeyError> {
     let mut found = labelled(text);
     let rest = found.next().ok_or(ControlKeyError::Damaged)?;

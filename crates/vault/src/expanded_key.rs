@@ -9,8 +9,8 @@ use crate::memory::SecretMemory;
 /// Scalar (32 bytes, little endian) and nonce prefix (32 bytes).
 pub type Secret = SecretMemory<64>;
 
-/// Scalar and nonce prefix together, never one without the other. Moving the value leaves copies on
-/// the stack: call this inside [`crate::stack::wiped`].
+/// Returns arti's key pair, which always keeps the scalar and the nonce prefix together. Moving the
+/// value leaves copies on the stack: call this inside [`crate::stack::wiped`].
 pub(crate) fn keypair(secret: &Secret) -> HsIdKeypair {
     let pair = ExpandedKeypair::from_secret_key_bytes(*secret.expose());
     HsIdKeypair::from(pair.expect("every 64 bytes are an expanded key"))

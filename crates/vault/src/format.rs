@@ -17,10 +17,10 @@ pub(crate) const TOR_HEADER: &[u8; 32] = b"== ed25519v1-secret: type0 ==\0\0\0";
 /// First bytes of tor's `hs_ed25519_public_key`.
 const TOR_PUBLIC_HEADER: &[u8] = b"== ed25519v1-public:";
 
-/// What a file of period credentials begins with, whatever its version.
+/// The first bytes of a file of period credentials, in every version.
 pub(crate) const CREDENTIALS_MAGIC: &[u8; 24] = b"rustbalance credentials\n";
 
-/// Bytes of a bare seed, which the first RustBalance kept in a file.
+/// Bytes of a bare seed, which the first version of RustBalance kept in a file.
 const SEED_BYTES: usize = 32;
 
 /// Bytes of tor's secret key file: header, scalar, nonce prefix.
@@ -61,7 +61,7 @@ pub fn parse(bytes: &[u8]) -> Result<(Secret, KeyFormat), KeyFormatError> {
     }
 }
 
-/// What a file of so many bytes is that begins with these, and that is no key.
+/// Returns the error for a file that is not a key, from its first `bytes` and its `length`.
 pub(crate) fn unknown(bytes: &[u8], length: usize) -> KeyFormatError {
     match () {
         () if bytes.starts_with(CREDENTIALS_MAGIC) => KeyFormatError::Credentials,
@@ -70,16 +70,18 @@ pub(crate) fn unknown(bytes: &[u8], length: usize) -> KeyFormatError {
     }
 }
 
-/// What a binary file of `age` begins with; its version follows.
+/// The first bytes of a binary `age` file; the version follows.
 const AGE_BINARY: &[u8] = b"age-encryption.org/";
 
-/// The first line of an armored one.
+/// The first line of an armored `age` file.
 const AGE_ARMORED: &[u8] = b"-----BEGIN AGE ENCRYPTED FILE-----";
 
-/// What stands in a node's file of credentials that come from a sealed key; a random line follows.
+/// The first line of the placeholder file that a node has for credentials from a sealed key; a
+/// random line follows.
 pub(crate) const IN_MEMORY: &[u8] = b"rustbalance: credentials that are kept in memory only\n";
 
-/// Whether a file is encrypted by `age`, binary or armored, or stands for keys in memory.
+/// Whether a file is encrypted by `age`, binary or armored, or is a placeholder for keys kept in
+/// memory.
 pub(crate) fn is_sealed(bytes: &[u8]) -> bool {
     let begins = |with: &[u8]| bytes.trim_ascii_start().starts_with(with);
     begins(AGE_BINARY) || begins(AGE_ARMORED) || begins(IN_MEMORY)

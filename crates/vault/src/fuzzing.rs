@@ -13,21 +13,22 @@ use crate::client_keys::{ClientKey, parse_private};
 use crate::limits::CREDENTIALS_PERIODS_MAX;
 use crate::{Credentials, KeyFormat, MasterKey, PublicPeriod, format};
 
-/// The contents of a file, for every reader of keys.
+/// Fuzz entry: passes `data` to every parser of key files.
 pub fn key_file(data: &[u8]) -> bool {
-    // An author of credentials can compute their digest.
+    // Anyone who forges credentials can compute their digest, so also try with a valid digest.
     let with_digest = [data, &Sha3_256::digest(data)].concat();
     master_key(data) | credentials(data) | credentials(&with_digest) | client_key(data)
 }
 
-/// What a reader has accepted. An error has to be fit for a terminal.
+/// Returns the parsed value, if any. Asserts that an error message has no control characters.
 fn accepted<T>(read: Result<T, impl Display>) -> Option<T> {
     let message = read.as_ref().err().map(ToString::to_string).unwrap_or_default();
     assert!(!message.contains(char::is_control), "{message:?}");
     read.ok()
 }
 
-/// A master key in any form can be written in tor's form, and is then read as the same key.
+/// Checks that a master key in any form can be written in tor's form, and is then read as the same
+/// key.
 fn master_key(data: &[u8]) -> bool {
     let mut files = Vec::new();
     if let Some((secret, form)) = accepted(format::parse(data)) {
@@ -49,7 +50,7 @@ fn master_key(data: &[u8]) -> bool {
     !files.is_empty()
 }
 
-/// Accepted credentials have a bounded window, and every period in it can be used.
+/// Checks that accepted credentials have a bounded window, and every period in it can be used.
 fn credentials(data: &[u8]) -> bool {
     let read = Credentials::from_bytes(Zeroizing::new(data.to_vec()));
     let Some(credentials) = accepted(read) else { return false };
@@ -66,7 +67,7 @@ fn credentials(data: &[u8]) -> bool {
     true
 }
 
-/// A client's key is read again from the line that we write for it.
+/// Checks that a client's key is parsed back from the line that we write for it.
 fn client_key(data: &[u8]) -> bool {
     let public = accepted(String::from_utf8_lossy(data).parse::<ClientKey>());
     if let Some(key) = public {
@@ -101,7 +102,7 @@ mod tests {
     fn a_label_of_a_pem_file_is_escaped_in_the_error() {
         for label in ["\u{1b}[2J", "\u{1b}[2J PRIVATE KEY"] {
             let text = format!("-----BEGIN {label}-----\nAAAA\n-----END {label}-----\n");
-            let error = MasterKey::from_pem(&text).expect_err("it has no key").to_string();
+            let error = MasterKey::from_pem(&text).expect_err("the text has no key").to_string();
             assert!(error.contains(r"its label is `\u{1b}[2J"), "{error:?}");
         }
     }
@@ -129,12 +130,12 @@ mod tests {
             let body = STANDARD.encode([&head[..], &seed].concat());
             let pem = format!("-----BEGIN PRIVATE KEY-----\n{body}\n-----END PRIVATE KEY-----\n");
             for key in [MasterKey::from_tor_file_bytes(&file), MasterKey::from_pem(&pem)] {
-                assert_eq!(key.expect("it was just written").to_tor_file_bytes(), file);
+                assert_eq!(key.expect("the input is valid").to_tor_file_bytes(), file);
             }
             {
                 let line = format!("ED25519-V3:{}", STANDARD.encode(&file[32..]));
                 let key = crate::control_port::parse(line.as_bytes());
-                assert_eq!(key.expect("it was just written").to_tor_file_bytes(), file);
+                assert_eq!(key.expect("the input is valid").to_tor_file_bytes(), file);
             }
         }
     }
@@ -144,15 +145,15 @@ mod tests {
         let mut random = seeded();
         for _ in 0..20 {
             let master = MasterKey::from_tor_file_bytes(&tor_file(&random.random()));
-            let master = master.expect("it was just written");
+            let master = master.expect("the input is valid");
             let (minutes, number) = (random.random_range(5..=1440), random.random_range(1..99_999));
             let first =
                 TimePeriod::from_parts(minutes, number, random.random_range(0..minutes * 60));
             let window =
-                Window::starting(first, random.random_range(1..4)).expect("it is in range");
-            let written = Credentials::derive(&master, window).expect("it can be blinded");
+                Window::starting(first, random.random_range(1..4)).expect("the count is in range");
+            let written = Credentials::derive(&master, window).expect("the key can be blinded");
             let read = Credentials::from_bytes(Zeroizing::new(written.as_bytes().to_vec()));
-            let read = read.expect("it was just written");
+            let read = read.expect("the input is valid");
             assert_eq!((read.onion_address(), read.window()), (master.onion_address(), window));
             assert!(super::credentials(written.as_bytes()));
         }

@@ -23,12 +23,12 @@ use crate::{file, format, stack};
 /// The identity of an onion service: an expanded Ed25519 key (rend-spec-v3, `KP_hs_id`).
 ///
 /// Kept in the form of tor's file, scalar and nonce prefix, byte for byte, so that an imported key
-/// can be written as it was read. It is in memory once, and leaves the vault only into a file:
-/// other components get [`PeriodCredentials`]. `Debug` prints `[redacted]`.
+/// can be written as it was read. Memory holds a single copy, and the key leaves the vault only as
+/// a file: other components get [`PeriodCredentials`]. `Debug` prints `[redacted]`.
 pub struct MasterKey {
     secret: Shielded<64>,
     address: OnionAddress,
-    /// What protects the file that it was read from, if it was read from one.
+    /// The protection of the file that the key was read from, if any.
     guard: Option<FileProtection>,
 }
 
@@ -58,10 +58,11 @@ impl MasterKey {
         Ok(MasterKey::new(stack::wiped(|| format::parse_pem(text.as_bytes()))?, None))
     }
 
-    /// Read a key file of either form; the file must be safe where it is: see [`file::read`].
+    /// Read a key file of either form; the file and its directory must be protected: see
+    /// [`file::read`].
     ///
     /// # Errors
-    /// [`KeyError`], each with what to do about it.
+    /// [`KeyError`], whose message says how to fix the problem.
     pub fn load(path: &Path) -> Result<MasterKey, KeyError> {
         MasterKey::load_with_format(path).map(|(key, _)| key)
     }
@@ -75,7 +76,7 @@ impl MasterKey {
         MasterKey::parse(path, &bytes, guard)
     }
 
-    /// The key in the contents of this file, with their form.
+    /// Parse the key in `bytes`, the contents of `path`, and return it with its format.
     ///
     /// # Errors
     /// [`KeyError::Format`].
@@ -89,8 +90,9 @@ impl MasterKey {
         Ok((MasterKey::new(secret, Some(guard)), format))
     }
 
-    /// Read a file of the first RustBalance: a bare seed of 32 bytes (RFC 8032). The file must be
-    /// as safe as any key file. Only for an import: nothing but its length shows that it is a key.
+    /// Read a file of the first version of RustBalance: a bare seed of 32 bytes (RFC 8032). The
+    /// file must be as safe as any key file. Only for an import: nothing but its length shows that
+    /// it is a key.
     ///
     /// # Errors
     /// As [`MasterKey::load`].
@@ -136,12 +138,13 @@ impl MasterKey {
         self.address
     }
 
-    /// What protects the file that the key was read from; `None` for a key that was made here.
+    /// Returns the protection of the file that the key was read from; `None` if it was not read
+    /// from a file.
     pub fn guard(&self) -> Option<FileProtection> {
         self.guard
     }
 
-    /// What keeps others from the key in memory.
+    /// Returns how the key is protected in memory.
     pub fn protection(&self) -> Protection {
         self.secret.protection()
     }
@@ -160,8 +163,8 @@ impl MasterKey {
         self.secret.with(|secret| digest.update(secret.expose()));
     }
 
-    /// Sign a message of `grant`, which begins with a label that no Tor document has, or of
-    /// `certificate_request`, which begins as DER does.
+    /// Sign a message from `grant` or `certificate_request`. Neither can pass for a Tor document:
+    /// the first begins with a label that no Tor document has, and the second is DER.
     pub(crate) fn sign(&self, message: &[u8]) -> [u8; 64] {
         let sign = |secret: &Secret| keypair(secret).as_ref().sign(message).to_bytes();
         self.secret.with(|secret| stack::wiped(|| sign(secret)))

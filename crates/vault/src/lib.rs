@@ -1,4 +1,4 @@
-//! The vault: the master key, which is the onion service's identity, and what is derived from it.
+//! The vault: the master key, which is the onion service's identity, and the keys derived from it.
 //!
 //! ```text
 //!   key file --------if it is protected------> bytes --tor or PEM--> MasterKey
@@ -11,9 +11,10 @@
 //! and `config::generate` and `cli` make and import keys. `cluster::keys` and `cluster::vault` hand
 //! keys to another node: `transfer` seals them, and `grant` signs which node may have them.
 //!
-//! The master key leaves the vault only into a key file, or sealed for another node. Its scalar is
-//! in memory once, a blinded one only while a period's credentials are derived. Every signature is
-//! made with an expanded key (scalar and nonce prefix) through arti's types, never a bare scalar.
+//! The master key leaves the vault only as a key file, or sealed for another node. Memory holds a
+//! single copy of its scalar, and a blinded scalar only while a period's credentials are derived.
+//! Every signature is made with an expanded key (scalar and nonce prefix) through arti's types,
+//! never a bare scalar.
 
 pub mod address;
 pub mod authorized_clients;

@@ -6,12 +6,13 @@
 //!                 '--- the only page that may be touched
 //! ```
 //!
-//! The page is one of memfd_secret(2), which the kernel takes out of its own map, so that root
-//! reads nothing from `/proc/PID/mem`. Where the kernel refuses, it is locked (mlock(2)) and left
-//! out of core dumps, and where that is refused as well (`RLIMIT_MEMLOCK`), only left out of core
-//! dumps. [`Protection`] says which. A child has none of the three pages.
+//! The page comes from memfd_secret(2), and the kernel removes it from its own mapping, so even
+//! root cannot read it through `/proc/PID/mem`. If the kernel refuses, the page is locked
+//! (mlock(2)) and left out of core dumps. If that is refused too (`RLIMIT_MEMLOCK`), it is only
+//! left out of core dumps. [`Protection`] says which case applies. A child process inherits none of
+//! the three pages.
 //!
-//! The crate `memsec` has guard pages as well, and locks without telling whether it could.
+//! The crate `memsec` has guard pages as well, but does not report whether locking has succeeded.
 
 #![expect(unsafe_code, reason = "pages of their own for secrets, by system calls on addresses")]
 
@@ -39,20 +40,20 @@ use zeroize::Zeroize as _;
 pub(crate) use self::boxed::{SecretBox, SecretSlice};
 pub(crate) use self::shared_file::{LockedMapping, share, shared};
 
-/// What keeps others from a secret in memory, from the weakest on.
+/// The protection of a secret in memory, weakest first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Protection {
-    /// Nothing: it may be swapped, and root can read it.
+    /// The secret may be swapped, and root can read it.
     #[default]
     Plain,
-    /// It is neither swapped nor dumped; root can read it.
+    /// The secret is neither swapped nor dumped; root can read it.
     Locked,
-    /// Only this process can read it.
+    /// Only this process can read the secret.
     Secret,
 }
 
-/// What would keep others from a master key in memory now.
+/// Returns the protection that a master key would get now.
 pub fn protection() -> Protection {
     SecretMemory::<64>::zeroed().protection()
 }
@@ -68,7 +69,7 @@ impl<const N: usize> SecretMemory<N> {
         SecretMemory::at_most(Protection::Secret)
     }
 
-    /// The same, with no better protection than this.
+    /// Like [`SecretMemory::zeroed`], with no stronger protection than `best`.
     pub(crate) fn at_most(best: Protection) -> SecretMemory<N> {
         const { assert!(N + CANARY_BYTES <= PAGE_BYTES_MIN, "it has to fit on a page") };
         let pages = Pages::new(best, PAGE_BYTES_MIN);
@@ -86,7 +87,7 @@ impl<const N: usize> SecretMemory<N> {
         secret
     }
 
-    /// What keeps others from it.
+    /// Returns how the secret is protected.
     pub fn protection(&self) -> Protection {
         self.pages.protection
     }
@@ -94,7 +95,8 @@ impl<const N: usize> SecretMemory<N> {
     /// The bytes, to read.
     pub fn expose(&self) -> &[u8; N] {
         // SAFETY: the last N bytes of a page that is mapped for as long as `self` lives, and that
-        // was zero when it came; every alignment is right for bytes. `&self` keeps writers away.
+        // was zeroed when it was mapped; every alignment is right for bytes. `&self` keeps writers
+        // away.
         unsafe { self.pages.end(N).cast::<[u8; N]>().as_ref() }
     }
 
@@ -126,7 +128,7 @@ impl<const N: usize> fmt::Debug for SecretMemory<N> {
 
 const PAGE_BYTES_MIN: usize = 4096;
 
-/// The bytes before a secret, which show that something ran into it from below.
+/// The bytes before a secret, which reveal an overrun from lower addresses.
 const CANARY_BYTES: usize = 16;
 
 /// The canary's value, random in each process.
@@ -152,8 +154,8 @@ unsafe impl Send for Pages {}
 unsafe impl Sync for Pages {}
 
 impl Pages {
-    /// New pages for so many bytes, all zero, with no better protection than `best`. Ends the
-    /// process where there is no memory, as `Box::new` does.
+    /// Map zeroed pages for `bytes`, with no stronger protection than `best`. Ends the process if
+    /// there is no memory, as `Box::new` does.
     fn new(best: Protection, bytes: usize) -> Pages {
         let page = sysconf(SysconfVar::PAGE_SIZE).ok().flatten();
         let page = page.and_then(|size| usize::try_from(size).ok()).unwrap_or(PAGE_BYTES_MIN);
@@ -214,7 +216,7 @@ impl Drop for Pages {
     }
 }
 
-/// A file in memory that only processes with its descriptor can read.
+/// Create a file in memory that only processes with its descriptor can read.
 fn secret_file() -> Result<OwnedFd, Errno> {
     // SAFETY: memfd_secret(2) takes flags alone, and makes a descriptor.
     let fd = unsafe { libc::syscall(libc::SYS_memfd_secret, libc::O_CLOEXEC) };
@@ -223,7 +225,7 @@ fn secret_file() -> Result<OwnedFd, Errno> {
     Ok(unsafe { OwnedFd::from_raw_fd(fd) })
 }
 
-/// Map so many bytes of a file in memory.
+/// Map `length` bytes of a file in memory.
 fn map_file(fd: &OwnedFd, length: usize) -> Result<NonNull<c_void>, Errno> {
     let length = NonZeroUsize::new(length).ok_or(Errno::EINVAL)?;
     let protection = ProtFlags::PROT_READ | ProtFlags::PROT_WRITE;
@@ -232,7 +234,8 @@ fn map_file(fd: &OwnedFd, length: usize) -> Result<NonNull<c_void>, Errno> {
     unsafe { mmap(None, length, protection, MapFlags::MAP_SHARED, fd, 0) }
 }
 
-/// Give a new file in memory so many bytes, all zero, and map it. The pages in `used` are there.
+/// Resize a new file in memory to `length` zero bytes, and map it. The pages in `used` are
+/// allocated at once.
 ///
 /// Some kernels (seen: Linux 7.3) charge a page of memfd_secret(2) to `RLIMIT_MEMLOCK` at its first
 /// use and not at mmap(2), and answer with SIGBUS where the limit is reached. So the kernel itself
@@ -258,7 +261,7 @@ fn map_new(fd: &OwnedFd, length: usize, used: Range<usize>) -> Result<NonNull<c_
     Ok(start)
 }
 
-/// So many bytes between two pages, which only this process can read.
+/// Map `bytes` of memfd_secret(2) memory, plus a page on each side.
 fn map_secret(page: usize, bytes: usize) -> Result<NonNull<c_void>, Errno> {
     map_new(&secret_file()?, bytes + 2 * page, page..page + bytes)
 }

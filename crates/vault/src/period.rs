@@ -10,8 +10,9 @@
 //!
 //! Made here from the master key, or read from a file by [`crate::credentials`]; used by `onion`.
 //! The blinded secret never leaves [`PeriodCredentials::derive`]: with the onion address, which is
-//! public, it gives the master's scalar (a = a'/h, and h is public; `vault::tests::offline` does
-//! it). A process with the credentials of a period can publish in that period, and in no other.
+//! public, it reveals the master key's scalar (a = a'/h, and h is public; `vault::tests::offline`
+//! demonstrates this). A process with the credentials of a period can publish in that period, and
+//! in no other.
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
@@ -34,7 +35,7 @@ use crate::limits::DESCRIPTOR_CERT_LIFETIME_SECONDS;
 use crate::memory::SecretBox;
 use crate::stack;
 
-/// Why the vault cannot provide what a period needs.
+/// Why the vault cannot provide a period's keys or certificate.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SignError {
     /// The key cannot be blinded (a chance of one in 2^250).
@@ -48,7 +49,7 @@ pub enum SignError {
     Damaged,
 }
 
-/// The public half of a period, which the onion address alone gives.
+/// The public half of a period, which can be computed from the onion address alone.
 #[derive(Clone)]
 pub struct PublicPeriod {
     /// The period.
@@ -63,7 +64,8 @@ impl PublicPeriod {
     /// The public half of this period, for this address.
     ///
     /// # Errors
-    /// [`SignError::Blinding`], with a chance of one in 2^250, or where the address is no key.
+    /// [`SignError::Blinding`], with a chance of one in 2^250, or if the address is not a valid
+    /// public key.
     pub fn of(address: OnionAddress, time_period: TimePeriod) -> Result<PublicPeriod, SignError> {
         let failed = |error: &dyn fmt::Display| SignError::Blinding(error.to_string());
         let public = HsIdKey::try_from(address.hs_id()).map_err(|error| failed(&error))?;
@@ -130,9 +132,9 @@ impl PeriodCredentials {
     }
 
     /// The certificate of the signing key for a descriptor that is published at `now`
-    /// (rend-spec-v3, section 2.4, `descriptor-signing-key-cert`). It expires when that of every
-    /// other publisher would; where the clock is outside the time in which the period is published,
-    /// it is the nearest that there is.
+    /// (rend-spec-v3, section 2.4, `descriptor-signing-key-cert`). It has the expiry that any other
+    /// publisher would choose. If `now` is outside the time in which the period is published, the
+    /// certificate with the nearest expiry is returned.
     ///
     /// # Errors
     /// [`SignError::Damaged`].
@@ -163,13 +165,14 @@ impl PeriodCredentials {
         stack::wiped(|| digest.chain_update(self.counter_key.expose()).finalize().into())
     }
 
-    /// The revision counter that C tor would use, so many seconds after the beginning of the
-    /// period's shared random run.
+    /// The revision counter that C tor would use, `seconds` after the beginning of the period's
+    /// shared random run.
     pub fn counter(&self, seconds: u32) -> u64 {
         self.counter_key.at(seconds)
     }
 
-    /// The seed of proof of work with this number: the same wherever the period has credentials.
+    /// The seed of proof of work with this number: the same on every node that has the period's
+    /// credentials.
     pub fn pow_seed(&self, number: u64) -> [u8; 32] {
         stack::wiped(|| self.counter_key.pow_seed(number))
     }
@@ -181,7 +184,7 @@ impl fmt::Debug for PeriodCredentials {
     }
 }
 
-/// A certificate's issuer whose signature was made before.
+/// A signer that returns a signature which was computed earlier.
 struct Signed<'a> {
     by: &'a ed25519::PublicKey,
     signature: &'a SignatureBytes,
@@ -213,7 +216,7 @@ fn certify(
 
 /// The hours, counted from 1970, at which certificates of this period's signing key may expire: a
 /// period is published from half a period before it begins until half a period after its end, and
-/// an hour more on both sides is for clocks.
+/// an hour more on both sides allows for clock skew.
 pub(crate) fn expiry_hours(time_period: TimePeriod) -> std::ops::RangeInclusive<u64> {
     let length = u64::from(time_period.length().as_minutes()) * 60;
     let begin = u64::from(time_period.epoch_offset_in_sec())
@@ -223,7 +226,7 @@ pub(crate) fn expiry_hours(time_period: TimePeriod) -> std::ops::RangeInclusive<
     at(begin.saturating_sub(margin))..=at(begin.saturating_add(length + margin))
 }
 
-/// The hour at which the certificate of a descriptor expires that is published at `now`.
+/// Returns the expiry hour of the certificate in a descriptor that is published at `now`.
 fn expiry_hour(now: SystemTime) -> u64 {
     let since = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let seconds = since.as_secs() + u64::from(since.subsec_nanos() > 0);

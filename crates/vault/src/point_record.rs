@@ -1,17 +1,19 @@
 //! Encrypts the stored record of an introduction point, for `onion::intro_point::store`.
 //!
-//! | bytes | what |
+//! | bytes | field |
 //! |---|---|
 //! | 8 | the number of the time period whose credentials give the key; 0 for the master key |
 //! | 16 | a random salt |
 //! | 200 | the record, under AES-256-CTR |
 //! | 32 | Tor's MAC of the encrypted record |
 //!
-//! Both keys come from SHAKE256 of the secret, the first 24 bytes and the caller's context, as
-//! those of a descriptor's layers do (rend-spec-v3, section 2.5.3). Locked keys give no key.
+//! The cipher key and the MAC key are derived with SHAKE256 from the secret, the first 24 bytes and
+//! the caller's context, like the keys of a descriptor's layers (rend-spec-v3, section 2.5.3).
+//! Nothing can be derived while the service's keys are locked.
 //!
-//! Credentials use their last period: renewed credentials have that period too, and those of
-//! `[vault] stored_periods`, which are on the disk in plain, get it last.
+//! With credentials, the secret is that of their last period. Renewed credentials have that period
+//! too, and it is the last to reach the unencrypted credentials of `[vault] stored_periods` on
+//! disk.
 
 use cipher::{KeyIvInit as _, StreamCipher as _};
 use digest::{ExtendableOutput as _, Update as _, XofReader as _};
@@ -32,7 +34,7 @@ pub const ENCRYPTED_BYTES: usize = PREFIX_BYTES + PLAIN_BYTES + 32;
 /// The period and the salt.
 const PREFIX_BYTES: usize = 24;
 
-/// Has the version of the record: a record of another version does not decrypt.
+/// Includes the record's version: a record of another version does not decrypt.
 const LABEL: &[u8] = b"rustbalance introduction point 1\n";
 
 /// Encrypt a record that decrypts only in the same `context`. `None` if the keys are locked.
@@ -55,7 +57,8 @@ pub fn encrypt(
     })
 }
 
-/// Decrypt a record. `None` if the record is damaged, or of other keys or another `context`.
+/// Decrypt a record. `None` if the record is damaged, or was encrypted with other keys or another
+/// `context`.
 pub fn decrypt(
     keys: &ServiceKeys,
     context: &[u8],

@@ -1,6 +1,6 @@
 //! Sealed files: a master key or credentials, encrypted in the format of `age`
 //! (<https://age-encryption.org/v1>), to a passphrase or to X25519 recipients. `age` itself opens
-//! ours, and we open its files, binary and armored.
+//! our files, and we open its files, binary and armored.
 //!
 //! ```text
 //!   key file --seal--> sealed file --Opener, from what the configuration says--> key file's bytes
@@ -25,7 +25,7 @@ use self::visible::visible;
 use crate::error::SealedError;
 use crate::limits::{SCRYPT_LOG_MAX, SCRYPT_LOG_NEW};
 
-/// What a file is sealed to.
+/// The passphrase or the recipients that a file is encrypted to.
 pub enum SealTo {
     /// A passphrase.
     Passphrase(Passphrase),
@@ -34,12 +34,12 @@ pub enum SealTo {
 }
 
 impl SealTo {
-    /// The owners of these keys.
+    /// Parse the public keys of recipients.
     ///
     /// # Errors
     /// [`SealedError::Recipient`].
     pub fn recipients(keys: &[String]) -> Result<SealTo, SealedError> {
-        // What is no recipient may be a secret key or a passphrase.
+        // The error omits the text, which may be a secret key or a passphrase.
         let wrong = |_| SealedError::Recipient(REDACTED.to_owned());
         let parse = |key: &String| key.parse().map_err(wrong);
         Ok(SealTo::Recipients(keys.iter().map(parse).collect::<Result<_, _>>()?))
@@ -56,7 +56,7 @@ impl Passphrase {
     /// A passphrase from UTF-8 bytes. One final newline is dropped. The caller wipes `bytes`.
     ///
     /// # Errors
-    /// [`SealedError::NoPassphrase`] where nothing is left, or something that is no text.
+    /// [`SealedError::NoPassphrase`] if the passphrase is empty or not UTF-8.
     pub fn from_bytes(bytes: &[u8]) -> Result<Passphrase, SealedError> {
         let text = bytes.strip_suffix(b"\n").unwrap_or(bytes);
         match std::str::from_utf8(text) {
@@ -75,8 +75,9 @@ impl Passphrase {
         }
     }
 
-    /// The texts that a file may be sealed to, each once. `age` and older versions seal to the text
-    /// as it is given, which from a file with CR LF ends in a CR that no terminal passes on.
+    /// Returns the distinct variants of the passphrase to try. `age` and older versions seal to the
+    /// unchanged text. If that came from a file with CR LF, it ends in a CR that cannot be typed at
+    /// a terminal.
     fn for_opening(&self) -> Vec<SecretString> {
         let mut texts = Vec::from_iter(self.for_sealing().ok());
         let with_cr = texts.first().map(|text| [text.expose_secret(), "\r"].concat().into());
@@ -104,7 +105,7 @@ pub enum Opener {
 }
 
 impl Opener {
-    /// The identities in a file of `age-keygen`, or else a passphrase.
+    /// Parse the identities in a file of `age-keygen`, or else a passphrase.
     ///
     /// # Errors
     /// [`SealedError::NoPassphrase`], [`SealedError::NoIdentity`].
@@ -116,7 +117,7 @@ impl Opener {
         }
     }
 
-    /// The identities in a file of `age-keygen`.
+    /// Parse the identities in a file of `age-keygen`.
     ///
     /// # Errors
     /// [`SealedError::NoIdentity`].
@@ -129,7 +130,7 @@ impl Opener {
         }
     }
 
-    /// The contents of a sealed file.
+    /// Decrypt a sealed file.
     ///
     /// # Errors
     /// [`SealedError`].
@@ -137,7 +138,7 @@ impl Opener {
         let passphrase = match self {
             Opener::Passphrase(passphrase) => passphrase,
             Opener::Identities(identities) => {
-                let identities = identities.iter().map(|one| &**one as &dyn age::Identity);
+                let identities = identities.iter().map(|key| &**key as &dyn age::Identity);
                 return decrypt(sealed, false, identities);
             }
         };
@@ -154,7 +155,7 @@ impl Opener {
     }
 }
 
-/// The contents of a sealed file, by identities that are those of a passphrase or of recipients.
+/// Decrypt a sealed file with `identities`, which come from a passphrase if `is_passphrase`.
 fn decrypt<'a>(
     sealed: &[u8],
     is_passphrase: bool,
@@ -181,7 +182,7 @@ impl fmt::Debug for Opener {
 ///
 /// # Errors
 /// [`SealedError::Seal`], also for a passphrase of several lines; [`SealedError::NoPassphrase`] for
-/// one of which nothing is visible.
+/// a passphrase without visible characters.
 pub fn seal(contents: &[u8], to: &SealTo) -> Result<Vec<u8>, SealedError> {
     seal_at_cost(contents, to, SCRYPT_LOG_NEW)
 }
@@ -198,7 +199,7 @@ pub fn seal_at_cost(contents: &[u8], to: &SealTo, log: u8) -> Result<Vec<u8>, Se
             vec![&of_passphrase]
         }
         SealTo::Recipients(recipients) => {
-            recipients.iter().map(|one| one as &dyn age::Recipient).collect()
+            recipients.iter().map(|recipient| recipient as &dyn age::Recipient).collect()
         }
     };
     let encryptor =
@@ -213,7 +214,7 @@ pub fn seal_at_cost(contents: &[u8], to: &SealTo, log: u8) -> Result<Vec<u8>, Se
 fn refusal(error: DecryptError) -> SealedError {
     match error {
         DecryptError::ExcessiveWork { required, .. } => SealedError::Work(required),
-        // The key of a passphrase is tried on the file's key; a wrong one does not fit.
+        // With a wrong passphrase, decrypting the file key fails.
         DecryptError::DecryptionFailed | DecryptError::KeyDecryptionFailed => SealedError::Wrong,
         DecryptError::NoMatchingKeys => SealedError::NotForUs,
         _ => SealedError::Damaged,

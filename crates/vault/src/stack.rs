@@ -1,4 +1,4 @@
-//! Runs code that uses secrets so that nothing of them stays on the stack.
+//! Runs code that uses secrets so that no copy of them stays on the stack.
 //!
 //! A key that is passed by value is copied wherever it moves, and arithmetic writes intermediate
 //! numbers to the stack; no destructor knows of those copies. So the vault runs such code in
@@ -18,27 +18,27 @@ const GAP_BYTES: usize = 256;
 /// Call `work`, then overwrite the stack below this frame. If `work` panics, nothing is
 /// overwritten.
 pub fn wiped<R>(work: impl FnOnce() -> R) -> R {
-    let result = below(work);
+    let result = call_below_gap(work);
     overwrite();
     result
 }
 
 #[inline(never)]
-fn below<R>(work: impl FnOnce() -> R) -> R {
+fn call_below_gap<R>(work: impl FnOnce() -> R) -> R {
     let mut gap = [0_u8; GAP_BYTES];
     black_box(&mut gap);
-    let result = apart(work);
+    let result = call_in_own_frame(work);
     black_box(&mut gap);
     result
 }
 
 /// A frame for `work`, below the gap however much the compiler inlines.
 #[inline(never)]
-fn apart<R>(work: impl FnOnce() -> R) -> R {
+fn call_in_own_frame<R>(work: impl FnOnce() -> R) -> R {
     work()
 }
 
-/// Overwrite the part of the stack that [`below`] has used.
+/// Overwrite the part of the stack that [`call_below_gap`] has used.
 #[inline(never)]
 fn overwrite() {
     let mut bytes = [0_u8; SECRET_STACK_BYTES];

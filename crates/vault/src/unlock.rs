@@ -8,10 +8,10 @@
 //!                       '--> locked, or no operator to ask --> Found::Sealed
 //! ```
 //!
-//! A process has one [`Unlocker`]. It runs on the thread that calls it, which is none that serves.
-//! A passphrase that was typed or given is kept until the start is done, for the other services,
-//! and then wiped. The process that takes over gets the contents of what is open in a descriptor
-//! ([`Unlocker::hand_over`]), so that no passphrase is asked for again.
+//! A process has one [`Unlocker`]. It runs on the calling thread, which must not be one that serves
+//! clients. A typed or supplied passphrase is kept for the other services until the start is done,
+//! and then wiped. In an upgrade the new process gets the decrypted contents through a file
+//! descriptor ([`Unlocker::hand_over`]), so that no passphrase is asked for again.
 
 #[cfg(feature = "cluster")]
 pub mod cluster_keys;
@@ -51,14 +51,14 @@ pub type Prompt = fn(&Path) -> Result<Passphrase, SealedError>;
 pub enum KeySource {
     /// A master key.
     Master(PathBuf),
-    /// Credentials, and how long before their end the operator wants to be told.
+    /// Credentials, and how long before their end the operator wants a warning.
     Credentials(PathBuf, Duration),
 }
 
-/// What was found.
+/// The result of loading a file of keys.
 #[derive(Clone, Debug)]
 pub enum Found {
-    /// Keys.
+    /// The keys, ready for use.
     Keys(Arc<ServiceKeys>),
     /// A sealed file, which was not opened.
     Sealed(FileProtection),
@@ -69,23 +69,23 @@ type SealedDigest = [u8; 32];
 
 /// Loads files of keys, and tracks the sealed ones that are open. `Debug` prints no secret.
 pub struct Unlocker {
-    /// What the configuration says; `None`: nothing is opened.
+    /// The configured way to open sealed files; with `None` no file is opened.
     unlock: Mutex<Option<Unlock>>,
     prompt: Mutex<Option<Prompt>>,
     /// A passphrase that was given or typed.
     passphrase: Mutex<Option<Passphrase>>,
     /// Keys that are in use, by the digest of their sealed file.
     opened: Mutex<Vec<(SealedDigest, Weak<ServiceKeys>)>>,
-    /// What the process before this one had open, by the digest of the sealed file.
+    /// Decrypted contents from the old process of an upgrade, by the digest of the sealed file.
     inherited: Mutex<Vec<(SealedDigest, SecretSlice)>>,
-    /// Keeps the files of [`Unlocker::hand_over`] out of swap, each until its time.
+    /// Keeps the files of [`Unlocker::hand_over`] out of swap, each until its deadline.
     handed_over: Mutex<Vec<(Instant, LockedMapping)>>,
-    /// Whether the operator has locked what is sealed.
+    /// Whether the operator has locked the sealed keys.
     is_locked: AtomicBool,
 }
 
-fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
-    of.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl KeySource {
@@ -96,7 +96,7 @@ impl KeySource {
         }
     }
 
-    /// The most that it may have, sealed or not.
+    /// Returns the file's maximum size, sealed or not.
     fn bytes_max(&self) -> usize {
         match self {
             KeySource::Master(_) => KEY_FILE_BYTES_MAX,
@@ -120,7 +120,7 @@ impl KeySource {
 }
 
 impl Found {
-    /// What protects the file.
+    /// Returns the protection of the file.
     pub fn guard(&self) -> Option<FileProtection> {
         match self {
             Found::Keys(keys) => keys.guard(),
@@ -130,7 +130,7 @@ impl Found {
 }
 
 impl Unlocker {
-    /// Opens sealed files as the configuration says.
+    /// Create an unlocker that opens sealed files as `unlock` specifies.
     pub fn new(unlock: Unlock) -> Unlocker {
         Unlocker {
             unlock: Mutex::new(Some(unlock)),
@@ -143,53 +143,54 @@ impl Unlocker {
         }
     }
 
-    /// Opens nothing: a sealed file is [`Found::Sealed`].
+    /// Create an unlocker that opens nothing: a sealed file is [`Found::Sealed`].
     pub fn closed() -> Unlocker {
         Unlocker { unlock: Mutex::new(None), ..Unlocker::new(Unlock::Prompt) }
     }
 
-    /// The same, which can ask the operator.
+    /// Set the function that asks the operator for a passphrase.
     #[must_use]
     pub fn with_prompt(self, prompt: Prompt) -> Unlocker {
         *lock(&self.prompt) = Some(prompt);
         self
     }
 
-    /// The same, with a passphrase for every sealed file.
+    /// Set a passphrase for every sealed file.
     #[must_use]
     pub fn with_passphrase(self, passphrase: Passphrase) -> Unlocker {
         *lock(&self.passphrase) = Some(passphrase);
         self
     }
 
-    /// The same, with what the process before this one had open, as [`Unlocker::hand_over`] has
-    /// written it.
+    /// Add the decrypted contents that the old process of an upgrade has written to `fd` with
+    /// [`Unlocker::hand_over`].
     ///
     /// # Errors
-    /// What the system says, or that the descriptor has something else.
+    /// An I/O error, or `InvalidData` if the contents are malformed.
     pub fn with_inherited(self, fd: OwnedFd) -> std::io::Result<Unlocker> {
         let bytes = memory::shared(&fd)?;
         let mut rest = &bytes[..];
         while !rest.is_empty() {
-            let one = rest.split_first_chunk::<32>().and_then(|(digest, after)| {
+            let entry = rest.split_first_chunk::<32>().and_then(|(digest, after)| {
                 let (length, after) = after.split_first_chunk::<4>()?;
                 let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
                 let (contents, after) = after.split_at_checked(length)?;
                 Some((*digest, contents, after))
             });
-            let (digest, contents, after) = one.ok_or(std::io::ErrorKind::InvalidData)?;
+            let (digest, contents, after) = entry.ok_or(std::io::ErrorKind::InvalidData)?;
             lock(&self.inherited).push((digest, SecretSlice::copied_from(contents)));
             rest = after;
         }
         Ok(self)
     }
 
-    /// The configuration says something else now.
+    /// Apply a changed `unlock` setting.
     pub fn follow(&self, unlock: &Unlock) {
         *lock(&self.unlock) = Some(unlock.clone());
     }
 
-    /// Everything is read: wipe the passphrase, and ask for none any more.
+    /// Wipe the passphrase and the inherited contents, and stop prompting. Call once all files are
+    /// read.
     pub fn forget(&self) {
         *lock(&self.passphrase) = None;
         *lock(&self.prompt) = None;
@@ -208,11 +209,11 @@ impl Unlocker {
         self.is_locked.load(Ordering::Relaxed)
     }
 
-    /// Open this file with the passphrase, or as the configuration says; then others are opened as
-    /// well.
+    /// Open `source` with `passphrase`, or as configured. On success other sealed files can be
+    /// opened again too.
     ///
     /// # Errors
-    /// As [`Unlocker::load`]; what was locked is locked still.
+    /// As [`Unlocker::load`]; locked keys then stay locked.
     pub fn unlock(
         &self,
         source: &KeySource,
@@ -230,15 +231,16 @@ impl Unlocker {
 
     /// Whether these keys are from a sealed file.
     pub fn has_opened(&self, keys: &Arc<ServiceKeys>) -> bool {
-        let of_them = |known: &Weak<ServiceKeys>| std::ptr::eq(known.as_ptr(), Arc::as_ptr(keys));
-        lock(&self.opened).iter().any(|(_, known)| of_them(known))
+        let is_same = |known: &Weak<ServiceKeys>| std::ptr::eq(known.as_ptr(), Arc::as_ptr(keys));
+        lock(&self.opened).iter().any(|(_, known)| is_same(known))
     }
 
-    /// The contents of all sealed files that are open, for the process that takes over: a process
-    /// with the descriptor can read them. `None` where none is.
+    /// Returns a file descriptor with the contents of all open sealed files, for the new process of
+    /// an upgrade; `None` if no sealed file is open. Any process with the descriptor can read the
+    /// contents.
     ///
     /// # Errors
-    /// What the system says.
+    /// The error of the system call that has failed.
     pub fn hand_over(&self) -> std::io::Result<Option<OwnedFd>> {
         let known = lock(&self.opened).clone();
         let open: Vec<(SealedDigest, Arc<ServiceKeys>)> =
@@ -269,10 +271,10 @@ impl Unlocker {
         lock(&self.handed_over).retain(|(until, _)| now < *until);
     }
 
-    /// The keys in a file.
+    /// Load the keys in a file.
     ///
     /// # Errors
-    /// [`KeyError`]; where it is [locked](KeyError::is_locked), the file itself is right.
+    /// [`KeyError`]; if the error is [locked](KeyError::is_locked), the file itself is valid.
     pub fn load(&self, source: &KeySource) -> Result<Found, KeyError> {
         let path = source.path();
         let (bytes, guard) =
@@ -308,15 +310,16 @@ impl Unlocker {
         Ok(Found::Keys(keys))
     }
 
-    /// These are the keys of the sealed file with this digest.
+    /// Record that `keys` come from the sealed file with this digest.
     fn note_opened(&self, digest: SealedDigest, keys: &Arc<ServiceKeys>) {
         let mut opened = lock(&self.opened);
         opened.retain(|(_, keys)| keys.strong_count() > 0);
-        // First: credentials in memory are renewed under the same digest.
+        // Insert at the front, so that the newest entry is found: credentials in memory are renewed
+        // under the same digest.
         opened.insert(0, (digest, Arc::downgrade(keys)));
     }
 
-    /// The contents of a file, which may be sealed.
+    /// Read a file, and decrypt it if it is sealed.
     ///
     /// # Errors
     /// As [`Self::load`].
@@ -334,7 +337,8 @@ impl Unlocker {
         Ok((self.open(path, &bytes)?.ok_or_else(closed)?, guard))
     }
 
-    /// Open a sealed file; `None` where nothing is to be opened, or the operator cannot be asked.
+    /// Open a sealed file; `None` if opening is disabled or locked, or the operator cannot be
+    /// asked.
     fn open(&self, path: &Path, sealed: &[u8]) -> Result<Option<Zeroizing<Vec<u8>>>, KeyError> {
         let failed = |source| KeyError::Sealed { path: path.to_owned(), source };
         sealed_version(sealed).map_or(Ok(()), file_version::check).map_err(|error| {
@@ -347,7 +351,7 @@ impl Unlocker {
         let known = lock(&self.passphrase).clone();
         if let Some(passphrase) = known {
             match Opener::Passphrase(passphrase).open(sealed) {
-                // It was typed for another service's key.
+                // The passphrase was typed for another service's key.
                 Err(SealedError::Wrong) if lock(&self.prompt).is_some() => {}
                 opened => return opened.map(Some).map_err(failed),
             }
@@ -380,7 +384,8 @@ impl Unlocker {
     }
 }
 
-/// What opens the file `sealed`, where the configuration names a file that has it.
+/// Returns the opener for the file `sealed`, if `unlock` names a file with a passphrase or an
+/// identity.
 ///
 /// # Errors
 /// [`KeyError`].
@@ -407,7 +412,7 @@ pub fn opener(unlock: &Unlock, sealed: &Path) -> Result<Option<Opener>, KeyError
     opener.map(Some).map_err(failed)
 }
 
-/// Whether a file stands for credentials that a node keeps in memory only.
+/// Whether a file is a placeholder for credentials that a node keeps in memory only.
 pub fn is_in_memory(path: &Path) -> bool {
     file::read(path, KEY_FILE_BYTES_MAX).is_ok_and(|(bytes, _)| bytes.starts_with(IN_MEMORY))
 }

@@ -17,10 +17,10 @@ use crate::limits;
 use crate::load::CircuitLaunchError;
 use crate::stack::CircuitPool;
 
-/// What kind of circuit a request goes over.
+/// The kind of circuit that carries a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DirCircuit {
-    /// A service's circuit: for uploads. tor-proto closes it when more than a few cells come back
+    /// A service's circuit: for uploads. tor-proto closes it after more than a few incoming cells
     /// (`n_incoming_cells_permitted`).
     Service,
     /// A client's circuit: for downloads.
@@ -30,31 +30,31 @@ pub enum DirCircuit {
 /// Why an HSDir has not answered.
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
-    /// No directory.
+    /// There is no usable directory.
     #[error("no usable directory: {0}")]
     Directory(#[source] tor_netdir::Error),
-    /// No circuit.
+    /// No circuit to the HSDir could be built.
     #[error("cannot reach the HSDir: {0}")]
     Circuit(#[from] CircuitLaunchError),
     /// The circuit closed before the request.
     #[error("the request failed: {0}")]
     Closed(#[source] tor_proto::Error),
-    /// The request went out, and failed on the way there or back.
+    /// The request was sent, and the exchange failed.
     #[error("the request failed: {0}")]
     Failed(#[source] Box<tor_dirclient::Error>),
     /// The HSDir's answer is invalid.
     #[error("the request failed: {0}")]
     Answer(#[source] Box<tor_dirclient::RequestFailedError>),
-    /// It took too long.
+    /// The request timed out.
     #[error("no answer in time")]
     Timeout {
-        /// Whether the request had gone out.
+        /// Whether the request had been sent.
         sent: bool,
     },
 }
 
 impl RequestError {
-    /// Whether the HSDir may have got the request.
+    /// Whether the HSDir may have received the request.
     pub fn was_sent(&self) -> bool {
         matches!(self, RequestError::Failed(_) | RequestError::Timeout { sent: true })
     }
@@ -85,8 +85,8 @@ impl Tunnel {
 }
 
 impl CircuitPool {
-    /// Send `request` to `hsdir`, once, and wait for the answer; the caller has waited for its
-    /// turn.
+    /// Send `request` to `hsdir` once, and wait for the answer. The caller must first wait for
+    /// [`Self::turn`].
     ///
     /// # Errors
     /// [`RequestError`].
@@ -99,12 +99,12 @@ impl CircuitPool {
         let deadline = Duration::from_millis(limits::UPLOAD_ATTEMPT_MS_MAX);
         let sent = AtomicBool::new(false);
         match runtime::timeout(deadline, self.request(hsdir, circuit, request, &sent)).await {
-            Ok(ended) => ended,
+            Ok(result) => result,
             Err(_) => Err(RequestError::Timeout { sent: sent.load(Ordering::Relaxed) }),
         }
     }
 
-    /// See [`Self::ask_hsdir`]. `sent` is set when the HSDir may have the request.
+    /// [`Self::ask_hsdir`] without its timeout. Sets `sent` once the HSDir may have the request.
     async fn request<R: Requestable>(
         &self,
         hsdir: OwnedCircTarget,

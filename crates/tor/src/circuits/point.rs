@@ -1,7 +1,8 @@
-//! The circuit of an introduction point: ESTABLISH_INTRO goes out, INTRODUCE2 come back.
+//! The circuit of an introduction point: sends ESTABLISH_INTRO, and receives INTRODUCE2 messages.
 //!
-//! The circuit runs on the core's engine ([`native`]), or on [`arti`] where the core has none. Each
-//! INTRODUCE2 goes to a closure, which must not wait. See rend-spec-v3, sections 3.1 and 3.2.
+//! The circuit runs on the core's engine ([`native`]), or on [`arti`] if the core has no engine.
+//! Each INTRODUCE2 is passed to a closure, which must not block. See rend-spec-v3, sections 3.1 and
+//! 3.2.
 
 mod arti;
 mod native;
@@ -26,10 +27,10 @@ use crate::load::CountedCircuit;
 use crate::stack::CircuitPool;
 use crate::turns::Purpose;
 
-/// An introduction point's circuit that is up. Dropping it closes the circuit.
+/// The circuit of an established introduction point. Dropping it closes the circuit.
 pub struct PointCircuit(PointCarrier);
 
-/// A circuit to a relay that is no introduction point yet. Dropping it closes the circuit.
+/// A circuit to a relay that is not an introduction point yet. Dropping it closes the circuit.
 pub struct BuiltPointCircuit(PointCarrier);
 
 enum PointCarrier {
@@ -38,7 +39,7 @@ enum PointCarrier {
 }
 
 impl PointCircuit {
-    /// Whether it has closed.
+    /// Whether the circuit has closed.
     pub fn is_closed(&self) -> bool {
         match &self.0 {
             PointCarrier::Native(point) => !point.circuit.is_open(),
@@ -46,7 +47,7 @@ impl PointCircuit {
         }
     }
 
-    /// Record its path as that of `slot`, in a form of the service that has not built it.
+    /// Record the circuit's path in `slot`, when the service takes the point over after a reload.
     #[doc(hidden)]
     pub fn record_path(&self, slot: PathSlot<'_>) {
         if let PointCarrier::Native(point) = &self.0 {
@@ -54,7 +55,7 @@ impl PointCircuit {
         }
     }
 
-    /// Wait until it has closed.
+    /// Wait until the circuit has closed.
     pub fn wait_for_close(&self) -> impl Future<Output = ()> + Send + 'static + use<> {
         match &self.0 {
             PointCarrier::Native(point) => point.circuit.closed().map(drop).left_future(),
@@ -103,8 +104,9 @@ impl BuiltPointCircuit {
 }
 
 impl CircuitPool {
-    /// Build a circuit for a point at `relay`, in the turn of `purpose`. One that `is_direct`, in
-    /// single onion mode, has one hop; or three where no such circuit can be built.
+    /// Build a circuit to `relay` for an introduction point, rate-limited as `purpose`. With
+    /// `is_direct` (single onion mode) the circuit has one hop, or three if the one-hop build
+    /// fails.
     ///
     /// # Errors
     /// [`CircuitError`].

@@ -1,4 +1,4 @@
-//! Keeps idle circuits of one hop open: those of introduction points in single onion mode.
+//! Keeps the idle one-hop circuits of introduction points open, in single onion mode.
 //!
 //! A relay takes such a circuit for a finished directory request, and closes it once the relay has
 //! sent no cell on the link for a minute (C tor, `circuit_expire_old_circuits_serverside`). Padding
@@ -6,7 +6,7 @@
 //! circuit is closed at once.
 //!
 //! Each kept circuit has a task on its own core. The tasks of one link share the time of the next
-//! keepalive, so a link gets no more of them with many points than with one.
+//! keepalive, so the number of keepalives does not grow with the number of points.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -21,7 +21,7 @@ use crate::limits;
 
 const INTERVAL: Duration = Duration::from_secs(limits::DIRECT_KEEPALIVE_SECONDS);
 
-/// The schedules of a stack's links that have kept circuits.
+/// The keepalive schedule of each link that has a circuit to keep open.
 #[derive(Default)]
 pub(super) struct Keepalives(Mutex<HashMap<UniqId, Weak<Schedule>>>);
 
@@ -29,7 +29,7 @@ pub(super) struct Keepalives(Mutex<HashMap<UniqId, Weak<Schedule>>>);
 struct Schedule(Mutex<Instant>);
 
 impl Keepalives {
-    /// Returns a task that sends keepalives on `channel` until its circuit has `closed`.
+    /// Returns a task that sends keepalives on `channel` until `closed` resolves.
     pub(super) fn until<Closed: Future<Output = ()>>(
         &self,
         closed: Closed,
@@ -58,7 +58,7 @@ impl Keepalives {
 
 impl Schedule {
     /// Send each keepalive that no other task sends first. A task waits for the relay's answer, so
-    /// a silent relay holds one unanswered circuit for each kept one at most.
+    /// a silent relay holds one unanswered circuit for each task at most.
     async fn run(&self, channel: &Arc<Channel>, params: &CircParameters) {
         loop {
             match self.take(time::now()) {
@@ -72,7 +72,8 @@ impl Schedule {
         }
     }
 
-    /// Take the keepalive that is due `now`; the error is the time of the next one.
+    /// Claim the keepalive that is due at `now`. If none is due, the error is the time of the next
+    /// one.
     fn take(&self, now: Instant) -> Result<(), Instant> {
         let mut due = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if now < *due {

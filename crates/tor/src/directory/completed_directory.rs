@@ -1,9 +1,10 @@
 //! arti's directory, with the microdescriptors that arrived after it came into use.
 //!
-//! tor-dirmgr 0.47 uses a consensus as soon as most microdescriptors are there, which every hour is
-//! before it has fetched a new one. It writes the later ones to its cache, and never adds them to
-//! the directory in use (`get_netdir_change` in its `state.rs` passes them on only when there are
-//! none). Their relays would be missing from the HSDir ring until the next consensus.
+//! tor-dirmgr 0.47 uses a consensus as soon as most microdescriptors are present. With each hourly
+//! consensus that is before it has fetched any new microdescriptor. It writes the late ones to its
+//! cache, and never adds them to the directory in use (`get_netdir_change` in its `state.rs` passes
+//! them on only when there are none). Their relays would be missing from the HSDir ring until the
+//! next consensus.
 
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -18,7 +19,8 @@ use super::Manager;
 pub(super) struct Completed(RwLock<Option<Arc<NetDir>>>);
 
 impl Completed {
-    /// The copy, if it is of the same consensus as `netdir` and has more; else `netdir`.
+    /// Returns the copy if it has the same consensus as `netdir` and more microdescriptors;
+    /// otherwise `netdir`.
     pub(super) fn or(&self, netdir: Arc<NetDir>) -> Arc<NetDir> {
         let has_more = |copy: &&Arc<NetDir>| {
             copy.lifetime().valid_after() == netdir.lifetime().valid_after()
@@ -28,23 +30,23 @@ impl Completed {
         copy.as_ref().filter(has_more).cloned().unwrap_or(netdir)
     }
 
-    /// Add what the manager's cache has of the missing microdescriptors; returns whether it had
-    /// any.
+    /// Add the missing microdescriptors that the manager's cache has; returns whether any were
+    /// added.
     pub(super) fn add_cached(&self, manager: &Manager) -> bool {
-        let Ok(of_arti) = manager.netdir(Timeliness::Unchecked) else { return false };
-        let mut netdir = self.or(Arc::clone(&of_arti));
+        let Ok(original) = manager.netdir(Timeliness::Unchecked) else { return false };
+        let mut netdir = self.or(Arc::clone(&original));
         let missing_before = netdir.n_missing();
         let missing = netdir.missing_microdescs().map(|digest| DocId::Microdesc(*digest));
         // The manager reports a cache that cannot be read.
         for text in manager.texts(missing).unwrap_or_default().values() {
             let text = std::str::from_utf8(text.as_ref()).ok();
             if let Some(microdesc) = text.and_then(|text| MicrodescAndHash::parse(text).ok()) {
-                // It is taken only if the consensus names its digest.
+                // The microdescriptor is accepted only if the consensus lists its digest.
                 Arc::make_mut(&mut netdir).add_microdesc(microdesc);
             }
         }
         let has_added = netdir.n_missing() < missing_before;
-        let copy = (!Arc::ptr_eq(&netdir, &of_arti)).then_some(netdir);
+        let copy = (!Arc::ptr_eq(&netdir, &original)).then_some(netdir);
         *self.0.write().unwrap_or_else(PoisonError::into_inner) = copy;
         has_added
     }

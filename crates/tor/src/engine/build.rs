@@ -1,6 +1,7 @@
-//! Builds one stem: a guard, its link, and hop after hop.
+//! Builds one stem: chooses a guard, opens its link, and extends the circuit hop by hop.
 //!
-//! A guard has failed only if no link to it opens. What clients can cause is not held against it.
+//! A guard has failed only if no link to it opens. Failures that clients can cause do not count
+//! against it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
@@ -34,7 +35,7 @@ const LINK_POLL: Duration = Duration::from_millis(2);
 /// How long a relay may take to answer.
 const ANSWER_TIME: Duration = Duration::from_millis(limits::GUARD_ANSWER_MS_MAX);
 
-/// A circuit up to the hop before its point.
+/// A circuit up to the hop before its rendezvous or introduction point.
 pub(super) struct Stem {
     pub(super) circuit: NativeCircuit,
     pub(super) relays: PointPath,
@@ -42,10 +43,11 @@ pub(super) struct Stem {
     pub(super) build_time: Duration,
 }
 
-/// A stem that is not begun.
+/// The relays chosen for a stem, before it is built.
 struct StemPlan {
     guard: OwnedChanTarget,
-    /// Takes the verdict on a primary guard. The probe judges any other.
+    /// Reports a primary guard's success or failure to arti. The guard probe reports on other
+    /// guards.
     monitor: Option<GuardMonitor>,
     relays: PointPath,
     hops: Vec<Hop>,
@@ -54,13 +56,13 @@ struct StemPlan {
 
 /// Builds the stems of one core.
 pub(super) struct StemBuilder {
-    /// What the stack's engines share.
+    /// The state that the stack's engines share.
     pub(super) paths: Arc<StackPaths>,
     pub(super) driver: Arc<EngineDriver>,
     guards: Mutex<GuardChoice>,
-    /// The links that its circuits hold.
+    /// The links on which this core has circuits.
     links: Mutex<BTreeMap<Ed25519Identity, Weak<HeldLink>>>,
-    /// Relays to which the last extensions have failed or were late: how many, and when the last.
+    /// For each relay: the number of failed or late extensions in a row, and the time of the last.
     failures: Mutex<BTreeMap<Ed25519Identity, (u32, Instant)>>,
 }
 
@@ -75,9 +77,9 @@ impl StemBuilder {
         }
     }
 
-    /// Build a stem; one that may lead to `point`, if that is known. A relay that has not
-    /// answered `late_after` counts as failing until it does. Only the stem of an introduction
-    /// point has a `slot`.
+    /// Build a stem that can be extended to `point`, if that is given. A relay that has not
+    /// answered after `late_after` counts as failing until it answers. Only the stem of an
+    /// introduction point has a `slot`.
     pub(super) async fn build(
         &self,
         slot: Option<PathSlot<'_>>,
@@ -122,7 +124,7 @@ impl StemBuilder {
         Ok(())
     }
 
-    /// Build a circuit with this relay as its only hop. No failure is held against a guard.
+    /// Build a circuit with this relay as its only hop. No failure counts against a guard.
     pub(super) async fn direct(
         &self,
         netdir: &NetDir,
@@ -153,7 +155,8 @@ impl StemBuilder {
         let kind = slot.map_or(StemKind::Rendezvous, |_| StemKind::Introduction);
         let StackPaths { directory, chooser, .. } = &*self.paths;
         let netdir = directory.netdir(Timeliness::Timely).map_err(|_| NO_GUARD)?;
-        // With vanguards a client could otherwise find the guard by naming it as its point.
+        // With vanguards the guard may equal the point: otherwise a client could discover the guard
+        // by choosing it as rendezvous point.
         let avoided = point.filter(|_| chooser.mode == VanguardMode::Disabled);
         let avoided = avoided.map(|point| family(&netdir, point));
         let (guard, monitor) = match (access, avoided) {
@@ -174,14 +177,14 @@ impl StemBuilder {
         let rank = |relay: &_| (self.is_failing(relay), slot.map(|slot| slot.uses_of(relay)));
         let stem = chooser.stem(&netdir, relay, kind, point, rank)?;
         let relays = stem.iter().map(|relay| *relay.id()).collect();
-        // Before the first await: the other slots plan at the same time.
+        // Record the path before the first await: the other slots choose their paths concurrently.
         slot.inspect(|slot| slot.record(&relays));
         let hops = stem.iter().map(|relay| relays::hop(relay, netdir.params()));
         let hops = hops.collect::<Option<_>>().ok_or(NativeError::NoRelay("next hop"))?;
         Ok(StemPlan { guard, monitor, relays, hops, padding: self.paths.padding(netdir.params()) })
     }
 
-    /// The link to a guard, which arti opens and verifies.
+    /// Returns the link to a guard; arti opens and verifies it if necessary.
     async fn link(
         &self,
         guard: &OwnedChanTarget,
@@ -189,7 +192,7 @@ impl StemBuilder {
         padding: (Duration, Duration),
     ) -> Result<Arc<HeldLink>, NativeError> {
         let identity = *guard.ed_identity().ok_or(NativeError::Guard)?;
-        // A link that was opened as a direct one is padded only once arti has heard of this use.
+        // arti pads a link that was opened as a direct link only after a request for user traffic.
         if let (Some(link), None) = (self.held(&identity), &self.paths.direct) {
             return Ok(link);
         }
@@ -209,13 +212,13 @@ impl StemBuilder {
         self.hold(channel, identity, padding).await.ok_or(NativeError::Guard)
     }
 
-    /// The open link to a relay on which this core has circuits.
+    /// Returns the open link to `relay`, if this core has circuits on it.
     fn held(&self, relay: &Ed25519Identity) -> Option<Arc<HeldLink>> {
         let link = lock(&self.links).get(relay)?.upgrade();
         link.filter(|link| !link.channel.is_closing())
     }
 
-    /// Attach the core's engine to a link of arti's, unless it is attached.
+    /// Attach the core's engine to an arti channel, unless it is already attached.
     async fn hold(
         &self,
         channel: Arc<Channel>,
@@ -238,14 +241,15 @@ impl StemBuilder {
         if let Some(link) = held() {
             return Some(link);
         }
-        let (key, driver) = (self.driver.attach(&shared, padding)?, Arc::clone(&self.driver));
+        let key = self.driver.attach(&shared, padding)?;
+        let driver = Arc::clone(&self.driver);
         let _reserved = Mutex::new(Box::new(reserved) as _);
         let link = Arc::new(HeldLink { key, driver, channel, _reserved });
         lock(&self.links).insert(relay, Arc::downgrade(&link));
         Some(link)
     }
 
-    /// Forget the links that no circuit holds, and free what the engine keeps for later.
+    /// Forget the links that no circuit holds, and free the engine's spare memory.
     pub(super) fn trim(&self, memory_bytes_max: usize) {
         lock(&self.guards).forget();
         lock(&self.links).retain(|_, link| link.strong_count() > 0);
@@ -255,9 +259,10 @@ impl StemBuilder {
         });
     }
 
-    /// A circuit was extended to a relay, or not in time.
+    /// Record whether a circuit was extended to `relay` in time.
     fn note_extension(&self, relay: Ed25519Identity, is_extended: bool) {
-        let (mut failures, now) = (lock(&self.failures), time::now());
+        let mut failures = lock(&self.failures);
+        let now = time::now();
         if is_extended {
             failures.remove(&relay);
             return;
@@ -265,10 +270,11 @@ impl StemBuilder {
         lock(&self.guards).note_failed_behind();
         failures.retain(|_, (_, at)| is_recent(*at));
         let (count, at) = failures.entry(relay).or_insert((0, now));
-        (*count, *at) = (*count + 1, now);
+        *count += 1;
+        *at = now;
     }
 
-    /// Whether a vanguard is passed over now.
+    /// Whether `relay` has recently failed so often that other vanguards are preferred.
     pub(super) fn is_failing(&self, relay: &Ed25519Identity) -> bool {
         let failures = lock(&self.failures).get(relay).copied();
         failures.is_some_and(|(count, at)| count >= limits::VANGUARD_FAILURES_MAX && is_recent(at))
@@ -292,12 +298,12 @@ async fn answer(
     answer.map_err(|_| NativeError::Timeout)?.map_err(NativeError::Stem)
 }
 
-/// Whether a failure still counts.
+/// Whether a failure at this time still counts.
 fn is_recent(at: Instant) -> bool {
     time::now() < at + Duration::from_secs(limits::VANGUARD_PASSED_OVER_SECONDS)
 }
 
-/// The identities of a relay and of its family.
+/// Returns the identities of a relay and of its family.
 fn family(netdir: &NetDir, relay: &RelayIds) -> RelayIdSet {
     let mut family: RelayIdSet = relay.identities().map(|identity| identity.to_owned()).collect();
     if let Some(listed) = netdir.by_ids(relay) {

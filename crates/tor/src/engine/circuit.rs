@@ -24,9 +24,10 @@ use super::held_link::HeldLink;
 use super::relays;
 use crate::load::CountedCircuit;
 
-/// What the engine has reported of one circuit. As a waker it wakes every task that waits for more.
+/// The events that the engine has reported for one circuit. As a waker it wakes every task that
+/// waits for an event.
 #[derive(Default)]
-pub(super) struct CircuitNews {
+pub(super) struct CircuitInbox {
     /// Written by the driver.
     events: Mutex<CircuitEvents>,
     /// Notified after the driver has written.
@@ -37,7 +38,7 @@ pub(super) struct CircuitNews {
 struct CircuitEvents {
     /// Whether the last CREATE2, EXTEND2 or ESTABLISH_INTRO has its answer.
     is_answered: bool,
-    /// The data of each INTRODUCE2 of the engine's last turn. The point's task takes them all.
+    /// The body of each INTRODUCE2 from the engine's last poll. The point's task takes them all.
     introductions: Vec<Vec<u8>>,
     /// Streams that no task has taken, with their ports.
     begun: VecDeque<(StreamKey, u16)>,
@@ -48,18 +49,18 @@ struct CircuitEvents {
 pub struct NativeCircuit {
     driver: Arc<EngineDriver>,
     key: CircuitKey,
-    news: Arc<CircuitNews>,
+    inbox: Arc<CircuitInbox>,
     /// Keeps its link open.
     pub(super) link: Arc<HeldLink>,
-    /// Counts it as in use, once it has its last relay.
+    /// Counts the circuit as open, once it has its last relay.
     pub(crate) counted: Option<CountedCircuit>,
-    /// Whether it has only one relay.
+    /// Whether the circuit has only one hop.
     pub(super) is_direct: bool,
 }
 
-/// A client's stream. Dropping it ends it as a failed one, unless it was closed.
+/// A client's stream. Dropping it aborts it, unless it was closed.
 pub struct NativeStream {
-    /// Its circuit, which it keeps open.
+    /// The stream keeps its circuit open.
     circuit: Arc<NativeCircuit>,
     key: StreamKey,
     port: u16,
@@ -67,7 +68,7 @@ pub struct NativeStream {
     is_ended: bool,
 }
 
-impl CircuitNews {
+impl CircuitInbox {
     fn events(&self) -> MutexGuard<'_, CircuitEvents> {
         self.events.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -86,7 +87,7 @@ impl CircuitNews {
         self.events().introductions.push(data);
     }
 
-    /// Wait until `found` finds something in the events.
+    /// Wait until `found` returns `Some` for the events.
     async fn until<T>(&self, found: impl Fn(&mut CircuitEvents) -> Option<T>) -> T {
         loop {
             let changed = self.changed.notified();
@@ -98,7 +99,7 @@ impl CircuitNews {
     }
 }
 
-impl Wake for CircuitNews {
+impl Wake for CircuitInbox {
     fn wake(self: Arc<Self>) {
         self.changed.notify_waiters();
     }
@@ -111,15 +112,15 @@ impl NativeCircuit {
         link: Arc<HeldLink>,
         hop: &Hop,
     ) -> Result<NativeCircuit, BuildError> {
-        let news = Arc::new(CircuitNews::default());
+        let inbox = Arc::new(CircuitInbox::default());
         let key = driver.with(|state| {
             let key = state.engine.create(link.key, hop);
-            key.inspect(|key| state.follow(*key, Arc::clone(&news)))
+            key.inspect(|key| state.register_circuit(*key, Arc::clone(&inbox)))
         })?;
         Ok(NativeCircuit {
             driver: Arc::clone(driver),
             key,
-            news,
+            inbox,
             link,
             counted: None,
             is_direct: false,
@@ -136,11 +137,11 @@ impl NativeCircuit {
             Some(cause) => Some(Err(cause)),
             None => std::mem::take(&mut events.is_answered).then_some(Ok(())),
         };
-        self.news.until(answer).await
+        self.inbox.until(answer).await
     }
 
     pub(crate) fn is_open(&self) -> bool {
-        self.news.events().closed.is_none()
+        self.inbox.events().closed.is_none()
     }
 
     /// Returns arti's end of the circuit's link.
@@ -153,23 +154,23 @@ impl NativeCircuit {
         self.driver.with(|state| state.engine.binding(self.key))
     }
 
-    /// Send the last relay an ESTABLISH_INTRO with this data, and wait for its consent.
+    /// Send the last relay an ESTABLISH_INTRO with this data, and wait for INTRO_ESTABLISHED.
     pub(crate) async fn establish(&self, data: &[u8]) -> Result<(), NativeError> {
         self.driver.with(|state| state.engine.establish(self.key, data))?;
         self.answered().await.map_err(NativeError::Closed)
     }
 
-    /// The data of the next INTRODUCE2 messages; `None` once the circuit has closed.
+    /// Wait for the bodies of the next INTRODUCE2 messages; `None` once the circuit has closed.
     pub(crate) async fn next_introductions(&self) -> Option<Vec<Vec<u8>>> {
         let next = |events: &mut CircuitEvents| match events.introductions.is_empty() {
             true => events.closed.map(|_| None),
             false => Some(Some(std::mem::take(&mut events.introductions))),
         };
-        self.news.until(next).await
+        self.inbox.until(next).await
     }
 
-    /// Make a client the last hop, with the keys of its handshake, and send it RENDEZVOUS1 with
-    /// its cookie and our answer.
+    /// Add the virtual hop with the `keys` of the client's handshake, and send RENDEZVOUS1 with the
+    /// client's `cookie` and our handshake `answer`.
     ///
     /// # Errors
     /// If the circuit has closed.
@@ -185,25 +186,25 @@ impl NativeCircuit {
         Ok(self.driver.with(|state| state.engine.meet(self.key, &client, time::now()))?)
     }
 
-    /// The next stream that the client begins; `None` once the circuit has closed.
+    /// Wait for the next stream that the client begins; `None` once the circuit has closed.
     pub async fn next_stream(self: &Arc<Self>) -> Option<NativeStream> {
         let next = |events: &mut CircuitEvents| match events.closed {
             Some(_) => Some(None),
             None => events.begun.pop_front().map(Some),
         };
-        let (key, port) = self.news.until(next).await?;
+        let (key, port) = self.inbox.until(next).await?;
         Some(NativeStream { circuit: Arc::clone(self), key, port, is_ended: false })
     }
 
-    /// Returns how far the cells for the client have come.
+    /// Returns the counts of acknowledged and waiting cells for the client.
     pub fn delivery(&self) -> super::Delivery {
         self.driver.with(|state| state.engine.delivery(self.key))
     }
 
     /// Wait until the circuit has closed. The future does not keep it open.
     pub fn closed(&self) -> impl Future<Output = CloseCause> + Send + use<> {
-        let news = Arc::clone(&self.news);
-        async move { news.until(|events| events.closed).await }
+        let inbox = Arc::clone(&self.inbox);
+        async move { inbox.until(|events| events.closed).await }
     }
 
     /// Close the circuit, with its streams.
@@ -214,7 +215,7 @@ impl NativeCircuit {
 
 impl Drop for NativeCircuit {
     fn drop(&mut self) {
-        let begun = std::mem::take(&mut self.news.events().begun);
+        let begun = std::mem::take(&mut self.inbox.events().begun);
         self.driver.with(|state| {
             state.engine.close(self.key);
             for (stream, _) in begun {
@@ -230,12 +231,12 @@ impl NativeStream {
         self.port
     }
 
-    /// Its circuit.
+    /// The stream's circuit.
     pub fn circuit(&self) -> &NativeCircuit {
         &self.circuit
     }
 
-    /// Tell the client that the stream is open.
+    /// Send CONNECTED to the client.
     ///
     /// # Errors
     /// If the circuit has closed.
@@ -243,7 +244,7 @@ impl NativeStream {
         self.circuit.driver.with(|state| state.engine.accept(self.key, time::now())).map_err(error)
     }
 
-    /// End the stream, after what was written, with the reason of an END.
+    /// Queue an END with this `reason` behind the bytes already written.
     pub fn end(&mut self, reason: u8) {
         if !std::mem::replace(&mut self.is_ended, true) {
             let _waiters = self.circuit.driver.with(|state| {
@@ -254,7 +255,7 @@ impl NativeStream {
         }
     }
 
-    /// Write bytes that the circuit may keep until they leave, in place of a copy.
+    /// Write without a copy: the circuit may keep a reference to `bytes` until they are sent.
     pub fn poll_write_shared(
         &self,
         cx: &mut Context<'_>,
@@ -265,7 +266,7 @@ impl NativeStream {
         })
     }
 
-    /// Take all unread bytes without a copy; `None` where they have to be read.
+    /// Take all unread bytes without a copy; `None` if the caller has to use `poll_read` instead.
     pub fn take_unread(&self) -> Option<Vec<u8>> {
         self.circuit.driver.with(|state| state.engine.take_unread(self.key, time::now()))
     }
@@ -290,7 +291,7 @@ impl NativeStream {
     }
 }
 
-/// The error of a stream that has ended, with its true reason inside.
+/// Convert the error of an ended stream to an `io::Error` that wraps it.
 fn error(end: StreamError) -> io::Error {
     let kind = match end {
         StreamError::Ended(_) => io::ErrorKind::ConnectionReset,
@@ -324,7 +325,7 @@ impl AsyncWrite for NativeStream {
         self.poll(StreamSide::Writer, cx, |state| state.engine.write(self.key, bytes, time::now()))
     }
 
-    /// What was written leaves with the next batch.
+    /// Does nothing: written bytes are sent with the next batch.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }

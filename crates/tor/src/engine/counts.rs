@@ -9,9 +9,9 @@ use super::path_bias::PathBias;
 
 #[derive(Debug, Default)]
 pub(crate) struct EngineCounts {
-    /// Circuits that have closed, by the number of the cause.
+    /// Circuits that have closed, indexed by `CloseCause`.
     pub(crate) closed: [AtomicU64; CloseCause::ALL.len()],
-    /// BEGINs beyond a circuit's limit.
+    /// BEGINs refused because a circuit had reached its limit of streams.
     pub(crate) begins_refused: AtomicU64,
     pub(crate) path_bias: PathBias,
 }

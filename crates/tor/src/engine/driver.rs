@@ -1,4 +1,4 @@
-//! A core's engine, joined with links, timers and wakers.
+//! Connects a core's engine to links, timers and wakers.
 //!
 //! Circuits and streams call the engine directly, under a lock that no other core takes. One task
 //! moves batches between the engine and its ports, after the streams that were woken together have
@@ -24,16 +24,17 @@ use rustbalance_link::limits::BATCH_CELLS_MAX;
 use rustbalance_link::shared::{LinkPort, SharedLink};
 use rustbalance_runtime::{self as runtime, Sleep, time};
 
-use super::circuit::CircuitNews;
+use super::circuit::CircuitInbox;
 use super::counts::EngineCounts;
 use crate::limits;
 
 thread_local! {
-    /// An empty vector for the wakers of one call.
+    /// A reusable buffer for the wakers that one call collects.
     static WOKEN: Cell<Vec<Waker>> = const { Cell::new(Vec::new()) };
 }
 
-/// The engine of one core. Its task ends, and its circuits are destroyed, with the last reference.
+/// The engine of one core. Its task ends, and its circuits are destroyed, when the last reference
+/// is dropped.
 pub(super) struct EngineDriver(Mutex<DrivenEngine>);
 
 pub(super) struct DrivenEngine {
@@ -41,21 +42,22 @@ pub(super) struct DrivenEngine {
     /// The port of each link. Its waker queues it in `ready`.
     ports: BTreeMap<LinkKey, LinkPort>,
     ready: Arc<ReadyPorts>,
-    /// Links that may have cells and room for them. Between two turns, those that gather cells.
+    /// Links that may have cells to send and room for them. Between two polls of the task: the
+    /// links that hold cells back to gather a larger batch.
     sendable: VecDeque<LinkKey>,
-    /// Until when they may gather.
+    /// The time until which links may hold cells back.
     gathers_until: Instant,
     /// The batches that are being filled.
     batches: Vec<(LinkKey, Vec<u8>)>,
-    /// Runs of cells that links have brought.
+    /// Runs of cells received from the links.
     received: Vec<(LinkKey, Bytes)>,
-    /// Where each open circuit's events go, by its index.
-    circuits: Vec<Option<Arc<CircuitNews>>>,
-    /// The tasks that wait to read and to write each stream, by its index.
+    /// The inbox of each open circuit, by the circuit's index.
+    circuits: Vec<Option<Arc<CircuitInbox>>>,
+    /// The tasks that wait to read and to write each stream, by the stream's index.
     streams: Vec<[Option<Waker>; 2]>,
     /// The engine's task, while it sleeps.
     task: Option<Waker>,
-    /// The deadline that the task knows.
+    /// The deadline for which the task has set its timer.
     deadline: Option<Instant>,
     counts: Arc<EngineCounts>,
 }
@@ -63,7 +65,7 @@ pub(super) struct DrivenEngine {
 /// The ports that their links have woken. Only these are read, however many there are.
 #[derive(Default)]
 struct ReadyPorts {
-    /// Each at most once.
+    /// Holds each port at most once.
     queue: SegQueue<Arc<PortWaker>>,
     task: AtomicWaker,
 }
@@ -107,12 +109,13 @@ impl EngineDriver {
             deadline: None,
             counts,
         })));
-        let (weak, mut timer) = (Arc::downgrade(&driver), None);
+        let weak = Arc::downgrade(&driver);
+        let mut timer = None;
         runtime::spawn(poll_fn(move |cx| EngineDriver::poll(&weak, &mut timer, cx)));
         driver
     }
 
-    /// Call the engine, and wake the tasks that have something to do then.
+    /// Call the engine, then wake the tasks that have work as a result.
     pub(super) fn with<T>(&self, call: impl FnOnce(&mut DrivenEngine) -> T) -> T {
         self.locked(|state, woken| {
             let returned = call(state);
@@ -124,7 +127,7 @@ impl EngineDriver {
         })
     }
 
-    /// Take a link on, until [`Self::detach`]; `None` if the link takes no further engine.
+    /// Attach a link, until [`Self::detach`]; `None` if the link accepts no further engine.
     pub(super) fn attach(
         &self,
         shared: &Arc<SharedLink>,
@@ -132,7 +135,8 @@ impl EngineDriver {
     ) -> Option<LinkKey> {
         self.locked(|state, _| {
             let link = state.engine.add_link();
-            let (is_queued, ready) = (AtomicBool::new(false), Arc::downgrade(&state.ready));
+            let is_queued = AtomicBool::new(false);
+            let ready = Arc::downgrade(&state.ready);
             let waker = Waker::from(Arc::new(PortWaker { link, is_queued, ready }));
             let Some(port) = LinkPort::attach(shared, padding, waker) else {
                 state.engine.remove_link(link);
@@ -143,7 +147,7 @@ impl EngineDriver {
         })
     }
 
-    /// Give up a link that has no circuit any more.
+    /// Detach a link that has no circuits left.
     pub(super) fn detach(&self, link: LinkKey) {
         let port = self.with(|state| {
             state.engine.remove_link(link);
@@ -152,8 +156,8 @@ impl EngineDriver {
         drop(port);
     }
 
-    /// Wakers are woken after the lock: on a core that ends, a wake drops its task, whose streams
-    /// call the engine.
+    /// Run `call` under the lock, and wake the collected wakers after unlocking: on a core that
+    /// shuts down, a wake drops the task, whose streams then call the engine.
     fn locked<T>(&self, call: impl FnOnce(&mut DrivenEngine, &mut Vec<Waker>) -> T) -> T {
         let mut woken = WOKEN.try_with(Cell::take).unwrap_or_default();
         let returned = call(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), &mut woken);
@@ -162,7 +166,7 @@ impl EngineDriver {
         returned
     }
 
-    /// One turn of the engine's task.
+    /// Poll the engine's task once.
     fn poll(
         driver: &Weak<EngineDriver>,
         timer: &mut Option<(Instant, Sleep)>,
@@ -193,15 +197,15 @@ impl Drop for DrivenEngine {
 }
 
 impl DrivenEngine {
-    /// Have a new circuit's events go to `news`.
-    pub(super) fn follow(&mut self, circuit: CircuitKey, news: Arc<CircuitNews>) {
+    /// Deliver a new circuit's events to `inbox`.
+    pub(super) fn register_circuit(&mut self, circuit: CircuitKey, inbox: Arc<CircuitInbox>) {
         if self.circuits.len() <= circuit.index() {
             self.circuits.resize(circuit.index() + 1, None);
         }
-        self.circuits[circuit.index()] = Some(news);
+        self.circuits[circuit.index()] = Some(inbox);
     }
 
-    /// The task that waits for one side of a stream.
+    /// Returns the waker of the task that waits for one side of a stream.
     pub(super) fn waiter(&mut self, stream: StreamKey, side: StreamSide) -> &mut Option<Waker> {
         if self.streams.len() <= stream.index() {
             self.streams.resize(stream.index() + 1, [None, None]);
@@ -209,7 +213,7 @@ impl DrivenEngine {
         &mut self.streams[stream.index()][side as usize]
     }
 
-    /// Give the engine what its links have brought, and the links what they have room for.
+    /// Pass received cells to the engine, and send batches on the links that have room.
     fn exchange(&mut self, task: &Waker, now: Instant) {
         self.engine.handle_timeout(now);
         self.ready.task.register(task);
@@ -231,11 +235,11 @@ impl DrivenEngine {
         }
     }
 
-    /// Give the engine the cells of the ports that were woken, those of several links together.
+    /// Pass the cells of the woken ports to the engine, several links in one call.
     fn receive(&mut self, now: Instant) {
         let mut closed = Vec::new();
         let mut cells = 0;
-        // A port that is woken again meanwhile wakes the task, and waits for its next turn.
+        // A port that is woken again meanwhile wakes the task, and is read in the next poll.
         for _ in 0..self.ready.queue.len() {
             let Some(woken) = self.ready.queue.pop() else { break };
             woken.is_queued.swap(false, Ordering::AcqRel);
@@ -262,7 +266,7 @@ impl DrivenEngine {
         }
     }
 
-    /// Whether the links' cells may wait for those of further circuits.
+    /// Whether sending may wait, so that the cells of more circuits share a batch.
     fn may_gather(&mut self) -> bool {
         self.sendable.extend(std::iter::from_fn(|| self.engine.poll_link()));
         self.sendable.make_contiguous().sort_unstable();
@@ -272,14 +276,15 @@ impl DrivenEngine {
         self.engine.may_gather(self.sendable.iter().copied())
     }
 
-    /// Returns when the task has something to do without a wake.
+    /// Returns the next time at which the task must run even if nothing wakes it.
     fn next_deadline(&self) -> Option<Instant> {
         let gathered = (!self.sendable.is_empty()).then_some(self.gathers_until);
         gathered.into_iter().chain(self.engine.next_deadline()).min()
     }
 
-    /// Take a batch from each of the next links that have cells and room, until their circuits fill
-    /// the vector code; whether there is one. The port of a link without room is woken later.
+    /// Allocate a batch for each link that has cells and room, until there are enough circuits for
+    /// one pass of the SIMD code. Returns whether there is any batch. The port of a link without
+    /// room is woken later.
     fn take_batches(&mut self) -> bool {
         self.sendable.extend(std::iter::from_fn(|| self.engine.poll_link()));
         let mut circuits = 0;
@@ -298,18 +303,18 @@ impl DrivenEngine {
         !self.batches.is_empty()
     }
 
-    /// Pass the engine's events on.
+    /// Deliver the engine's events, and collect the wakers of the affected tasks in `woken`.
     fn dispatch(&mut self, woken: &mut Vec<Waker>) {
         let mut last = None;
         while let Some((circuit, data)) = self.engine.poll_introduction() {
-            let Some(news) = &self.circuits[circuit.index()] else { continue };
-            news.note_introduction(data);
+            let Some(inbox) = &self.circuits[circuit.index()] else { continue };
+            inbox.note_introduction(data);
             if last.replace(circuit) != Some(circuit) {
-                woken.push(Arc::clone(news).into());
+                woken.push(Arc::clone(inbox).into());
             }
         }
         while let Some(event) = self.engine.poll_event() {
-            let news = match event {
+            let inbox = match event {
                 Event::Readable(stream) => {
                     woken.extend(self.waiter(stream, StreamSide::Reader).take());
                     continue;
@@ -330,9 +335,9 @@ impl DrivenEngine {
                 | Event::Established(circuit)
                 | Event::Begin { circuit, .. } => self.circuits[circuit.index()].clone(),
             };
-            if let Some(news) = news {
-                news.note(event);
-                woken.push(news.into());
+            if let Some(inbox) = inbox {
+                inbox.note(event);
+                woken.push(inbox.into());
             }
         }
     }

@@ -8,7 +8,7 @@ pub enum NativeError {
     /// The core already builds its maximum of stems.
     #[error("too many circuits are being built")]
     Braked,
-    /// No relay may be this hop.
+    /// No relay qualifies for the named hop.
     #[error("no relay can be the {0}")]
     NoRelay(&'static str),
     /// No link to a guard could be opened.
@@ -20,19 +20,20 @@ pub enum NativeError {
     /// A relay of the stem has not answered.
     #[error("no stem in time")]
     Timeout,
-    /// The stem has closed before it was whole.
+    /// The stem has closed before it was complete.
     #[error("the stem has closed: {0}")]
     Stem(CloseCause),
     /// The circuit has closed on the way to the rendezvous point.
     #[error("the circuit has closed: {0}")]
     Closed(CloseCause),
-    /// The engine could not ask for a hop.
+    /// The engine could not send a CREATE2 or EXTEND2.
     #[error(transparent)]
     Build(#[from] BuildError),
 }
 
 impl NativeError {
-    /// Whether the rendezvous point has seen nothing, and another stem may well be built.
+    /// Whether the failure was in the stem: the rendezvous point has seen nothing, and another stem
+    /// may succeed.
     pub fn is_of_stem(self) -> bool {
         matches!(self, NativeError::Stem(_) | NativeError::Guard)
     }

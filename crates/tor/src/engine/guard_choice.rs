@@ -1,11 +1,12 @@
 //! Chooses the guard of each of a core's stems, among the primary guards that arti has in use.
 //!
-//! Each question to arti takes a lock that all cores share, and each verdict wakes the control
-//! core. So a core asks until it has seen the guards in use, keeps them for
-//! [`limits::GUARDS_DRAWN_MS`] or until one fails, and passes one verdict on each.
+//! Each guard selection in arti takes a lock that all cores share, and each status report wakes the
+//! control core. So a core draws until it has seen the guards in use, caches them for
+//! [`limits::GUARDS_DRAWN_MS`] or until one fails, and reports on each guard once.
 //!
-//! A client's stem takes a guard whose link lies on its own core, so that its cells cross no core.
-//! Its core is that of a guard which was drawn for the client, unless that is busy (ADR 0028).
+//! A client's stem prefers a guard whose link is on the same core, so that its cells stay on that
+//! core. The client was sent to the core of a randomly drawn guard, unless that core was busy (ADR
+//! 0028).
 
 use std::time::{Duration, Instant};
 
@@ -26,7 +27,7 @@ use crate::limits::guards as limits;
 
 pub(crate) const NO_GUARD: NativeError = NativeError::NoRelay("guard");
 
-/// A guard, and what takes arti's verdict on it if this stem has to pass one.
+/// A guard, with arti's monitor if this stem has to report the guard's status.
 pub(super) type ChosenGuard = (Ed25519Identity, Option<GuardMonitor>);
 
 /// The guards that one core has drawn.
@@ -34,10 +35,10 @@ pub(super) type ChosenGuard = (Ed25519Identity, Option<GuardMonitor>);
 pub(super) struct GuardChoice {
     drawn: Vec<ChosenGuard>,
     drawn_until: Option<Instant>,
-    /// Until when the core prefers no guard, because one has failed to make a circuit.
-    impartial_until: Option<Instant>,
-    /// Stems for which it prefers none, because others have failed behind their guard.
-    impartial_stems: u8,
+    /// Until this time the core prefers no guard, because a guard has failed to create a circuit.
+    no_preference_until: Option<Instant>,
+    /// The number of further stems that prefer no guard, because a stem has failed after its guard.
+    no_preference_stems: u8,
 }
 
 impl GuardChoice {
@@ -50,41 +51,43 @@ impl GuardChoice {
     ) -> Result<ChosenGuard, NativeError> {
         let now = time::now();
         let mut owners = self.link_owners(paths);
-        // The stem that dials a guard has to pass a verdict, so it needs a new draw.
+        // The stem that dials a guard has to report its status, so it needs a new monitor.
         if self.drawn_until <= Some(now) || owners.contains(&None) {
             self.draw(&paths.guards, netdir)?;
             self.drawn_until = Some(now + Duration::from_millis(limits::GUARDS_DRAWN_MS));
             owners = self.link_owners(paths);
         }
-        let is_partial = kind == StemKind::Rendezvous && self.is_partial(now);
-        let preferred = current_core().filter(|_| is_partial);
+        let prefers_own = kind == StemKind::Rendezvous && self.prefers_own(now);
+        let preferred = current_core().filter(|_| prefers_own);
         let at = candidates(&owners, preferred, is_serving).choose(&mut rand::rng());
         let (guard, monitor) = &mut self.drawn[at.ok_or(NO_GUARD)?];
         Ok((*guard, monitor.take()))
     }
 
-    /// A guard has refused a circuit, or is late with its answer.
+    /// Record that a guard has refused a circuit, or is late with its answer.
     pub(super) fn note_failed(&mut self) {
         self.forget();
-        self.impartial_until = Some(time::now() + Duration::from_secs(limits::IMPARTIAL_SECONDS));
+        self.no_preference_until =
+            Some(time::now() + Duration::from_secs(limits::IMPARTIAL_SECONDS));
     }
 
-    /// A circuit could not be extended in time.
+    /// Record that a circuit could not be extended in time.
     pub(super) fn note_failed_behind(&mut self) {
-        self.impartial_stems = self.impartial_stems.saturating_add(limits::IMPARTIAL_STEMS);
+        self.no_preference_stems = self.no_preference_stems.saturating_add(limits::IMPARTIAL_STEMS);
     }
 
-    /// Ask arti again for the next stem. It hears that the draws without a verdict were not used.
+    /// Drop the cached guards, so that the next stem draws again. arti treats the monitors that
+    /// have not reported as unused.
     pub(super) fn forget(&mut self) {
         self.drawn.clear();
         self.drawn_until = None;
     }
 
     /// Whether the next stem of a client may prefer the core's own guard.
-    fn is_partial(&mut self, now: Instant) -> bool {
-        let left = self.impartial_stems.checked_sub(1);
-        self.impartial_stems = left.unwrap_or(0);
-        left.is_none() && self.impartial_until <= Some(now)
+    fn prefers_own(&mut self, now: Instant) -> bool {
+        let left = self.no_preference_stems.checked_sub(1);
+        self.no_preference_stems = left.unwrap_or(0);
+        left.is_none() && self.no_preference_until <= Some(now)
     }
 
     fn draw(&mut self, guards: &GuardKeeper, netdir: &NetDir) -> Result<(), NativeError> {
@@ -129,8 +132,9 @@ pub(super) fn primary_guard(
     Ok((*guard.ed_identity().ok_or(NO_GUARD)?, Some(monitor)))
 }
 
-/// Returns the guards to draw from, by their places in `owners`: those of the `preferred` core, if
-/// it has one and every other guard has a core that gives it clients.
+/// Returns the indices in `owners` of the guards to choose from. These are the guards of the
+/// `preferred` core, if it has any and every guard's link is on a core that serves clients;
+/// otherwise all guards.
 fn candidates(
     owners: &[Option<CoreId>],
     preferred: Option<CoreId>,
@@ -138,8 +142,8 @@ fn candidates(
 ) -> impl Iterator<Item = usize> {
     let has_clients =
         |owner: &Option<CoreId>| owner.and_then(CoreId::data_index).is_some_and(&serves);
-    let is_partial = owners.iter().all(has_clients) && owners.contains(&preferred);
-    (0..owners.len()).filter(move |at| !is_partial || owners[*at] == preferred)
+    let prefers_own = owners.iter().all(has_clients) && owners.contains(&preferred);
+    (0..owners.len()).filter(move |at| !prefers_own || owners[*at] == preferred)
 }
 
 #[cfg(test)]
@@ -150,12 +154,13 @@ mod tests {
     fn a_failure_ends_the_preference_for_some_stems_or_for_some_time() {
         let mut choice = GuardChoice::default();
         choice.note_failed_behind();
-        let impartial = (0..100).position(|_| choice.is_partial(Instant::now()));
+        let impartial = (0..100).position(|_| choice.prefers_own(Instant::now()));
         assert_eq!(impartial, Some(limits::IMPARTIAL_STEMS.into()));
         let before = Instant::now();
         choice.note_failed();
-        assert!((0..1000).all(|_| !choice.is_partial(before)));
-        assert!(choice.is_partial(Instant::now() + Duration::from_secs(limits::IMPARTIAL_SECONDS)));
+        assert!((0..1000).all(|_| !choice.prefers_own(before)));
+        let later = Instant::now() + Duration::from_secs(limits::IMPARTIAL_SECONDS);
+        assert!(choice.prefers_own(later));
     }
 
     #[test]

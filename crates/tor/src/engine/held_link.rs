@@ -1,4 +1,4 @@
-//! A core's hold on a link: stems take it, and each circuit keeps it.
+//! A core's handle to a link, shared by the core's circuits on that link.
 
 use std::sync::{Arc, Mutex};
 
@@ -12,9 +12,10 @@ pub(super) struct HeldLink {
     /// The link's key in the core's engine.
     pub(super) key: LinkKey,
     pub(super) driver: Arc<EngineDriver>,
-    /// arti's end.
+    /// arti's handle to the link.
     pub(super) channel: Arc<Channel>,
-    /// A circuit of arti's that is never created: arti closes a link without any after minutes.
+    /// A placeholder circuit for which no CREATE is sent: arti closes a link that has had no
+    /// circuit for some minutes.
     pub(super) _reserved: Mutex<Box<dyn Send>>,
 }
 

@@ -1,4 +1,4 @@
-//! Counts the stems that fail behind each guard (path-spec, "Detecting route manipulation").
+//! Counts the stems that fail after each guard (path-spec, "Detecting route manipulation").
 //!
 //! A guard can fail every circuit that does not lead over its operator's other relays. Relays that
 //! are down or overloaded look the same, and clients can overload them: so the log warns, and the
@@ -20,7 +20,7 @@ pub(crate) struct PathBias {
     findings_total: AtomicU64,
 }
 
-/// The stems through one guard since it was last judged.
+/// The stems through one guard since its success rate was last checked.
 #[derive(Debug, Default)]
 struct StemOutcomes {
     ended: u32,
@@ -28,7 +28,7 @@ struct StemOutcomes {
 }
 
 impl PathBias {
-    /// A stem whose first hop was this guard is built, or has failed at a later hop.
+    /// Record a stem through `guard` that was built, or has failed at a later hop.
     pub(super) fn note(&self, guard: Ed25519Identity, is_built: bool) {
         let mut guards = lock(&self.guards);
         if guards.len() >= limits::guards::PATH_BIAS_GUARDS_MAX && !guards.contains_key(&guard) {

@@ -1,13 +1,13 @@
-//! The relays of a stem, by arti's rules (vanguards-spec, "Path construction").
+//! Chooses the relays of a stem, by arti's rules (vanguards-spec, "Path construction").
 //!
 //! | vanguards | stem | a hop differs from |
 //! |---|---|---|
 //! | full | guard, L2, L3, and before a rendezvous point a middle | the two hops before it |
-//! | lite | guard, L2, middle | the same |
+//! | lite | guard, L2, middle | the two hops before it |
 //! | disabled | guard, middle, middle | the families and subnets of all other hops |
 //!
-//! The same holds for the last relay. arti goes through all relays for each middle hop; here
-//! that is done once for each directory.
+//! The last column also applies to the rendezvous or introduction point. arti scans all relays for
+//! each middle hop; this module scans them once for each directory.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
@@ -37,15 +37,15 @@ use crate::guards::GuardKeeper;
 use crate::limits;
 use crate::load::Load;
 
-/// Draws for a middle hop before all relays are searched for one that may be it.
+/// Random draws for a middle hop, before all relays are searched for a suitable one.
 const DRAWS_MAX: usize = 64;
 
-/// What the engines of one stack need to build circuits.
+/// The state that the engines of one stack need to build circuits.
 pub(crate) struct StackPaths {
     pub(super) stack: u16,
     pub(super) guards: Arc<GuardKeeper>,
     pub(super) links: Arc<ChanMgr<CoreRuntime>>,
-    /// Its direct links, in single onion mode.
+    /// The stack's direct links, in single onion mode.
     pub(crate) direct: Option<Arc<DirectLinks>>,
     pub(super) load: Arc<Load>,
     pub(super) directory: Arc<dyn NetDirProvider>,
@@ -58,10 +58,10 @@ pub(crate) struct StackPaths {
     _vanguards: Option<Arc<VanguardMgr<CoreRuntime>>>,
 }
 
-/// The relay that a stem leads to.
+/// The kind of relay that a stem leads to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum StemKind {
-    /// One that a client has chosen, which must not see a vanguard.
+    /// A relay that a client has chosen, and that must not see a vanguard.
     Rendezvous,
     Introduction,
 }
@@ -71,17 +71,18 @@ pub(super) struct RelayChooser {
     pub(super) mode: VanguardMode,
     vanguards: StoredVanguards,
     substitutes: Mutex<Substitutes>,
-    /// Which addresses are too close to each other.
+    /// Defines when two addresses count as the same subnet.
     subnets: SubnetConfig,
     /// The middle relays of the last directory.
     middles: Mutex<(Weak<NetDir>, Arc<Middles>)>,
 }
 
-/// The relays that may be middle hops, each with the sum of the weights up to its own.
+/// The relays that may be middle hops, each with its cumulative weight.
 type Middles = Vec<(f64, Ed25519Identity)>;
 
 impl StackPaths {
-    /// For a stack with these managers, whose own vanguards go to `vanguards` if arti stores them.
+    /// Create the state for a stack. `vanguards` receives the stack's vanguard sets if arti stores
+    /// them.
     pub(crate) fn new(
         settings: &ArtiSettings,
         stack: u16,
@@ -92,7 +93,8 @@ impl StackPaths {
         vanguards: StoredVanguards,
     ) -> Result<StackPaths, StackError> {
         let mode = AsRef::<VanguardConfig>::as_ref(settings.config()).mode();
-        let own = (mode == VanguardMode::Lite).then(|| vanguards.manage(&directory)).transpose()?;
+        let vanguard_manager =
+            (mode == VanguardMode::Lite).then(|| vanguards.manage(&directory)).transpose()?;
         let subnets = settings.config().path_rules().subnet_config();
         let direct = || Arc::new(DirectLinks::new(Arc::clone(&links), settings.reachable().into()));
         Ok(StackPaths {
@@ -108,7 +110,7 @@ impl StackPaths {
                 .unwrap_or(limits::ENGINE_MEMORY_BYTES_DEFAULT),
             has_reduced_padding: settings.has_reduced_padding(),
             chooser: RelayChooser::new(mode, vanguards, subnets),
-            _vanguards: own,
+            _vanguards: vanguard_manager,
         })
     }
 
@@ -128,13 +130,13 @@ impl RelayChooser {
         RelayChooser { mode, vanguards, substitutes, subnets, middles }
     }
 
-    /// Whether arti has yet to choose the vanguards, as it has just after the start.
+    /// Whether arti has not chosen the vanguards yet, as is the case just after the start.
     pub(super) fn lacks_vanguards(&self) -> bool {
         self.mode != VanguardMode::Disabled && self.vanguards.sets().l2_vanguards.is_empty()
     }
 
-    /// A stem from this guard that [fits](Self::fits) the `point`, if that is known. Each
-    /// vanguard is drawn from those of the lowest `rank` that may be in its place.
+    /// Choose a stem from `guard` that [fits](Self::fits) `point`, if that is given. Each vanguard
+    /// is drawn from the suitable vanguards with the lowest `rank`.
     pub(super) fn stem<'a, Rank: Ord>(
         &self,
         netdir: &'a Arc<NetDir>,
@@ -144,7 +146,8 @@ impl RelayChooser {
         rank: impl Fn(&Ed25519Identity) -> Rank,
     ) -> Result<Vec<Relay<'a>>, NativeError> {
         let sets = self.vanguards.sets();
-        let (l2, l3) = (Some(&sets.l2_vanguards[..]), Some(&sets.l3_vanguards[..]));
+        let l2 = Some(&sets.l2_vanguards[..]);
+        let l3 = Some(&sets.l3_vanguards[..]);
         let layers: &[Option<&[StoredVanguard]>] = match self.mode {
             VanguardMode::Disabled => &[None, None],
             VanguardMode::Lite => &[l2, None],
@@ -154,14 +157,14 @@ impl RelayChooser {
         let mut hops = vec![guard];
         for (at, layer) in layers.iter().enumerate() {
             let point = point.filter(|_| at + 2 >= layers.len());
-            let may_be = |relay: &Relay<'_>| {
+            let is_usable = |relay: &Relay<'_>| {
                 !hops.iter().rev().take(2).any(|hop| self.are_close(netdir, hop, relay))
                     && !point.is_some_and(|point| self.is_close_to_point(netdir, relay, point))
             };
             let hop = match layer {
-                None => self.middle(netdir, may_be).ok_or(NativeError::NoRelay("middle hop"))?,
+                None => self.middle(netdir, is_usable).ok_or(NativeError::NoRelay("middle hop"))?,
                 Some(set) => {
-                    let fit = self.layer(netdir, set).into_iter().filter(|relay| may_be(relay));
+                    let fit = self.layer(netdir, set).into_iter().filter(|relay| is_usable(relay));
                     let mut fit: Vec<_> = fit.collect();
                     fit.shuffle(&mut rand::rng());
                     let chosen = fit.into_iter().min_by_key(|relay| rank(relay.id()));
@@ -173,8 +176,8 @@ impl RelayChooser {
         Ok(hops)
     }
 
-    /// The relays of a set of vanguards, with a substitute for each that has lost a flag. arti
-    /// itself replaces one that is no longer listed.
+    /// Returns the relays of a vanguard set, with a substitute for each relay that has lost a flag.
+    /// arti itself replaces a vanguard that is no longer listed.
     fn layer<'a>(&self, netdir: &'a Arc<NetDir>, set: &[StoredVanguard]) -> Vec<Relay<'a>> {
         let usage = middle_usage();
         let is_fit = |relay: &Relay<'_>| usage.low_level_predicate_permits_relay(relay);
@@ -187,11 +190,11 @@ impl RelayChooser {
             let weighted = middles.iter().scan(0.0, |before, (sum, relay)| {
                 Some((sum - std::mem::replace(before, *sum), *relay))
             });
-            let may_be = |identity: &Ed25519Identity| {
+            let is_usable = |identity: &Ed25519Identity| {
                 layer.iter().all(|relay| relay.id() != identity)
                     && netdir.by_id(identity).is_some_and(|relay| is_fit(&relay))
             };
-            let substitute = lock(&self.substitutes).of(expires, weighted, may_be);
+            let substitute = lock(&self.substitutes).of(expires, weighted, is_usable);
             layer.extend(substitute.and_then(|identity| netdir.by_id(&identity)));
         }
         layer
@@ -207,49 +210,51 @@ impl RelayChooser {
     }
 
     /// Whether two relays may not be near each other in a path.
-    fn are_close(&self, netdir: &NetDir, one: &Relay<'_>, other: &Relay<'_>) -> bool {
-        let details = one.low_level_details();
-        one.id().as_bytes() == other.id().as_bytes()
+    fn are_close(&self, netdir: &NetDir, first: &Relay<'_>, second: &Relay<'_>) -> bool {
+        let details = first.low_level_details();
+        first.id().as_bytes() == second.id().as_bytes()
             || self.mode == VanguardMode::Disabled
-                && (details.in_same_subnet(other, &self.subnets)
-                    || details.in_same_family(other, FamilyRules::from(netdir.params())))
+                && (details.in_same_subnet(second, &self.subnets)
+                    || details.in_same_family(second, FamilyRules::from(netdir.params())))
     }
 
-    /// The same for a rendezvous point, which the directory may not list.
+    /// Like [`Self::are_close`], for a rendezvous point, which the directory may not list.
     fn is_close_to_point(&self, netdir: &NetDir, relay: &Relay<'_>, point: &RelayIds) -> bool {
         relay.has_any_relay_id_from(point)
             || self.mode == VanguardMode::Disabled
                 && netdir.by_ids(point).is_some_and(|point| self.are_close(netdir, relay, &point))
     }
 
-    /// A middle relay, by its weight.
+    /// Draw a middle relay, weighted by bandwidth.
     fn middle<'a>(
         &self,
         netdir: &'a Arc<NetDir>,
-        may_be: impl Fn(&Relay<'_>) -> bool,
+        is_usable: impl Fn(&Relay<'_>) -> bool,
     ) -> Option<Relay<'a>> {
-        let (middles, mut rng) = (self.middles(netdir), rand::rng());
+        let middles = self.middles(netdir);
+        let mut rng = rand::rng();
         let total = middles.last()?.0;
         let draw = |_| {
             let at = rng.random_range(0.0..total);
             netdir.by_id(&middles.get(middles.partition_point(|(sum, _)| *sum <= at))?.1)
         };
-        let drawn = (0..DRAWS_MAX).filter_map(draw).find(|relay| may_be(relay));
+        let drawn = (0..DRAWS_MAX).filter_map(draw).find(|relay| is_usable(relay));
         drawn.or_else(|| {
-            let all = middles.iter().filter_map(|(_, identity)| netdir.by_id(identity));
-            all.filter(|relay| may_be(relay)).choose(&mut rng)
+            let relays = middles.iter().filter_map(|(_, identity)| netdir.by_id(identity));
+            relays.filter(|relay| is_usable(relay)).choose(&mut rng)
         })
     }
 
     fn middles(&self, netdir: &Arc<NetDir>) -> Arc<Middles> {
         let mut last = self.middles.lock().unwrap_or_else(PoisonError::into_inner);
         if !std::ptr::eq(last.0.as_ptr(), Arc::as_ptr(netdir)) {
-            let (usage, mut sum) = (middle_usage(), 0.0);
+            let usage = middle_usage();
+            let mut sum = 0.0;
             let fit =
                 netdir.relays().filter(|relay| usage.low_level_predicate_permits_relay(relay));
             let weighted = fit.map(|relay| {
                 let weight = netdir.relay_weight(&relay, WeightRole::Middle).checked_div(1.into());
-                // Where no relay has a weight, all have the same.
+                // If no relay has a weight, all are equally likely.
                 sum += weight.unwrap_or_default().max(1e-6);
                 (sum, *relay.id())
             });
@@ -259,7 +264,7 @@ impl RelayChooser {
     }
 }
 
-/// What every hop after the guard has to be: fast and stable.
+/// Returns the requirements for every hop after the guard: the flags Fast and Stable.
 fn middle_usage() -> RelayUsage {
     RelayUsage::middle_relay(Some(&RelayUsage::new_intro_point()))
 }

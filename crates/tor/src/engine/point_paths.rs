@@ -1,8 +1,9 @@
 //! Keeps the circuits of one instance's introduction points on different vanguards.
 //!
 //! A relay that hangs stops every circuit through it, while the points behind it still acknowledge
-//! introductions. With independent draws from four second hops, all three points of one instance in
-//! sixteen would share one. The sets of vanguards and each vanguard's mean share stay the same.
+//! introductions. With independent draws from four second hops, one instance in sixteen would have
+//! all three points behind the same relay. The sets of vanguards and each vanguard's mean share
+//! stay the same.
 
 use std::sync::{Arc, Mutex, Weak};
 
@@ -13,14 +14,14 @@ use super::mutex::lock;
 /// The relays of a stem. A point's circuit holds them while it lives.
 pub(crate) type PointPath = Arc<[Ed25519Identity]>;
 
-/// A path with the slot of its point; a replaced point has none.
+/// A path with the slot of its point; a replaced point has no slot.
 type RecordedPath = (Option<u8>, Weak<[Ed25519Identity]>);
 
 /// The paths of one instance's points.
 #[derive(Default)]
 pub struct PointPaths(Mutex<Vec<RecordedPath>>);
 
-/// The place of one circuit among the paths of its instance.
+/// A handle to one circuit's entry among the paths of its instance.
 #[derive(Clone, Copy)]
 pub struct PathSlot<'a> {
     paths: &'a PointPaths,
@@ -28,14 +29,15 @@ pub struct PathSlot<'a> {
 }
 
 impl PointPaths {
-    /// Returns the place of the point in `slot`, or with `None` of a point that lingers.
+    /// Returns the handle for the point in `slot`; `None` stands for a replaced point that still
+    /// answers.
     pub fn slot(&self, slot: Option<u8>) -> PathSlot<'_> {
         PathSlot { paths: self, slot }
     }
 }
 
 impl PathSlot<'_> {
-    /// Counts the paths through `relay`: those of the other slots, and all. Lower is better.
+    /// Returns how many paths use `relay`: in the other slots, and in total. Lower is better.
     pub(super) fn uses_of(self, relay: &Ed25519Identity) -> (usize, usize) {
         let paths = lock(&self.paths.0);
         let through = paths

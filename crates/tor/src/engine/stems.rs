@@ -1,12 +1,12 @@
-//! The stems of one core, built ahead so that a client waits for one hop alone.
+//! The stems of one core, built in advance so that a client waits only for the last hop.
 //!
-//! A core keeps as many as clients have lately taken in twice the time of a build. A client that
-//! finds none has one built, and takes the first that is ready; a late stem goes to the next
-//! client. Nothing is built ahead while circuits are rationed ([`crate::turns`]), nor in single
-//! onion mode, where only a second attempt takes a stem.
+//! A core keeps as many stems as clients have recently used in twice the time of a build. A client
+//! that finds no stem starts a build, and takes the first stem that is ready; a late stem goes to
+//! the next client. Nothing is built in advance while circuits are rate-limited ([`crate::turns`]),
+//! nor in single onion mode, where only a second attempt uses a stem.
 //!
-//! A build that is late no longer counts as coming, so a silent relay holds up only its own stems.
-//! After a build that is late or has failed, one at a time is begun until a stem is built: if all
+//! A late build no longer counts towards that number, so a silent relay delays only its own stems.
+//! After a late or failed build, builds start one at a time until a stem is built: if all builds
 //! are slow, more of them would not help.
 
 use std::pin::pin;
@@ -42,13 +42,13 @@ struct StemPool {
 }
 
 struct Stems {
-    /// Those that no client has, the oldest first.
+    /// Unused stems, the oldest first.
     ready: Vec<ReadyStem>,
     /// Clients without a stem, the oldest first.
     waiting: Vec<StemRequest>,
     builds: StemBuilds,
     requests: u64,
-    /// How many stems clients call for.
+    /// Estimates how many stems clients need.
     demand: StemDemand,
 }
 
@@ -70,27 +70,27 @@ struct ReadyStem {
 
 /// A client that waits for a stem.
 struct StemRequest {
-    /// Its number, which the build that it has caused knows.
+    /// Identifies the request to the build that it has started.
     number: u64,
     point: RelayIds,
-    /// Takes a stem, or the error of its own build.
+    /// Receives a stem, or the error of the request's own build.
     answer: oneshot::Sender<Result<Stem, NativeError>>,
 }
 
-/// How many clients come while stems are built for them.
+/// Estimates how many clients arrive while stems are being built.
 struct StemDemand {
     /// Clients in about the time of two builds, as of `at`.
     recent: f64,
-    /// The most that `recent` has been lately, as of `at`.
+    /// The decaying maximum of `recent`, as of `at`.
     peak: f64,
-    /// When the last client came.
+    /// When the last client arrived.
     at: Instant,
-    /// Seconds for a stem, as a moving mean.
+    /// The moving average of a stem's build time.
     build_seconds: f64,
 }
 
 impl StemBuilds {
-    /// How many more may begin.
+    /// Returns how many more builds may start.
     fn room(&self) -> usize {
         limits::STEMS_BUILDING_MAX.saturating_sub(self.in_time + self.late)
     }
@@ -106,15 +106,16 @@ impl StemBuilds {
         self.is_stalled = !is_built;
     }
 
-    /// How many to begin, where so many stems are `wanted` and `ready`, and clients are `waiting`.
+    /// Returns how many builds to start, given the numbers of `wanted` and `ready` stems and of
+    /// `waiting` clients.
     fn to_begin(&self, wanted: usize, ready: usize, waiting: usize) -> usize {
         let missing = wanted.saturating_sub(ready + self.in_time.saturating_sub(waiting));
-        let most = match self.is_stalled {
+        let builds_max = match self.is_stalled {
             true => usize::from(self.in_time == 0),
             false if missing < (wanted / 4).min(limits::STEMS_TOGETHER_MAX) => 0,
             false => missing,
         };
-        missing.min(most).min(self.room())
+        missing.min(builds_max).min(self.room())
     }
 }
 
@@ -123,7 +124,8 @@ impl StemDemand {
         StemDemand { recent: 0.0, peak: 0.0, at: now, build_seconds: 1.0 }
     }
 
-    /// What is left `now` of a value that falls by a factor of e in so many seconds.
+    /// Returns `value` after exponential decay from `self.at` to `now`, with the time constant
+    /// `seconds`.
     fn decayed(&self, value: f64, seconds: f64, now: Instant) -> f64 {
         value * (-now.saturating_duration_since(self.at).as_secs_f64() / seconds).exp()
     }
@@ -144,7 +146,7 @@ impl StemDemand {
         Duration::from_secs_f64(2.0 * self.build_seconds).max(least)
     }
 
-    /// Stems to have ready or under way.
+    /// Returns how many stems should be ready or being built.
     fn stems(&self, now: Instant) -> usize {
         let peak = self.decayed(self.peak, limits::STEM_PEAK_SECONDS, now) as usize;
         peak.saturating_add(limits::STEMS_MIN).min(limits::STEMS_MAX)
@@ -159,11 +161,12 @@ impl CoreEngine {
         let state = Mutex::new(Stems { ready, waiting, builds, requests: 0, demand });
         let pool =
             Arc::new(StemPool { builder: StemBuilder::new(Arc::clone(paths), driver), state });
-        runtime::spawn(StemPool::keep(Arc::downgrade(&pool)));
+        runtime::spawn(StemPool::maintain(Arc::downgrade(&pool)));
         CoreEngine(pool)
     }
 
-    /// Build a circuit to a rendezvous point, once; the caller has waited for its turn.
+    /// Build a circuit to a rendezvous point, in one attempt. The caller must first wait for the
+    /// rate limit.
     ///
     /// # Errors
     /// [`NativeError`].
@@ -178,8 +181,8 @@ impl CoreEngine {
         self.complete(stem.await.unwrap_or(Err(NativeError::Braked))?, &hop).await
     }
 
-    /// Build a circuit to the relay of an introduction point, on a stem of its own. The caller has
-    /// waited for its turn, and bounds the time.
+    /// Build a circuit to the relay of an introduction point, on a stem of its own. The caller must
+    /// first wait for the rate limit, and sets the timeout.
     pub(crate) async fn introduction_circuit_to(
         &self,
         netdir: &NetDir,
@@ -208,7 +211,8 @@ impl CoreEngine {
     }
 
     /// Build a circuit with a point as its only hop; `None` unless the stack is in single onion
-    /// mode and the consensus lists the point. No address of the client's is used.
+    /// mode and the consensus lists the point. Addresses that the client has supplied are never
+    /// used.
     pub async fn direct_circuit_to(
         &self,
         netdir: &NetDir,
@@ -220,7 +224,7 @@ impl CoreEngine {
 }
 
 impl StemPool {
-    /// A stem for this point: at once, or when one is built.
+    /// Request a stem that fits `point`. The receiver gets it at once, or when one is built.
     fn request(
         self: &Arc<Self>,
         netdir: &NetDir,
@@ -229,7 +233,8 @@ impl StemPool {
         let (answer, answered) = oneshot::channel();
         let (chooser, mut state) = (&self.builder.paths.chooser, lock(&self.state));
         state.demand.note_client(time::now());
-        // Stems close together with their link, so a closed first one is seldom alone.
+        // All stems on a link close with it, so if the first stem is closed, others probably are
+        // too.
         if state.ready.first().is_some_and(|ready| !ready.stem.circuit.is_open()) {
             state.ready.retain(|ready| ready.stem.circuit.is_open());
         }
@@ -251,7 +256,7 @@ impl StemPool {
         answered
     }
 
-    /// Build as many stems ahead as are missing.
+    /// Start builds for the stems that the pool lacks.
     fn refill(self: &Arc<Self>) {
         let mut state = lock(&self.state);
         state.waiting.retain(|request| !request.answer.is_canceled());
@@ -263,7 +268,7 @@ impl StemPool {
         }
     }
 
-    /// Build a stem in a task of its own, which goes on when its client has left.
+    /// Build a stem in a task of its own, which continues even if its client leaves.
     fn launch(self: &Arc<Self>, state: &mut Stems, request: Option<(u64, RelayIds)>) {
         state.builds.in_time += 1;
         let late_after = state.demand.late_after();
@@ -284,15 +289,16 @@ impl StemPool {
             let is_built = built.is_ok();
             lock(&pool.state).builds.note_ended(was_late, is_built);
             pool.deliver(built, number);
-            // After a failure the next client or check begins a build, so failures make no loop.
+            // After a failure only the next client or check starts a build, so failures cannot
+            // loop.
             if is_built {
                 pool.refill();
             }
         });
     }
 
-    /// Give a stem to the client that has caused it, else to the newest that it fits, else to the
-    /// pool. An error goes only to the client that has caused the build.
+    /// Give a stem to the client that started its build, else to the newest client whose point it
+    /// fits, else to the pool. An error goes only to the client that started the build.
     fn deliver(&self, built: Result<Stem, NativeError>, number: Option<u64>) {
         let (paths, mut state, now) = (&self.builder.paths, lock(&self.state), time::now());
         state.waiting.retain(|request| !request.answer.is_canceled());
@@ -306,14 +312,14 @@ impl StemPool {
             }
         };
         state.demand.note_built(stem.build_time);
-        let other = || {
+        let newest_fitting = || {
             let netdir = paths.directory.netdir(Timeliness::Timely).ok()?;
             state
                 .waiting
                 .iter()
-                .rposition(|one| paths.chooser.fits(&netdir, &stem.relays, &one.point))
+                .rposition(|request| paths.chooser.fits(&netdir, &stem.relays, &request.point))
         };
-        if let Some(at) = own.or_else(other) {
+        if let Some(at) = own.or_else(newest_fitting) {
             let _ = state.waiting.remove(at).answer.send(Ok(stem));
         } else if state.ready.len() < limits::STEMS_MAX {
             let age_max = Duration::from_secs(rand::rng().random_range(limits::STEM_AGE_SECONDS));
@@ -322,9 +328,9 @@ impl StemPool {
         }
     }
 
-    /// Replace stems that are old or closed, and close those that are not needed, while the pool
-    /// lives. The checks begin close together: the first may find no vanguards yet.
-    async fn keep(pool: Weak<StemPool>) {
+    /// Replace old or closed stems and close surplus ones, while the pool lives. The first checks
+    /// follow each other quickly, because the vanguards may not be chosen yet.
+    async fn maintain(pool: Weak<StemPool>) {
         let mut wait_ms = limits::STEM_CHECK_MS.start;
         while let Some(pool) = pool.upgrade() {
             pool.expire();
@@ -332,7 +338,7 @@ impl StemPool {
             pool.builder.trim(memory_share(&pool.builder.paths));
             let guards = Arc::clone(&pool.builder.paths.guards);
             drop(pool);
-            // A guard that is found again ends the wait: the stems have gone with the last link.
+            // Stop waiting when a guard is reachable again: all stems were lost with the last link.
             let _ = runtime::timeout(Duration::from_millis(wait_ms), guards.found()).await;
             wait_ms = (2 * wait_ms).min(limits::STEM_CHECK_MS.end);
         }

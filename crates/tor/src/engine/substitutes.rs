@@ -1,7 +1,8 @@
 //! Substitutes for vanguards that have lost the flag Fast or Stable (vanguards-spec).
 //!
 //! arti keeps such a vanguard in its set until it expires, and builds no circuit over it: the set
-//! shrinks, and the others get its circuits. The engine takes a substitute while that lasts.
+//! shrinks, and the others get its circuits. The engine uses a substitute for as long as the flag
+//! is missing.
 //!
 //! A substitute is chosen by weight, with the vanguard's secret expiry in place of random numbers
 //! (rendezvous hashing). So a restart or an upgrade finds the same relay without a file, unless the
@@ -19,19 +20,19 @@ use tor_llcrypto::pk::ed25519::Ed25519Identity;
 pub(super) struct Substitutes(BTreeMap<SystemTime, Ed25519Identity>);
 
 impl Substitutes {
-    /// Returns the substitute of the vanguard that `expires` then: the last one while it `may_be`
-    /// one, else another of the `candidates`, which come with their weights.
+    /// Returns the substitute of the vanguard that expires at `expires`: the previous substitute
+    /// while `is_suitable` accepts it, else one of the weighted `candidates`.
     pub(super) fn of(
         &mut self,
         expires: SystemTime,
         candidates: impl Iterator<Item = (f64, Ed25519Identity)>,
-        may_be: impl Fn(&Ed25519Identity) -> bool,
+        is_suitable: impl Fn(&Ed25519Identity) -> bool,
     ) -> Option<Ed25519Identity> {
-        if let Some(last) = self.0.get(&expires).filter(|last| may_be(last)) {
+        if let Some(last) = self.0.get(&expires).filter(|last| is_suitable(last)) {
             return Some(*last);
         }
         let ranked = candidates.map(|(weight, relay)| (rank(expires, &relay) / weight, relay));
-        let ranked = ranked.filter(|(_, relay)| may_be(relay));
+        let ranked = ranked.filter(|(_, relay)| is_suitable(relay));
         let (_, first) = ranked.min_by(|left, right| left.0.total_cmp(&right.0))?;
         let now = SystemTime::now();
         self.0.retain(|expires, _| *expires > now);
@@ -40,7 +41,7 @@ impl Substitutes {
     }
 }
 
-/// An exponentially distributed number for a vanguard and a relay.
+/// Returns an exponentially distributed number for a vanguard and a relay.
 fn rank(expires: SystemTime, relay: &Ed25519Identity) -> f64 {
     let secret = expires.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos().to_be_bytes();
     let hash = Sha3_256::new().chain_update(b"vanguard substitute").chain_update(secret);

@@ -1,8 +1,8 @@
 //! The vanguards of the engine's circuits (vanguards-spec).
 //!
-//! arti shows its sets only by storing them, and stores them only with vanguards full: then the
-//! engine's circuits and arti's have the same sets. With vanguards lite a second manager of arti's
-//! keeps a second set for the engine, in memory.
+//! arti exposes its vanguard sets only by storing them, and stores them only in the mode `full`. In
+//! that mode the engine and arti use the same sets. In the mode `lite` a second vanguard manager
+//! keeps a separate set for the engine, in memory.
 
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::SystemTime;
@@ -30,7 +30,8 @@ pub(super) struct VanguardSets {
 #[derive(Debug, Deserialize)]
 pub(super) struct StoredVanguard {
     pub(super) id: RelayIds,
-    /// When it expires, to the nanosecond: drawn at random, and known only to this machine.
+    /// When the vanguard expires, to the nanosecond: drawn at random, and known only to this
+    /// machine.
     pub(super) when: SystemTime,
 }
 
@@ -39,7 +40,8 @@ pub(super) struct StoredVanguard {
 pub(crate) struct StoredVanguards(Arc<RwLock<Arc<VanguardSets>>>);
 
 impl StoredVanguards {
-    /// A manager stores these sets. What cannot be read leaves none, and so no circuit.
+    /// Record the sets that a manager stores. If they cannot be parsed the sets become empty, so no
+    /// circuit is built.
     pub(crate) fn note(&self, sets: &impl Serialize) {
         let sets = serde_json::to_value(sets).and_then(serde_json::from_value);
         let sets = sets.inspect_err(|_| tracing::error!("arti's vanguards cannot be read"));
@@ -51,7 +53,7 @@ impl StoredVanguards {
         Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Start a manager that stores its sets here alone. It runs until it is dropped.
+    /// Start a manager that stores its sets only in `self`. It runs until it is dropped.
     pub(super) fn manage(
         &self,
         directory: &Arc<dyn NetDirProvider>,

@@ -1,8 +1,8 @@
-//! Keeps arti's pools from building circuits ahead that would do harm or never be used.
+//! Keeps arti's pools from building circuits in advance that would do harm or never be used.
 //!
 //! While no primary guard has a link, each pool would dial another guard. A core with an engine
 //! needs arti's circuits only for onion backends. A pool's task asks for the directory before each
-//! circuit, and builds none without one.
+//! circuit, and builds nothing if it gets no directory.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,7 +19,7 @@ use super::GuardKeeper;
 pub(crate) struct PoolTaskDirectory {
     pub(crate) directory: Arc<dyn NetDirProvider>,
     pub(crate) guards: Arc<GuardKeeper>,
-    /// Whether the pool's circuits have a use.
+    /// Whether the pool's circuits are needed.
     pub(crate) is_used: AtomicBool,
 }
 

@@ -1,8 +1,9 @@
-//! Finds a reachable guard, one after another, while no link to a primary guard is open.
+//! Dials guards one after another to find a reachable one, while no link to a primary guard is
+//! open.
 //!
-//! When its primary guards are down, arti gives each request another guard of the sample, and
-//! leaves each one alone for 30 s or more after a failure. After an outage many relays would see
-//! this machine, and the primary guards last. So requests wait here, and the first starts a probe.
+//! When its primary guards are down, arti gives each request another guard of the sample, and does
+//! not retry a failed guard for 30 s or more. After an outage this machine would connect to many
+//! relays, and to the primary guards last. So requests wait here, and the first starts a probe.
 //!
 //! | state | a request | next |
 //! |---|---|---|
@@ -12,9 +13,9 @@
 //! | `Primary` | goes ahead | `Unknown`, when the link has closed |
 //! | `Other` | gets the one guard that was found | `Primary`; `Probing` when the link has closed |
 //!
-//! A round dials the primary guards, and then one other guard, the next in each round. No failure
-//! is held against a guard until a link proves that the network is up. If that link leads to
-//! another guard, all better ones are dialled once more, and only then does it get a circuit.
+//! A round dials the primary guards, and then one other guard, a different one in each round. No
+//! failure counts against a guard until a link proves that the network is up. If that link leads to
+//! a non-primary guard, all better guards are dialled once more before that guard gets a circuit.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -34,34 +35,35 @@ use tor_proto::channel::Channel;
 use super::{GuardKeeper, first_hops};
 use crate::limits;
 
-/// The longest time for one link of a probe, and for a request's wait.
+/// The timeout of one dial, and of a request's wait for the probe.
 const PROBE_TIME: Duration = Duration::from_millis(limits::guards::GUARD_PROBE_MS_MAX);
-/// The least time from one round to the next, and the wait for a primary guard before the next.
+/// The minimum time between two rounds; also the wait for one primary guard before the next is
+/// dialled.
 const PROBE_PAUSE: Duration = Duration::from_millis(limits::guards::GUARD_PROBE_PAUSE_MS);
-/// The longest wait of a build of arti's for the builds before it.
+/// How long an arti circuit build waits for earlier builds, at most.
 const SINGLE_BUILD_WAIT: Duration = Duration::from_millis(limits::GUARD_ANSWER_MS_MAX);
 
-/// The state of a stack's way to its guards. A probe runs in `Probing`, `Down` and `Other`.
+/// Whether a stack can reach its guards. A probe runs in `Probing`, `Down` and `Other`.
 pub(super) enum Reachability {
     Unknown,
     Probing,
     Down,
-    /// With a link to a primary guard. Once that has closed, the same as `Unknown`.
+    /// Holds a link to a primary guard. Once the link has closed, equivalent to `Unknown`.
     Primary(Weak<Channel>),
-    /// With the link to the best guard that is up.
+    /// Holds the link to the best non-primary guard that is up.
     Other(Weak<Channel>, Ed25519Identity),
 }
 
-/// The guards that a circuit may have now.
+/// The guards that a circuit may use now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum GuardAccess {
     /// The primary guard that arti chooses.
     Primary,
-    /// This guard: all primary guards are down.
+    /// Only this guard, because all primary guards are down.
     Only(Ed25519Identity),
 }
 
-/// A guard that arti has chosen. Dropping it passes no verdict.
+/// A guard that arti has chosen. Dropping it reports neither success nor failure.
 struct SelectedGuard {
     target: OwnedChanTarget,
     identity: Ed25519Identity,
@@ -73,7 +75,7 @@ struct SelectedGuard {
 /// The task that probes. If its core ends, the next request starts another.
 struct Probe {
     guards: Arc<GuardKeeper>,
-    /// When the first round began that has failed.
+    /// The start of the first failed round.
     down_since: Option<Instant>,
     /// The link to a primary guard with which the probe ends.
     found: Option<Weak<Channel>>,
@@ -107,8 +109,8 @@ impl Reachability {
 }
 
 impl GuardKeeper {
-    /// Wait until a guard has a link, for at most [`PROBE_TIME`]. `None` then, and at once while
-    /// the network is down.
+    /// Wait until a guard has a link, for at most [`PROBE_TIME`]. Returns `None` after that time,
+    /// and at once while the network is down.
     pub(crate) async fn access(self: &Arc<Self>) -> Option<GuardAccess> {
         if let Some(access) = self.reachability.borrow().access() {
             return Some(access);
@@ -129,8 +131,8 @@ impl GuardKeeper {
         runtime::timeout(PROBE_TIME, probed).await.ok()?
     }
 
-    /// Let arti build a circuit when a guard has a link; `None` if it is not asked to. Without a
-    /// primary guard one build runs at a time, since arti would give a second one another guard.
+    /// Run arti's `build` once a guard has a link; `None` if `build` was never started. Without a
+    /// primary guard one build runs at a time, since arti would give a second build another guard.
     pub(crate) async fn building<F: Future>(self: &Arc<Self>, build: F) -> Option<F::Output> {
         let _single = match self.access().await? {
             GuardAccess::Primary => None,
@@ -155,7 +157,8 @@ impl GuardKeeper {
         while changes.changed().await.is_ok() && changes.borrow().access().is_none() {}
     }
 
-    /// arti has no primary guard although one has a link: have the next request probe.
+    /// Make the next request start a probe. Called when arti offers no primary guard although one
+    /// has a link.
     pub(crate) fn doubt_primaries(&self) {
         self.reachability.send_if_modified(|state| {
             let is_primary = matches!(state, Reachability::Primary(_));
@@ -182,8 +185,9 @@ impl GuardKeeper {
 }
 
 impl Probe {
-    /// Run rounds until a primary guard has a link, or the directory has run out: arti's search for
-    /// a directory, which ends at the fallback directories, needs its verdicts.
+    /// Run rounds until a primary guard has a link, or the directory has expired. To fetch a new
+    /// directory arti must be able to mark guards as down, so that it reaches the fallback
+    /// directories.
     async fn run(mut self) {
         let mut others_tried = RelayIdSet::new();
         while self.found.is_none() && self.guards.netdir(Timeliness::Timely).is_some() {
@@ -244,8 +248,8 @@ impl Probe {
         self.best_other(primaries, others_tried.len()).await
     }
 
-    /// Dial `guards` in order, and take out the first that is up. A guard that is silent holds the
-    /// next one up for [`PROBE_PAUSE`] only.
+    /// Dial `guards` in order, and take out the first that is up. A guard that is silent delays the
+    /// next dial by [`PROBE_PAUSE`] only.
     async fn first_up(
         &self,
         guards: &mut Vec<SelectedGuard>,
@@ -265,12 +269,12 @@ impl Probe {
         Some((link, guards.swap_remove(index)))
     }
 
-    /// The network is up, and the `primaries` are down. Dial so many other guards in arti's order,
-    /// and hold each failure against its guard. Returns the first that is up.
+    /// The network is up, and the `primaries` are down. Dial up to `others_max` other guards in
+    /// arti's order, and report each failure to arti. Returns the first that is up.
     async fn best_other(
         &self,
         primaries: Vec<SelectedGuard>,
-        guards: usize,
+        others_max: usize,
     ) -> Option<(Weak<Channel>, SelectedGuard)> {
         self.guards.is_network_in_doubt.store(false, Ordering::Relaxed);
         let mut down = RelayIdSet::new();
@@ -278,7 +282,7 @@ impl Probe {
             down.insert(guard.identity);
             guard.report(GuardStatus::Failure).await;
         }
-        for _ in 0..guards {
+        for _ in 0..others_max {
             let mut guard = self.select(&down).await?;
             if let Some(link) = self.dial(&mut guard).await {
                 return Some((link, guard));
@@ -289,9 +293,10 @@ impl Probe {
         None
     }
 
-    /// Have circuits use a guard that is not primary, until its `link` closes, the consensus drops
-    /// it, or a primary guard has a link, which is returned. arti decides when a primary guard is
-    /// tried again; it makes this guard primary unless all primary guards have carried circuits.
+    /// Use a non-primary guard for circuits, until its `link` closes, the consensus drops it, or a
+    /// primary guard has a link. Returns the link to that primary guard. arti decides when a
+    /// primary guard is tried again; it makes this guard primary unless all primary guards have
+    /// carried circuits.
     async fn use_other(&self, link: Weak<Channel>, guard: SelectedGuard) -> Option<Weak<Channel>> {
         tracing::warn!("all primary guards are down, and the network is up: using another guard");
         let identity = guard.identity;
@@ -314,9 +319,10 @@ impl Probe {
         None
     }
 
-    /// The primary guard that arti wants tried again, if any.
+    /// Returns the primary guard that is due for a retry, if any.
     async fn primary_to_retry(&self) -> Option<SelectedGuard> {
-        // While the other guard is selected here, arti would give a build a third one.
+        // While this function has the non-primary guard selected, arti would give a build yet
+        // another guard.
         let _single = self.guards.single_build.lock().await;
         let best = self.select(&RelayIdSet::new()).await?;
         if best.is_primary {
@@ -380,8 +386,8 @@ impl Drop for Probe {
 }
 
 impl SelectedGuard {
-    /// Pass a verdict, and wait until arti has taken it in: until then arti offers a guard that is
-    /// not primary to no other request.
+    /// Report the guard's status, and wait until arti has processed it: until then arti does not
+    /// offer this guard to other requests, unless it is primary.
     async fn report(self, verdict: GuardStatus) {
         self.monitor.report(verdict);
         let _ = runtime::timeout(PROBE_PAUSE, self.usable).await;

@@ -1,35 +1,38 @@
-//! The bounds on probes and draws of guards, on late stems, and on failures behind a guard.
+//! The bounds on probes and draws of guards, on late stems, and on failures at the hops after a
+//! guard.
 
 /// A probe waits this long for one link, which is arti's time for one attempt. A request waits as
 /// long for the probe, and then fails.
 pub(crate) const GUARD_PROBE_MS_MAX: u64 = 5_000;
 
-/// From one round of a probe to the next: a network that is back goes unnoticed for so long. Also
-/// the wait for a silent primary guard before the next one is dialled beside it.
+/// Time between two rounds of a probe, and so the longest delay in noticing that the network is
+/// back. Also the wait for a silent primary guard before the next one is dialled in parallel.
 pub(crate) const GUARD_PROBE_PAUSE_MS: u64 = 2_000;
 
-/// A core builds stems through the guards that arti has named for so long, and then asks again.
+/// How long a core caches the guards that arti has selected.
 pub(crate) const GUARDS_DRAWN_MS: u64 = 5_000;
 
-/// Questions to arti for its guards in use: one of two is missed once in 32,768 times.
+/// Guard selections that a core makes to find the guards in use. With two guards, one is missed
+/// once in 32,768 times.
 pub(crate) const GUARD_DRAWS_MAX: usize = 16;
 
-/// After a guard has failed to make a circuit, a core uses all guards alike for so long.
+/// How long a core prefers no guard after a guard has failed to create a circuit.
 pub(crate) const IMPARTIAL_SECONDS: u64 = 60;
 
-/// After a failure behind a guard, which that guard may have caused, a core uses all guards alike
-/// for so many further stems. Such failures are too common to end the preference for a minute.
+/// The number of stems for which a core prefers no guard after a failure at a later hop, which the
+/// guard may have caused. Such failures are too common to end the preference for a minute.
 pub(crate) const IMPARTIAL_STEMS: u8 = 8;
 
-/// A stem is late after twice the usual time of a build, and no sooner than this. Another one is
-/// built in its place, and the late one goes on.
+/// A stem is late after twice the usual time of a build, and no sooner than this. A replacement is
+/// started, and the late build continues.
 pub(crate) const STEM_LATE_MS_MIN: u64 = 1_000;
 
-/// Stems through one guard that are judged together (C tor's `pb_mincircs`).
+/// Stems through one guard over which its success rate is computed (C tor's `pb_mincircs`).
 pub(crate) const PATH_BIAS_STEMS: u32 = 150;
 
-/// If fewer of these get past the guard to their last hop, the log warns (C tor's `pb_warnpct`).
+/// The log warns if a lower percentage of a guard's stems reach their last hop (C tor's
+/// `pb_warnpct`).
 pub(crate) const PATH_BIAS_BUILT_PERCENT_MIN: u32 = 50;
 
-/// Guards whose stems are counted, more than arti's sample has. A further one resets the counts.
+/// Guards whose stems are counted, more than arti's sample has. One more guard resets the counts.
 pub(crate) const PATH_BIAS_GUARDS_MAX: usize = 64;

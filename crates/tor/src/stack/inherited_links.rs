@@ -28,14 +28,14 @@ pub fn link_settings(arti: &ArtiSettings, stacks: u16, sources: &[Ipv4Addr]) -> 
 }
 
 /// Have `manager` verify the inherited links of a stack, before any task can dial their relays.
-/// Returns the direct ones.
+/// Returns the direct links among them.
 pub(super) fn verify(stack: u16, manager: &ChanMgr<CoreRuntime>) -> Vec<Weak<Channel>> {
     let mut direct = Vec::new();
     handover::verify_inherited(stack, |link| {
         let mut target = OwnedChanTarget::builder();
         target.ed_identity(link.relay.into()).addrs(vec![link.peer]);
         let target = target.build().expect("an identity and an address make a target");
-        // The usage decides only whether arti pads the link, which the first stem asks for.
+        // The usage decides only whether arti pads the link; the first stem switches padding on.
         let open = tokio::task::unconstrained(manager.get_or_launch(&target, ChannelUsage::Dir));
         match open.now_or_never() {
             Some(Ok((channel, _))) if link.is_direct => direct.push(Arc::downgrade(&channel)),

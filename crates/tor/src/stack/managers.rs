@@ -27,9 +27,9 @@ use crate::state::StateFiles;
 use crate::turns::GuardShare;
 
 pub(super) struct Managers {
-    /// Guards: asked for their persistent state and for clock skew.
+    /// The guard manager, which also has the persistent guard state and the clock skew.
     pub(super) guards: Arc<GuardKeeper>,
-    /// Circuits: every pool stands on it.
+    /// The circuit manager, on which every pool is built.
     pub(super) circmgr: Arc<CircMgr<CoreRuntime>>,
     pub(super) chanmgr: Arc<ChanMgr<CoreRuntime>>,
     /// Where guards and vanguards are kept.
@@ -46,7 +46,8 @@ impl Managers {
         number: u16,
         memory: &QueueQuota,
     ) -> Result<Managers, StackError> {
-        let (runtime, config) = (CoreRuntime, settings.config());
+        let runtime = CoreRuntime;
+        let config = settings.config();
         restrict_links(settings);
         let directory = config.dir_mgr_config().map_err(manager("read arti's configuration"))?;
         let state_dir = |stack: u16| match stack {
@@ -91,7 +92,8 @@ impl Managers {
         Ok(Managers { guards, circmgr: Arc::new(circmgr), chanmgr, state, inherited })
     }
 
-    /// Start their tasks on the calling core; with this `share` of what guards allow.
+    /// Start the managers' tasks on the calling core. `share` is this process's part of the guards'
+    /// rate limit.
     pub(super) fn launch(
         &self,
         directory: &Arc<dyn NetDirProvider>,
@@ -109,7 +111,8 @@ impl Managers {
         Ok((AdvanceBuilds::new(circuits, share), links))
     }
 
-    /// What the circuit engines of stack `number` need, where clients' circuits are native.
+    /// Returns the shared state of the circuit engines of stack `number`; `None` if clients'
+    /// circuits run on arti.
     pub(super) fn paths(
         &self,
         settings: &ArtiSettings,
@@ -117,9 +120,11 @@ impl Managers {
         load: &Arc<Load>,
         directory: &Arc<dyn NetDirProvider>,
     ) -> Result<Option<Arc<StackPaths>>, StackError> {
-        let (guards, links, load) =
-            (Arc::clone(&self.guards), Arc::clone(&self.chanmgr), Arc::clone(load));
-        let (directory, vanguards) = (Arc::clone(directory), self.state.vanguards.clone());
+        let guards = Arc::clone(&self.guards);
+        let links = Arc::clone(&self.chanmgr);
+        let load = Arc::clone(load);
+        let directory = Arc::clone(directory);
+        let vanguards = self.state.vanguards.clone();
         let paths = || StackPaths::new(settings, number, guards, links, load, directory, vanguards);
         let paths = settings.has_native_circuits().then(paths).transpose()?;
         if let Some(direct) = paths.as_ref().and_then(|paths| paths.direct.as_ref()) {

@@ -9,12 +9,12 @@ use rustbalance_circuit::CloseCause;
 use super::{CircuitPool, TorStack};
 use crate::engine::CoreEngine;
 
-/// The engine of a pool's core, if clients' circuits are native.
+/// The engine of a pool's core, unless clients' circuits run on arti.
 pub fn of_pool(pool: &CircuitPool) -> Option<&CoreEngine> {
     pool.engine.as_ref()
 }
 
-/// Add a stack's counts: circuits that have `closed`, by cause, and BEGINs that were refused.
+/// Add a stack's counts to `closed` (closed circuits by cause) and to `begins_refused`.
 pub fn add_counts(stack: &TorStack, closed: &mut BTreeMap<String, u64>, begins_refused: &mut u64) {
     let Some(counts) = stack.paths.as_ref().map(|paths| &paths.counts) else { return };
     for (cause, name) in CloseCause::ALL {
@@ -24,7 +24,7 @@ pub fn add_counts(stack: &TorStack, closed: &mut BTreeMap<String, u64>, begins_r
     *begins_refused += counts.begins_refused.load(Ordering::Relaxed);
 }
 
-/// How often most of the stems through one guard of a stack have failed behind it.
+/// Returns how often path bias was found: most stems through one guard failed at a later hop.
 pub fn path_bias_total(stack: &TorStack) -> u64 {
     stack.paths.as_ref().map_or(0, |paths| paths.counts.path_bias.findings_total())
 }

@@ -1,8 +1,8 @@
 //! A file in memory that carries secrets to a child of this process.
 //!
-//! The file is one of memfd_secret(2). Where the kernel refuses, it is one of memfd_create(2),
-//! whose pages can be swapped unless some process has them mapped and locked: so the parent keeps a
-//! [`LockedMapping`] until the child has read them.
+//! The file comes from memfd_secret(2). If the kernel refuses, it is an ordinary memfd_create(2)
+//! file, whose pages can be swapped unless some process has them mapped and locked. So the parent
+//! keeps a [`LockedMapping`] until the child has read them.
 
 use std::ffi::c_void;
 use std::io;
@@ -17,7 +17,7 @@ use nix::sys::stat::fstat;
 use super::{SecretSlice, map_file, map_new, secret_file};
 use crate::limits::SHARED_BYTES_MAX;
 
-/// Keeps the pages of a common file out of swap until it is dropped.
+/// Keeps the pages of a memfd_create(2) file out of swap until it is dropped.
 pub(crate) struct LockedMapping {
     _mapping: Mapping,
 }
@@ -32,7 +32,7 @@ struct Mapping {
 unsafe impl Send for Mapping {}
 
 impl Mapping {
-    /// Give a new file so many bytes, all zero, and map it.
+    /// Resize a new file to `length` zero bytes, and map it.
     fn of_new(file: &OwnedFd, length: usize) -> Result<Mapping, Errno> {
         Ok(Mapping { start: map_new(file, length, 0..length)?, length })
     }
@@ -55,7 +55,8 @@ impl Drop for Mapping {
     }
 }
 
-/// A descriptor of a file in memory with these bytes, and the mapping that a common file needs.
+/// Create a file in memory with `bytes`. Returns its descriptor and, for a memfd_create(2) file,
+/// the mapping that keeps it out of swap.
 ///
 /// # Errors
 /// The error of the system call that has failed.
@@ -89,7 +90,7 @@ pub(super) fn share_in_common_file(
     Ok((file, locked.is_ok().then_some(LockedMapping { _mapping: mapping })))
 }
 
-/// The bytes of such a file, [`SHARED_BYTES_MAX`] at most.
+/// Read a file that [`share`] has created, of at most [`SHARED_BYTES_MAX`].
 ///
 /// # Errors
 /// The error of the system call that has failed.

@@ -10,8 +10,8 @@ use zeroize::Zeroizing;
 use super::{IN_MEMORY, KeyError, KeySource, ServiceKeys, Unlocker, file, is_sealed, lock};
 
 impl Unlocker {
-    /// Take `contents` for what is in the sealed file of `source`. The caller has checked that they
-    /// are the keys of the right address.
+    /// Accept `contents` as the decrypted contents of the sealed file of `source`. The caller has
+    /// checked that they are the keys of the right address.
     ///
     /// # Errors
     /// [`KeyError`], also where the file is not sealed.
@@ -35,13 +35,13 @@ impl Unlocker {
         let (sealed, _) = file::read(source.path(), source.bytes_max()).ok()?;
         let digest: [u8; 32] = Sha3_256::digest(&*sealed).into();
         let opened = lock(&self.opened);
-        let mut of_keys = opened.iter().filter(|(_, one)| one.as_ptr() == Arc::as_ptr(keys));
+        let mut of_keys = opened.iter().filter(|(_, known)| known.as_ptr() == Arc::as_ptr(keys));
         of_keys.any(|(known, _)| *known == digest).then(|| sealed.to_vec())
     }
 }
 
-/// A file that stands for credentials in memory. It is treated as a sealed file that nothing opens,
-/// and its digest differs from that of every other.
+/// Returns a placeholder file for credentials that are kept in memory. It is treated as a sealed
+/// file that cannot be opened, and its digest is unique.
 pub fn in_memory_file() -> Vec<u8> {
     [IN_MEMORY, format!("{:032x}\n", rand::random::<u128>()).as_bytes()].concat()
 }

@@ -1,4 +1,4 @@
-//! An introduction point on a circuit of arti's. Its handler runs inside the circuit's reactor.
+//! An introduction point on an arti circuit. Its handler runs inside the circuit's reactor.
 
 use tokio::sync::oneshot;
 use tor_cell::relaycell::msg::{AnyRelayMsg, Introduce2, Unrecognized};
@@ -9,9 +9,9 @@ use tor_proto::{MetaCellDisposition, MsgHandler, TargetHop};
 
 use crate::circuits::CircuitError;
 
-/// What the handler inside the circuit's reactor owns.
+/// Handles the messages of an introduction circuit.
 struct PointHandler<F> {
-    /// Sent to when INTRO_ESTABLISHED arrives; `None` afterwards.
+    /// Signalled when INTRO_ESTABLISHED arrives; `None` afterwards.
     established: Option<oneshot::Sender<()>>,
     introduced: F,
 }
@@ -39,7 +39,7 @@ impl<F: FnMut(Introduce2) + Send> MsgHandler for PointHandler<F> {
     }
 }
 
-/// Send the ESTABLISH_INTRO that `encode` binds to this circuit, and wait for the relay's consent.
+/// Send the ESTABLISH_INTRO that `encode` binds to this circuit, and wait for INTRO_ESTABLISHED.
 pub(super) async fn establish(
     tunnel: &ServiceOnionServiceIntroTunnel,
     encode: impl FnOnce(HsMacKey<'_>) -> Result<Vec<u8>, CircuitError>,
@@ -70,32 +70,31 @@ mod tests {
     use super::PointHandler;
 
     /// A message as a relay sends it (rend-spec-v3, section 3.2.1): no legacy key, a key of type 2,
-    /// no extension, and what is encrypted.
+    /// no extension, and the encrypted part.
     fn introduce2() -> AnyRelayMsg {
         let body = [&[0; 20][..], &[2, 0, 32], &[1; 32], &[0], &[7; 200]].concat();
         let message = Introduce2::decode_from_reader(&mut Reader::from_slice(&body));
-        message.expect("it is well-formed").into()
+        message.expect("the message is well-formed").into()
     }
 
-    /// The relay's consent.
     fn established() -> AnyRelayMsg {
         IntroEstablished::new().into()
     }
 
     #[test]
     fn introductions_come_once_the_relay_has_consented_and_it_consents_once() {
-        let (tell, mut told) = oneshot::channel();
+        let (sender, mut receiver) = oneshot::channel();
         let mut count = 0;
         let introduced = |message: Introduce2| {
             assert_eq!(message.encrypted_body(), [7; 200]);
             count += 1;
         };
-        let mut handler = PointHandler { established: Some(tell), introduced };
+        let mut handler = PointHandler { established: Some(sender), introduced };
         // An error closes the circuit.
         assert!(handler.handle_msg(introduce2()).is_err());
-        assert!(told.try_recv().is_err());
+        assert!(receiver.try_recv().is_err());
         assert!(handler.handle_msg(established()).is_ok());
-        assert!(told.try_recv().is_ok());
+        assert!(receiver.try_recv().is_ok());
         assert!(handler.handle_msg(introduce2()).is_ok());
         assert!(handler.handle_msg(introduce2()).is_ok());
         assert!(handler.handle_msg(established()).is_err());

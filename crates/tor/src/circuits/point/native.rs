@@ -47,7 +47,8 @@ impl NativePoint {
         )
     }
 
-    /// Send the ESTABLISH_INTRO that `encode` binds to this circuit, and wait for the consent.
+    /// Send the ESTABLISH_INTRO that `encode` binds to this circuit, and wait for
+    /// INTRO_ESTABLISHED.
     pub(super) async fn establish(
         &self,
         encode: impl FnOnce(HsMacKey<'_>) -> Result<Vec<u8>, CircuitError>,
