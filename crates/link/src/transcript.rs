@@ -1,5 +1,5 @@
-//! The relay's side of a link's handshake. It is kept for as long as the link, so that the arti of
-//! a later process can verify the link too.
+//! Records the cells that the relay sent in a link's handshake. The transcript is kept while the
+//! link is open, so that after an upgrade arti can verify the link in the new process.
 
 use std::time::Instant;
 
@@ -11,14 +11,14 @@ use crate::multiplexer::LinkCell;
 /// The cells that arti requires of a relay, in order.
 const COMMANDS: [u8; 4] = [VERSIONS, CERTS, AUTH_CHALLENGE, NETINFO];
 
-/// About 3 kB for a link to C tor, and less than 260 kB for any.
+/// The relay's certificate and handshake cells: about 3 kB from C tor, and always below 260 kB.
 #[derive(Default)]
 pub(crate) struct Transcript {
     /// The TLS certificate.
     pub(crate) certificate: Vec<u8>,
     pub(crate) cells: Vec<u8>,
     cell_count: usize,
-    /// When the NETINFO came from the relay.
+    /// The time at which the relay's NETINFO cell arrived.
     pub(crate) ended_at: Option<Instant>,
 }
 
@@ -27,7 +27,7 @@ impl Transcript {
         Transcript { certificate, ..Transcript::default() }
     }
 
-    /// A cell has come for arti.
+    /// Record a cell that is routed to arti, if it is the next expected handshake cell.
     pub(crate) fn note(&mut self, cell: LinkCell<'_>) {
         if COMMANDS.get(self.cell_count) == Some(&cell.command) {
             self.cells.reserve_exact(cell.bytes.len());

@@ -29,7 +29,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 pub use self::request::{AddedService, NewService, ServiceError};
-use self::request::{invalid, not_now};
+use self::request::{change_refused, invalid};
 use crate::handlers::missing_handlers;
 
 /// The added services of a process.
@@ -39,13 +39,14 @@ pub(crate) struct AddedServices {
     command: watch::Receiver<RunCommand>,
     /// The configuration in force; `None` in a process that was started without one.
     config: Mutex<Option<Arc<FullConfig>>>,
-    /// Those that are not removed, the oldest first. Changed under the lock of [`ChangeLock`].
+    /// The added services that have not been removed, the oldest first. Changed only under the lock
+    /// of [`ChangeLock`].
     entries: Mutex<Vec<AddedEntry>>,
 }
 
 #[derive(Clone)]
 struct AddedEntry {
-    form: Arc<ServiceShared>,
+    shared: Arc<ServiceShared>,
     definition: ServiceDefinition,
     ends_with_process: bool,
 }
@@ -55,11 +56,11 @@ struct AddedEntry {
 pub(crate) struct ServiceDefinition {
     /// Names the service's directory.
     id: u64,
-    /// The keys of its `[[service]]`.
+    /// The service's `[[service]]` table.
     table: toml::Table,
-    /// The directory at which its relative paths start.
+    /// The directory against which the table's relative paths are resolved.
     base: PathBuf,
-    /// The mode in which the service was added, and which it keeps.
+    /// Whether the service was added in single onion mode. It keeps that mode.
     is_single_onion: bool,
 }
 
@@ -111,7 +112,7 @@ impl ServiceDefinition {
 }
 
 impl AddedServices {
-    /// Takes no service before [`Self::follow`] has given it a configuration.
+    /// Create an empty set. Adding fails until [`Self::follow`] has provided a configuration.
     pub(crate) fn new(
         registry: &Arc<ServiceRegistry>,
         change_lock: &Arc<ChangeLock>,
@@ -126,7 +127,8 @@ impl AddedServices {
         }
     }
 
-    /// Check later services against `config`, but for the tables that only a restart changes.
+    /// Check services that are added from now on against `config`. The tables that only a restart
+    /// changes keep their earlier values.
     pub(crate) fn follow(&self, config: &FullConfig) {
         let mut config = config.clone();
         let mut current = lock(&self.config);
@@ -141,7 +143,7 @@ impl AddedServices {
     /// Serve the services of an upgrade's old process. Call it before any core runs. Blocks.
     pub(crate) fn inherit(&self, services: Vec<CheckedService>) -> Result<(), ServiceError> {
         services.into_iter().try_for_each(|service| {
-            self.check_room_for(&service)?;
+            self.check_can_serve(&service)?;
             self.serve(service, false).map(drop)
         })
     }
@@ -149,7 +151,7 @@ impl AddedServices {
     /// Add a service. Blocks while it makes the service's directory.
     pub(crate) fn add(&self, service: NewService) -> Result<AddedService, ServiceError> {
         let NewService { mut table, key, clients, ends_with_process } = service;
-        let _one_at_a_time = self.begin()?;
+        let _one_at_a_time = self.lock_changes()?;
         let config = lock(&self.config).clone().ok_or(ServiceError::NoInstance)?;
         let common = self.registry.common();
         let id = RandomState::new().hash_one(());
@@ -165,7 +167,7 @@ impl AddedServices {
         let is_single_onion = common.is_single_onion;
         let definition = ServiceDefinition { id, table, base, is_single_onion };
         let checked = definition.check(key, &config, &common.handlers)?;
-        self.check_room_for(&checked)?;
+        self.check_can_serve(&checked)?;
         self.check_count(config.extension.added_services_max())?;
         if !is_new {
             let onion = checked.options.keys.onion_address().to_string();
@@ -183,31 +185,36 @@ impl AddedServices {
         Ok(added)
     }
 
-    /// Remove the service with this name or address. Its open streams go on for the drain time.
+    /// Remove the service with this name or address. Its open streams are served for the drain
+    /// time.
     pub(crate) fn remove(&self, service: &str) -> Result<(), ServiceError> {
-        let is_meant = |form: &ServiceShared| {
-            form.name() == service
-                || form.onion == service
-                || form.onion.strip_suffix(".onion") == Some(service)
+        let is_target = |shared: &ServiceShared| {
+            shared.name() == service
+                || shared.onion == service
+                || shared.onion.strip_suffix(".onion") == Some(service)
         };
-        let find = || lock(&self.entries).iter().find(|entry| is_meant(&entry.form)).cloned();
-        // No other process has a service that ends with this one, so it can go at any time.
+        let find = || lock(&self.entries).iter().find(|entry| is_target(&entry.shared)).cloned();
+        // A service that ends with this process is never handed over, so it can be removed even
+        // during an upgrade.
         let _one_at_a_time = match find() {
             Some(entry) if entry.ends_with_process => self.change_lock.lock(),
-            _ => self.begin()?,
+            _ => self.lock_changes()?,
         };
-        let Some(AddedEntry { form, .. }) = find() else {
-            let is_configured = self.registry.configured().iter().any(|form| is_meant(form));
+        let Some(AddedEntry { shared, .. }) = find() else {
+            let is_configured = self.registry.configured().iter().any(|shared| is_target(shared));
             return Err(if is_configured {
                 ServiceError::Configured
             } else {
                 ServiceError::Unknown
             });
         };
-        lock(&self.entries).retain(|entry| !Arc::ptr_eq(&entry.form, &form));
-        form.tell(RunCommand::Drain);
-        if let Err(error) = form.service.end_points() {
-            tracing::warn!(service = form.name(), "cannot erase its introduction points: {error}");
+        lock(&self.entries).retain(|entry| !Arc::ptr_eq(&entry.shared, &shared));
+        shared.tell(RunCommand::Drain);
+        if let Err(error) = shared.service.end_points() {
+            tracing::warn!(
+                service = shared.name(),
+                "cannot erase its introduction points: {error}"
+            );
         }
         Ok(())
     }
@@ -215,12 +222,12 @@ impl AddedServices {
     /// Returns the added services, the oldest first.
     pub(crate) fn list(&self) -> Vec<AddedService> {
         let entries = lock(&self.entries);
-        entries.iter().map(|entry| AddedService::new(&entry.form, &self.command)).collect()
+        entries.iter().map(|entry| AddedService::new(&entry.shared, &self.command)).collect()
     }
 
     /// Returns the address of each added service, and whether the service ends with the process.
     pub(crate) fn addresses(&self) -> Vec<(OnionAddress, bool)> {
-        let address = |entry: &AddedEntry| entry.form.keys.borrow().onion_address();
+        let address = |entry: &AddedEntry| entry.shared.keys.borrow().onion_address();
         lock(&self.entries).iter().map(|entry| (address(entry), entry.ends_with_process)).collect()
     }
 
@@ -229,18 +236,20 @@ impl AddedServices {
     pub(crate) fn for_successor(&self) -> Vec<(ServiceDefinition, Arc<ServiceKeys>)> {
         let entries = lock(&self.entries);
         let lasting = entries.iter().filter(|entry| !entry.ends_with_process);
-        let keys = |entry: &AddedEntry| Arc::clone(&entry.form.keys.borrow());
+        let keys = |entry: &AddedEntry| Arc::clone(&entry.shared.keys.borrow());
         lasting.map(|entry| (entry.definition.clone(), keys(entry))).collect()
     }
 
-    /// A sentence for each configured service that has the name or the key of an added one.
+    /// Returns an error message for each configured service that has the name or the key of an
+    /// added service.
     pub(crate) fn conflicts(&self, configured: &[ServiceOptions]) -> Vec<String> {
         let entries = lock(&self.entries);
         let conflict = |options: &ServiceOptions| {
             let name = &options.settings.name;
             let onion = options.keys.onion_address().to_string();
-            let mut forms = entries.iter().map(|entry| &entry.form);
-            let added = forms.find(|form| form.name() == name || form.onion == onion)?.name();
+            let mut services = entries.iter().map(|entry| &entry.shared);
+            let added =
+                services.find(|shared| shared.name() == name || shared.onion == onion)?.name();
             Some(format!(
                 "service {name:?} has the name or the key of a service that was added at run \
                  time; `rustbalance service remove {added}` removes that service"
@@ -249,11 +258,12 @@ impl AddedServices {
         configured.iter().filter_map(conflict).collect()
     }
 
-    /// Remove the files that earlier processes have left. No other process may need them. Blocks.
+    /// Remove the files that earlier processes have left. Call it only when no other process needs
+    /// them. Blocks.
     pub(crate) fn erase_unused_files(&self) {
         let _one_at_a_time = self.change_lock.lock();
-        let forms = self.registry.all().into_iter().filter(|form| form.is_added);
-        let kept: Vec<_> = forms.map(|form| form.directory.clone()).collect();
+        let services = self.registry.all().into_iter().filter(|shared| shared.is_added);
+        let kept: Vec<_> = services.map(|shared| shared.directory.clone()).collect();
         files::erase_all_but(&self.registry.common().state_dir, &kept);
     }
 
@@ -264,37 +274,39 @@ impl AddedServices {
         }
     }
 
-    /// Take the lock on changes. In an upgrade that may still fail, a change would get lost.
-    fn begin(&self) -> Result<MutexGuard<'_, ()>, ServiceError> {
-        let guard = self.change_lock.begin().map_err(not_now)?;
+    /// Take the change lock. Refused during an upgrade, since a change would be lost if the upgrade
+    /// failed.
+    fn lock_changes(&self) -> Result<MutexGuard<'_, ()>, ServiceError> {
+        let guard = self.change_lock.begin().map_err(change_refused)?;
         self.registry.owns_points().then_some(guard).ok_or(ServiceError::Upgrading)
     }
 
     /// Check that an instance can carry the service, and that its name and address are free.
-    fn check_room_for(&self, service: &CheckedService) -> Result<(), ServiceError> {
+    fn check_can_serve(&self, service: &CheckedService) -> Result<(), ServiceError> {
         if self.registry.common().instances.all().is_empty() {
             return Err(ServiceError::NoInstance);
         }
         let name = &service.options.settings.name;
         let onion = service.options.keys.onion_address().to_string();
-        let mut forms = self.registry.all();
-        forms.retain(|form| form.command() < RunCommand::Drain);
-        if forms.iter().any(|form| form.onion == onion) {
+        let mut services = self.registry.all();
+        services.retain(|shared| shared.command() < RunCommand::Drain);
+        if services.iter().any(|shared| shared.onion == onion) {
             return Err(ServiceError::AddressTaken);
         }
-        match forms.iter().any(|form| form.name() == name) {
+        match services.iter().any(|shared| shared.name() == name) {
             true => Err(ServiceError::NameTaken(name.clone())),
             false => Ok(()),
         }
     }
 
-    /// Check that fewer than `most` services are added, and fewer than that many drain.
-    fn check_count(&self, most: usize) -> Result<(), ServiceError> {
+    /// Check that fewer than `count_max` added services run, and that at most `count_max` removed
+    /// services still drain.
+    fn check_count(&self, count_max: usize) -> Result<(), ServiceError> {
         let live = lock(&self.entries).len();
-        let all = self.registry.all().iter().filter(|form| form.is_added).count();
+        let added_count = self.registry.all().iter().filter(|shared| shared.is_added).count();
         match () {
-            () if live >= most => Err(ServiceError::Full(most)),
-            () if all.saturating_sub(live) > most => Err(ServiceError::Draining),
+            () if live >= count_max => Err(ServiceError::Full(count_max)),
+            () if added_count.saturating_sub(live) > count_max => Err(ServiceError::Draining),
             () => Ok(()),
         }
     }
@@ -305,19 +317,19 @@ impl AddedServices {
         ends_with_process: bool,
     ) -> Result<AddedService, ServiceError> {
         let directory = files::directory(&self.registry.common().state_dir, definition.id);
-        let form = self.registry.make_added(options, &extension, directory.clone());
-        let form = form.map_err(|error| ServiceError::Io {
+        let shared = self.registry.make_added(options, &extension, directory.clone());
+        let shared = shared.map_err(|error| ServiceError::Io {
             path: directory,
             source: std::io::Error::other(error),
         })?;
-        self.registry.add(vec![Arc::clone(&form)]);
-        let added = AddedService::new(&form, &self.command);
-        lock(&self.entries).push(AddedEntry { form, definition, ends_with_process });
+        self.registry.add(vec![Arc::clone(&shared)]);
+        let added = AddedService::new(&shared, &self.command);
+        lock(&self.entries).push(AddedEntry { shared, definition, ends_with_process });
         Ok(added)
     }
 }
 
-/// Make the service of `table` private, with so many clients in `directory`.
+/// Make the service of `table` private, with the keys of its `count` clients in `directory`.
 fn authorize(
     table: &mut toml::Table,
     count: usize,

@@ -58,9 +58,9 @@ use crate::status::{descriptor, full_status};
 /// Serves the admin socket, OnionBalance's status socket and the dashboard.
 pub(crate) struct AdminHandler {
     components: Components,
-    /// Tells all threads to drain or stop.
+    /// Commands all threads to drain or stop.
     command: watch::Sender<RunCommand>,
-    /// Given up to the new process in an upgrade.
+    /// An upgrade hands the state directory over to the new process.
     state_dir: Arc<StateDir>,
     admin_socket: Option<PathBuf>,
     /// The socket that reports status in OnionBalance's format.
@@ -69,13 +69,13 @@ pub(crate) struct AdminHandler {
     log_book: Option<Arc<dyn LogBook>>,
     /// The dashboard's address, and its additional host names.
     dashboard: Option<(SocketAddr, Vec<String>)>,
-    /// The connection to the old process of an upgrade, also after its end.
+    /// The connection to the old process of an upgrade, kept after that process has ended.
     old_process: OnceLock<Arc<OldProcess>>,
     links: UpgradeLinks,
     /// Whether the new process of this upgrade has asked for the added services.
     has_sent_services: AtomicBool,
     /// Signals that an upgrade has failed and this process continues. Its socket files may be gone.
-    went_on: watch::Sender<()>,
+    upgrade_failed: watch::Sender<()>,
 }
 
 impl AdminHandler {
@@ -97,7 +97,7 @@ impl AdminHandler {
             old_process: OnceLock::new(),
             links: UpgradeLinks::new(options),
             has_sent_services: AtomicBool::new(false),
-            went_on: watch::Sender::new(()),
+            upgrade_failed: watch::Sender::new(()),
         })
     }
 
@@ -128,8 +128,9 @@ impl AdminHandler {
         if owner.wait_for(|owner| *owner).await.is_err() {
             return std::future::pending().await;
         }
-        let (source, went_on) = (Arc::clone(self) as _, self.went_on.subscribe());
-        match rustbalance_admin::serve(path, path_state(replace), source, went_on).await {
+        let source = Arc::clone(self) as _;
+        let upgrade_failed = self.upgrade_failed.subscribe();
+        match rustbalance_admin::serve(path, path_state(replace), source, upgrade_failed).await {
             Ok(()) => std::future::pending().await,
             Err(error) => error.to_string(),
         }
@@ -151,8 +152,8 @@ impl AdminHandler {
         let source: Arc<dyn StatusSource> = Arc::clone(self) as _;
         let mut logged = String::new();
         loop {
-            let went_on = self.went_on.subscribe();
-            let ended = onionbalance::serve(path, path_state, &source, went_on).await;
+            let upgrade_failed = self.upgrade_failed.subscribe();
+            let ended = onionbalance::serve(path, path_state, &source, upgrade_failed).await;
             let error = ended.err().map(|error| error.to_string()).unwrap_or_default();
             // The error's text is written for the admin socket.
             let error = error.replace("the admin socket", "the socket");
@@ -185,9 +186,9 @@ impl StatusSource for AdminHandler {
     }
 
     fn verify(&self, service: Option<String>) -> BoxFuture<'static, Vec<VerifiedStatus>> {
-        let mut meant = self.components.registry.served();
-        meant.retain(|one| service.as_ref().is_none_or(|name| one.name() == name));
-        let checks = meant.into_iter().map(|one| async move { verify(&one).await });
+        let mut services = self.components.registry.served();
+        services.retain(|shared| service.as_ref().is_none_or(|name| shared.name() == name));
+        let checks = services.into_iter().map(|shared| async move { verify(&shared).await });
         futures::future::join_all(checks).boxed()
     }
 
@@ -269,12 +270,12 @@ impl StatusSource for AdminHandler {
     }
 
     fn events(&self, after: u64) -> Vec<EventStatus> {
-        let entries = self.log_book.as_ref().map(|book| book.entries(after));
+        let entries = self.log_book.as_ref().map(|log| log.entries(after));
         entries.unwrap_or_default().iter().map(|entry| event(entry)).collect()
     }
 
     fn log_level(&self) -> Option<String> {
-        self.log_book.as_ref().map(|book| book.level())
+        self.log_book.as_ref().map(|log| log.level())
     }
 
     fn set_log_level(&self, directives: &str) -> Result<(), LevelRefused> {
@@ -325,7 +326,7 @@ fn command_vault(vault: &Vault, command: &VaultCommand) -> Result<VaultAnswer, V
     }
 }
 
-/// An entry of the log book, as the event log shows it.
+/// Convert a log entry to an event for the admin socket.
 fn event(entry: &Entry) -> EventStatus {
     EventStatus {
         number: entry.number,
@@ -339,9 +340,10 @@ fn event(entry: &Entry) -> EventStatus {
 /// Apply a request's command to backends; returns how many matched.
 fn command_backend(registry: &ServiceRegistry, request: &BackendRequest) -> usize {
     let BackendRequest { address, service, port, order: command } = request;
-    let is_meant = |one: &ServiceShared| service.as_ref().is_none_or(|name| one.name() == name);
-    let meant = registry.with_planes(is_meant).into_iter();
-    let changed = meant.map(|one| one.plane.set_order(address, *port, *command)).sum();
+    let is_target =
+        |shared: &ServiceShared| service.as_ref().is_none_or(|name| shared.name() == name);
+    let services = registry.with_planes(is_target).into_iter();
+    let changed = services.map(|shared| shared.plane.set_order(address, *port, *command)).sum();
     if changed > 0 {
         // The operator may have typed an onion address.
         let backend = if address.contains(".onion") { REDACTED } else { address.as_str() };
@@ -350,18 +352,18 @@ fn command_backend(registry: &ServiceRegistry, request: &BackendRequest) -> usiz
     changed
 }
 
-/// The published descriptors, with the receipt of each HSDir.
+/// The published descriptors, with the result of the upload to each HSDir.
 fn descriptors(registry: &ServiceRegistry) -> Vec<PublishedStatus> {
-    let published = |one: &Published| PublishedDescriptor {
-        descriptor: descriptor(one),
-        documents: one.variants.clone(),
-        hsdirs: one.uploads.clone(),
+    let published = |current: &Published| PublishedDescriptor {
+        descriptor: descriptor(current),
+        documents: current.variants.clone(),
+        hsdirs: current.uploads.clone(),
     };
     let served = registry.served();
-    let service = |one: &Arc<ServiceShared>| PublishedStatus {
-        service: one.name().to_owned(),
-        onion: one.onion.clone(),
-        descriptors: one.publisher.borrow().descriptors.iter().map(published).collect(),
+    let service = |shared: &Arc<ServiceShared>| PublishedStatus {
+        service: shared.name().to_owned(),
+        onion: shared.onion.clone(),
+        descriptors: shared.publisher.borrow().descriptors.iter().map(published).collect(),
     };
     served.iter().map(service).collect()
 }
@@ -371,49 +373,52 @@ async fn verify(shared: &ServiceShared) -> VerifiedStatus {
     let mut publisher = shared.publisher.subscribe();
     let published = !publisher.borrow().descriptors.is_empty();
     let wanted = shared.service.want_check();
-    let longest = Duration::from_secs(limits::VERIFY_SECONDS_WAIT_MAX);
-    let done = publisher
-        .wait_for(|now| now.verification.as_ref().is_some_and(|found| found.answers >= wanted));
+    let wait_max = Duration::from_secs(limits::VERIFY_SECONDS_WAIT_MAX);
+    let done = publisher.wait_for(|status| {
+        status.verification.as_ref().is_some_and(|found| found.answers >= wanted)
+    });
     let done = match published {
-        true => tokio::time::timeout(longest, done).await.is_ok_and(|done| done.is_ok()),
+        true => tokio::time::timeout(wait_max, done).await.is_ok_and(|done| done.is_ok()),
         false => false,
     };
-    let now = shared.publisher.borrow().clone();
+    let status = shared.publisher.borrow().clone();
     let reason = match (published, done) {
-        (false, _) if now.by_another => {
+        (false, _) if status.by_another => {
             Some("another node publishes; run this command on that node".to_owned())
         }
         (false, _) => Some("nothing is published yet".to_owned()),
-        (true, false) => Some(now.reason.unwrap_or_else(|| "the HSDirs take too long".to_owned())),
-        (true, true) => now.alarm.clone(),
+        (true, false) => {
+            Some(status.reason.unwrap_or_else(|| "the HSDirs take too long".to_owned()))
+        }
+        (true, true) => status.alarm.clone(),
     };
     let externals = shared.service.external_instances();
-    let nodes = externals.iter().filter(|one| one.config.engine == Engine::Node);
+    let nodes = externals.iter().filter(|external| external.config.engine == Engine::Node);
     VerifiedStatus {
-        nodes: nodes.map(|one| (one.number, one.config.label.clone())).collect(),
+        nodes: nodes.map(|external| (external.number, external.config.label.clone())).collect(),
         service: shared.name().to_owned(),
         onion: shared.onion.clone(),
         reason,
-        alarm: now.alarm.is_some(),
-        verification: now.verification.filter(|_| done),
+        alarm: status.alarm.is_some(),
+        verification: status.verification.filter(|_| done),
     }
 }
 
-/// The running process that serves this configuration's state directory, for an upgrade.
+/// Find the running process that serves this configuration's state directory, for an upgrade.
 ///
 /// # Errors
-/// What is in the way, in a sentence.
+/// A sentence for the operator that says what prevents the upgrade.
 pub(crate) fn find_predecessor(
     config: &Config,
     link_settings: Option<&str>,
 ) -> Result<Option<Predecessor>, String> {
     let found = Predecessor::find_with_links(&config.admin_socket(), link_settings)
         .map_err(|error| error.to_string())?;
-    let real = |path: &std::path::Path| std::fs::canonicalize(path).ok();
+    let canonical = |path: &std::path::Path| std::fs::canonicalize(path).ok();
     match found {
-        Some(other) if real(&other.offer.state_dir) != real(&config.state_dir) => Err(format!(
+        Some(old) if canonical(&old.offer.state_dir) != canonical(&config.state_dir) => Err(format!(
             "the running process has another state_dir: {}",
-            other.offer.state_dir.display()
+            old.offer.state_dir.display()
         )),
         found => Ok(found),
     }
@@ -435,8 +440,8 @@ pub(crate) fn check_socket(config: &Config) -> Result<(), String> {
     check_path(config).map_err(|error| error.to_string())
 }
 
-/// What is wrong with the admin socket's path, and whether the cause is that the service already
-/// runs.
+/// Returns the problem with the admin socket's path, if any, and whether the cause is that the
+/// service already runs.
 pub(crate) fn socket_problem(config: &Config) -> Option<(String, bool)> {
     let socket = config.admin_socket();
     let in_state_dir = socket.parent() == Some(&*config.state_dir);

@@ -1,26 +1,26 @@
 //! The components of a running process. `Components` only holds them together, for the code that
-//! hands them out and for status, which reports on all. Other code takes the components that it
-//! needs.
+//! distributes them and for the status, which reports on all of them. Other code takes the
+//! components that it needs.
 //!
 //! | component | state | written by |
 //! |---|---|---|
-//! | [`Cores`] | what drives the data cores, which are up | each data core |
+//! | [`Cores`] | each data core's I/O driver, and which cores run | each data core |
 //! | [`DataCores`] | the threads of the data cores | `start`; control core |
-//! | [`ConfigExtension`] | the keys for which `Options` has no field | `start`, `reload` |
+//! | [`ConfigExtension`] | configuration keys that `Options` lacks | `start`, `reload` |
 //! | [`HostnameFiles`] | which `hostname_file` cannot be written | control core |
-//! | [`ControlPort`] | events for controllers, who has the port | publishers; admin handler |
+//! | [`ControlPort`] | events for controllers, the port's owner | publishers; admin handler |
 //! | [`Hydra`] | flooded and standby instances | `reload`; admin handler; control core |
 //! | [`Turbo`] | how many instances are wanted | `reload`; admin handler |
-//! | [`Stacks`] | Tor stacks, their share of guards | the core that makes one; admin handler |
-//! | [`Bootstrap`] | progress of the directory | control core |
+//! | [`Stacks`] | Tor stacks, their share of guards | the stack's own core; admin handler |
+//! | [`Bootstrap`] | progress of the directory download | control core |
 //! | [`ServiceRegistry`] | the running services | `start`, `reload`; control core |
-//! | [`AddedServices`] | those added at run time | `Running`; admin handler; control port |
+//! | [`AddedServices`] | services added at run time | `Running`; admin handler; control port |
 //! | [`Instances`] | the local instances of every service | `start`; Turbo |
 //! | [`ChangeLock`] | whether services may change | `reload`; admin handler |
 //! | [`Cluster`] | the other nodes | its own thread; admin handler; control core |
 //! | [`Daemons`] | managed C tor daemons | control core |
-//! | [`Listeners`] | listeners | `start`, `reload`; admin handler; control core |
-//! | [`Memory`] | the budget, whether memory is short | control core |
+//! | [`Listeners`] | `[[listen]]` sockets | `start`, `reload`; admin handler; control core |
+//! | [`Memory`] | the memory budget, whether memory is short | control core |
 //! | [`Vault`] | key files, which keys are locked | control core; admin handler |
 //! | [`OnionClients`] | each core's client for onion backends | each core |
 

@@ -44,7 +44,7 @@ use crate::running::Progress;
 pub(crate) struct ControlCore {
     pub(crate) components: Components,
     pub(crate) admin_handler: Arc<AdminHandler>,
-    /// The CPU it is pinned to, if any.
+    /// The CPU that the thread is pinned to, if any.
     pub(crate) cpu: Option<usize>,
     pub(crate) arti: ArtiSettings,
     /// Whether the process is a node of a cluster, whose services may still lack their keys.
@@ -54,7 +54,7 @@ pub(crate) struct ControlCore {
     /// Listeners to open once the old process of an upgrade has released them.
     pub(crate) listens: Vec<ListenConfig>,
     pub(crate) progress: watch::Sender<Progress>,
-    /// Tells the data threads to stop.
+    /// Commands the data threads to stop.
     pub(crate) command: watch::Sender<RunCommand>,
     /// Held until the end, or until another process takes over.
     pub(crate) state_dir: Arc<StateDir>,
@@ -63,7 +63,7 @@ pub(crate) struct ControlCore {
     /// Whether this process holds the state directory; in an upgrade, not until the old one
     /// releases it.
     pub(crate) owner: watch::Sender<bool>,
-    /// `[control]` at the start.
+    /// The `[control]` table as it was at the start.
     pub(crate) control_keys: ControlKeys,
     pub(crate) reloads: ReloadQueue,
 }
@@ -90,7 +90,7 @@ impl ControlCore {
                 Err(error) => Err(format!("cannot start the control core: {error}")),
             }
         };
-        // After a panic, too, the data cores stop and the owner learns of the end.
+        // Even after a panic, stop the data cores and report the end through `progress`.
         let ended = catch_unwind(AssertUnwindSafe(serve))
             .unwrap_or_else(|_| Err("the control core panicked".to_owned()));
         self.command.send_replace(RunCommand::Stop);
@@ -102,7 +102,7 @@ impl ControlCore {
         });
     }
 
-    /// Serve until told to stop, or until a fatal error.
+    /// Serve until the command to stop, or until a fatal error.
     async fn serve(&mut self) -> Result<(), String> {
         self.components.cores.group.enter(CoreId::CONTROL);
         self.spawn_tasks_without_tor();
@@ -140,13 +140,13 @@ impl ControlCore {
         let publish = self.publish(Arc::clone(&stack), predecessor);
         let watch = self.watch_progress();
         let mut owner = self.owner.subscribe();
-        let be_node = async {
+        let run_cluster = async {
             if owner.wait_for(|owner| *owner).await.is_ok() {
                 cluster.begin(replace);
             }
             cluster.run(registry, hydra).await;
         };
-        let number_of_daemons = turbo.follow_daemons(listeners);
+        let follow_daemon_count = turbo.follow_daemons(listeners);
         let (end_daemons, daemons_end) = watch::channel(false);
         let owner = self.owner.subscribe();
         let daemons = daemons.run(&stack, owner, self.components.command.clone(), daemons_end);
@@ -159,13 +159,13 @@ impl ControlCore {
             () = memory.watch(registry, listeners, cores, stack.queue_quota()) => Ok(()),
             () = turbo.run() => Ok(()),
             () = crate::defence::watch_outages(&self.components) => Ok(()),
-            () = be_node => Ok(()),
-            () = number_of_daemons => Ok(()),
+            () = run_cluster => Ok(()),
+            () = follow_daemon_count => Ok(()),
             () = cores.group.watch_lag() => Ok(()),
             error = &mut admin => Err(error),
             () = onionbalance => Ok(()),
             () = dashboard => Ok(()),
-            () = self.drain_when_told() => Ok(()),
+            () = self.drain_on_command() => Ok(()),
             () = daemons.as_mut() => Ok(()),
         };
         end_daemons.send_replace(true);
@@ -189,7 +189,8 @@ impl ControlCore {
         runtime::spawn(control_port::serve(process, keys, self.owner.subscribe(), is_upgrade));
     }
 
-    /// Apply the keys that a service's settings cannot carry, whenever services or keys change.
+    /// Apply the configuration keys of the extension (`hostname_file`, the automatic proof-of-work
+    /// queue rate) whenever the services or these keys change.
     fn watch_extension(&self) {
         let Components { hostname_files, registry, extension, .. } = self.components.clone();
         runtime::spawn(async move {
@@ -212,8 +213,8 @@ impl ControlCore {
         });
     }
 
-    /// Run health checks and name look-ups for each service's backends, from the service's arrival.
-    /// They need no Tor, so they finish before the first client can connect.
+    /// Run health checks and name look-ups for each service's backends, from the moment when the
+    /// service is registered. They need no Tor, so they finish before the first client can connect.
     fn watch_backends(&self) {
         let registry = Arc::clone(&self.components.registry);
         runtime::spawn(async move {
@@ -225,8 +226,9 @@ impl ControlCore {
         });
     }
 
-    /// Close revoked circuits, and drop the keys that were shared with a new process, when that is
-    /// due. A task of its own, so that it depends on the state of no form and of no upgrade.
+    /// Close the circuits of revoked clients, and drop the keys that were shared with a new
+    /// process, when their deadlines pass. This is a separate task, so that it runs in every state
+    /// of a service or an upgrade.
     fn watch_deadlines(&self) {
         let registry = Arc::clone(&self.components.registry);
         let vault = Arc::clone(&self.components.vault);
@@ -247,21 +249,22 @@ impl ControlCore {
         predecessor: Option<Predecessor>,
     ) -> Result<(), String> {
         let Components { bootstrap, stacks, registry, onion_clients, .. } = &self.components;
-        let tell = |progress| bootstrap.note(progress);
-        // From the first directory on: circuits are asked for only when the share is known.
-        let apart = async {
+        let note_progress = |progress| bootstrap.note(progress);
+        // With several stacks, keep their guards distinct from the first directory on: circuits are
+        // requested only once a stack's share of the guards is known.
+        let separate_guards = async {
             if stacks.count() > 1 {
                 stack.keep_guards_apart().await;
             }
             std::future::pending::<()>().await;
         };
-        let apart = async {
-            futures::future::join(apart, stack.keep_directory()).await;
+        let maintenance = async {
+            futures::future::join(separate_guards, stack.keep_directory()).await;
         };
-        let mut apart = std::pin::pin!(apart);
+        let mut maintenance = std::pin::pin!(maintenance);
         tokio::select! {
-            () = stack.watch_bootstrap(tell) => {}
-            () = &mut apart => {}
+            () = stack.watch_bootstrap(note_progress) => {}
+            () = &mut maintenance => {}
             done = stack.bootstrap() => done.map_err(|error| error.to_string())?,
         }
         bootstrap.note_directory();
@@ -271,19 +274,19 @@ impl ControlCore {
         stack.store_state();
         stacks.enter(0, &stack);
         let pool = stack.circuit_pool().map_err(|error| error.to_string())?;
-        // Begun here: a process that takes over needs the external instances' points as well.
+        // Started before the take-over, which needs the external instances' points as well.
         let externals = registry.for_each(|service| fetch_remotes(service, pool.clone()));
         let mut externals = std::pin::pin!(externals);
         let successor = tokio::select! {
             successor = self.take_over(predecessor) => successor?,
             () = &mut externals => None,
-            () = &mut apart => None,
+            () = &mut maintenance => None,
         };
         bootstrap.wait_for(None);
         let client = OnionClient::new(&pool, &self.arti).map_err(|error| error.to_string())?;
         onion_clients.enter(CoreId::CONTROL, client);
-        let attended =
-            registry.for_each(|service| self.attend(service, stack.clone(), pool.clone()));
+        let services =
+            registry.for_each(|service| self.run_service(service, stack.clone(), pool.clone()));
         let settled = async {
             match successor {
                 Some(successor) => self.admin_handler.settle(successor, &self.progress).await,
@@ -291,17 +294,22 @@ impl ControlCore {
             }
         };
         tokio::select! {
-            _ = futures::future::join3(attended, externals, apart) => Ok(()),
+            _ = futures::future::join3(services, externals, maintenance) => Ok(()),
             error = settled => Err(error),
         }
     }
 
-    /// Publish a service until it is told to leave; then wait until its clients have left.
-    async fn attend(&self, service: Arc<ServiceShared>, stack: Arc<TorStack>, pool: CircuitPool) {
+    /// Publish a service until it is handed over or drains; then wait until its clients have left.
+    async fn run_service(
+        &self,
+        service: Arc<ServiceShared>,
+        stack: Arc<TorStack>,
+        pool: CircuitPool,
+    ) {
         let Some(own) = service.take_own() else { return };
-        let latecomers = async {
+        let serve_late_clients = async {
             service.told(RunCommand::HandedOver).await;
-            // Clients that hold an older descriptor still come to the points in it.
+            // Clients that hold an older descriptor still use its introduction points.
             let _ = tokio::time::timeout(self.drain, service.told(RunCommand::Drain)).await;
         };
         let Components { stacks, memory, vault, cluster, hydra, .. } = &self.components;
@@ -311,27 +319,28 @@ impl ControlCore {
         tokio::select! {
             () = cluster.attend(&service) => {}
             () = renewal::keep(&service, vault) => {}
-            () = publish_one(&service, own, fence, observer, stack, pool) => {}
+            () = publish_service(&service, own, fence, observer, stack, pool) => {}
             () = hydra.watch(&service) => {}
             () = health::watch(&service, stacks, &memory.overload) => {}
-            () = latecomers => {}
+            () = serve_late_clients => {}
         }
         let replaced = service.command() == RunCommand::HandedOver;
         service.tell(RunCommand::Drain);
-        let all_left = async {
+        let clients_gone = async {
             while service.service.is_busy() || service.service.open_circuits() > 0 {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         };
         let deadline = async {
             if replaced {
-                // While another form of the address serves on, open streams are not cut.
+                // Open streams are not cut while a newer form of the service (started by a reload)
+                // serves the address.
                 self.components.registry.address_removed(&service.onion).await;
             }
             tokio::time::sleep(self.drain).await;
         };
         tokio::select! {
-            () = all_left => {}
+            () = clients_gone => {}
             () = deadline => {}
         }
         service.service.close_circuits();
@@ -376,25 +385,25 @@ impl ControlCore {
             let onions: Vec<_> = served.iter().map(|service| service.onion.clone()).collect();
             let waiting_for = bootstrap.borrow_and_update().clone();
             let states: Vec<PublisherStatus> =
-                publishers.iter_mut().map(|one| one.borrow_and_update().clone()).collect();
+                publishers.iter_mut().map(|status| status.borrow_and_update().clone()).collect();
             self.progress.send_if_modified(|progress| {
                 let before = progress.clone();
                 progress.onions.clone_from(&onions);
                 progress.ready |= self.is_ready(&states, waiting_for.is_none());
                 progress.stands_by |= self.stands_by(&states) || progress.ready;
-                let worst = states.iter().find(|one| one.state != ServiceState::Ready);
+                let unready = states.iter().find(|status| status.state != ServiceState::Ready);
                 let otherwise = match progress.ready || self.is_node {
                     true => ServiceState::Ready,
                     false => ServiceState::Starting,
                 };
-                progress.state = worst.map_or(otherwise, |one| one.state);
+                progress.state = unready.map_or(otherwise, |status| status.state);
                 progress.text = waiting_for
                     .clone()
-                    .or_else(|| worst.and_then(|one| one.reason.clone()))
+                    .or_else(|| unready.and_then(|status| status.reason.clone()))
                     .unwrap_or_default();
                 *progress != before
             });
-            let changed = publishers.iter_mut().map(|one| one.changed().boxed());
+            let changed = publishers.iter_mut().map(|publisher| publisher.changed().boxed());
             // There may be no service yet: its keys come from another node.
             let never = futures::future::pending().boxed();
             tokio::select! {
@@ -405,7 +414,7 @@ impl ControlCore {
         }
     }
 
-    /// Whether every configured service is up. Without a service, a process that is no node is
+    /// Whether every configured service is up. Without a service, a process outside a cluster is
     /// ready once its bootstrap is done.
     fn is_ready(&self, publishers: &[PublisherStatus], is_bootstrapped: bool) -> bool {
         match publishers.is_empty() {
@@ -424,9 +433,10 @@ impl ControlCore {
     }
 }
 
-/// Publish one service, for as long as the future is polled. A service that replaces another form
-/// of itself publishes once it has points; the old form serves on until then.
-async fn publish_one(
+/// Publish one service, for as long as the future is polled. After a reload, the service's new form
+/// (its copy with the new settings) publishes once it has introduction points; the old form keeps
+/// serving until then.
+async fn publish_service(
     service: &ServiceShared,
     own: Own,
     fence: Option<Arc<dyn Fence>>,
@@ -435,7 +445,8 @@ async fn publish_one(
     pool: CircuitPool,
 ) {
     let Own { mut revisions, replaces } = own;
-    // A form that has left the registry must not keep its keys, which a lock would not find.
+    // Weak references: a form that has left the registry must drop its keys, since `vault lock`
+    // would not find them there.
     let mut replaces: Vec<_> = replaces.into_iter().map(|old| Arc::downgrade(&old)).collect();
     if !replaces.is_empty() {
         wait_for_points(service).await;
@@ -453,25 +464,26 @@ async fn publish_one(
     let publisher = publisher.beside(fence).without_history(service.is_added).observed_by(observer);
     let forward = async {
         while status.changed().await.is_ok() {
-            let now = status.borrow_and_update().clone();
-            if now.is_up {
+            let latest = status.borrow_and_update().clone();
+            if latest.is_up {
                 let older = replaces.drain(..).filter_map(|old| old.upgrade());
                 older.for_each(|old| old.tell(RunCommand::HandedOver));
             }
-            service.publisher.send_replace(now);
+            service.publisher.send_replace(latest);
         }
     };
     futures::future::join(publisher.run(stack, pool), forward).await;
 }
 
-/// Wait until the service has keys to publish with. A form that arrives while the keys are locked
-/// has none, and the older form keeps publishing with its credentials, for the new form's clients.
+/// Wait until the service has keys to publish with. A form that is created while the keys are
+/// locked has no keys, and the older form keeps publishing with its credentials, for the new form's
+/// clients.
 async fn wait_for_keys(service: &ServiceShared) {
-    let has_some = |keys: &Arc<ServiceKeys>| match &**keys {
+    let has_keys = |keys: &Arc<ServiceKeys>| match &**keys {
         ServiceKeys::Locked(locked) => locked.stored.is_some(),
         _ => true,
     };
-    if !has_some(&service.keys.borrow()) {
+    if !has_keys(&service.keys.borrow()) {
         tracing::warn!(
             service = service.name(),
             "the keys are locked: of the changed settings, only ports, circuit limits and \
@@ -479,10 +491,10 @@ async fn wait_for_keys(service: &ServiceShared) {
         );
     }
     // Cannot fail: `service` holds the sender.
-    let _ = service.keys.subscribe().wait_for(has_some).await;
+    let _ = service.keys.subscribe().wait_for(has_keys).await;
 }
 
-/// Fetch the points of a service's remote instances, until the service is told to leave.
+/// Fetch the points of a service's remote instances, until the service is handed over or drains.
 async fn fetch_remotes(service: Arc<ServiceShared>, pool: CircuitPool) {
     tokio::select! {
         // Returns at once if there are no remote instances.
@@ -491,14 +503,15 @@ async fn fetch_remotes(service: Arc<ServiceShared>, pool: CircuitPool) {
     }
 }
 
-/// Wait until every instance has an introduction point; after a bound, until any instance has one.
+/// Wait until every instance has an introduction point; after a timeout, until any instance has a
+/// point.
 async fn wait_for_points(service: &ServiceShared) {
-    let longest = Instant::now() + Duration::from_secs(limits::HANDOVER_POINTS_SECONDS_MAX);
-    let enough = || match Instant::now() < longest {
+    let deadline = Instant::now() + Duration::from_secs(limits::HANDOVER_POINTS_SECONDS_MAX);
+    let has_enough_points = || match Instant::now() < deadline {
         true => service.service.has_points_everywhere(),
         false => service.service.has_points(),
     };
-    while !enough() {
+    while !has_enough_points() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

@@ -1,5 +1,5 @@
-//! What the rest of the process tells the control port: uploads of descriptors, and the steps of an
-//! upgrade. `control_core::control_port` serves the port.
+//! The channels that notify the control port of descriptor uploads and of the steps of an upgrade.
+//! `control_core::control_port` serves the port.
 
 use std::sync::Arc;
 
@@ -12,11 +12,12 @@ use tokio::sync::{broadcast, mpsc, oneshot, watch};
 /// A controller's `SIGNAL RELOAD`. The program answers whether its configuration is applied.
 pub type ReloadRequest = oneshot::Sender<bool>;
 
-/// Where the control port asks for a reload; `None` in a program without a file to read again.
+/// The queue for the control port's reload requests; `None` in a program without a configuration
+/// file to reload.
 pub(crate) type ReloadQueue = Option<mpsc::Sender<ReloadRequest>>;
 
 pub(crate) struct ControlPort {
-    /// Written by the publishers.
+    /// The events of descriptor uploads, which the publishers send.
     pub(crate) uploads: broadcast::Sender<UploadEvent>,
     /// Whether a new process has the state directory, and so the port. Written in an upgrade.
     pub(crate) is_yielded: watch::Sender<bool>,
@@ -30,7 +31,7 @@ impl Default for ControlPort {
 }
 
 impl ControlPort {
-    /// Passes the uploads of this address to the controllers that have asked for them.
+    /// Returns an observer that passes the upload events of this address to subscribed controllers.
     pub(crate) fn observer(&self, address: OnionAddress) -> UploadObserver {
         let uploads = self.uploads.clone();
         Arc::new(move |UploadNotice { hsdir, blinded_key, step }| {

@@ -1,6 +1,5 @@
-//! The control port's socket and its cookie file, at a start and beside the old process of an
-//! upgrade. The address is never free in between, so no other user can take it and collect
-//! passwords.
+//! Opens the control port's socket and writes its cookie file, at a normal start or in an upgrade.
+//! An upgrade never leaves the address unbound, so no other user can bind it and collect passwords.
 
 use std::io::{self, Read as _};
 use std::net::SocketAddr;
@@ -17,8 +16,8 @@ use rustbalance_types::{no_follow, whole_file};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, UnixListener};
 
-/// Connections that wait to be accepted.
-const QUEUE: u16 = CONTROL_CONNECTIONS_MAX as u16;
+/// The `listen` backlog.
+const BACKLOG: u16 = CONTROL_CONNECTIONS_MAX as u16;
 
 /// A controller's connection.
 pub(crate) trait ControllerStream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -40,8 +39,8 @@ pub(crate) enum ControlPortError {
 }
 
 impl ControlListener {
-    /// Open the port. With `is_upgrade`, the other process of an upgrade may have the address, and
-    /// its cookie stays valid.
+    /// Open the port. With `is_upgrade`, the other process of an upgrade may still be bound to the
+    /// address, and its cookie stays valid.
     pub(crate) fn open(
         address: &ControlAddress,
         keys: &ControlKeys,
@@ -53,7 +52,8 @@ impl ControlListener {
         };
         let listener =
             listener.map_err(|error| ControlPortError::Listen(address.clone(), error))?;
-        // After the bind: the file may belong to the program that has the address.
+        // Write the cookie only after the bind: if the address is in use, the file may belong to
+        // the program that listens there.
         let cookie = keys
             .cookie_file
             .as_deref()
@@ -68,7 +68,7 @@ impl ControlListener {
         Ok(match self {
             ControlListener::Tcp(listener) => {
                 let (stream, _) = listener.accept().await?;
-                // Without the option, replies only come later.
+                // A failure to set `TCP_NODELAY` only delays replies.
                 let _ = stream.set_nodelay(true);
                 Box::new(stream)
             }
@@ -77,12 +77,12 @@ impl ControlListener {
     }
 }
 
-/// Whether the port could be opened, as far as that shows without a write or a connection. With
+/// Check that the port can be opened, as far as possible without writing or connecting. With
 /// `is_upgrade`, an address that is in use is no error.
 pub(crate) fn check(config: &FullConfig, is_upgrade: bool) -> Result<(), ControlPortError> {
     let keys = &config.extension.control;
     let Some(address) = &keys.listen else { return Ok(()) };
-    // The start makes the state directory.
+    // The state directory need not exist yet: the start creates it.
     let check_parent = |path: &Path| match path.parent() {
         Some(parent) if parent != config.state_dir => parent.metadata().map(drop),
         _ => Ok(()),
@@ -107,17 +107,17 @@ pub(crate) fn check(config: &FullConfig, is_upgrade: bool) -> Result<(), Control
 fn listen_tcp(address: SocketAddr, is_upgrade: bool) -> io::Result<ControlListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
-    // Two sockets of one user share an address if both have the option at the second bind.
+    // Two sockets of one user share an address if both have `SO_REUSEPORT` at the second bind.
     socket.set_reuseport(is_upgrade)?;
     socket.bind(address)?;
     socket.set_reuseport(true)?;
-    socket.listen(QUEUE.into()).map(ControlListener::Tcp)
+    socket.listen(BACKLOG.into()).map(ControlListener::Tcp)
 }
 
 fn listen_unix(path: &Path, is_upgrade: bool) -> io::Result<ControlListener> {
     let listen_at = |path: &Path| {
         let (socket, file) = SocketFile::bind(path)?;
-        socket.listen(QUEUE.into())?;
+        socket.listen(BACKLOG.into())?;
         socket.set_nonblocking(true)?;
         io::Result::Ok((UnixListener::from_std(socket.into())?, file))
     };
@@ -125,9 +125,10 @@ fn listen_unix(path: &Path, is_upgrade: bool) -> io::Result<ControlListener> {
         if !is_upgrade && socket_file::is_in_use(path)? {
             return Err(io::ErrorKind::AddrInUse.into());
         }
-        // A rename leaves no gap. It takes a second name, which may be too long for a socket.
-        let beside = path.with_added_extension(std::process::id().to_string());
-        if let Ok((listener, file)) = listen_at(&beside) {
+        // Bind a temporary path and rename it, so that a socket exists at all times. If the
+        // temporary path is too long for a socket, remove the old file and bind again.
+        let temporary = path.with_added_extension(std::process::id().to_string());
+        if let Ok((listener, file)) = listen_at(&temporary) {
             return Ok(ControlListener::Unix { listener, _file: file.move_to(path)? });
         }
         std::fs::remove_file(path)?;
@@ -143,7 +144,7 @@ fn has_socket(path: &Path) -> io::Result<bool> {
     }
 }
 
-/// Write a new cookie, or keep that of the other process.
+/// Write a new cookie, or in an upgrade keep the other process's cookie.
 fn cookie(file: &Path, is_upgrade: bool) -> io::Result<ControlCookie> {
     check_cookie_file(file)?;
     if is_upgrade && let Some(bytes) = private_cookie(file) {
@@ -154,16 +155,18 @@ fn cookie(file: &Path, is_upgrade: bool) -> io::Result<ControlCookie> {
     Ok(cookie)
 }
 
-/// The cookie in a file that no other user can have written or read.
+/// Read the cookie from a file; `None` if another user could have written or read the file.
 fn private_cookie(path: &Path) -> Option<SecretBytes<COOKIE_BYTES>> {
     let mut file = no_follow::options().read(true).open(path).ok()?;
-    let found = file.metadata().ok()?;
-    let is_private = found.uid() == nix::unistd::geteuid().as_raw() && found.mode() & 0o077 == 0;
+    let metadata = file.metadata().ok()?;
+    let is_private =
+        metadata.uid() == nix::unistd::geteuid().as_raw() && metadata.mode() & 0o077 == 0;
     let mut bytes = SecretBytes::zeroed();
     (is_private && file.read_exact(bytes.expose_mut()).is_ok()).then_some(bytes)
 }
 
-/// A wrong path must not cost a key, so only an empty file or a cookie is replaced.
+/// Check that the file is missing, empty or of a cookie's size, so that a mistyped path cannot
+/// overwrite a key.
 fn check_cookie_file(file: &Path) -> io::Result<()> {
     match file.symlink_metadata() {
         Ok(found) if found.is_file() && [0, COOKIE_BYTES as u64].contains(&found.len()) => Ok(()),

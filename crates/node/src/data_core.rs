@@ -31,7 +31,7 @@ use crate::thread_slots::ThreadSlots;
 #[derive(Clone)]
 pub(crate) struct DataCore {
     pub(crate) number: u16,
-    /// The CPU it is pinned to, if any.
+    /// The CPU that the thread is pinned to, if any.
     pub(crate) cpu: Option<usize>,
     pub(crate) cores: Arc<Cores>,
     pub(crate) stacks: Arc<Stacks>,
@@ -41,10 +41,10 @@ pub(crate) struct DataCore {
     /// Which data cores have a thread.
     pub(crate) slots: Arc<ThreadSlots>,
     /// Whether the core runs without an instance, to serve listeners only.
-    pub(crate) stays: bool,
+    pub(crate) serves_listeners_only: bool,
     pub(crate) listeners: Arc<Listeners>,
     pub(crate) onion_clients: Arc<OnionClients>,
-    /// arti's configuration, for a stack of its own.
+    /// arti's configuration, used if this core owns a Tor stack.
     pub(crate) arti: ArtiSettings,
     pub(crate) command: watch::Receiver<RunCommand>,
 }
@@ -54,10 +54,10 @@ const RESTART_WAIT: Duration = Duration::from_secs(1);
 const RESTART_WAIT_MAX: Duration = Duration::from_secs(60);
 /// How often a core that waits for its restart checks whether the process ends.
 const RESTART_POLL: Duration = Duration::from_millis(100);
-/// How often a core without an instance checks whether it is empty.
-const REST_POLL: Duration = Duration::from_secs(1);
-/// A core that ran for this long is started again after the first wait.
-const RAN_WELL: Duration = Duration::from_secs(300);
+/// How often a core without an instance checks whether its thread can end.
+const IDLE_POLL: Duration = Duration::from_secs(1);
+/// After a core has run for this long, its restart wait is reset to [`RESTART_WAIT`].
+const RESTART_WAIT_RESET_AFTER: Duration = Duration::from_secs(300);
 
 /// Why a data core cannot serve and has to be started again.
 #[derive(Debug, thiserror::Error)]
@@ -84,22 +84,23 @@ async fn fault(core: u16) {
 
 /// Serves one service's streams on one core.
 #[derive(Clone)]
-struct ServeByPlane {
+struct StreamProxy {
     plane: Arc<Plane>,
-    /// Has the counters of the streams.
+    /// The instance, which holds the stream counters.
     local: Arc<LocalInstance>,
     /// Counts this core's streams, so that listeners can choose the least busy core.
     handoff: Arc<Handoff>,
     core: usize,
 }
 
-impl ServeStream for ServeByPlane {
+impl ServeStream for StreamProxy {
     fn serve(
         &self,
         instance: usize,
         stream: SessionStream,
     ) -> impl Future<Output = ()> + Send + 'static {
-        let (plane, local) = (Arc::clone(&self.plane), Arc::clone(&self.local));
+        let plane = Arc::clone(&self.plane);
+        let local = Arc::clone(&self.local);
         let live = self.handoff.count(self.core);
         let instance = u16::try_from(instance).unwrap_or(u16::MAX);
         async move {
@@ -115,11 +116,11 @@ impl ServeStream for ServeByPlane {
 }
 
 impl DataCore {
-    /// Start the thread. It first joins `before`, the previous thread of this core.
-    pub(crate) fn spawn(self, before: Option<JoinHandle<()>>) -> std::io::Result<JoinHandle<()>> {
+    /// Start the thread. It first joins `previous`, the previous thread of this core.
+    pub(crate) fn spawn(self, previous: Option<JoinHandle<()>>) -> std::io::Result<JoinHandle<()>> {
         std::thread::Builder::new().name(format!("data-{}", self.number)).spawn(move || {
             // That thread has logged its own panics.
-            let _ = before.map(JoinHandle::join);
+            let _ = previous.map(JoinHandle::join);
             if let Some(Err(error)) = self.cpu.map(pinning::pin_current_thread) {
                 tracing::warn!(core = self.number, "{error}; the core runs unpinned");
                 pinning::unpin_current_thread();
@@ -139,11 +140,11 @@ impl DataCore {
                 if *self.command.borrow() >= RunCommand::Drain {
                     return;
                 }
-                if started.elapsed() >= RAN_WELL {
+                if started.elapsed() >= RESTART_WAIT_RESET_AFTER {
                     wait = RESTART_WAIT;
                 }
-                let again = std::time::Instant::now() + wait;
-                while std::time::Instant::now() < again
+                let restart_at = std::time::Instant::now() + wait;
+                while std::time::Instant::now() < restart_at
                     && *self.command.borrow() < RunCommand::Drain
                 {
                     std::thread::sleep(RESTART_POLL);
@@ -153,7 +154,7 @@ impl DataCore {
         })
     }
 
-    /// Tell every component that this core is down.
+    /// Notify every component that this core is down.
     fn note_down(&self) {
         self.cores.group.leave(CoreId::data(self.number));
         self.listeners.handoff.set_up(usize::from(self.number), false);
@@ -163,7 +164,7 @@ impl DataCore {
         }
     }
 
-    /// Serve until told to stop.
+    /// Serve until the command to stop.
     fn run(&self) -> Result<(), CoreError> {
         self.cores.driver(self.number)?.block_on(async {
             self.cores.group.enter(CoreId::data(self.number));
@@ -172,7 +173,8 @@ impl DataCore {
         })
     }
 
-    /// Run this core's instances until the core is empty; in a drain, serve only open circuits.
+    /// Run this core's instances until the core has no work left; in a drain, serve only open
+    /// circuits.
     async fn serve(&self) -> Result<(), CoreError> {
         let mut command = self.command.clone();
         self.listeners.handoff.set_up(usize::from(self.number), true);
@@ -190,52 +192,52 @@ impl DataCore {
         Ok(())
     }
 
-    /// Run this core's instances whenever it has some. Returns once the core is empty and has
-    /// released its slot.
+    /// Run this core's instances whenever it has some. Returns once the core has no work left and
+    /// has released its thread slot.
     async fn run_while_needed(&self) -> Result<(), CoreError> {
         loop {
             tokio::select! {
                 ended = self.run_instances() => return ended,
-                () = self.loses_its_instances() => {}
+                () = self.wait_for_no_instance() => {}
             }
             tracing::debug!(core = self.number, "the core has no instance any more");
-            self.rest(true);
-            if self.ends_empty().await {
+            self.set_resting(true);
+            if self.wait_until_empty().await {
                 return Ok(());
             }
-            self.rest(false);
+            self.set_resting(false);
         }
     }
 
     /// Wait until this core has no instance. Never returns for a core that serves only listeners or
     /// owns a stack.
-    async fn loses_its_instances(&self) {
-        if self.stays || self.owns_stack() {
+    async fn wait_for_no_instance(&self) {
+        if self.serves_listeners_only || self.owns_stack() {
             return std::future::pending().await;
         }
         let has_none =
-            |all: &Vec<Arc<InstanceEntry>>| !all.iter().any(|one| one.core == self.number);
+            |list: &Vec<Arc<InstanceEntry>>| !list.iter().any(|entry| entry.core == self.number);
         // Cannot fail: `self` holds the sender.
         let _ = self.instances.subscribe().wait_for(has_none).await;
     }
 
-    /// Stop or resume taking new links and listeners' connections.
-    fn rest(&self, rests: bool) {
+    /// A resting core takes no new links and no connections from listeners.
+    fn set_resting(&self, is_resting: bool) {
         let id = CoreId::data(self.number);
-        self.cores.group.set_resting(id, rests);
-        self.listeners.handoff.set_up(usize::from(self.number), !rests);
+        self.cores.group.set_resting(id, is_resting);
+        self.listeners.handoff.set_up(usize::from(self.number), !is_resting);
     }
 
     /// Wait until this core is empty: no link that other cores use, no stream, no listener. Returns
     /// `false` if an instance arrives first.
-    async fn ends_empty(&self) -> bool {
+    async fn wait_until_empty(&self) -> bool {
         let mut empty_before = false;
         loop {
-            let drives = |link: &Arc<LinkRecord>| link.data_core() == Some(self.number);
-            let is_empty = !self.cores.group.links().iter().any(drives)
+            let is_on_this_core = |link: &Arc<LinkRecord>| link.data_core() == Some(self.number);
+            let is_empty = !self.cores.group.links().iter().any(is_on_this_core)
                 && self.listeners.handoff.live(usize::from(self.number)) == 0
                 && self.listeners.all().is_empty();
-            // Twice: a link may have been about to open at the first check.
+            // Require two checks in a row: a link may have been about to open at the first check.
             if is_empty && empty_before && self.slots.give_up(self.number) {
                 return true;
             }
@@ -243,7 +245,7 @@ impl DataCore {
                 return false;
             }
             empty_before = is_empty;
-            runtime::sleep(REST_POLL).await;
+            runtime::sleep(IDLE_POLL).await;
         }
     }
 
@@ -254,23 +256,24 @@ impl DataCore {
         let client = OnionClient::new(&pool, &self.arti)?;
         self.onion_clients.enter(CoreId::data(self.number), client);
         let instances = self.registry.for_each(|service| self.run_service(service, pool.clone()));
-        let apart = async {
+        let maintain_stack = async {
             if self.owns_stack() {
-                let meet = stack.keep_meeting_links();
-                futures::future::join(stack.keep_guards_apart(), meet).await;
+                let check_links = stack.keep_meeting_links();
+                futures::future::join(stack.keep_guards_apart(), check_links).await;
             }
         };
         let replaced = self.stacks.replaced(self.stacks.of_core(self.number), &stack);
         tokio::select! {
-            _ = futures::future::join(instances, apart) => Ok(()),
+            _ = futures::future::join(instances, maintain_stack) => Ok(()),
             () = replaced => Err(CoreError::StackEnded),
         }
     }
 
-    /// Run this core's instances of one service until the service is told to stop.
+    /// Run this core's instances of one service until the service gets the command to stop.
     async fn run_service(&self, service: Arc<ServiceShared>, pool: CircuitPool) {
         let run = |entry: Arc<InstanceEntry>| {
-            let (service, pool) = (Arc::clone(&service), pool.clone());
+            let service = Arc::clone(&service);
+            let pool = pool.clone();
             async move {
                 if entry.core == self.number {
                     self.run_instance(&service, &entry, pool).await;
@@ -292,19 +295,21 @@ impl DataCore {
     ) {
         // The instance has been removed meanwhile.
         let Some(local) = service.service.local_instance_of(entry) else { return };
-        let serve = ServeByPlane {
+        let serve = StreamProxy {
             plane: Arc::clone(&service.plane),
             local: Arc::clone(&local),
             handoff: Arc::clone(&self.listeners.handoff),
             core: usize::from(self.number),
         };
         let mut command = self.command.clone();
-        // After a restart of the core, a service that is published no longer gets no points.
+        // If the core restarts when the service is no longer published, the instance leaves at once
+        // and establishes no introduction points.
         let leave_at = match service.command() {
             RunCommand::Serve => RunCommand::Drain,
             _ => RunCommand::Serve,
         };
-        // Nor does a draining instance. Others keep their points while a descriptor lists them.
+        // The same holds for an instance that already drains. A serving instance keeps its points
+        // for as long as a descriptor lists them.
         let close_at = match entry.stage() {
             Stage::Serves => Stage::Leaves,
             _ => Stage::Drains,
@@ -333,8 +338,8 @@ impl DataCore {
         if !self.owns_stack() {
             return Ok(self.stacks.wait_for(self.stacks.of_core(self.number)).await);
         }
-        // After a restart of the core: the state of the old stack is free once all its users have
-        // dropped it, and they drop it when they see that the stack has left.
+        // After a restart of the core, withdraw the old stack. Its users then drop it, which frees
+        // its state for the new stack.
         self.stacks.leave(self.number);
         let first = self.stacks.wait_for(0).await;
         let leader = self.stacks.plan().leader(self.number);

@@ -1,5 +1,6 @@
-//! The threads of the data cores: one for each core that has an instance, or had one and is not
-//! empty yet. `start` starts the first ones; Turbo starts more as it adds instances.
+//! The threads of the data cores: one thread for each core that has an instance, or still has links
+//! or streams after losing its instances. `start` starts the first threads; Turbo starts more as it
+//! adds instances.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,35 +17,35 @@ use crate::thread_slots::ThreadSlots;
 /// Starts and joins the data cores' threads.
 pub(crate) struct DataCores {
     /// Cloned for each thread.
-    model: DataCore,
-    /// Which CPU each runs on.
+    template: DataCore,
+    /// Assigns a CPU to each data core.
     plan: Plan,
     /// How many CPUs the threads may run on.
     cpus: usize,
     slots: Arc<ThreadSlots>,
-    /// Includes threads that have ended.
+    /// The threads by core number, including threads that have ended.
     threads: Mutex<BTreeMap<u16, JoinHandle<()>>>,
 }
 
 impl DataCores {
-    pub(crate) fn new(model: DataCore, plan: Plan) -> DataCores {
-        let slots = Arc::clone(&model.slots);
+    pub(crate) fn new(template: DataCore, plan: Plan) -> DataCores {
+        let slots = Arc::clone(&template.slots);
         let cpus =
             if plan.is_pinned() { plan.cpus.len() } else { pinning::available_cores().len() };
-        DataCores { model, plan, cpus, slots, threads: Mutex::default() }
+        DataCores { template, plan, cpus, slots, threads: Mutex::default() }
     }
 
     /// Start one thread for each data core of the plan.
     pub(crate) fn start(&self) -> io::Result<()> {
         let mut taken = self.slots.lock();
         for (core, _) in (0..).zip(&self.plan.data) {
-            self.start_one(core)?;
+            self.start_core(core)?;
             taken.insert(core);
         }
         Ok(())
     }
 
-    /// Wait until all threads have ended. The caller has told them to stop.
+    /// Wait until all threads have ended. The caller has commanded them to stop.
     pub(crate) fn join(&self) {
         for (_, thread) in std::mem::take(&mut *self.threads()) {
             // Each data core catches and logs its own panics.
@@ -52,12 +53,13 @@ impl DataCores {
         }
     }
 
-    /// Start the thread of a core; it begins when an earlier one of that core has ended.
-    fn start_one(&self, core: u16) -> io::Result<()> {
+    /// Start the thread of a core. The new thread first waits for the core's previous thread to
+    /// end.
+    fn start_core(&self, core: u16) -> io::Result<()> {
         let mut threads = self.threads();
         let cpu = self.plan.is_pinned().then(|| self.plan.cpu_of(core));
-        let one = DataCore { number: core, cpu, ..self.model.clone() };
-        let thread = one.spawn(threads.remove(&core))?;
+        let data_core = DataCore { number: core, cpu, ..self.template.clone() };
+        let thread = data_core.spawn(threads.remove(&core))?;
         threads.insert(core, thread);
         Ok(())
     }
@@ -74,10 +76,10 @@ impl InstanceThreads for DataCores {
 
     fn add_instance(&self, core: u16) -> Result<u16, AddError> {
         let mut taken = self.slots.lock();
-        let number = self.model.instances.add(core)?;
+        let number = self.template.instances.add(core)?;
         if !taken.contains(&core) {
-            if let Err(error) = self.start_one(core) {
-                self.model.instances.remove(number)?;
+            if let Err(error) = self.start_core(core) {
+                self.template.instances.remove(number)?;
                 return Err(error.into());
             }
             taken.insert(core);

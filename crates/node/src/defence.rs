@@ -17,15 +17,17 @@ pub(crate) async fn watch_outages(components: &Components) {
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;
         let served = components.registry.served();
-        // An added service has the settings from the time of its addition.
-        let current = served.iter().find(|form| !form.is_added).or(served.last());
+        // Prefer the settings of a configured service: a reload does not update an added service.
+        let current = served.iter().find(|shared| !shared.is_added).or(served.last());
         let Some(current) = current else { continue };
-        // A probe's connection is no link before its handshake is over.
+        // A connection counts as a link only after its handshake, which excludes connectivity
+        // probes.
         let links = components.cores.group.links();
         let has_link = links.into_iter().any(|link| link.first_hop().relay.is_some());
-        let established = served.iter().map(|form| form.service.points_established_total()).sum();
+        let established =
+            served.iter().map(|shared| shared.service.points_established_total()).sum();
         let mut counts = ConnectivityCounts { has_link, ..ConnectivityCounts::default() };
-        for locals in served.iter().map(|one| one.service.local_instances()) {
+        for locals in served.iter().map(|shared| shared.service.local_instances()) {
             for local in locals.iter() {
                 counts.built_total += local.counters.rendezvous_total();
                 counts.failed_total += local.counters.rendezvous_failed_total();
@@ -46,8 +48,8 @@ pub(crate) async fn watch_outages(components: &Components) {
     }
 }
 
-/// Finds the end of an outage. A point that has lost its circuit stays listed while it is
-/// established again, so only the count of establishments shows that one answers.
+/// Detects the end of an outage. An introduction point that has lost its circuit stays listed while
+/// it is re-established, so only a rising count of establishments shows that a point works again.
 #[derive(Default)]
 struct Recovery {
     /// When the last link was found closed, and how many points were established until then.

@@ -4,10 +4,12 @@ use rustbalance_config::Service;
 use rustbalance_proxy::config::{BackendAddress, PortConfig, PortTarget};
 use rustbalance_proxy::handler::Handlers;
 
-/// A sentence for each handler that a service names and the program lacks.
+/// Returns an error message for each handler that a service names and the program lacks.
 pub(crate) fn missing_handlers(service: &Service, handlers: &Handlers) -> Vec<String> {
     let backends = |port: &PortConfig| match &port.target {
-        PortTarget::Backends(backends) => backends.iter().map(|it| it.address.clone()).collect(),
+        PortTarget::Backends(backends) => {
+            backends.iter().map(|backend| backend.address.clone()).collect()
+        }
         PortTarget::Hello => Vec::new(),
     };
     let sentence = |backend| match backend {

@@ -1,6 +1,7 @@
 //! Writes each service's onion address to its `hostname_file`, as tor writes `hostname`.
 //!
-//! A file is checked when services come or go, and at each reload. A file is never removed.
+//! A file is checked when services are added or removed, and at each reload. A file is never
+//! removed.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -17,22 +18,23 @@ use crate::limits::HOSTNAME_FILE_BYTES_MAX;
 /// The outcome of the last check. The control core writes it, and the status reads it.
 #[derive(Default)]
 pub(crate) struct HostnameFiles {
-    /// By the name of the service.
+    /// The error message for each service whose file could not be written, by service name.
     errors: Mutex<BTreeMap<String, String>>,
 }
 
 impl HostnameFiles {
-    /// Why the file of this service does not have its address.
+    /// Returns the reason why this service's file could not be written, if the last attempt failed.
     pub(crate) fn error(&self, service: &str) -> Option<String> {
         self.errors.lock().unwrap_or_else(PoisonError::into_inner).get(service).cloned()
     }
 
-    /// Make the files current.
+    /// Write the file of every configured service, and record the errors.
     pub(crate) fn write_all(&self, registry: &ServiceRegistry, extension: &ConfigExtension) {
-        let forms = registry.all_configured();
-        let serving = forms.iter().filter(|form| form.command() == RunCommand::Serve);
-        // Of two forms with one name, the later one stays.
-        let onions: BTreeMap<_, _> = serving.map(|form| (form.name(), &form.onion)).collect();
+        let services = registry.all_configured();
+        let serving = services.iter().filter(|shared| shared.command() == RunCommand::Serve);
+        // During a reload two services may have the same name; the map keeps the newer service.
+        let onions: BTreeMap<_, _> =
+            serving.map(|shared| (shared.name(), &shared.onion)).collect();
         let mut errors = BTreeMap::new();
         for (service, onion) in onions {
             let Some(path) = extension.service(service).hostname_file else { continue };
@@ -55,7 +57,7 @@ fn write(path: &Path, onion: &str) -> io::Result<()> {
     match std::fs::metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(error),
-        Ok(found) if !found.is_file() || found.len() > HOSTNAME_FILE_BYTES_MAX as u64 => {
+        Ok(metadata) if !metadata.is_file() || metadata.len() > HOSTNAME_FILE_BYTES_MAX as u64 => {
             return Err(occupied());
         }
         Ok(_) => match bounded_file::read_text(path, HOSTNAME_FILE_BYTES_MAX)? {

@@ -49,8 +49,8 @@ pub enum LaunchError {
     Failed(String),
 }
 
-/// What [`Launch::start`] or [`Running::apply`] reports without failing. Show it to the operator: a
-/// notice is not logged.
+/// A message from [`Launch::start`] or [`Running::apply`] that is no error. Show it to the
+/// operator: a notice is not logged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
     /// A sentence about something that is probably a mistake, or that takes effect only after a
@@ -79,7 +79,8 @@ pub struct Launch {
 }
 
 impl Launch {
-    /// As [`Launch::new_full`], with the defaults of the keys that `config` cannot carry.
+    /// As [`Launch::new_full`], with default values for the configuration keys that only a
+    /// [`FullConfig`] has.
     pub fn new(config: Config) -> Launch {
         Launch::new_full(config.into())
     }
@@ -113,7 +114,8 @@ impl Launch {
         Launch { handlers, ..self }
     }
 
-    /// Provide bound sockets: a listener with the address of one accepts on it, and binds nothing.
+    /// Provide sockets that are already bound. A listener with the address of such a socket accepts
+    /// on that socket instead of binding its own.
     #[doc(hidden)]
     #[must_use]
     pub fn sockets(self, sockets: PassedSockets) -> Launch {
@@ -166,12 +168,12 @@ impl Launch {
     ///
     /// Returns before anything is published: await [`Running::ready`] for that. Blocks while it
     /// reads files and opens sealed keys. A service without a key gets a new one, unless the
-    /// configuration names the key's file. `tell` receives each [`Notice`] before this returns.
+    /// configuration names the key's file. `notify` receives each [`Notice`] before this returns.
     ///
     /// # Errors
     /// [`LaunchError`]; no service runs then. The checks of the configuration come before the first
     /// write.
-    pub fn start(self, mut tell: impl FnMut(Notice)) -> Result<Running, LaunchError> {
+    pub fn start(self, mut notify: impl FnMut(Notice)) -> Result<Running, LaunchError> {
         let Launch { config, io, handlers, sockets, trim, log_book, take_over, unlocker, .. } =
             self;
         let neighbour = if take_over { Neighbour::Predecessor } else { Neighbour::Absent };
@@ -183,11 +185,12 @@ impl Launch {
         let Ready { arti, keys } = ready.ok_or_else(|| refused(problems))?;
         let cpus = pinning::available_cores().len();
         let in_process = config.turbo.instance_count(cpus) > 0;
-        let (plan, turbo) = (plan(&config), turbo_options(&config));
+        let plan = plan(&config);
+        let turbo = turbo_options(&config);
         let unused = unused_sockets(&sockets, &config);
-        let of_machine = with_auto_counted(&config).machine_warnings(cpus);
-        for warning in of_machine.iter().chain(&plan.warnings).chain(&unused) {
-            tell(Notice::Warning(warning.clone()));
+        let machine_warnings = with_auto_counted(&config).machine_warnings(cpus);
+        for warning in machine_warnings.iter().chain(&plan.warnings).chain(&unused) {
+            notify(Notice::Warning(warning.clone()));
         }
         let daemons = daemons(&config, &plan, turbo).map_err(LaunchError::Config)?;
         let io_falls_back = io != IoChoice::Uring;
@@ -197,7 +200,7 @@ impl Launch {
         let memory_max = config.memory_max.bytes(memory::available_bytes());
         let arti = with_bounded_queues(arti, memory_max);
         let stacks = if in_process { stacks(&config, &plan) } else { 1 };
-        let predecessor = find_predecessor(&config, &arti, stacks, take_over, &mut tell)?;
+        let predecessor = find_predecessor(&config, &arti, stacks, take_over, &mut notify)?;
         let (state_dir, arti) = match &predecessor {
             Some(_) => (StateDir::beside(&config.state_dir), arti.sharing_state()),
             None => (StateDir::take(&config.state_dir), arti),
@@ -207,8 +210,9 @@ impl Launch {
             choice::settle(&config.state_dir, turbo.and_then(|turbo| turbo.chosen));
         }
         let predecessors = predecessor.as_ref().map(admin_handler::served_by);
-        let known = ClosedKeys { unlocker: &unlocker, served: Vec::new(), predecessors };
-        let services = services(&config, keys, &known, &mut tell).map_err(LaunchError::Config)?;
+        let closed_keys = ClosedKeys { unlocker: &unlocker, served: Vec::new(), predecessors };
+        let services =
+            services(&config, keys, &closed_keys, &mut notify).map_err(LaunchError::Config)?;
         let options = Options {
             admin_socket: Some(config.admin_socket()),
             onionbalance_socket: config.onionbalance_socket(),
@@ -243,7 +247,7 @@ impl Launch {
     }
 }
 
-/// Start the threads. The new process of an upgrade serves the old one's added services too.
+/// Start the threads. The new process of an upgrade serves the old process's added services too.
 fn start_threads(
     predecessor: Option<Predecessor>,
     state_dir: StateDir,
@@ -252,14 +256,14 @@ fn start_threads(
     reloads: ReloadQueue,
 ) -> Result<Running, LaunchError> {
     let failed = |error: StartError| LaunchError::Failed(error.to_string());
-    let wrong = |text| LaunchError::Config(vec![text]);
+    let config_error = |text| LaunchError::Config(vec![text]);
     let inherit = |old| admin_handler::inherited_services(old, &config, &options.handlers);
-    let inherited = predecessor.as_ref().map(inherit).transpose().map_err(wrong)?;
+    let inherited = predecessor.as_ref().map(inherit).transpose().map_err(config_error)?;
     let prepared = prepare(state_dir, options, config.extension.clone()).map_err(failed)?;
     let added = &prepared.components.added;
     added.follow(&config);
     added.inherit(inherited.unwrap_or_default()).map_err(|error| {
-        wrong(format!("cannot take over a service that was added at run time: {error}"))
+        config_error(format!("cannot take over a service that was added at run time: {error}"))
     })?;
     let mut running = prepared.start_after(predecessor, reloads).map_err(failed)?;
     running.set_started_with(config);
@@ -303,45 +307,46 @@ pub(crate) fn unused_sockets(sockets: &PassedSockets, config: &Config) -> Vec<St
     sockets.unused(&config.listens).map(sentence).collect()
 }
 
-/// The error for a refused start: the lasting problems, or else the transient ones.
+/// Returns the error for a refused start: the permanent problems if there are any, otherwise the
+/// transient problems.
 fn refused(problems: Vec<StartProblem>) -> LaunchError {
-    let (lasting, now): (Vec<_>, Vec<_>) =
-        problems.into_iter().partition(|one| one.lasts != Lasts::ForNow);
+    let (lasting, transient): (Vec<_>, Vec<_>) =
+        problems.into_iter().partition(|problem| problem.lasts != Lasts::ForNow);
     match lasting.is_empty() {
-        false => LaunchError::Config(lasting.into_iter().map(|one| one.text).collect()),
+        false => LaunchError::Config(lasting.into_iter().map(|problem| problem.text).collect()),
         true => {
-            let texts: Vec<String> = now.into_iter().map(|one| one.text).collect();
+            let texts: Vec<String> = transient.into_iter().map(|problem| problem.text).collect();
             LaunchError::Failed(texts.join("\n"))
         }
     }
 }
 
-/// The old process, if an upgrade was asked for and one runs. Otherwise checks that the admin
-/// socket's path is free.
+/// Returns the old process, if an upgrade was requested and such a process runs. Otherwise checks
+/// that the admin socket's path is free.
 fn find_predecessor(
     config: &Config,
     arti: &ArtiSettings,
     stacks: u16,
     take_over: bool,
-    tell: &mut impl FnMut(Notice),
+    notify: &mut impl FnMut(Notice),
 ) -> Result<Option<Predecessor>, LaunchError> {
-    let wrong = |error| LaunchError::Config(vec![error]);
+    let config_error = |error| LaunchError::Config(vec![error]);
     if take_over {
         let links = link_settings(arti, stacks, &config.turbo.source_addresses);
         let found = admin_handler::find_predecessor(config, links.as_deref());
-        if let Some(predecessor) = found.map_err(wrong)? {
+        if let Some(predecessor) = found.map_err(config_error)? {
             return Ok(Some(predecessor));
         }
-        tell(Notice::Warning("no process to take over from: starting normally".into()));
+        notify(Notice::Warning("no process to take over from: starting normally".into()));
     }
-    admin_handler::check_socket(config).map_err(wrong)?;
+    admin_handler::check_socket(config).map_err(config_error)?;
     Ok(None)
 }
 
 /// The services whose keys come from another node.
 pub(crate) fn from_cluster(config: &Config) -> Vec<FromCluster> {
-    let those = config.services.iter().filter(|service| service.has_clusters_key);
-    those
+    let services = config.services.iter().filter(|service| service.has_clusters_key);
+    services
         .map(|service| FromCluster {
             settings: settings(service),
             ports: service.ports.clone(),
@@ -353,17 +358,17 @@ pub(crate) fn from_cluster(config: &Config) -> Vec<FromCluster> {
         .collect()
 }
 
-/// The options of each service; makes missing keys. Omits services that still wait for keys from
-/// another node.
+/// Returns the options of each service, and generates missing keys. Omits services that still wait
+/// for keys from another node.
 pub(crate) fn services(
     config: &Config,
     found: Vec<Option<Found>>,
-    known: &ClosedKeys<'_>,
-    tell: &mut impl FnMut(Notice),
+    closed_keys: &ClosedKeys<'_>,
+    notify: &mut impl FnMut(Notice),
 ) -> Result<Vec<ServiceOptions>, Vec<String>> {
-    let mut one = |(service, found): (&Service, Option<Found>)| {
+    let mut options_of = |(service, found): (&Service, Option<Found>)| {
         let keys = match found {
-            None if known.has_served_it(config, service) => {
+            None if closed_keys.has_served_it(config, service) => {
                 return Err(vec![format!(
                     "service {:?} has no keys, and the running process may serve it: restore the \
                      key file, or rename the file if the service was renamed; for a new service, \
@@ -372,7 +377,7 @@ pub(crate) fn services(
                 )]);
             }
             None if service.has_clusters_key => {
-                tell(Notice::Warning(format!(
+                notify(Notice::Warning(format!(
                     "service {:?} has no key yet: it comes with `rustbalance cluster join`",
                     service.settings.name
                 )));
@@ -380,13 +385,13 @@ pub(crate) fn services(
             }
             Some(found) => {
                 log_protection(&service.settings.name, found.guard());
-                known.keys(config, service, found).map_err(|error| vec![error])?
+                closed_keys.keys(config, service, found).map_err(|error| vec![error])?
             }
             None => {
                 let path = config.key_file(service);
                 let (key, _) =
                     MasterKey::load_or_create(&path).map_err(|error| vec![error.to_string()])?;
-                tell(Notice::NewKey(path));
+                notify(Notice::NewKey(path));
                 Arc::new(key.into())
             }
         };
@@ -402,10 +407,10 @@ pub(crate) fn services(
             keys,
         }))
     };
-    config.services.iter().zip(found).filter_map(|one_of| one(one_of).transpose()).collect()
+    config.services.iter().zip(found).filter_map(|pair| options_of(pair).transpose()).collect()
 }
 
-/// Log what protects a key; file permissions alone only at debug level.
+/// Log how a key file is protected; at debug level if only its file permissions protect it.
 fn log_protection(service: &str, protection: Option<FileProtection>) {
     match protection {
         None => {}

@@ -1,10 +1,10 @@
 //! Wires the parts of the crate `components` into a process: start, cores, reload, upgrade.
 //!
 //! ```text
-//!   launch --> preflight (checks) --> start --> components (what the threads share)
+//!   launch --> preflight (checks) --> start --> components (shared by the threads)
 //!                                       |-- thread `control`: control_core, admin_handler
 //!                                       '-- threads `data-N`: data_core (instances, proxy)
-//!   running (the handle) --> reload (configured services), added (the others), status
+//!   running (the handle) --> reload (configured services), added (run-time services), status
 //!   admin_handler::upgrade: the upgrade, between an old process and a new one
 //! ```
 //!

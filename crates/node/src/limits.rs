@@ -11,41 +11,46 @@ pub(crate) use rustbalance_types::limits::*;
 /// than a slow client takes to acknowledge a window of cells (20 kB/s: 2.5 s).
 pub const DRAIN_QUIET_MS: u64 = 3_000;
 
-/// A link that sends at most this in [`DRAIN_QUIET_MS`] is quiet: room for some cells of padding,
-/// and less than a client's acknowledgement releases (31 cells and more).
+/// A link counts as quiet if it sends at most this many bytes in [`DRAIN_QUIET_MS`]. That allows a
+/// few padding cells, and is less than one SENDME from a client releases (31 cells or more).
 pub const DRAIN_QUIET_BYTES: u64 = 8 * 600;
 
-/// With `drain_serves_new`: the time for the last clients once no more are taken. A restart is
-/// without service for so long, and a rendezvous with its first answer takes three round trips.
+/// With `drain_serves_new`: how long the last clients are served after the process has stopped
+/// accepting new clients. The service is unavailable for this long in a restart; a rendezvous with
+/// its first response needs three round trips.
 pub(crate) const DRAIN_LAST_CLIENTS_MS: u64 = 2_000;
 
 // Upgrade, in the order of its steps
 
-/// Longest wait of a new process before it opens its first link, for a guard that has just made
-/// many circuits.
+/// Longest wait of a new process before it opens its first link, so that a guard's allowance of new
+/// circuits can refill.
 pub const HANDOVER_REST_MS_MAX: u64 = 15_000;
 
-/// Wait for introduction points of every instance before the old process is asked to let go.
+/// Longest wait for the introduction points of every instance, before the old process is asked to
+/// release the state directory.
 pub const HANDOVER_POINTS_SECONDS_MAX: u64 = 60;
 
-/// From the moment when the old process publishes no more until the new one has to have published.
+/// Longest time from the moment when the old process stops publishing until the new process has
+/// published.
 pub const HANDOVER_PUBLISH_SECONDS_MAX: u64 = 120;
 
 /// Upper bound of the waits for points and for publication, which grow when the guard's rate limit
-/// slows a new process with many circuits to build. Clients' turns take up to 90 s of it.
+/// slows a new process with many circuits to build. Circuits for clients, which share that rate,
+/// account for up to 90 s.
 pub const HANDOVER_SLOW_SECONDS_MAX: u64 = 690;
 
-/// Longest wait of a new process that has published for its remaining uploads, before the old one
-/// drains.
+/// Longest time that a new process waits for its remaining uploads after it has published, before
+/// the old process drains.
 pub const HANDOVER_UPLOADS_SECONDS_MAX: u64 = 60;
 
-/// Longest wait of a new process for the sockets of its links. A stalled link passes later.
+/// Longest wait of a new process for the sockets of its links. A stalled link is handed over later.
 pub const HANDOVER_LINKS_MS_MAX: u64 = 2_000;
 
-/// An old process whose links have closed, and which still runs so much later, goes on.
+/// If the old process still runs this long after an inherited link has closed, the new process
+/// assumes that the old process is not ending, and abandons the upgrade.
 pub const HANDOVER_END_MS_MAX: u64 = 1_000;
 
-/// How often a new process checks for revocations that the old one has not had.
+/// How often a new process checks for revocations that it has not yet sent to the old process.
 pub const REVOCATIONS_POLL_MS: u64 = 100;
 
 /// How late a guard may notice that the links of an ended process are gone.
@@ -58,7 +63,8 @@ const _: () = assert!(
         && HANDOVER_PUBLISH_SECONDS_MAX <= HANDOVER_SLOW_SECONDS_MAX
         && HANDOVER_POINTS_SECONDS_MAX <= HANDOVER_SLOW_SECONDS_MAX
 );
-// The pause is long enough for the reserve to come back while one process asks.
+// `HANDOVER_REST_MS_MAX` is long enough for the guard's reserve of circuits to refill while the old
+// process keeps requesting circuits.
 const _: () = assert!(
     GUARD_CREATES_RESERVE * 1_000 * SHARE_PAUSE_MS_OLD
         <= HANDOVER_REST_MS_MAX * (GUARD_CREATES_PER_SECOND * SHARE_PAUSE_MS_OLD - 1_000)
@@ -70,7 +76,8 @@ const _: () = assert!(
 /// `hsdir_spread_store`).
 pub const HSDIRS_OF_A_SERVICE: u64 = 16;
 
-// Each HSDir of each round of the burst, and of the rounds of a minute after it.
+// The queue of finished uploads has room for every HSDir in each round of a burst, and in the
+// rounds of the following minute.
 const _: () = assert!(
     UPLOADS_ENDED_MAX as u64
         >= HSDIRS_OF_A_SERVICE * (PUBLISH_ROUNDS_BURST + LOSS_ROUNDS_BURST + 3) as u64
@@ -79,8 +86,8 @@ const _: () = assert!(ANSWERS_WAITING_MAX as u64 >= 2 * HSDIRS_OF_A_SERVICE);
 
 // The process
 
-/// How often circuits are closed that a revocation has made due, and how often the old process of
-/// an upgrade reads the client books.
+/// How often the control core checks for circuits of revoked clients to close, and how often the
+/// old process of an upgrade reads the stored client lists.
 pub const DISCONNECT_POLL_MS: u64 = 1_000;
 
 /// Checks in a row that a core has to miss to count as hung. A process that was stopped for a while

@@ -95,7 +95,7 @@ pub(crate) fn check_socket(_: &Config) -> Result<(), String> {
     Ok(())
 }
 
-/// A configuration with a dashboard needs another build.
+/// Returns an error message if the configuration asks for a dashboard, which this build lacks.
 pub(crate) fn dashboard_problem(config: &Config) -> Option<String> {
     let text = "this program was built without a dashboard: take [admin] listen out, or build it \
                 with the feature `admin`";

@@ -22,9 +22,9 @@ use rustbalance_vault::unlock::{KeySource, Unlocker};
 
 /// Everything that [`crate::start`] needs.
 pub struct Options {
-    /// Where state is kept.
+    /// The state directory.
     pub state_dir: PathBuf,
-    /// At least one, unless services wait for keys from the cluster.
+    /// The services: at least one, unless services wait for keys from the cluster.
     pub services: Vec<ServiceOptions>,
     /// The file of each service's keys, by the service's name.
     pub key_files: Vec<(String, KeySource)>,
@@ -36,37 +36,37 @@ pub struct Options {
     pub unlocker: Unlocker,
     /// Backends inside this process.
     pub handlers: Handlers,
-    /// Listeners for clients that other programs bring.
+    /// The sockets on which other programs forward clients to this process.
     pub listens: Vec<ListenConfig>,
-    /// Bound sockets for them, which the caller passes.
+    /// Sockets for `listens` that the caller has already bound.
     pub sockets: PassedSockets,
-    /// What drives the data cores' sockets; see `rustbalance_runtime::driver::choose`.
+    /// The I/O driver of the data cores; see `rustbalance_runtime::driver::choose`.
     pub io: Io,
-    /// Whether a data core for which no ring can be made runs on epoll.
+    /// Whether a data core falls back to epoll if it cannot create an io_uring.
     pub io_falls_back: bool,
     /// How long an idle data core polls before it sleeps.
     pub spin: Duration,
-    /// Which core runs what.
+    /// The assignment of the data cores and the control core to CPUs.
     pub plan: Plan,
-    /// Whether each data core carries an instance of every service at the start; without, data
-    /// cores serve listeners alone.
+    /// Whether each data core carries an instance of every service at the start; if not, data cores
+    /// only serve listeners.
     pub in_process: bool,
     /// The wanted number of instances; `None` where it cannot change.
     pub turbo: Option<TurboOptions>,
-    /// What becomes of an instance that is flooded.
+    /// The settings for detecting and replacing flooded instances.
     pub hydra: Hydra,
     /// C tor daemons that this process runs.
     pub daemons: DaemonOptions,
-    /// Tor stacks, at most one an instance: 1 shares everything.
+    /// The number of Tor stacks, at most one per instance. With 1, all instances share a stack.
     pub stacks: u16,
-    /// Local addresses from which links go out, shared out among the stacks in turn; if empty, the
-    /// kernel chooses.
+    /// The source addresses of links, assigned to the stacks round-robin; if empty, the kernel
+    /// chooses.
     pub source_addresses: Vec<Ipv4Addr>,
     /// Memory that the process may hold.
     pub memory: MemoryBudget,
     /// arti's configuration.
     pub arti: ArtiSettings,
-    /// Where the admin socket is; `None` for none.
+    /// The path of the admin socket, if any.
     pub admin_socket: Option<PathBuf>,
     /// The socket that reports status in OnionBalance's format, if any.
     pub onionbalance_socket: Option<PathBuf>,

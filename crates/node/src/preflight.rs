@@ -1,12 +1,12 @@
 //! The checks before a start: `run` makes them before it writes anything; `check` and `doctor` make
-//! them to say what `run` would say. They start, write and keep open nothing, and connect to no
+//! them to report the same problems. They start, write and keep open nothing, and connect to no
 //! socket: a connection could start the service of a socket unit.
 //!
-//! In stages; each relies on those before it:
+//! The checks run in stages, and each stage relies on the earlier stages:
 //!
 //! ```text
-//!   arti's tables, handlers -> state directory, its files -> keys, who can change it
-//!     -> daemons' files -> a running process -> addresses: of links, of listeners
+//!   arti's tables, handlers -> state directory, its permissions and files -> keys
+//!     -> daemons' files -> an already running process -> addresses of links and listeners
 //! ```
 
 use std::collections::HashMap;
@@ -37,55 +37,56 @@ use crate::{admin_handler, control_socket};
 /// How long a problem lasts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lasts {
-    /// Until the operator changes something: `run` ends with 78.
+    /// Until the operator changes something: `run` exits with status 78.
     Always,
-    /// Transient: another start may succeed, and `run` ends with 1.
+    /// Transient: another start may succeed, and `run` exits with status 1.
     ForNow,
-    /// While the service, which already runs, keeps running. A second `run` ends as for `Always`.
+    /// For as long as another process runs the service. A second `run` exits with status 78.
     Running,
 }
 
-/// What stands in the way of a start.
+/// A problem that prevents a start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StartProblem {
-    /// What was checked, in a word or two.
+    /// The subject of the check, in a word or two.
     pub what: &'static str,
-    /// What is wrong, and what to do.
+    /// A description of the problem and of its remedy.
     pub text: String,
-    /// For how long.
+    /// How long the problem lasts.
     pub lasts: Lasts,
 }
 
-/// What the checks have read, for the start to use.
+/// The settings and keys that the checks have read, for the start to use.
 pub(crate) struct Ready {
     pub(crate) arti: ArtiSettings,
-    /// The keys that are there, one for each service.
+    /// The keys of each service; `None` for a service that has no key yet.
     pub(crate) keys: Vec<Option<Found>>,
 }
 
 /// Whether a start has an old process beside it, as in an upgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Neighbour {
-    /// None.
+    /// No other process is expected.
     Absent,
+    /// An old process runs, and may hold the addresses.
     Predecessor,
 }
 
-/// As [`problems`], without those of the control port, whose keys a `Config` cannot carry.
+/// As [`problems`], without the problems of the control port, whose settings a `Config` lacks.
 pub fn problems_without_control_port(config: &Config) -> Vec<StartProblem> {
     let (handlers, sockets) = (Handlers::default(), PassedSockets::default());
     let (mut problems, _) =
         check(&config.clone().into(), &handlers, &sockets, Neighbour::Absent, &Unlocker::closed());
-    if problems.iter().any(|one| one.lasts == Lasts::Running) {
-        // Their addresses are most likely taken by the running service.
-        problems.retain(|one| ![LISTENER, DASHBOARD].contains(&one.what));
+    if problems.iter().any(|problem| problem.lasts == Lasts::Running) {
+        // The running service most likely holds the listeners' and the dashboard's addresses.
+        problems.retain(|problem| ![LISTENER, DASHBOARD].contains(&problem.what));
     }
     problems.extend(unlock_problem(config));
     problems
 }
 
-/// Everything that would keep the binary from a start with this configuration and without passed
-/// sockets.
+/// Returns every problem that would prevent the binary from starting with this configuration and
+/// without passed sockets.
 pub fn problems(config: &FullConfig) -> Vec<StartProblem> {
     let mut found = problems_without_control_port(config);
     let runs = found.iter().any(|problem| problem.lasts == Lasts::Running);
@@ -94,27 +95,29 @@ pub fn problems(config: &FullConfig) -> Vec<StartProblem> {
     found
 }
 
-/// Why the control port cannot be opened.
+/// Returns the problem that prevents opening the control port, if any.
 pub(crate) fn control_problem(config: &FullConfig, neighbour: Neighbour) -> Option<StartProblem> {
     let error = control_socket::check(config, neighbour == Neighbour::Predecessor).err()?;
     Some(StartProblem { what: "control port", text: error.to_string(), lasts: Lasts::ForNow })
 }
 
-/// Why other nodes could not reach this one now. `None` if `found` shows that the service runs.
+/// Returns a warning if other nodes could not reach this node now. `None` if `found` shows that the
+/// service runs.
 pub fn cluster_warning(config: &Config, found: &[StartProblem]) -> Option<String> {
-    let runs = found.iter().any(|one| one.lasts == Lasts::Running);
+    let runs = found.iter().any(|problem| problem.lasts == Lasts::Running);
     (!runs).then(|| cluster::address_problem(&config.cluster)).flatten()
 }
 
-/// Why the file that `[vault] unlock` names cannot be used, where a key is sealed.
+/// Returns the problem with the file that `[vault] unlock` names, if a sealed key needs that file.
 fn unlock_problem(config: &Config) -> Option<StartProblem> {
     let is_sealed = |source: &KeySource| {
         matches!(Unlocker::closed().load(source), Ok(Found::Sealed(_)))
             && !is_in_memory(source.path())
     };
     // A systemd credential is readable only inside the unit.
-    let unlock = Some(&config.vault.unlock).filter(|it| !matches!(it, Unlock::Credential(_)))?;
-    let sealed = config.services.iter().map(|one| source(config, one)).find(is_sealed)?;
+    let unlock =
+        Some(&config.vault.unlock).filter(|unlock| !matches!(unlock, Unlock::Credential(_)))?;
+    let sealed = config.services.iter().map(|service| source(config, service)).find(is_sealed)?;
     let text = opener(unlock, sealed.path()).err()?.to_string();
     Some(StartProblem { what: KEY, text, lasts: Lasts::Always })
 }
@@ -125,7 +128,7 @@ const SOCKET: &str = "admin socket";
 const LISTENER: &str = "listener";
 const DASHBOARD: &str = "dashboard";
 
-/// Make all checks. Returns the problems, and what the checks have read.
+/// Make all checks. Returns the problems, and the settings and keys that were read.
 pub(crate) fn check(
     config: &FullConfig,
     handlers: &Handlers,
@@ -134,9 +137,9 @@ pub(crate) fn check(
     unlocker: &Unlocker,
 ) -> (Vec<StartProblem>, Option<Ready>) {
     let mut found = Problems::default();
-    let arti = found.all("arti", check_arti(config));
-    found.all("backend", check_handlers(config, handlers));
-    found.all("hydra", check_standby(config));
+    let arti = found.add_all("arti", check_arti(config));
+    found.add_all("backend", check_handlers(config, handlers));
+    found.add_all("hydra", check_standby(config));
     if config.vault.requires_memory && memory::protection() == Protection::Plain {
         let text = "[vault] memory = \"require\", but this process cannot lock memory: raise \
                     the limit (LimitMEMLOCK= of the unit, `ulimit -l`), or write \"auto\"";
@@ -147,9 +150,9 @@ pub(crate) fn check(
         Ok(()) => {
             if let Some(arti) = &arti {
                 let changed = arti.check_state_dir(&config.state_dir);
-                found.all("state_dir", changed.map_err(|error| vec![error.to_string()]));
+                found.add_all("state_dir", changed.map_err(|error| vec![error.to_string()]));
             }
-            found.all::<()>("state_dir", Err(FileProblems::find(config).refusals));
+            found.add_all::<()>("state_dir", Err(FileProblems::find(config).refusals));
             existing_keys(config, unlocker).map_err(|errors| found.0.extend(errors)).ok()
         }
         Err(error) => {
@@ -162,7 +165,7 @@ pub(crate) fn check(
     if let Some(text) = cluster::problem(&config.cluster) {
         found.add("cluster", text, Lasts::Always);
     }
-    found.all::<()>("daemons", Err(daemons::check(config)));
+    found.add_all::<()>("daemons", Err(daemons::check(config)));
     if neighbour == Neighbour::Absent
         && let Some((error, runs)) = admin_handler::socket_problem(config)
     {
@@ -193,8 +196,8 @@ impl Problems {
         self.0.push(StartProblem { what, text, lasts });
     }
 
-    /// Add each error as a lasting problem; returns the value if there is none.
-    fn all<T>(&mut self, what: &'static str, checked: Result<T, Vec<String>>) -> Option<T> {
+    /// Add each error as a lasting problem; returns the value if there is no error.
+    fn add_all<T>(&mut self, what: &'static str, checked: Result<T, Vec<String>>) -> Option<T> {
         let errors = match checked {
             Ok(value) => return Some(value),
             Err(errors) => errors,
@@ -204,10 +207,11 @@ impl Problems {
     }
 }
 
-/// The `[arti]` table; everything that is wrong with it, with its file.
+/// Check the `[arti]` table. Each error message begins with the path of the configuration file.
 fn check_arti(config: &FullConfig) -> Result<ArtiSettings, Vec<String>> {
     let is_native = config.turbo.circuits == CircuitEngine::Native;
-    let (is_single_onion, mut tables) = (config.single_onion().is_some(), config.arti.clone());
+    let is_single_onion = config.single_onion().is_some();
+    let mut tables = config.arti.clone();
     if is_single_onion {
         // Vanguards hide a location, which a single onion service does not keep secret.
         tables.entry("vanguards").or_insert_with(|| toml::toml! { mode = "disabled" }.into());
@@ -227,7 +231,8 @@ pub(crate) fn check_standby(config: &Config) -> Result<(), Vec<String>> {
     if standby == 0 {
         return Ok(());
     }
-    // Only a larger choice counts: `turbo off` must not make the next start fail.
+    // The number chosen with `rustbalance turbo` counts only if it exceeds the configured number:
+    // `turbo off` must not make the next start fail.
     let instances = turbo_options(config)
         .map_or(0, |turbo| turbo.configured.1.count().max(turbo.setting().count()));
     if standby < instances {
@@ -244,7 +249,7 @@ pub(crate) fn check_standby(config: &Config) -> Result<(), Vec<String>> {
 /// and another start then succeeds.
 ///
 /// # Errors
-/// A sentence that names the first that is not.
+/// A sentence that names the first address that cannot be used.
 pub fn check_sources(config: &Config) -> Result<(), String> {
     for source in &config.turbo.source_addresses {
         check_source(*source).map_err(|error| {
@@ -254,10 +259,10 @@ pub fn check_sources(config: &Config) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether every handler that the configuration names is there.
+/// Check that the program provides every handler that the configuration names.
 ///
 /// # Errors
-/// One sentence for each that is not.
+/// One sentence for each missing handler.
 pub fn check_handlers(config: &Config, handlers: &Handlers) -> Result<(), Vec<String>> {
     let services = config.services.iter();
     let missing: Vec<_> =
@@ -265,12 +270,12 @@ pub fn check_handlers(config: &Config, handlers: &Handlers) -> Result<(), Vec<St
     if missing.is_empty() { Ok(()) } else { Err(missing) }
 }
 
-/// The keys of the services that exist already, as `unlocker` reads them. A key that the
-/// configuration names has to exist; any other is made at the first start. Nothing is written.
+/// Read the services' existing keys with `unlocker`. A key that the configuration names has to
+/// exist; any other key is generated at the first start. Nothing is written.
 ///
 /// # Errors
-/// Each key that cannot be used, that two services share, that is gone from a service which has had
-/// one, or that C tor serves to authorized clients only.
+/// A problem for each key that cannot be used, that two services share, that is missing although
+/// its service had a key before, or that C tor serves to authorized clients only.
 pub fn existing_keys(
     config: &Config,
     unlocker: &Unlocker,
@@ -279,16 +284,16 @@ pub fn existing_keys(
     let mut keys = Vec::new();
     let mut owners = HashMap::new();
     for service in &config.services {
-        let mut wrong = |lasts: Lasts, text: String| {
+        let mut fail = |lasts: Lasts, text: String| {
             let text = format!("service {:?}: {text}", service.settings.name);
             errors.push(StartProblem { what: KEY, text, lasts });
         };
         let source = source(config, service);
         if let Some(text) = private_service(config, service, source.path()) {
-            wrong(Lasts::Always, text);
+            fail(Lasts::Always, text);
             continue;
         }
-        clients::problems(config, service).into_iter().for_each(|it| wrong(Lasts::Always, it));
+        clients::problems(config, service).into_iter().for_each(|text| fail(Lasts::Always, text));
         match unlocker.load(&source) {
             Ok(found) => {
                 if let Found::Keys(keys) = &found
@@ -298,40 +303,42 @@ pub fn existing_keys(
                     errors.push(StartProblem { what: "single onion", text, lasts: Lasts::Always });
                     continue;
                 }
-                let own = match &found {
+                let address = match &found {
                     Found::Keys(keys) => Some(keys.onion_address()),
                     Found::Sealed(_) => None,
                 };
-                if let Some(other) = own.and_then(|own| owners.insert(own, &service.settings.name))
+                if let Some(other) =
+                    address.and_then(|address| owners.insert(address, &service.settings.name))
                 {
                     let text = format!(
                         "its key is the one of service {other:?}; give each service a key of its \
                          own"
                     );
-                    wrong(Lasts::Always, text);
+                    fail(Lasts::Always, text);
                 }
-                if service.settings.remotes.iter().any(|remote| Some(remote.address) == own) {
+                if service.settings.remotes.iter().any(|remote| Some(remote.address) == address) {
                     let text = "a [[service.remote]] has the address of the service itself; name \
                                 the instance's own, from the file `hostname` of its \
                                 HiddenServiceDir";
-                    wrong(Lasts::Always, text.to_owned());
+                    fail(Lasts::Always, text.to_owned());
                 }
                 keys.push(Some(found));
             }
             Err(KeyError::Missing { .. }) if service.key_path.is_none() => {
                 match lost_key(config, service) {
-                    Some(text) => wrong(Lasts::Always, text),
+                    Some(text) => fail(Lasts::Always, text),
                     None => keys.push(None),
                 }
             }
-            Err(error) if error.is_locked() => wrong(Lasts::ForNow, error.to_string()),
-            Err(error) => wrong(Lasts::Always, error.to_string()),
+            Err(error) if error.is_locked() => fail(Lasts::ForNow, error.to_string()),
+            Err(error) => fail(Lasts::Always, error.to_string()),
         }
     }
     if errors.is_empty() { Ok(keys) } else { Err(errors) }
 }
 
-/// The refusal for a private service that would become public without the operator's consent.
+/// Returns an error message if a private service would become public without the operator's
+/// consent.
 fn private_service(config: &Config, service: &Service, key: &Path) -> Option<String> {
     if service.is_declared_public || service.settings.clients_directory.is_some() {
         return None;
@@ -348,9 +355,10 @@ fn private_service(config: &Config, service: &Service, key: &Path) -> Option<Str
     ))
 }
 
-/// The refusal to make a new key for a service that, by the state directory, once had an address.
+/// Returns an error message if a service has no key although the state directory shows that it had
+/// an address. A new key would change that address.
 fn lost_key(config: &Config, service: &Service) -> Option<String> {
-    // No key is made for this service: another node sends the one that it had.
+    // No key is made for this service: another node sends the existing key.
     if service.has_clusters_key {
         return None;
     }

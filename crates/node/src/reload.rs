@@ -3,8 +3,8 @@
 //!
 //! A service is identified by its onion address. A changed name or setting starts a second *form*
 //! of the service beside the old one. The new form establishes points and publishes; only then does
-//! the old form close its points. The old form's open streams run to their end. All
-//! forms have the clients of the newest one at once.
+//! the old form close its points. The old form's open streams run to their end. The authorized
+//! clients of the newest form apply to all forms at once.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -53,18 +53,24 @@ impl Running {
         set_services(&self.components.registry, &self.components.change_lock, wanted)
     }
 
-    /// As [`Running::apply_full`], for a process whose keys all have a field in [`Config`].
+    /// As [`Running::apply_full`], for a process whose configuration keys all have a field in
+    /// [`Config`].
     ///
     /// # Errors
-    /// The same. Also while a later key is set, which the change would drop.
-    pub fn apply(&self, config: &Config, tell: impl FnMut(Notice)) -> Result<Changes, LaunchError> {
+    /// As [`Running::apply_full`]. Also fails if the running configuration sets a key that only a
+    /// [`FullConfig`] has, since the change would drop that key.
+    pub fn apply(
+        &self,
+        config: &Config,
+        notify: impl FnMut(Notice),
+    ) -> Result<Changes, LaunchError> {
         let config = FullConfig::from(config.clone());
         if *self.components.extension.borrow() != config.extension {
             let error = "the running configuration has a key that `Config` cannot carry: call \
                          `apply_full` with a `FullConfig`";
             return Err(LaunchError::Config(vec![error.to_owned()]));
         }
-        self.apply_full(&config, tell)
+        self.apply_full(&config, notify)
     }
 
     /// Change to another configuration without a restart, as SIGHUP does for the binary.
@@ -77,7 +83,7 @@ impl Running {
     /// * After a change of name or other settings, the old introduction points stay until new ones
     ///   are published. Open streams are not cut, unless a public service becomes private.
     ///
-    /// Blocks while it reads keys, and returns before anything is published. `tell` receives a
+    /// Blocks while it reads keys, and returns before anything is published. `notify` receives a
     /// [`Notice`] for each new key, and for each changed setting that needs a restart.
     ///
     /// # Errors
@@ -86,7 +92,7 @@ impl Running {
     pub fn apply_full(
         &self,
         config: &FullConfig,
-        mut tell: impl FnMut(Notice),
+        mut notify: impl FnMut(Notice),
     ) -> Result<Changes, LaunchError> {
         if std::path::absolute(&config.state_dir).ok() != std::path::absolute(&self.state_path).ok()
         {
@@ -110,7 +116,7 @@ impl Running {
         let unlocker = self.components.vault.unlocker();
         unlocker.follow(&config.vault.unlock);
         let keys = existing_keys(config, unlocker).map_err(|problems| {
-            LaunchError::Config(problems.into_iter().map(|one| one.text).collect())
+            LaunchError::Config(problems.into_iter().map(|problem| problem.text).collect())
         })?;
         // A running service has lost its key file: a new key would be another address.
         let served = self.services();
@@ -126,37 +132,38 @@ impl Running {
                 )
             })
             .collect();
-        let lost = [lost, self.moved(config, &keys)].concat();
+        let lost = [lost, self.address_changes(config, &keys)].concat();
         if !lost.is_empty() {
             return Err(LaunchError::Config(lost));
         }
         let mut notices = Vec::new();
         let changed = self.change(config, keys, locks, |notice| notices.push(notice));
-        // Without the lock: `tell` may ask for the next change.
-        notices.into_iter().for_each(&mut tell);
+        // Called after the lock is released: `notify` may request the next change.
+        notices.into_iter().for_each(&mut notify);
         let changes = changed?;
         for warning in unused_sockets(self.components.listeners.sockets(), config) {
-            tell(Notice::Warning(warning));
+            notify(Notice::Warning(warning));
         }
         if let Some(before) = &self.started_with {
             for key in restart::differences(before, config) {
                 let text = format!("{key}: the change takes effect after a restart");
-                tell(Notice::Warning(text));
+                notify(Notice::Warning(text));
             }
         }
         Ok(changes)
     }
 
-    /// A sentence for each service whose new credentials are those of another address: most likely
-    /// the wrong file was copied, and the clients of the old address would lose it.
-    fn moved(&self, config: &Config, keys: &[Option<Found>]) -> Vec<String> {
+    /// Returns an error message for each service whose new credentials belong to another address:
+    /// most likely the wrong file was copied, and the clients of the old address would lose the
+    /// service.
+    fn address_changes(&self, config: &Config, keys: &[Option<Found>]) -> Vec<String> {
         let served = self.components.registry.configured();
         let sentence = |(service, keys): (&Service, &Option<Found>)| {
             let Some(Found::Keys(keys)) = keys else { return None };
             if matches!(**keys, ServiceKeys::Master(_)) {
                 return None;
             }
-            let before = served.iter().find(|one| one.name() == service.settings.name)?;
+            let before = served.iter().find(|form| form.name() == service.settings.name)?;
             (before.onion != keys.onion_address().to_string()).then(|| {
                 format!(
                     "service {:?}: its credentials are those of another onion address; give it the \
@@ -168,21 +175,22 @@ impl Running {
         config.services.iter().zip(keys).filter_map(sentence).collect()
     }
 
-    /// The part of [`Running::apply`] that holds the lock; its checks come first. `locks` is the
-    /// vault's count of locks from before `keys` were read.
+    /// The part of [`Running::apply`] that holds the lock; its checks come first. `locks` is how
+    /// often the vault had been locked before `keys` were read.
     fn change(
         &self,
         config: &FullConfig,
         keys: Vec<Option<Found>>,
         locks: u64,
-        mut tell: impl FnMut(Notice),
+        mut notify: impl FnMut(Notice),
     ) -> Result<Changes, LaunchError> {
         let failed = |error: &dyn std::error::Error| LaunchError::Failed(error.to_string());
-        let (registry, listeners) = (&self.components.registry, &self.components.listeners);
+        let registry = &self.components.registry;
+        let listeners = &self.components.listeners;
         let _one_at_a_time = self.components.change_lock.begin().map_err(|error| failed(&error))?;
         let served = self.services();
-        let mut without = config.services.iter().zip(&keys).filter(|(_, keys)| keys.is_none());
-        if without.any(|(service, _)| served.contains(&service.settings.name)) {
+        let mut keyless = config.services.iter().zip(&keys).filter(|(_, keys)| keys.is_none());
+        if keyless.any(|(service, _)| served.contains(&service.settings.name)) {
             // The keys have arrived from another node since the files were read.
             return Err(LaunchError::Failed(
                 "a service's keys have just arrived from another node: try again".into(),
@@ -195,8 +203,10 @@ impl Running {
             return Err(failed(&VaultError::LockedMeanwhile));
         }
         let unlocker = self.components.vault.unlocker();
-        let known = ClosedKeys { unlocker, served: registry.configured(), predecessors: None };
-        let wanted = services(config, keys, &known, &mut tell).map_err(LaunchError::Config)?;
+        let closed_keys =
+            ClosedKeys { unlocker, served: registry.configured(), predecessors: None };
+        let wanted =
+            services(config, keys, &closed_keys, &mut notify).map_err(LaunchError::Config)?;
         let from_cluster = from_cluster(config);
         let added = &self.components.added;
         let ends_all = wanted.is_empty() && from_cluster.is_empty() && added.list().is_empty();
@@ -221,16 +231,16 @@ impl Running {
         let options = turbo_options(config);
         if turbo.engine() != options.map(|options| options.engine) {
             let text = "[turbo] instances: a change from or to 0 takes effect after a restart";
-            tell(Notice::Warning(text.to_owned()));
+            notify(Notice::Warning(text.to_owned()));
         } else if let Some(options) = options {
             turbo.configure(options);
         }
-        let are_beside = turbo.engine() != Some(Engine::Ctor);
-        if are_beside && !self.components.daemons.want(config.ctor.instances) {
+        let has_fixed_daemons = turbo.engine() != Some(Engine::Ctor);
+        if has_fixed_daemons && !self.components.daemons.want(config.ctor.instances) {
             let text = "[ctor] instances: a change from 0 takes effect after a restart";
-            tell(Notice::Warning(text.to_owned()));
+            notify(Notice::Warning(text.to_owned()));
         }
-        // After the services, to which listeners lead.
+        // Listeners change after the services, since they forward clients to the services.
         changes.listeners = listeners.apply(listens).map_err(|error| failed(&error))?;
         listeners.follow_services().map_err(|error| failed(&error))?;
         Ok(changes)
@@ -258,24 +268,26 @@ struct ProxyUpdate {
     circuit_limits: CircuitLimits,
 }
 
-/// Make the registry's services those of `wanted`. The caller holds the lock of [`ChangeLock`].
+/// Change the registry's services to `wanted`. The caller holds the lock of [`ChangeLock`].
 fn change_services(
     registry: &ServiceRegistry,
     wanted: Vec<ServiceOptions>,
 ) -> Result<Changes, ChangeError> {
     let mut changes = Changes::default();
-    let mut all = registry.all_configured();
-    all.retain(|one| one.command() < RunCommand::Drain);
-    let (mut come, mut updates, mut kept) = (Vec::new(), Vec::new(), Vec::new());
+    let mut running = registry.all_configured();
+    running.retain(|form| form.command() < RunCommand::Drain);
+    let mut new_forms = Vec::new();
+    let mut updates = Vec::new();
+    let mut kept_onions = Vec::new();
     let mut keys = Vec::new();
     for options in wanted {
         let name = options.settings.name.clone();
         let onion = options.keys.onion_address().to_string();
         let forms: Vec<Arc<ServiceShared>> =
-            all.iter().filter(|one| one.onion == onion).cloned().collect();
-        kept.push(onion);
-        // All forms of an address share one plane, so new streams on an older form's circuits go to
-        // the new backends.
+            running.iter().filter(|form| form.onion == onion).cloned().collect();
+        kept_onions.push(onion);
+        // All forms of an address share one proxy (`plane`), so new streams on an older form's
+        // circuits go to the new backends.
         let ServiceExtension { tor_line_ports, intro_instances, .. } =
             registry.common().extension.borrow().service(&name);
         updates.extend(forms.last().map(|form| ProxyUpdate {
@@ -285,18 +297,18 @@ fn change_services(
             tor_line_ports,
             circuit_limits: options.circuit_limits.clone(),
         }));
-        let same = |form: &&Arc<ServiceShared>| {
+        let is_unchanged = |form: &&Arc<ServiceShared>| {
             form.service.settings == options.settings && form.intro_instances == intro_instances
         };
         match forms.last() {
-            Some(newest) if same(&newest) => keys.push((Arc::clone(newest), options.keys)),
+            Some(newest) if is_unchanged(&newest) => keys.push((Arc::clone(newest), options.keys)),
             Some(_) => {
                 changes.changed.push(name);
-                come.push(registry.make(options, forms)?);
+                new_forms.push(registry.make(options, forms)?);
             }
             None => {
                 changes.added.push(name);
-                come.push(registry.make(options, forms)?);
+                new_forms.push(registry.make(options, forms)?);
             }
         }
     }
@@ -310,13 +322,13 @@ fn change_services(
         plane.set_ports_and_tor_lines(ports, &tor_line_ports);
         plane.set_circuit_limits(circuit_limits);
     }
-    for gone in all.iter().filter(|one| !kept.contains(&one.onion)) {
+    for gone in running.iter().filter(|form| !kept_onions.contains(&form.onion)) {
         if gone.command() == RunCommand::Serve {
             changes.removed.push(gone.name().to_owned());
         }
         gone.tell(RunCommand::Drain);
     }
-    registry.add(come);
+    registry.add(new_forms);
     registry.erase_removed_points();
     changes.removed.dedup();
     Ok(changes)
@@ -357,12 +369,12 @@ mod tests {
     }
 
     impl Process {
-        /// Serve these from now on.
+        /// Serve the `wanted` services from now on.
         fn set_services(&self, wanted: Vec<ServiceOptions>) -> Result<Changes, ChangeError> {
             set_services(&self.registry, &self.change_lock, wanted)
         }
 
-        /// Its listeners: none yet.
+        /// Returns an empty set of listeners.
         fn listeners(&self, directory: &Path) -> Listeners {
             let daemons = Daemons::new(DaemonOptions::default(), directory, &self.registry);
             let overload = &self.registry.common().overload;
@@ -401,25 +413,25 @@ mod tests {
         };
         assert_eq!(changes.expect("it serves"), expected);
         let all = process.registry.all();
-        let told: Vec<_> = all.iter().map(|one| (one.name(), one.command())).collect();
+        let commands: Vec<_> = all.iter().map(|form| (form.name(), form.command())).collect();
         let serve = RunCommand::Serve;
         let expected = [("a", RunCommand::Drain), ("b", serve), ("a", serve), ("new", serve)];
-        assert_eq!(told, expected);
-        let replaced = all[3].take_own().expect("nobody took it").replaces;
+        assert_eq!(commands, expected);
+        let replaced = all[3].take_own().expect("no publisher runs").replaces;
         assert!(replaced.len() == 1 && Arc::ptr_eq(&replaced[0], &all[1]));
-        // What is known of backends and circuits goes on, and is told once.
+        // The new form shares the state of backends and circuits, which is reported only once.
         assert!(Arc::ptr_eq(&all[3].plane, &all[1].plane));
         assert_eq!(process.registry.with_planes(|_| true).len(), 3);
-        assert_eq!(process.registry.with_planes(|one| one.name() == "new").len(), 1);
-        assert!(all[2].take_own().expect("nobody took it").replaces.is_empty());
+        assert_eq!(process.registry.with_planes(|form| form.name() == "new").len(), 1);
+        assert!(all[2].take_own().expect("no publisher runs").replaces.is_empty());
 
         // Again before the first change has been published: both older forms are replaced.
         let changes = change(vec![options(at, "b", "new", 2)]);
         let expected =
             Changes { changed: names(&["new"]), removed: names(&["a"]), ..Changes::default() };
         assert_eq!(changes.expect("it serves"), expected);
-        let newest = process.registry.all().last().cloned().expect("there is one");
-        assert_eq!(newest.take_own().expect("nobody took it").replaces.len(), 2);
+        let newest = process.registry.all().last().cloned().expect("a form was added");
+        assert_eq!(newest.take_own().expect("no publisher runs").replaces.len(), 2);
     }
 
     #[test]
@@ -439,7 +451,7 @@ mod tests {
         assert_eq!(plane.set_order(&address.to_string(), None, BackendCommand::Maintenance), 1);
         process.set_services(with(4)).expect("it serves");
         let forms = process.registry.all();
-        let forms: Vec<_> = forms.iter().filter(|one| one.name() == "a").collect();
+        let forms: Vec<_> = forms.iter().filter(|form| form.name() == "a").collect();
         assert_eq!(forms.len(), 2);
         assert_eq!(forms[1].plane.status()[0].state, BackendState::Maintenance);
     }
@@ -491,12 +503,13 @@ mod tests {
         let listeners = process(directory.path()).listeners(directory.path());
         let path = directory.path().join("listener.sock");
         let ours = |backlog| listen(BackendAddress::Unix(path.clone()), backlog);
-        let inode = || std::fs::metadata(&path).map(|file| file.ino()).expect("it is there");
+        let inode =
+            || std::fs::metadata(&path).map(|file| file.ino()).expect("the socket exists");
         assert!(listeners.set(&[ours(10)], Occupied::Refuse).expect("the path is free"));
         let before = inode();
         let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("loopback is up");
         let taken = BackendAddress::Tcp(taken.local_addr().expect("it is bound"));
-        // The first has other settings, and could come.
+        // The first listener has changed settings, and could be opened.
         let wanted = [ours(20), listen(taken, 10)];
         listeners.set(&wanted, Occupied::Refuse).expect_err("one is taken");
         assert_eq!(inode(), before);
@@ -521,6 +534,7 @@ mod tests {
         process.command.send_replace(RunCommand::Drain);
         assert!(matches!(refused(vec![options(at, "a", "a", 4)]), ChangeError::Ending));
         let all = process.registry.all();
-        assert_eq!(all.iter().map(|one| one.command()).collect::<Vec<_>>(), [RunCommand::Serve; 2]);
+        let commands: Vec<_> = all.iter().map(|form| form.command()).collect();
+        assert_eq!(commands, [RunCommand::Serve; 2]);
     }
 }

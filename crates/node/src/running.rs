@@ -1,4 +1,4 @@
-//! A handle to a running service: what the binary and an embedding program hold.
+//! The handle with which the binary or an embedding program controls the running services.
 
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
@@ -32,13 +32,14 @@ use crate::status::full_status;
 pub struct Progress {
     /// The state of the first service that is not ready; `Ready` if all are.
     pub state: ServiceState,
-    /// What the start waits for, or why a service is not ready; empty otherwise. For people to
-    /// read: the wording may change.
+    /// The step that the start waits for, or the reason why a service is not ready; empty
+    /// otherwise. For people to read: the wording may change.
     pub text: String,
     /// The onion addresses of the services, in the order of [`Running::services`].
     pub onions: Vec<String>,
     /// Whether all services have been published, so that clients can connect; without a service,
-    /// whether Tor's directory is there. Once set it stays set; `state` shows later trouble.
+    /// whether the Tor directory has been downloaded. Once set it stays set; `state` shows later
+    /// trouble.
     pub ready: bool,
     /// Whether every service is published or waits only for its cluster. Once set it stays set.
     pub stands_by: bool,
@@ -65,7 +66,7 @@ pub struct Running {
     pub(crate) command: watch::Sender<RunCommand>,
     pub(crate) components: Components,
     pub(crate) state_path: PathBuf,
-    /// The configuration that it was started with, if there was one.
+    /// The configuration at the start, if the process was started from a configuration.
     pub(crate) started_with: Option<Box<FullConfig>>,
     /// The control thread; it waits for the data threads.
     pub(crate) control: Option<JoinHandle<()>>,
@@ -82,7 +83,7 @@ impl Running {
         self.started_with = Some(Box::new(config));
     }
 
-    /// A receiver of the current [`Progress`]. Its `changed` and `wait_for` await the next one.
+    /// A receiver of the current [`Progress`]. Its `changed` and `wait_for` await the next update.
     pub fn progress(&self) -> watch::Receiver<Progress> {
         self.progress.clone()
     }
@@ -92,7 +93,7 @@ impl Running {
         full_status(&self.components)
     }
 
-    /// As [`Running::full_status`], without the fields for which [`ProcessStatus`] has no place.
+    /// As [`Running::full_status`], without the fields that [`ProcessStatus`] lacks.
     pub fn status(&self) -> ProcessStatus {
         self.full_status().process
     }
@@ -150,7 +151,7 @@ impl Running {
         self.components.vault.wipe()
     }
 
-    /// Found, join or leave a cluster, as `rustbalance cluster` does.
+    /// Create, join or leave a cluster, as `rustbalance cluster` does.
     #[doc(hidden)]
     pub fn cluster(
         &self,
@@ -164,24 +165,24 @@ impl Running {
     /// keys.
     ///
     /// # Errors
-    /// What the system says.
+    /// The operating system's error.
     #[doc(hidden)]
     pub fn open_keys(&self) -> std::io::Result<Option<OwnedFd>> {
         self.components.vault.hand_over()
     }
 
     /// Replace all virtual ports of the service with this name. Open streams keep their backends.
-    /// The next [`Running::apply`] sets the configuration's ports again; for an added service,
-    /// the next upgrade sets those of its addition.
+    /// The next [`Running::apply`] sets the configuration's ports again; for an added service, the
+    /// next upgrade restores the ports with which it was added.
     ///
     /// # Errors
     /// [`UnknownService`]; nothing has changed then.
     pub fn set_ports(&self, service: &str, ports: Vec<PortConfig>) -> Result<(), UnknownService> {
-        let services = self.components.registry.with_planes(|one| one.name() == service);
+        let services = self.components.registry.with_planes(|shared| shared.name() == service);
         if services.is_empty() {
             return Err(UnknownService(service.to_owned()));
         }
-        services.iter().for_each(|one| one.plane.set_ports(ports.clone()));
+        services.iter().for_each(|shared| shared.plane.set_ports(ports.clone()));
         Ok(())
     }
 
@@ -205,7 +206,8 @@ impl Running {
 
     /// The names of the configured services, oldest first, without those that drain.
     pub fn services(&self) -> Vec<String> {
-        self.components.registry.configured().iter().map(|form| form.name().to_owned()).collect()
+        let services = self.components.registry.configured();
+        services.iter().map(|shared| shared.name().to_owned()).collect()
     }
 
     /// Add a service, which has three introduction points by default and is served on all cores.
@@ -220,7 +222,7 @@ impl Running {
         self.components.added.add(service)
     }
 
-    /// Remove an added service, by its name or address. Open streams go on for the drain time.
+    /// Remove an added service, by its name or address. Open streams are served for the drain time.
     ///
     /// # Errors
     /// [`ServiceError`]; nothing has changed then.
@@ -228,35 +230,37 @@ impl Running {
         self.components.added.remove(service)
     }
 
-    /// The added services, oldest first, with those that an upgrade has brought.
+    /// The added services, oldest first, including services inherited in an upgrade.
     pub fn added_services(&self) -> Vec<AddedService> {
         self.components.added.list()
     }
 
-    /// The thread names of the cores that do not run a task within `patience`. A core that has died
+    /// The thread names of the cores that do not run a task within `timeout`. A core that has died
     /// is not listed: it is restarted.
     #[doc(hidden)]
-    pub async fn stuck_cores(&self, patience: Duration) -> Vec<String> {
-        let asked: Vec<_> = self
+    pub async fn stuck_cores(&self, timeout: Duration) -> Vec<String> {
+        let pings: Vec<_> = self
             .components
             .cores
             .group
             .cores()
             .into_iter()
             .map(|core| {
-                let (tell, told) = oneshot::channel();
+                let (sender, receiver) = oneshot::channel();
                 // A core that ends meanwhile drops the sender, and does not count as stuck.
                 core.spawn(async move {
-                    let _ = tell.send(());
+                    let _ = sender.send(());
                 });
-                (core.id(), told)
+                (core.id(), receiver)
             })
             .collect();
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + timeout;
         let mut stuck = Vec::new();
-        for (core, mut told) in asked {
+        for (core, mut receiver) in pings {
             let left = deadline.saturating_duration_since(Instant::now());
-            if runtime::timeout(left, &mut told).await.is_err() && told.try_recv() == Ok(None) {
+            if runtime::timeout(left, &mut receiver).await.is_err()
+                && receiver.try_recv() == Ok(None)
+            {
                 stuck.push(core.to_string());
             }
         }
@@ -270,12 +274,13 @@ impl Running {
     /// Only the end of the process frees a hung thread, and the library leaves that to the program.
     pub async fn hung_cores(&self, bound: Duration) -> Vec<String> {
         let interval = bound / limits::CORE_HUNG_POLLS;
-        let (mut hung, mut misses) = (Vec::new(), 0);
+        let mut hung = Vec::new();
+        let mut misses = 0;
         loop {
             let stuck = self.stuck_cores(interval).await;
             match misses {
                 0 => hung = stuck,
-                _ => hung.retain(|one| stuck.contains(one)),
+                _ => hung.retain(|name| stuck.contains(name)),
             }
             misses = if hung.is_empty() { 0 } else { misses + 1 };
             if misses >= limits::CORE_HUNG_POLLS {

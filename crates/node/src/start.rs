@@ -64,7 +64,7 @@ pub enum StartError {
     Thread(#[source] std::io::Error),
 }
 
-/// Start serving. Returns at once; what happens is in [`Running::progress`].
+/// Start serving. Returns at once; [`Running::progress`] reports the progress.
 ///
 /// # Errors
 /// [`StartError`]; nothing runs then.
@@ -88,12 +88,12 @@ fn components(
     let sources = u16::try_from(options.source_addresses.len()).unwrap_or(u16::MAX);
     let cores = Arc::new(cores(options, count, stacks));
     let at_start = if options.in_process { at_start } else { 0 };
-    // Cores come with instances.
+    // Turbo may add a data core for each further instance.
     let cores_max = count.max(usize::from(limits::INSTANCES_MAX));
     let instances =
         Arc::new(Instances::new(at_start, u16::try_from(cores_max).unwrap_or(u16::MAX)));
     let change_lock = Arc::new(ChangeLock::new(command.clone()));
-    // Before the services, so that their standby instances are never published.
+    // Hydra is created before the services, so that their standby instances are never published.
     let hydra = Arc::new(Hydra::new(options.hydra, &instances, &cores, &change_lock));
     let registry = registry(state_dir, options, extension, &instances)?;
     let Common { overload, onion_clients, extension, .. } = registry.common().clone();
@@ -102,7 +102,7 @@ fn components(
         Listeners::new(cores_max, options.sockets.clone(), &registry, &daemons, &overload);
     let listeners = Arc::new(listeners);
     let stacks = Arc::new(Stacks::new(GuardPlan::new(stacks, sources), &options.arti));
-    let model = DataCore {
+    let template = DataCore {
         number: 0,
         cpu: None,
         cores: Arc::clone(&cores),
@@ -110,13 +110,13 @@ fn components(
         registry: Arc::clone(&registry),
         instances: Arc::clone(&instances),
         slots: Arc::new(ThreadSlots::new(Arc::clone(&instances))),
-        stays: !options.in_process,
+        serves_listeners_only: !options.in_process,
         listeners: Arc::clone(&listeners),
         onion_clients: Arc::clone(&onion_clients),
         arti: options.arti.clone(),
         command: command.clone(),
     };
-    let data_cores = Arc::new(DataCores::new(model, options.plan.clone()));
+    let data_cores = Arc::new(DataCores::new(template, options.plan.clone()));
     let threads = Arc::clone(&data_cores);
     let path = state_dir.path();
     let turbo = Turbo::new(options.turbo, path, threads, &cores, &daemons, &registry, &change_lock);
@@ -194,7 +194,7 @@ pub(crate) struct PreparedProcess {
     options: Options,
 }
 
-/// The first half of [`start`].
+/// Create the daemons' directories and the components, without starting a thread.
 pub(crate) fn prepare(
     state_dir: StateDir,
     mut options: Options,

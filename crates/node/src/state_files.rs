@@ -1,8 +1,8 @@
 //! Reads the files of the state directory as a start will, for [`crate::preflight`] and for
 //! `rustbalance check`. Writes nothing.
 //!
-//! A file of a later version refuses the start. A damaged file refuses it where the process cannot
-//! run without the file, and is a warning elsewhere.
+//! A file from a later version prevents the start. A damaged file prevents the start if the process
+//! cannot run without it, and causes a warning otherwise.
 
 use std::io;
 use std::path::Path;
@@ -18,39 +18,39 @@ use rustbalance_vault::OnionAddress;
 
 use crate::limits::STATE_FILE_BYTES_MAX;
 
-/// What is wrong with the files, a sentence for each.
+/// The problems with the state files, one sentence for each.
 #[derive(Debug, Default)]
 pub struct FileProblems {
-    /// `run` does not start.
+    /// Problems that prevent `run` from starting.
     pub(crate) refusals: Vec<String>,
-    /// `run` starts without the file's contents.
+    /// Problems with which `run` starts, without the file's contents.
     pub warnings: Vec<String>,
 }
 
 impl FileProblems {
     /// Read every file that a process with this configuration reads, except the services' keys.
     pub fn find(config: &Config) -> FileProblems {
-        let mut found = FileProblems::default();
+        let mut problems = FileProblems::default();
         let state_dir = &config.state_dir;
-        found.note(&choice::path(state_dir), choice::check(state_dir));
+        problems.note(&choice::path(state_dir), choice::check(state_dir));
         for name in ["guards.json", "vanguards.json"] {
-            found.check_guards(&state_dir.join("arti/state/state").join(name));
+            problems.check_guards(&state_dir.join("arti/state/state").join(name));
         }
         for service in &config.services {
-            found.check_service(config, &service.settings.name);
+            problems.check_service(config, &service.settings.name);
         }
         #[cfg(feature = "cluster")]
         if config.cluster.enabled {
-            found.check_node(state_dir);
+            problems.check_node(state_dir);
         }
         #[cfg(feature = "admin")]
         if config.admin.listen.is_some() {
-            found.check_tokens(state_dir);
+            problems.check_tokens(state_dir);
         }
-        found
+        problems
     }
 
-    /// arti does not start with a file of guards or vanguards that is no JSON.
+    /// Check that a file of guards or vanguards is valid JSON, since arti does not start otherwise.
     fn check_guards(&mut self, path: &Path) {
         let Ok(text) = bounded_file::read(path, STATE_FILE_BYTES_MAX) else { return };
         if let Err(error) = serde_json::from_slice::<serde::de::IgnoredAny>(&text) {

@@ -37,7 +37,7 @@ use rustbalance_vault::service::days_left;
 use crate::bootstrap::Bootstrap;
 use crate::components::Components;
 
-/// The status of everything.
+/// Returns the status of the process and of all its services.
 pub(crate) fn full_status(components: &Components) -> FullStatus {
     let served = components.registry.served();
     let mut status = FullStatus::from(process(components, &served));
@@ -53,7 +53,7 @@ pub(crate) fn full_status(components: &Components) -> FullStatus {
 
 /// See [`FullStatus::is_ready`].
 fn is_ready(status: &FullStatus, components: &Components) -> bool {
-    // A node has no added service.
+    // A cluster node has no added service.
     if status.cluster.is_some() {
         return status.process.is_ready();
     }
@@ -64,11 +64,12 @@ fn is_ready(status: &FullStatus, components: &Components) -> bool {
 }
 
 fn process(components: &Components, served: &[Arc<ServiceShared>]) -> ProcessStatus {
-    let skew = served.iter().find_map(|one| one.publisher.borrow().clock_skew_ms);
-    let (turbo_status, cluster) = (components.turbo.status(), components.cluster.status());
+    let skew = served.iter().find_map(|shared| shared.publisher.borrow().clock_skew_ms);
+    let turbo_status = components.turbo.status();
+    let cluster = components.cluster.status();
     let missing_nodes = cluster.as_ref().and_then(ClusterStatus::missing_nodes);
     let network = network(&components.cores, &components.bootstrap, &components.stacks);
-    let (direct, others): (Vec<_>, _) =
+    let (direct, indirect): (Vec<_>, _) =
         components.cores.group.links().into_iter().partition(|link| link.is_direct());
     ProcessStatus {
         pid: std::process::id(),
@@ -87,12 +88,12 @@ fn process(components: &Components, served: &[Arc<ServiceShared>]) -> ProcessSta
         cores: cores(&components.cores),
         memory: components.memory.status(),
         look_ups: look_ups(),
-        links: links(&others, &components.stacks),
+        links: links(&indirect, &components.stacks),
         direct_links: direct.len() as u64,
         daemons: components.daemons.status(),
         services: served
             .iter()
-            .map(|one| service(components, one, missing_nodes.as_ref()))
+            .map(|shared| service(components, shared, missing_nodes.as_ref()))
             .collect(),
         listens: components.listeners.all().iter().map(|listener| listener.status()).collect(),
         cluster,
@@ -103,14 +104,14 @@ fn process(components: &Components, served: &[Arc<ServiceShared>]) -> ProcessSta
 fn network(cores: &Cores, bootstrap: &Bootstrap, stacks: &Stacks) -> NetworkStatus {
     let attempts = cores.group.attempts();
     let (bytes_in_total, bytes_out_total) = cores.group.link_bytes();
-    let up = (0..stacks.count()).filter_map(|number| stacks.get(number));
+    let running_stacks = (0..stacks.count()).filter_map(|number| stacks.get(number));
     let (trouble, next_try) = match bootstrap.trouble() {
         Some((trouble, next_try)) => (Some(trouble), Some(next_try)),
         None if cores.group.links().is_empty() => (unreachable(attempts.failures), None),
         None => (None, None),
     };
     let (mut circuits_closed_total, mut begins_refused_total) = Default::default();
-    for stack in up.clone() {
+    for stack in running_stacks.clone() {
         native::add_counts(&stack, &mut circuits_closed_total, &mut begins_refused_total);
     }
     NetworkStatus {
@@ -122,7 +123,7 @@ fn network(cores: &Cores, bootstrap: &Bootstrap, stacks: &Stacks) -> NetworkStat
         failed_total: attempts.failed_total,
         bytes_in_total,
         bytes_out_total,
-        creates_refused_total: up.map(|stack| stack.creates_refused_total()).sum(),
+        creates_refused_total: running_stacks.map(|stack| stack.creates_refused_total()).sum(),
         guards_last_day: cores.group.guards_last_day() as u64,
     }
 }
@@ -130,8 +131,8 @@ fn network(cores: &Cores, bootstrap: &Bootstrap, stacks: &Stacks) -> NetworkStat
 fn cores(cores: &Cores) -> Vec<CoreStatus> {
     let counts = cores.group.spawn_counts();
     let started = |id| {
-        let mut of_circuits = counts.iter().filter(|count| count.kind == SpawnKind::Circuit);
-        of_circuits.find(|count| count.core == id).map_or(0, |count| count.total)
+        let mut circuit_counts = counts.iter().filter(|count| count.kind == SpawnKind::Circuit);
+        circuit_counts.find(|count| count.core == id).map_or(0, |count| count.total)
     };
     let core = |core: &CoreHandle| CoreStatus {
         core: core.id().data_index(),
@@ -176,8 +177,8 @@ fn links(records: &[Arc<LinkRecord>], stacks: &Stacks) -> Vec<LinkStatus> {
     records.iter().map(link).collect()
 }
 
-/// The state of a service and its reason: what the publisher says, unless the process, its keys,
-/// its backends or the other nodes say worse.
+/// Returns a service's state and the reason: the publisher's state, unless the process, the keys,
+/// the backends or the other nodes have a problem.
 fn state(
     components: &Components,
     shared: &ServiceShared,
@@ -198,11 +199,12 @@ fn state(
         return (state, reason);
     }
     let difference = components.cluster.difference(shared);
-    let all = [advice.or(reason), health::closed_ports(shared), missing_nodes.cloned(), difference];
-    let all: Vec<String> = all.into_iter().flatten().collect();
-    match all.is_empty() {
+    let reasons =
+        [advice.or(reason), health::closed_ports(shared), missing_nodes.cloned(), difference];
+    let reasons: Vec<String> = reasons.into_iter().flatten().collect();
+    match reasons.is_empty() {
         true => (state, None),
-        false => (ServiceState::Degraded, Some(all.join("; "))),
+        false => (ServiceState::Degraded, Some(reasons.join("; "))),
     }
 }
 
@@ -216,13 +218,13 @@ fn service(
     let (state, reason) = state(components, shared, missing_nodes);
     let reasons = reason.into_iter().chain(shared.warning.map(str::to_owned));
     let reason = reasons.reduce(|reason, warning| format!("{reason}; {warning}"));
-    let (locals, externals) =
-        (shared.service.local_instances(), shared.service.external_instances());
-    let found = publisher.verification.as_ref();
-    let held = |state| found.map_or(0, |found| found.count(state));
+    let locals = shared.service.local_instances();
+    let externals = shared.service.external_instances();
+    let check = publisher.verification.as_ref();
+    let held = |state| check.map_or(0, |check| check.count(state));
     let verification = VerificationStatus {
-        checks_total: found.map_or(0, |found| found.number),
-        checked_at: found.map(|found| found.checked_at.clone()),
+        checks_total: check.map_or(0, |check| check.number),
+        checked_at: check.map(|check| check.checked_at.clone()),
         newest: held(HeldState::Newest),
         older: held(HeldState::Older),
         foreign: held(HeldState::Foreign),
@@ -237,16 +239,18 @@ fn service(
     let (published, wanted) = aggregated(&publisher, &shared.service);
     let wanted = wanted + components.cluster.silent_instances(shared);
     let keys = Arc::clone(&shared.keys.borrow());
-    let here = locals.iter().map(|local| InstanceStatus {
+    let local_statuses = locals.iter().map(|local| InstanceStatus {
         baseline_per_second: components.hydra.baseline(shared, local),
         ..instance(&components.cores, &shared.service, local, draining)
     });
     // Other nodes report their own instances.
-    let others = externals.iter().filter(|one| one.config.engine != Engine::Node);
-    let others = others.map(|one| external(one, draining, daemon_listen(components, shared, one)));
-    let mut instances: Vec<InstanceStatus> = here.chain(others).collect();
+    let external_statuses = externals
+        .iter()
+        .filter(|instance| instance.config.engine != Engine::Node)
+        .map(|instance| external(instance, draining, daemon_listen(components, shared, instance)));
+    let mut instances: Vec<InstanceStatus> = local_statuses.chain(external_statuses).collect();
     // Instances that were added at run time have higher numbers than the external ones.
-    instances.sort_by_key(|one| one.id);
+    instances.sort_by_key(|instance| instance.id);
     ServiceStatus {
         name: shared.service.settings.name.clone(),
         onion: shared.onion.clone(),
@@ -270,27 +274,27 @@ fn service(
             relays_today: shared.service.relays_today() as u64,
             ..components.cluster.roulette()
         },
-        clients: shared.service.authorized_clients().map(|all| ClientsStatus {
-            count: all.len() as u64,
-            lines: auth_lines(all.len()) as u64,
+        clients: shared.service.authorized_clients().map(|clients| ClientsStatus {
+            count: clients.len() as u64,
+            lines: auth_lines(clients.len()) as u64,
         }),
         published_by: publisher.by_another.then(|| components.cluster.publisher()).flatten(),
     }
 }
 
 /// The state of a service's keys, with the publisher's reason or the cluster's advice.
-fn vault(keys: &ServiceKeys, told: &KeysStatus, advice: Option<String>) -> VaultStatus {
+fn vault(keys: &ServiceKeys, reported: &KeysStatus, advice: Option<String>) -> VaultStatus {
     VaultStatus {
         kind: keys.kind(),
-        // The publisher begins when there is a directory.
+        // Check the keys themselves: the publisher reports only once there is a Tor directory.
         state: match keys {
             ServiceKeys::Locked(_) => KeysState::Locked,
-            _ => told.state,
+            _ => reported.state,
         },
         memory: keys.protection(),
         until: keys.until().map(rfc3339),
         days_left: keys.until().map(|until| days_left(until, SystemTime::now())),
-        reason: advice.or_else(|| told.reason.clone()),
+        reason: advice.or_else(|| reported.reason.clone()),
     }
 }
 
@@ -303,19 +307,20 @@ fn aggregated(publisher: &PublisherStatus, service: &Service) -> (usize, usize) 
     let externals = service.external_instances();
     let is_named = |external: &Arc<ExternalInstance>| service.names_external(external);
     let externals = || externals.iter().filter(|external| is_named(external));
-    let counts = |local: &&Arc<LocalInstance>| local.role() == Role::Named && named_here;
-    let at = |stage: Stage| {
-        locals.iter().filter(counts).filter(move |local| local.entry.stage() == stage)
+    let is_published = |local: &&Arc<LocalInstance>| local.role() == Role::Named && named_here;
+    let at_stage = |stage: Stage| {
+        locals.iter().filter(is_published).filter(move |local| local.entry.stage() == stage)
     };
     let is_leaving = |instance: usize| {
-        let leaves =
-            |local: &Arc<LocalInstance>| local.entry.stage() != Stage::Serves || !counts(&local);
+        let leaves = |local: &Arc<LocalInstance>| {
+            local.entry.stage() != Stage::Serves || !is_published(&local)
+        };
         locals.iter().any(|local| local.number() == instance && leaves(local))
             || service.external_instances().iter().any(|external| {
                 external.number == instance && (external.leaves() || !is_named(external))
             })
     };
-    // Another node counts as many as it has.
+    // Another node counts with its number of instances.
     let weight = |external: &Arc<ExternalInstance>| match external.config.engine {
         Engine::Node => usize::from(external.config.weight),
         _ => 1,
@@ -323,23 +328,24 @@ fn aggregated(publisher: &PublisherStatus, service: &Service) -> (usize, usize) 
     let count = |instance: usize| {
         externals().find(|external| external.number == instance).map_or(1, weight)
     };
-    let named = |one: &Published| {
-        let all: BTreeSet<usize> = one.named().collect();
-        all.into_iter().filter(|instance| !is_leaving(*instance)).map(count).sum::<usize>()
+    let instances_in = |descriptor: &Published| {
+        let instances: BTreeSet<usize> = descriptor.named().collect();
+        instances.into_iter().filter(|instance| !is_leaving(*instance)).map(count).sum::<usize>()
     };
-    let draining = at(Stage::Drains).count();
+    let draining = at_stage(Stage::Drains).count();
     let published = match publisher.by_another {
         // The publishing node uses the points that this node reports.
         true => {
-            let here = at(Stage::Serves).filter(|local| !local.points().is_empty()).count();
-            let there = externals().filter(|external| !external.points().is_empty());
-            Some(here + there.map(weight).sum::<usize>())
+            let local_count =
+                at_stage(Stage::Serves).filter(|local| !local.points().is_empty()).count();
+            let with_points = externals().filter(|external| !external.points().is_empty());
+            Some(local_count + with_points.map(weight).sum::<usize>())
         }
-        false => publisher.descriptors.iter().map(named).min(),
+        false => publisher.descriptors.iter().map(instances_in).min(),
     };
     let published = published.map_or(0, |published| published + draining);
     let externals = externals().filter(|external| !external.leaves()).map(weight).sum::<usize>();
-    (published, at(Stage::Serves).count() + draining + externals)
+    (published, at_stage(Stage::Serves).count() + draining + externals)
 }
 
 fn instance(
@@ -348,7 +354,8 @@ fn instance(
     local: &LocalInstance,
     draining: bool,
 ) -> InstanceStatus {
-    let (entry, counters) = (&local.entry, &local.counters);
+    let entry = &local.entry;
+    let counters = &local.counters;
     let points = local.points().len() as u64;
     let state = match (draining || local.is_draining(), local.is_alive(), points) {
         (true, _, _) => InstanceState::Draining,
@@ -426,16 +433,16 @@ fn daemon_listen(
         .map(|listener| listener.status())
 }
 
-/// An external instance. Its counters are unknown here, except for the streams of a managed daemon,
-/// which arrive at its listener.
+/// Returns the status of an external instance. Its counters are unknown here, except for the
+/// streams of a managed daemon, which arrive at its listener.
 fn external(
     external: &ExternalInstance,
     draining: bool,
     listen: Option<ListenStatus>,
 ) -> InstanceStatus {
-    let now = external.now();
-    let counted = |of: fn(&ListenStatus) -> u64| listen.as_ref().map(of);
-    let state = match now.state {
+    let report = external.now();
+    let counted = |field: fn(&ListenStatus) -> u64| listen.as_ref().map(field);
+    let state = match report.state {
         _ if draining || external.leaves() => InstanceState::Draining,
         ExternalState::Starting => InstanceState::Starting,
         ExternalState::Serving => InstanceState::Serving,
@@ -447,14 +454,14 @@ fn external(
         engine: external.config.engine,
         core: None,
         state,
-        intro_points: now.points.len() as u64,
+        intro_points: report.points.len() as u64,
         role: None,
         baseline_per_second: None,
         name: Some(external.config.label.clone()),
         address: external.config.address.clone(),
-        reason: now.reason,
-        received_at: now.received_at.map(rfc3339),
-        changed_at: now.changed_at.map(rfc3339),
+        reason: report.reason,
+        received_at: report.received_at.map(rfc3339),
+        changed_at: report.changed_at.map(rfc3339),
         introductions_total: None,
         unnamed_introductions_total: None,
         rendezvous_open: None,
@@ -483,16 +490,16 @@ fn external(
     }
 }
 
-pub(crate) fn descriptor(one: &Published) -> DescriptorStatus {
+pub(crate) fn descriptor(published: &Published) -> DescriptorStatus {
     DescriptorStatus {
-        period: one.period,
-        revision: one.revision,
-        variants: one.variants.len() as u64,
-        intro_points: one.intro_points as u64,
-        size_bytes: one.size_bytes as u64,
-        hsdirs_ok: one.hsdirs_ok as u64,
-        hsdirs_total: one.hsdirs_total as u64,
-        published_at: rfc3339(one.published_at),
-        replaced_at: one.replaced_at.map(rfc3339),
+        period: published.period,
+        revision: published.revision,
+        variants: published.variants.len() as u64,
+        intro_points: published.intro_points as u64,
+        size_bytes: published.size_bytes as u64,
+        hsdirs_ok: published.hsdirs_ok as u64,
+        hsdirs_total: published.hsdirs_total as u64,
+        published_at: rfc3339(published.published_at),
+        replaced_at: published.replaced_at.map(rfc3339),
     }
 }

@@ -1,5 +1,5 @@
-//! The released shapes of functions and methods that have changed since. Rust allows methods only
-//! in the crate of their type.
+//! Keeps the released names and signatures of functions and methods that have since changed. They
+//! are in this crate because Rust allows inherent methods only in the crate of their type.
 
 use std::num::NonZeroU8;
 use std::sync::Arc;
@@ -47,7 +47,7 @@ impl Instances {
 
 #[doc(hidden)]
 impl Service {
-    /// A service with so many instances of its own. Tests call it too.
+    /// Create a service with its own list of `instances` instances. Tests call it too.
     pub fn new(
         settings: ServiceSettings,
         instances: usize,
@@ -81,8 +81,9 @@ impl Service {
     }
 }
 
-/// Released methods of `Service` that are the table's. `Deref` does not serve `Service::name(..)`.
-macro_rules! of_table {
+/// Forwards released methods of `Service` to its instance table. `Deref` is not enough, since it
+/// does not apply to calls of the form `Service::name(..)`.
+macro_rules! forward_to_table {
     ($($method:ident($($name:ident: $argument:ty),*) $(-> $result:ty)?;)*) => {
         #[doc(hidden)]
         impl Service {
@@ -95,7 +96,7 @@ macro_rules! of_table {
     };
 }
 
-of_table! {
+forward_to_table! {
     close_circuit(circuit: CircuitId) -> bool;
     close_circuits();
     has_circuit(circuit: CircuitId) -> bool;
@@ -117,7 +118,7 @@ of_table! {
     set_roles(roles: &[(Arc<LocalInstance>, Role)]);
 }
 
-/// Methods under their released names: `old = new(arguments) -> result;`.
+/// Defines deprecated methods that forward to their new names: `old = new(arguments) -> result;`.
 macro_rules! renamed {
     ($type:ty: $($old:ident = $new:ident($($name:ident: $argument:ty),*) $(-> $result:ty)?;)*) => {
         #[doc(hidden)]

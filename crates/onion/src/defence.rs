@@ -1,7 +1,7 @@
-//! The checks of the vanguards add-on against guard discovery, and what they have found.
+//! The checks of the vanguards add-on against guard discovery, and the counts of their findings.
 //!
-//! One [`Defence`] serves all services of a process, since they have the same guards. The check for
-//! dropped cells is the circuit engine's own.
+//! One [`Defence`] serves all services of a process, since they have the same guards. The circuit
+//! engine itself checks for dropped cells.
 
 pub mod outages;
 mod rendezvous_uses;
@@ -18,26 +18,27 @@ use self::rendezvous_uses::RendezvousUses;
 use crate::limits;
 use crate::open_circuits::now_ms;
 
-/// What a check has found.
+/// A suspicious event that a check has detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DefenceFinding {
     /// A client has named an overused rendezvous point.
     RendezvousPoint,
     /// An HSDir's answer was too large.
     HsdirBytes,
-    /// A client's circuit has carried too much.
+    /// A client's circuit has carried too many bytes.
     CircuitBytes,
     /// A client's circuit was too old.
     CircuitAge,
-    /// No link was open for too long.
+    /// The process has had no open link for too long.
     NoLink,
     /// All clients' circuits have failed for too long.
     CircuitsFailing,
-    /// Most circuits through one guard have failed behind it.
+    /// Most circuits through one guard have failed at a later hop.
     PathBias,
 }
 
-/// By [`DefenceFinding`]: the name in the status, and the warning. No warning names a relay.
+/// The name in the status and the warning text, indexed by [`DefenceFinding`]. No warning names a
+/// relay.
 const FINDINGS: [(&str, &str); 7] = [
     (
         "rendezvous_point",
@@ -63,7 +64,8 @@ const FINDINGS: [(&str, &str); 7] = [
     ),
 ];
 
-/// The causes for which the circuit engine closes a circuit at a cell without a use.
+/// The causes for which the circuit engine closes a circuit that count as a dropped (invalid or
+/// unexpected) cell.
 const DROPPED_CELL_CAUSES: [&str; 6] =
     ["digest", "unexpected", "no_stream", "sendme", "xon_xoff", "window"];
 
@@ -72,16 +74,17 @@ const DROPPED_CELL_CAUSES: [&str; 6] =
 pub struct Defence {
     /// How often clients have named each rendezvous point. Locked once for each client.
     uses: Mutex<RendezvousUses>,
-    /// By [`DefenceFinding`]: how often it was found.
+    /// The number of findings, indexed by [`DefenceFinding`].
     totals: [AtomicU64; FINDINGS.len()],
-    /// By [`DefenceFinding`]: the uptime before which the log does not warn again.
+    /// The uptime before which a warning is not repeated, indexed by [`DefenceFinding`].
     quiet_until_ms: [AtomicU64; FINDINGS.len()],
 }
 
 impl Defence {
     /// Count a finding, and warn of it unless that was done a short while ago.
     pub fn note(&self, finding: DefenceFinding) {
-        let (index, now) = (finding as usize, now_ms());
+        let index = finding as usize;
+        let now = now_ms();
         let total = self.totals[index].fetch_add(1, Relaxed) + 1;
         let next = |until| (until <= now).then_some(now + limits::DEFENCE_WARNING_SECONDS * 1000);
         if self.quiet_until_ms[index].fetch_update(Relaxed, Relaxed, next).is_ok() {
@@ -89,12 +92,14 @@ impl Defence {
         }
     }
 
-    /// The findings by check, with the dropped cells among the circuits that the engine `closed`.
+    /// Returns the number of findings of each check. `closed` has the engine's counts of closed
+    /// circuits by cause, from which `dropped_cell` is summed.
     pub fn totals(&self, closed: &BTreeMap<String, u64>) -> BTreeMap<String, u64> {
         let dropped = DROPPED_CELL_CAUSES.iter().filter_map(|cause| closed.get(*cause)).sum();
-        let own = FINDINGS.iter().zip(&self.totals);
-        let own = own.map(|((name, _), total)| ((*name).to_owned(), total.load(Relaxed)));
-        own.chain([("dropped_cell".to_owned(), dropped)]).collect()
+        let findings = FINDINGS.iter().zip(&self.totals);
+        let findings =
+            findings.map(|((name, _), total)| ((*name).to_owned(), total.load(Relaxed)));
+        findings.chain([("dropped_cell".to_owned(), dropped)]).collect()
     }
 
     /// Count a client's rendezvous point; returns whether the point is overused.
@@ -116,16 +121,16 @@ pub(crate) struct CircuitBudget {
 }
 
 impl CircuitBudget {
-    /// A budget of so many bytes; `None` for 0, which is no bound.
+    /// Returns a budget of `bytes` bytes, or `None` for 0, which means unlimited.
     pub(crate) fn new(bytes: u64, defence: &Arc<Defence>) -> Option<Arc<CircuitBudget>> {
         let budget = || CircuitBudget { left: bytes.into(), defence: Arc::clone(defence) };
         (bytes > 0).then(|| Arc::new(budget()))
     }
 
-    /// Take bytes out of the budget; returns `true`, once, when they have used it up.
+    /// Subtract `bytes` from the budget. Returns `true` only for the call that exhausts it.
     pub(crate) fn spend(&self, bytes: usize) -> bool {
-        let less = |left: u64| (left > 0).then(|| left.saturating_sub(bytes as u64));
-        let before = self.left.fetch_update(Relaxed, Relaxed, less);
+        let subtract = |left: u64| (left > 0).then(|| left.saturating_sub(bytes as u64));
+        let before = self.left.fetch_update(Relaxed, Relaxed, subtract);
         let is_used_up = before.is_ok_and(|left| left <= bytes as u64);
         if is_used_up {
             self.defence.note(DefenceFinding::CircuitBytes);
@@ -142,7 +147,7 @@ mod tests {
     fn a_budget_ends_once_and_dropped_cells_are_summed_from_the_engines_causes() {
         let defence = Arc::new(Defence::default());
         assert!(CircuitBudget::new(0, &defence).is_none());
-        let budget = CircuitBudget::new(1000, &defence).expect("it is a bound");
+        let budget = CircuitBudget::new(1000, &defence).expect("the limit is not 0");
         assert_eq!([999, 0, 1, 500].map(|bytes| budget.spend(bytes)), [false, false, true, false]);
         let closed = [("digest", 2), ("sendme", 3), ("destroyed", 90)];
         let totals = defence.totals(&closed.map(|(name, count)| (name.to_owned(), count)).into());

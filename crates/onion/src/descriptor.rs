@@ -1,7 +1,7 @@
 //! Builds and signs the descriptor.
 //!
 //! The signing key and its certificate by the blinded key are the period's credentials, which the
-//! vault provides; the signing key is the same for all descriptors of a period, as C tor's. arti's
+//! vault provides; the signing key is the same for all descriptors of a period, as in C tor. arti's
 //! builder makes the points' certificates from their public keys. A descriptor names at most
 //! [`limits::INTRO_POINTS_MAX`] points: C tor clients reject the whole descriptor above that, and
 //! arti's builder does not check it. See rend-spec-v3, section 2.4.
@@ -43,9 +43,9 @@ pub enum DescriptorError {
     /// More points than clients accept.
     #[error("{count} introduction points are more than the {max} that clients accept")]
     TooManyPoints {
-        /// How many there were.
+        /// The number of points.
         count: usize,
-        /// How many there may be.
+        /// The maximum number of points.
         max: u8,
     },
     /// There are no credentials for the period.
@@ -60,22 +60,22 @@ pub enum DescriptorError {
     /// The document is larger than clients should have to fetch, or than HSDirs accept.
     #[error("a descriptor with {points} points has {bytes} bytes; the limit is {max}")]
     TooLarge {
-        /// Introduction points in it.
+        /// The number of introduction points in the descriptor.
         points: usize,
-        /// Its size.
+        /// The descriptor's size.
         bytes: usize,
-        /// The size that it may have.
+        /// The maximum size in bytes.
         max: usize,
     },
 }
 
-/// The features that a descriptor offers its clients: those that every instance with points in it
-/// supports. The instance table makes it once for a round; it is the same for all of the round's
-/// documents.
+/// The features that a descriptor offers its clients. A feature is offered only if every instance
+/// with points in the descriptor supports it. The instance table computes the offer once for all
+/// descriptors of a round.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Offer {
-    /// Congestion control with this `cc_sendme_inc`; `None`: an instance has none, or another
-    /// value.
+    /// The `cc_sendme_inc` of congestion control; `None` if an instance lacks congestion control or
+    /// uses another value.
     pub congestion_control: Option<u8>,
 }
 
@@ -84,7 +84,7 @@ pub struct Offer {
 pub struct DescriptorTerms<'a> {
     /// The features that the instances support.
     pub(crate) offer: &'a Offer,
-    /// The clients that can read them; `None` for everybody.
+    /// The authorized clients; `None` for a public service.
     pub(crate) clients: Option<&'a [ClientKey]>,
     pub(crate) is_single_onion: bool,
 }
@@ -141,8 +141,8 @@ impl Descriptor {
     }
 }
 
-/// The largest size of a descriptor with so many points: what HSDirs accept, and, up to the default
-/// number of points, also what clients with the vanguards add-on accept.
+/// Returns the maximum size in bytes of a descriptor with `points` points: the HSDirs' limit and,
+/// up to the default number of points, also the limit of clients with the vanguards add-on.
 fn size_max(points: usize, params: &NetParameters) -> usize {
     let accepted = usize::try_from(params.hsdir_max_desc_size.get()).unwrap_or(usize::MAX);
     match points <= usize::from(limits::INTRO_POINTS_DEFAULT) {
@@ -151,15 +151,15 @@ fn size_max(points: usize, params: &NetParameters) -> usize {
     }
 }
 
-/// A point's unique name: the key under which its relay knows it.
+/// Returns a point's unique identifier: the authentication key under which its relay knows it.
 pub(crate) fn point_name(point: &IntroPointDesc) -> [u8; 32] {
     let key: &tor_llcrypto::pk::ed25519::PublicKey = point.ipt_sid_key().as_ref();
     *key.as_bytes()
 }
 
-/// The points in the order of their keys: the order tells nothing about instances, and does not
-/// change while the points do not.
-fn shuffled(points: &[(usize, IntroPointDesc)]) -> Vec<IntroPointDesc> {
+/// Returns the points sorted by their keys. This order reveals nothing about instances, and is
+/// stable while the points stay the same.
+fn sorted_by_key(points: &[(usize, IntroPointDesc)]) -> Vec<IntroPointDesc> {
     let mut points: Vec<IntroPointDesc> = points.iter().map(|(_, point)| point.clone()).collect();
     points.sort_by_cached_key(point_name);
     points
@@ -171,8 +171,8 @@ fn line_keys(
     credentials: &PeriodCredentials,
     rng: &mut dyn CryptoRng,
 ) -> Vec<curve25519::PublicKey> {
-    let own = *client_keypair(credentials.reader_key()).public().as_bytes();
-    let mut keys: Vec<[u8; 32]> = clients.iter().map(|key| key.0).chain([own]).collect();
+    let own_key = *client_keypair(credentials.reader_key()).public().as_bytes();
+    let mut keys: Vec<[u8; 32]> = clients.iter().map(|key| key.0).chain([own_key]).collect();
     keys.resize_with(keys.len().next_multiple_of(limits::AUTH_LINES_MULTIPLE), || rng.random());
     keys.shuffle(rng);
     keys.into_iter().map(curve25519::PublicKey::from).collect()
@@ -199,7 +199,7 @@ pub fn build<'a>(
         return Err(DescriptorError::TooManyPoints { count, max: limits::INTRO_POINTS_MAX });
     }
     let credentials = period.credentials.as_ref().map_err(NoCredentials::clone)?;
-    let points = shuffled(points);
+    let points = sorted_by_key(points);
     let expiry = now + Duration::from_secs(limits::DESCRIPTOR_CERT_LIFETIME_SECONDS);
     let line_keys = clients.map(|clients| line_keys(clients, credentials, rng));
     let builder = HsDescBuilder::default()
@@ -219,10 +219,11 @@ pub fn build<'a>(
         .auth_clients(line_keys.as_deref())
         // No limit here: the size is checked below, with an error that says what to do.
         .max_generated_len(usize::MAX);
-    let text = sign_with(builder, period.puzzle.as_ref(), |whole| whole.build_sign(&mut rng))
+    let text = sign_with(builder, period.puzzle.as_ref(), |builder| builder.build_sign(&mut rng))
         .map_err(|error| DescriptorError::Encode(error.to_string()))?;
     let (text, max) = match clients {
-        // Their lines take room that fewer points would not give back.
+        // Only the HSDirs' limit applies: fewer points would not make up for the size of the
+        // `auth-client` lines.
         Some(_) => (Some(text), size_max(usize::MAX, params)),
         None => {
             let signing = credentials.signing_key();
@@ -239,7 +240,8 @@ pub fn build<'a>(
     Ok(Descriptor { text: text.into() })
 }
 
-/// The first four bytes of a point's key. Two equal ones only keep a point open for longer.
+/// Returns the first four bytes of a point's key. A collision is harmless: it only keeps a point
+/// open for longer.
 pub(crate) fn short_name(key: &HsIntroPtSessionIdKey) -> u32 {
     let [a, b, c, d, ..] = *key.as_bytes();
     u32::from_be_bytes([a, b, c, d])

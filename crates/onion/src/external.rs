@@ -1,17 +1,18 @@
 //! Instances that are not in this process: a C tor daemon that this process runs, a remote instance
-//! whose descriptor this process fetches, or those of another node of the cluster. Their
+//! whose descriptor this process fetches, or the instances of another node of the cluster. Their
 //! introduction points go into the same descriptor.
 //!
 //! ```text
-//!              points                 none any more, or none that is fresh
+//!              points                 no points left, or only stale points
 //!   starting ----------> serving ----------------------------------------> failed
-//!                          ^  |  told to leave                               |
+//!                          ^  |  commanded to leave                          |
 //!                          |  '----------------> draining                    |
 //!                          '-------------------------------------------------'
 //! ```
 //!
 //! `components` (daemons, cluster) and [`self::remote`] report the points, on the control core, to
-//! the service's [table](crate::table), which wakes the publisher; status reads.
+//! the service's [table](crate::table), which wakes the publisher. The status also reads that
+//! table.
 
 pub mod foreign;
 pub mod managed;

@@ -1,4 +1,4 @@
-//! Entries of the fuzz targets for what clients, other publishers and other nodes write.
+//! Entry points of the fuzz targets for input from clients, other publishers and other nodes.
 //!
 //! Called by `fuzz/` and by the tests that replay its corpora. Each entry panics when an invariant
 //! is broken, and returns whether the input was accepted. No entry opens a socket or a file.
@@ -37,6 +37,7 @@ use crate::rendezvous_request::handshake::ClientHandshake;
 /// The bytes by which a proof of work names the service's seed.
 const SEED_HEAD: [u8; 4] = *b"seed";
 
+/// The position of a request's age, in milliseconds, in an encoded referral.
 const AGE_BYTES: std::ops::Range<usize> = 21..25;
 
 /// A service with a fixed key at a fixed time, and a directory of forty relays.
@@ -46,17 +47,20 @@ struct FuzzedService {
     keys: PeriodKeys,
     pow: PowDefence,
     netdir: NetDir,
-    /// The same directory, as an introduction asks for it.
+    /// The same directory behind the provider interface, which the check of a rendezvous point
+    /// needs.
     provider: TestNetDirProvider,
     /// A time in the period.
     now: SystemTime,
 }
 
 static SERVICE: LazyLock<FuzzedService> = LazyLock::new(|| {
-    let (header, prefix) = (b"== ed25519v1-secret: type0 ==\0\0\0", Vec::from_iter(0..32));
+    let header = b"== ed25519v1-secret: type0 ==\0\0\0";
+    let prefix = Vec::from_iter(0..32);
     let master = MasterKey::from_tor_file_bytes(&[&header[..], &[0x40; 32], &prefix].concat());
     let master = master.expect("the scalar is clamped");
-    let (address, day) = (master.onion_address(), 20_000);
+    let address = master.onion_address();
+    let day = 20_000;
     let period = TimePeriod::from_parts(1440, day, 12 * 3600);
     let keys = PeriodKeys::derive(&master.into(), period).expect("the key can be blinded");
     let pow = PowDefence::with_seed(&keys, SEED_HEAD).expect("a master key has credentials");
@@ -66,7 +70,8 @@ static SERVICE: LazyLock<FuzzedService> = LazyLock::new(|| {
     FuzzedService { address, keys, pow, netdir, provider, now }
 });
 
-/// The plaintext of an INTRODUCE2, at a service with proof of work and at a lenient one.
+/// Fuzz the plaintext of an INTRODUCE2: its proof of work, and its rendezvous point both with local
+/// addresses refused (strict) and allowed (lenient).
 pub fn introduction(data: &[u8]) -> bool {
     let FuzzedService { pow, netdir, provider, .. } = &*SERVICE;
     let read = |plaintext: &[u8]| {
@@ -77,20 +82,20 @@ pub fn introduction(data: &[u8]) -> bool {
         _ = pow.admit(&payload);
         assert_eq!(pow.status().verified_total, 0, "an effort counts without a solved puzzle");
     }
-    let Some(wish) = read(data) else { return false };
+    let Some(request) = read(data) else { return false };
     let padded = read(&[data, &[0; 64]].concat()).expect("padding changes nothing");
-    assert_eq!([wish.cookie, padded.cookie].map(<[u8; 20]>::from), [&data[..20]; 2]);
-    assert_eq!(wish.congestion_control, padded.congestion_control);
-    assert_eq!(wish.point.specifiers, padded.point.specifiers);
+    assert_eq!([request.cookie, padded.cookie].map(<[u8; 20]>::from), [&data[..20]; 2]);
+    assert_eq!(request.congestion_control, padded.congestion_control);
+    assert_eq!(request.point.specifiers, padded.point.specifiers);
     let [strict, lenient] =
-        [false, true].map(|allows| accept::check_point(&wish.point, provider, allows).is_ok());
+        [false, true].map(|allows| accept::check_point(&request.point, provider, allows).is_ok());
     assert!(lenient || !strict, "only the stricter service accepts the message");
-    assert!(!lenient || *wish.point.ntor_key.as_bytes() != [0; 32]);
+    assert!(!lenient || *request.point.ntor_key.as_bytes() != [0; 32]);
     if !strict {
         return false;
     }
-    let target =
-        netdir.circ_target_from_verbatim_linkspecs(&wish.point.specifiers, &wish.point.ntor_key);
+    let target = netdir
+        .circ_target_from_verbatim_linkspecs(&request.point.specifiers, &request.point.ntor_key);
     let target = target.expect("a circuit can end at an accepted point");
     assert!(target.has_any_identity());
     // No relay of the directory is at a loopback address.
@@ -98,7 +103,8 @@ pub fn introduction(data: &[u8]) -> bool {
     true
 }
 
-/// A descriptor: once as an HSDir may forge it, and once with the author's signatures.
+/// Fuzz the descriptor readers: first with the input as an HSDir's forgery, then with the input
+/// signed by the descriptor's author.
 pub fn descriptor(data: &[u8]) -> bool {
     let FuzzedService { keys, now, .. } = &*SERVICE;
     let forged = String::from_utf8_lossy(data);
@@ -127,22 +133,24 @@ pub fn descriptor(data: &[u8]) -> bool {
     true
 }
 
-/// A client that another node refers: as its text, and as the bytes that the text encodes.
+/// Fuzz a referral (a client's request that another node passes on): as text, and as the bytes that
+/// the text encodes.
 pub fn referral(data: &[u8]) -> bool {
     accepts_either_form(data, |text| {
         let now = Instant::now();
         let Some(mut request) = referral::read(text, now) else { return false };
-        let age_ms = u32::try_from((now - request.received).as_millis()).expect("it was 32 bits");
+        let age_ms = u32::try_from((now - request.received).as_millis())
+            .expect("a referral encodes the age in 32 bits");
         request.received = now;
-        let again = referral::write(request).expect("what was read can be written");
-        let mut again = STANDARD_NO_PAD.decode(again).expect("a referral is base64");
-        again[AGE_BYTES].copy_from_slice(&age_ms.to_be_bytes());
-        assert_eq!(STANDARD_NO_PAD.encode(again), text);
+        let rewritten = referral::write(request).expect("what was read can be written");
+        let mut rewritten = STANDARD_NO_PAD.decode(rewritten).expect("a referral is base64");
+        rewritten[AGE_BYTES].copy_from_slice(&age_ms.to_be_bytes());
+        assert_eq!(STANDARD_NO_PAD.encode(rewritten), text);
         true
     })
 }
 
-/// A point of another node: as its text, and as the bytes that the text encodes.
+/// Fuzz an introduction point from another node: as text, and as the bytes that the text encodes.
 pub fn point_text(data: &[u8]) -> bool {
     accepts_either_form(data, |text| {
         let Some(point) = point_text::read(text) else { return false };
@@ -157,8 +165,8 @@ fn accepts_either_form(data: &[u8], check: impl Fn(&str) -> bool) -> bool {
     check(&String::from_utf8_lossy(data)) | check(&STANDARD_NO_PAD.encode(data))
 }
 
-/// Give a document to the readers of verification, remote instances and managed daemons, which
-/// have to agree.
+/// Parse a document with all three readers (for verification, remote instances and managed
+/// daemons), and assert that they agree.
 fn read_descriptor(text: &str) -> (Held, Option<Foreign>) {
     let FuzzedService { address, keys, netdir, now, .. } = &*SERVICE;
     let period = keys.public.time_period;
@@ -185,10 +193,11 @@ fn read_descriptor(text: &str) -> (Held, Option<Foreign>) {
     (held, foreign.ok())
 }
 
-/// Our own descriptor with these points.
+/// Build our own descriptor with these points.
 fn publish(points: &[IntroPointDesc]) -> Result<Descriptor, DescriptorError> {
     let points = Vec::from_iter(points.iter().cloned().enumerate());
-    let (offer, params) = (Offer { congestion_control: Some(31) }, NetParameters::default());
+    let offer = Offer { congestion_control: Some(31) };
+    let params = NetParameters::default();
     build(&SERVICE.keys, &points, 1, &offer, &params, SERVICE.now, &mut rand::rng())
 }
 
@@ -232,7 +241,7 @@ mod tests {
         StdRng::seed_from_u64(seed)
     }
 
-    /// So many random bytes.
+    /// Returns `count` random bytes.
     fn bytes(count: usize, random: &mut StdRng) -> Vec<u8> {
         let mut bytes = vec![0; count];
         random.fill_bytes(&mut bytes);
@@ -242,12 +251,12 @@ mod tests {
     /// Link specifiers of any type and length.
     fn specifiers(random: &mut StdRng) -> Vec<EncodedLinkSpec> {
         let count = random.random_range(1..6);
-        let one = |_| {
+        let specifier = |_| {
             let kind = LinkSpecType::from(random.random::<u8>());
             let length_max = if random.random() { 20 } else { 255 };
             EncodedLinkSpec::new(kind, bytes(random.random_range(0..=length_max), random))
         };
-        (0..count).map(one).collect()
+        (0..count).map(specifier).collect()
     }
 
     #[test]

@@ -47,7 +47,7 @@ impl Instance {
             Some(_) => Backlog::holding(limits::POW_BACKLOG_MAX, &self.local.counters),
             None => Backlog::new(&self.local.counters),
         };
-        // After a restart of the core: what the run before had is gone.
+        // Reset the flag: after a restart of the core, the points of the previous run are gone.
         self.local.set_keeps_points(false);
         self.local.set_alive(true);
         let context = Arc::new(RendezvousContext {
@@ -90,35 +90,38 @@ impl Instance {
 
     /// Keep the instance's points up until it is `leaving`, then close them.
     ///
-    /// One after another, and in turn with the other instances that do so: a C tor relay that gets
-    /// two DESTROYs at once, for circuits with the same next relay, passes the second on only when
-    /// it next sends something to that relay. Until then the point acknowledges introductions that
-    /// never reach us, and each such client waits for several seconds.
-    /// An instance whose points are no longer published closes them more slowly.
+    /// The points close one at a time, interleaved with the points of other closing instances: a C
+    /// tor relay that gets two DESTROYs at once, for circuits with the same next relay, passes the
+    /// second on only when it next sends something to that relay. Until then the point acknowledges
+    /// introductions that never reach us, and each such client waits for several seconds. An
+    /// instance whose points are no longer published closes them more slowly.
     async fn keep_points(&self, introductions: &Arc<Backlog>, leaving: impl Future<Output = ()>) {
         let Service { settings, table, reservations, .. } = &*self.service;
         let points =
             Points::new(settings, table, reservations, &self.local, &self.pool, introductions);
         let slots = usize::from(settings.intro_points_per_instance);
         let leaving = leaving.inspect(|()| {
-            // An instance takes its points with it; a process or a form leaves them to the next.
+            // The points of a removed instance end for good. If the process ends or a reload
+            // replaces the service, the points stay stored for the successor.
             if self.local.entry.stage() >= Stage::Leaves {
                 table.form_points().follow_role(self.local.entry.number, Role::Closed);
             }
         });
         let leaving = leaving.shared();
-        let keepers = (0..settings.intro_points_per_instance).map(|slot| {
+        let slot_loops = (0..settings.intro_points_per_instance).map(|slot| {
             let inherited = points.inherit(slot);
-            let (points, leaving) = (Arc::clone(&points), leaving.clone());
+            let points = Arc::clone(&points);
+            let leaving = leaving.clone();
             async move {
                 let turn = async {
                     leaving.await;
                     let locals = self.service.local_instances();
-                    let closing = locals
-                        .iter()
-                        .filter(|one| one.keeps_points() && has_time(one) == has_time(&self.local));
-                    let place = closing.clone().position(|one| Arc::ptr_eq(one, &self.local));
-                    let (count, place) = (closing.count().max(1), place.unwrap_or(0));
+                    let closing = locals.iter().filter(|local| {
+                        local.keeps_points() && closes_slowly(local) == closes_slowly(&self.local)
+                    });
+                    let place = closing.clone().position(|local| Arc::ptr_eq(local, &self.local));
+                    let count = closing.count().max(1);
+                    let place = place.unwrap_or(0);
                     let turn = usize::from(slot) * count + place;
                     runtime::sleep(self.close_after(turn, slots * count)).await;
                 };
@@ -128,15 +131,15 @@ impl Instance {
                 }
             }
         });
-        let end_waits = async {
+        let end_back_offs = async {
             loop {
                 self.pool.guard_is_back().await;
                 table.end_back_offs();
             }
         };
-        let replaced = async {
+        let lingering = async {
             tokio::select! {
-                () = end_waits => {}
+                () = end_back_offs => {}
                 () = points.keep_inherited() => {}
                 () = points.expire_lingering() => {}
                 () = leaving.clone() => {}
@@ -145,24 +148,27 @@ impl Instance {
                 runtime::sleep(self.close_after(1, slots)).await;
             }
         };
-        tokio::join!(join_all(keepers), replaced);
+        tokio::join!(join_all(slot_loops), lingering);
     }
 
-    /// The delay before the point with this `turn` closes, of so many `points`.
+    /// Returns the delay before a point closes. `turn` is its position among the `points` points
+    /// that close.
     fn close_after(&self, turn: usize, points: usize) -> Duration {
-        let (turn, points) = (u32::try_from(turn).unwrap_or(u32::MAX), points.max(1));
-        if !has_time(&self.local) {
+        let turn = u32::try_from(turn).unwrap_or(u32::MAX);
+        let points = points.max(1);
+        if !closes_slowly(&self.local) {
             return POINT_CLOSE_GAP.saturating_mul(turn);
         }
         let points = u32::try_from(points).unwrap_or(u32::MAX);
         let gap = Duration::from_millis(limits::POINTS_LEAVE_MS_MAX) / points;
         let gap = gap.clamp(POINT_CLOSE_GAP, Duration::from_millis(limits::POINT_LEAVE_GAP_MS_MAX));
-        // Several services close theirs at the same time.
+        // Add jitter, since several services close their points at the same time.
         gap.saturating_mul(turn) + gap.mul_f64(rand::rng().random_range(0.0..0.5))
     }
 }
 
-/// Whether an instance may close its points slowly: none is published, and the process goes on.
-fn has_time(local: &LocalInstance) -> bool {
+/// Whether an instance may close its points slowly: none of them is published, and the process
+/// keeps running.
+fn closes_slowly(local: &LocalInstance) -> bool {
     local.entry.stage() == Stage::Leaves || local.role() == Role::Closed
 }

@@ -6,22 +6,22 @@
 //!              '--------------------remove------------------------^
 //! ```
 //!
-//! | | its share of the points | clients who come to its points | its circuits |
+//! | stage | share of the published points | introductions at its points | client circuits |
 //! |---|---|---|---|
-//! | serves | has it | are served | stay |
-//! | drains | goes to others, if any | are served, by others if possible | stay |
-//! | leaves | is none | find no point: all of its points close | stay until they end |
-//! | gone | is none | find none | close |
+//! | serves | kept | served | stay open |
+//! | drains | moves to other instances, if any | served, elsewhere if possible | stay open |
+//! | leaves | none | none: its points close | stay open until they end |
+//! | gone | none | none | close |
 //!
 //! [`Instances`] is the only owner of the list. An instance enters the table of every service
-//! before any other component hears of it; data cores run the instances in the list. There may be
+//! before any other component learns of it; data cores run the instances in the list. There may be
 //! more instances than data cores.
 //!
 //! **Numbers.** Instances are 0, 1, 2 ... and get the smallest number that is free; a service's
 //! [external instances](crate::external) are numbered after the largest possible local number, so
 //! no number ever shifts; in a process without local instances they begin at 0. The number of an
-//! instance that is gone is reused. Ids of client circuits stay unique all the same: their second
-//! half is used once in a process's life.
+//! instance that is gone is reused. Circuit ids stay unique nevertheless, since a process never
+//! reuses the serial number in their second half.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -43,7 +43,7 @@ pub enum InstancesError {
     /// There is no such data core.
     #[error("there is no data core {0}")]
     NoCore(u16),
-    /// There are as many instances as there may be.
+    /// The number of instances has reached its limit.
     #[error("the limit of {} instances is reached", limits::INSTANCES_MAX)]
     Full,
     /// No instance has this number.
@@ -55,10 +55,13 @@ pub enum InstancesError {
 #[derive(Debug, Default)]
 pub struct Instances {
     /// All instances, by number.
-    now: watch::Sender<Vec<Arc<InstanceEntry>>>,
+    list: watch::Sender<Vec<Arc<InstanceEntry>>>,
+    /// The number of the first external instance.
     first_external: u16,
+    /// The number of data cores.
     cores: u16,
-    /// Whether some instances of each service stand by: then new ones do, until selected.
+    /// Whether each service has standby instances. If so, a new instance stands by until it is
+    /// selected for publishing.
     stand_by: AtomicBool,
     /// The table of each service. Locked while instances change.
     tables: Mutex<Vec<Weak<InstanceTable>>>,
@@ -67,16 +70,18 @@ pub struct Instances {
 }
 
 impl Instances {
-    /// `at_start` instances, each on its own data core, of `cores` data cores.
+    /// Create `at_start` instances, each on its own data core. `cores` is the number of data cores.
     pub fn new(at_start: u16, cores: u16) -> Instances {
         let entry = |number| Arc::new(InstanceEntry::new(number, number));
-        let all = (0..at_start).map(entry).collect();
+        let entries = (0..at_start).map(entry).collect();
         let first_external = if at_start == 0 { 0 } else { limits::INSTANCES_MAX };
-        let (now, stand_by) = (watch::channel(all).0, AtomicBool::new(false));
-        Instances { now, first_external, cores, stand_by, ..Instances::default() }
+        let list = watch::channel(entries).0;
+        let stand_by = AtomicBool::new(false);
+        Instances { list, first_external, cores, stand_by, ..Instances::default() }
     }
 
-    /// Set whether instances stand by until they are selected: those of new services, and new ones.
+    /// Set whether new instances, and the instances of new services, stand by until they are
+    /// selected for publishing.
     pub fn set_stand_by(&self, stand_by: bool) {
         self.stand_by.store(stand_by, Ordering::Relaxed);
     }
@@ -87,16 +92,16 @@ impl Instances {
 
     /// All instances, by number.
     pub fn all(&self) -> Vec<Arc<InstanceEntry>> {
-        self.now.borrow().clone()
+        self.list.borrow().clone()
     }
 
-    /// Tells when instances are added or removed.
+    /// Returns a receiver that is notified when instances are added or removed.
     pub fn subscribe(&self) -> watch::Receiver<Vec<Arc<InstanceEntry>>> {
-        self.now.subscribe()
+        self.list.subscribe()
     }
 
-    /// A service that runs on every instance, also on those added later. At most `holders_max`
-    /// instances keep introduction points.
+    /// Create a service that runs on every instance, including instances that are added later. At
+    /// most `holders_max` instances keep introduction points.
     #[doc(hidden)]
     pub fn create_service(
         &self,
@@ -106,7 +111,7 @@ impl Instances {
         holders_max: Option<u16>,
     ) -> Arc<Service> {
         let mut tables = self.lock();
-        tables.retain(|one| one.strong_count() > 0);
+        tables.retain(|table| table.strong_count() > 0);
         let first_external = usize::from(self.first_external);
         let table = Arc::new(InstanceTable::new(&settings, first_external, externals, holders_max));
         table.follow(&self.all(), self.new_role());
@@ -117,18 +122,18 @@ impl Instances {
     /// Add an instance on this data core; returns its number.
     ///
     /// # Errors
-    /// When there is no such core, or when there are too many; nothing has changed then.
+    /// When there is no such core, or when there are too many instances; nothing has changed then.
     pub fn add(&self, core: u16) -> Result<u16, InstancesError> {
         let tables = self.lock();
         if core >= self.cores {
             return Err(InstancesError::NoCore(core));
         }
-        let mut all = self.all();
-        let is_free = |number: &u16| all.iter().all(|one| one.number != *number);
+        let mut entries = self.all();
+        let is_free = |number: &u16| entries.iter().all(|entry| entry.number != *number);
         let number = self.numbers().find(is_free).ok_or(InstancesError::Full)?;
-        all.push(Arc::new(InstanceEntry::new(number, core)));
-        all.sort_by_key(|one| one.number);
-        self.change(&tables, all);
+        entries.push(Arc::new(InstanceEntry::new(number, core)));
+        entries.sort_by_key(|entry| entry.number);
+        self.change(&tables, entries);
         Ok(number)
     }
 
@@ -139,31 +144,32 @@ impl Instances {
     /// When no instance has this number.
     pub fn drain(&self, number: u16) -> Result<(), InstancesError> {
         let tables = self.lock();
-        let one = self.find(number)?;
-        one.go_on(Stage::Drains);
+        let entry = self.find(number)?;
+        entry.go_on(Stage::Drains);
         let is_published = |table: &Arc<InstanceTable>| {
-            table.local_instance_of(&one).is_some_and(|local| local.role() == Role::Named)
+            table.local_instance_of(&entry).is_some_and(|local| local.role() == Role::Named)
         };
         live(&tables).filter(is_published).for_each(|table| table.wake_publisher());
         Ok(())
     }
 
-    /// Give successors to the draining instances that keep a service's points. Call it after the
-    /// last [drain](Self::drain) of a change, so that no successor drains next.
+    /// Choose other instances to hold the introduction points of draining instances. Call it after
+    /// the last [drain](Self::drain) of a change, so that it chooses no instance that is about to
+    /// drain.
     #[doc(hidden)]
     pub fn replace_holders(&self) {
         live(&self.lock()).for_each(|table| table.choose_holders(self.new_role()));
     }
 
-    /// Have an instance that drains close its points, which no descriptor lists any more.
+    /// Make a draining instance close its points. Call it once no descriptor lists them.
     ///
     /// # Errors
     /// When no instance has this number.
     pub fn leave(&self, number: u16) -> Result<(), InstancesError> {
         let tables = self.lock();
-        let one = self.find(number)?;
-        one.go_on(Stage::Leaves);
-        let locals = live(&tables).filter_map(|table| table.local_instance_of(&one));
+        let entry = self.find(number)?;
+        entry.go_on(Stage::Leaves);
+        let locals = live(&tables).filter_map(|table| table.local_instance_of(&entry));
         locals.for_each(|local| local.forget_points());
         Ok(())
     }
@@ -176,9 +182,9 @@ impl Instances {
         let tables = self.lock();
         let gone = self.find(number)?;
         gone.go_on(Stage::Gone);
-        let mut all = self.all();
-        all.retain(|one| !Arc::ptr_eq(one, &gone));
-        self.change(&tables, all);
+        let mut entries = self.all();
+        entries.retain(|entry| !Arc::ptr_eq(entry, &gone));
+        self.change(&tables, entries);
         Ok(())
     }
 
@@ -187,22 +193,23 @@ impl Instances {
     }
 
     fn find(&self, number: u16) -> Result<Arc<InstanceEntry>, InstancesError> {
-        let all = self.now.borrow();
-        let found = all.iter().find(|one| one.number == number).cloned();
+        let entries = self.list.borrow();
+        let found = entries.iter().find(|entry| entry.number == number).cloned();
         found.ok_or(InstancesError::Unknown(number))
     }
 
-    /// The numbers that instances may have, in the order in which they are given.
+    /// The numbers that instances may have, in the order in which they are assigned.
     fn numbers(&self) -> impl Iterator<Item = u16> + use<> {
         let externals = u16::try_from(limits::EXTERNAL_INSTANCES_MAX).unwrap_or(u16::MAX);
         let first = if self.first_external == 0 { externals } else { 0 };
         first..first.saturating_add(limits::INSTANCES_MAX)
     }
 
-    /// Replace the list: the services' tables have the instances before cores run them.
-    fn change(&self, tables: &[Weak<InstanceTable>], all: Vec<Arc<InstanceEntry>>) {
-        live(tables).for_each(|table| table.follow(&all, self.new_role()));
-        self.now.send_replace(all);
+    /// Replace the list. The services' tables are updated first, before the data cores see the
+    /// change.
+    fn change(&self, tables: &[Weak<InstanceTable>], entries: Vec<Arc<InstanceEntry>>) {
+        live(tables).for_each(|table| table.follow(&entries, self.new_role()));
+        self.list.send_replace(entries);
     }
 }
 

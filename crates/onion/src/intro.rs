@@ -6,13 +6,13 @@
 //!
 //! **An introduction is verified in the function `accept` of [`accept`]**, in this order:
 //!
-//! | check | with |
+//! | check | uses |
 //! |---|---|
 //! | the message is no replay | `intro_point::replay` |
-//! | the MAC holds and the message decrypts (hs-ntor) | `subcredentials`, the point's keys |
-//! | a proof of work is right and new | `pow`; the client then waits for its turn |
+//! | the MAC is valid and the message decrypts (hs-ntor) | `subcredentials`, the point's keys |
+//! | a proof of work is valid and not replayed | `pow`; the client is then queued |
 //! | the rendezvous point is usable | the directory |
-//! | the rendezvous cookie and the message are new, and are remembered | `intro_point::replay` |
+//! | the rendezvous cookie and the message are new; both are recorded | `intro_point::replay` |
 
 pub mod accept;
 pub(crate) mod client;

@@ -1,5 +1,6 @@
-//! The keys of one direction, and the protection of one record (RFC 8446, sections 5.2, 5.3 and 7).
-//! The ciphers and HKDF are `ring`'s.
+//! The traffic keys of one direction of a TLS 1.3 connection, which encrypt (seal) or decrypt
+//! (open) single records (RFC 8446, sections 5.2, 5.3 and 7). The ciphers and HKDF come from the
+//! crate `ring`.
 
 use std::ops::Range;
 
@@ -25,11 +26,11 @@ pub(crate) struct TrafficKeys {
     secret: Zeroizing<Vec<u8>>,
     key: LessSafeKey,
     iv: Zeroizing<Vec<u8>>,
-    /// The number of the next record.
+    /// The sequence number of the next record.
     sequence: u64,
 }
 
-/// A number of bytes for HKDF to make.
+/// The length of an HKDF output.
 struct OutputBytes(u8);
 
 impl KeyType for OutputBytes {
@@ -39,7 +40,7 @@ impl KeyType for OutputBytes {
 }
 
 impl TlsSuite {
-    /// Returns the suite with this number of IANA's, if it is one of the three that rustls has.
+    /// Returns the suite with this IANA number, if it is among the three that rustls supports.
     pub(crate) fn new(number: u16) -> Option<TlsSuite> {
         let (aead, hkdf) = match number {
             0x1301 => (&aead::AES_128_GCM, hkdf::HKDF_SHA256),
@@ -64,7 +65,7 @@ impl TlsSuite {
 }
 
 impl TrafficKeys {
-    /// The keys of a traffic secret, under which `sequence` records have gone.
+    /// Derive the keys from a traffic secret that has already protected `sequence` records.
     pub(crate) fn new(suite: TlsSuite, secret: Zeroizing<Vec<u8>>, sequence: u64) -> TrafficKeys {
         let key = UnboundKey::new(suite.aead, &suite.expand(&secret, "key", suite.aead.key_len()));
         let key = LessSafeKey::new(key.expect("the key has the cipher's length"));
@@ -72,7 +73,7 @@ impl TrafficKeys {
         TrafficKeys { suite, secret, key, iv, sequence }
     }
 
-    /// Go on with the next secret, after a KeyUpdate.
+    /// Switch to the next traffic secret, after a KeyUpdate.
     pub(crate) fn update(&mut self) {
         let secret = self.suite.expand(&self.secret, "traffic upd", self.suite.hkdf.len());
         *self = TrafficKeys::new(self.suite, secret, 0);
@@ -84,12 +85,13 @@ impl TrafficKeys {
             && self.suite.aead != &aead::CHACHA20_POLY1305
     }
 
-    /// Make one record of these bytes of `sealed`, in place.
+    /// Encrypt the range `content` of `sealed` in place, as one record of the content type `kind`.
     pub(super) fn seal(&mut self, kind: u8, sealed: &mut SealedBytes, content: Range<usize>) {
         let [high, low] = ((content.len() + 1 + TAG_BYTES) as u16).to_be_bytes();
         let header = [APPLICATION_DATA, 3, 3, high, low];
         sealed.append(&header);
-        // The cipher needs the type right behind the content, so it borrows the next byte's place.
+        // The cipher needs the content type directly after the content, so the byte at that
+        // position is saved, overwritten and restored.
         let next_byte = std::mem::replace(&mut sealed.vector[content.end], kind);
         let inner = &mut sealed.vector[content.start..=content.end];
         let nonce = self.next_nonce();
@@ -102,7 +104,7 @@ impl TrafficKeys {
         sealed.append(&end);
     }
 
-    /// Make one record of a message that is not in `sealed` yet.
+    /// Append `message` to `sealed`, and encrypt it as one record.
     pub(crate) fn seal_message(&mut self, kind: u8, sealed: &mut SealedBytes, message: &[u8]) {
         let start = sealed.vector.len();
         sealed.vector.extend_from_slice(message);
@@ -120,16 +122,17 @@ impl TrafficKeys {
         Ok((inner[length], &inner[..length]))
     }
 
-    /// Append `suite: 2 | sequence: 8 | secret`.
+    /// Serialize the keys to `state`, with these sizes in bytes: `suite: 2 | sequence: 8 | secret`.
     pub(super) fn export(self, state: &mut Vec<u8>) {
         state.extend(self.suite.number.to_be_bytes());
         state.extend(self.sequence.to_be_bytes());
         state.extend_from_slice(&self.secret);
     }
 
+    /// Parse the output of [`Self::export`]; `None` if it is malformed.
     pub(super) fn import(state: &mut Reader<'_>) -> Option<TrafficKeys> {
         let suite = TlsSuite::new(state.take_u16().ok()?)?;
-        // No link lives to count from there to the end.
+        // No link lives long enough to overflow a sequence number that starts below this bound.
         let sequence = state.take_u64().ok().filter(|sequence| *sequence < u64::MAX / 2)?;
         let secret = state.take(suite.hkdf.len()).ok()?;
         Some(TrafficKeys::new(suite, secret.to_vec().into(), sequence))

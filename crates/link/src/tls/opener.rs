@@ -1,5 +1,6 @@
-//! The records from a relay, however their bytes are cut: data, alerts, tickets and key updates
-//! (RFC 8446, sections 4.6, 5 and 6). Tickets are skipped, since no link is resumed.
+//! Reassembles and decrypts the TLS records from a relay, which may be split at any byte: data,
+//! alerts, tickets and key updates (RFC 8446, sections 4.6, 5 and 6). Session tickets are skipped,
+//! since no link is resumed.
 
 use tor_bytes::Reader;
 
@@ -11,19 +12,19 @@ use super::record::{
 use crate::limits;
 
 const CLOSE_NOTIFY: u8 = 0;
-/// The one alert that is no error, and does not close.
+/// The only alert that is no error and does not close the connection.
 const USER_CANCELED: u8 = 90;
 
-/// The receiving direction.
+/// The receiving direction of a TLS 1.3 connection.
 pub(super) struct RecordOpener {
     keys: TrafficKeys,
-    /// The start of a record whose end has not come.
+    /// The start of a record whose end has not arrived yet.
     record: Vec<u8>,
     /// The start of a handshake message: at most its type and length.
     message: Vec<u8>,
-    /// Bytes of a ticket that are still to come.
+    /// The remaining bytes of the session ticket that is being skipped.
     ticket_bytes: u32,
-    /// Records since the last with data.
+    /// The number of records since the last record with application data.
     idle_records: u8,
     /// Whether the relay has asked for a KeyUpdate that was not sent yet.
     pub(super) owes_update: bool,
@@ -41,7 +42,8 @@ impl RecordOpener {
         }
     }
 
-    /// Open the records that `piece` completes, and keep the start of the next one.
+    /// Decrypt the records that the received bytes in `piece` complete, and buffer the start of the
+    /// next record.
     pub(super) fn open(
         &mut self,
         piece: &mut [u8],
@@ -73,7 +75,9 @@ impl RecordOpener {
         Ok(())
     }
 
-    /// Append the keys, and `ticket: 4 | idle | owes | length | message | length: 2 | record`.
+    /// Serialize the keys to `state`, followed by these fields (sizes in bytes):
+    /// `ticket_bytes: 4 | idle_records: 1 | owes_update: 1`, `length: 1 | message`,
+    /// `length: 2 | record`.
     pub(super) fn export(self, state: &mut Vec<u8>) {
         self.keys.export(state);
         state.extend(self.ticket_bytes.to_be_bytes());
@@ -83,6 +87,7 @@ impl RecordOpener {
         state.extend(self.record);
     }
 
+    /// Parse the output of [`Self::export`]; `None` if it is malformed.
     pub(super) fn import(state: &mut Reader<'_>) -> Option<RecordOpener> {
         let keys = TrafficKeys::import(state)?;
         let ticket_bytes = state.take_u32().ok()?;
@@ -105,7 +110,7 @@ impl RecordOpener {
         })
     }
 
-    /// Returns how many bytes of data follow the record's header.
+    /// Decrypt a record in place. Returns the number of application data bytes after its header.
     fn open_record(&mut self, record: &mut [u8]) -> Result<usize, RecordError> {
         let is_in_message = !self.message.is_empty() || self.ticket_bytes > 0;
         match self.keys.open(record)? {
@@ -142,7 +147,7 @@ impl RecordOpener {
                 }
                 [KEY_UPDATE, _, _, _] => return Err(RecordError::Decode),
                 [KEY_UPDATE, .., 2..=u8::MAX] => return Err(RecordError::IllegalParameter),
-                // A message behind it in the same record would be under the old keys.
+                // A KeyUpdate must end its record: a further message would use the old keys.
                 [KEY_UPDATE, .., request] if content.is_empty() => {
                     self.keys.update();
                     self.owes_update |= request == 1;
@@ -154,7 +159,8 @@ impl RecordOpener {
     }
 }
 
-/// Returns the length of the record that begins with `start`, or that of a header if it lacks one.
+/// Returns the length of the record that begins with `start`, or the length of a header if `start`
+/// is shorter than a header.
 fn record_bytes(start: &[u8]) -> Result<usize, RecordError> {
     const BODY_BYTES_MAX: usize = limits::RECORD_DATA_BYTES_MAX + 1 + TAG_BYTES;
     let Some(&[kind, _, _, high, low]) = start.first_chunk() else { return Ok(HEADER_BYTES) };

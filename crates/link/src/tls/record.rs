@@ -1,4 +1,5 @@
-//! The terms of TLS 1.3's records (RFC 8446, sections 5 and 6), and their places in buffers.
+//! The constants, buffers and errors of TLS 1.3 records (RFC 8446, sections 5 and 6). A record has
+//! this layout, with sizes in bytes:
 //!
 //! ```text
 //!   23 | 3 3 | length: 2 | encrypted: [ content | type | zeros ] | tag: 16
@@ -9,7 +10,7 @@ use std::ops::Range;
 pub(super) const HEADER_BYTES: usize = 5;
 pub(super) const TAG_BYTES: usize = 16;
 
-/// The types of content.
+/// The content types.
 pub(super) const ALERT: u8 = 21;
 pub(super) const HANDSHAKE: u8 = 22;
 pub(super) const APPLICATION_DATA: u8 = 23;
@@ -18,25 +19,25 @@ pub(super) const APPLICATION_DATA: u8 = 23;
 pub(super) const NEW_SESSION_TICKET: u8 = 4;
 pub(super) const KEY_UPDATE: u8 = 24;
 
-/// Records that were sealed in place. Their content stays where it was, so cells lie in a row
-/// whatever the records' lengths; headers and tags are appended.
+/// Records that were encrypted in place. Their content is not moved, so cells stay contiguous
+/// across record boundaries; headers and tags are appended to `vector`.
 #[derive(Default)]
 pub(crate) struct SealedBytes {
     pub(crate) vector: Vec<u8>,
-    /// The bytes of `vector` in the order in which they have to be sent.
+    /// The ranges of `vector`, in the order in which they have to be sent.
     pub(crate) parts: Vec<Range<usize>>,
 }
 
-/// The data of the records that a piece of received bytes has completed.
+/// The decrypted data of the records that one receive buffer (a piece) has completed.
 #[derive(Default)]
 pub(crate) struct Plaintext {
-    /// The first data, if its record began in an earlier piece.
+    /// The data of the first record, if that record began in an earlier piece.
     pub(crate) copied: Vec<u8>,
-    /// Where the other records' data lies in the piece.
+    /// The ranges of the piece that hold the data of the other records.
     pub(crate) in_place: Vec<Range<usize>>,
 }
 
-/// Why no further record is opened.
+/// The reason why a connection decrypts no further record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RecordError {
     #[error("the relay has closed the link")]
@@ -71,7 +72,7 @@ impl SealedBytes {
 
 #[cfg(any(test, fuzzing))]
 impl Plaintext {
-    /// Append all data, given the `piece` that was opened.
+    /// Append all decrypted data to `data`. `piece` is the buffer that was decrypted in place.
     pub(crate) fn append_to(self, data: &mut Vec<u8>, piece: &[u8]) {
         data.extend(self.copied);
         self.in_place.into_iter().for_each(|range| data.extend_from_slice(&piece[range]));

@@ -14,14 +14,16 @@ use crate::limits::RECORD_DATA_BYTES_MAX;
 
 /// The first byte of an exported state.
 const STATE_VERSION: u8 = 1;
-/// More than an exported state has: a vector that grew would leave secrets behind.
+/// An upper bound on the size of an exported state. It is allocated at once, since a reallocation
+/// would leave secrets in freed memory.
 const STATE_BYTES_MAX: usize = RECORD_DATA_BYTES_MAX + 256;
+/// The level of a fatal alert.
 const FATAL: u8 = 2;
 
-/// Seals and opens a link's records in place.
+/// Encrypts (seals) and decrypts (opens) a link's records in place.
 pub struct RecordLayer {
     outward: TrafficKeys,
-    /// After an error, that error: no later record is opened.
+    /// The receiving direction, or its first error, after which no record is decrypted.
     inward: Result<RecordOpener, RecordError>,
 }
 
@@ -30,14 +32,15 @@ impl RecordLayer {
         RecordLayer { outward, inward: Ok(RecordOpener::new(inward)) }
     }
 
-    /// Make records of these bytes of `sealed`: full ones, and one with the rest. A KeyUpdate goes
-    /// first where the relay has asked for one, or the key is worn out.
+    /// Encrypt the range `data` of `sealed` as records of maximum size, and a last record with the
+    /// rest. A KeyUpdate is sent first if the relay has asked for it, or if the key has reached its
+    /// limit of records.
     pub(crate) fn seal(&mut self, sealed: &mut SealedBytes, data: Range<usize>) {
         for start in data.clone().step_by(RECORD_DATA_BYTES_MAX) {
             let is_owed =
                 self.inward.as_mut().is_ok_and(|inward| std::mem::take(&mut inward.owes_update));
             if is_owed || self.outward.is_worn_out() {
-                // As rustls does, we ask the relay to follow an update of our own.
+                // As in rustls, an update that we initiate asks the relay to update its keys too.
                 self.outward.seal_message(
                     HANDSHAKE,
                     sealed,
@@ -50,7 +53,8 @@ impl RecordLayer {
         }
     }
 
-    /// Open the records that `piece` completes. `plaintext` is empty, and gets their data.
+    /// Decrypt the records that the received bytes in `piece` complete. `plaintext` must be empty,
+    /// and receives their data.
     pub(crate) fn open(
         &mut self,
         piece: &mut [u8],
@@ -60,15 +64,15 @@ impl RecordLayer {
         inward.open(piece, plaintext).inspect_err(|error| self.inward = Err(*error))
     }
 
-    /// Append the alert that answers an error of [`Self::open`], if it has one.
+    /// Append the alert for an error of [`Self::open`], if the error calls for an alert.
     pub(crate) fn seal_alert(&mut self, error: RecordError, sealed: &mut SealedBytes) {
         if let Some(description) = error.alert() {
             self.outward.seal_message(ALERT, sealed, &[FATAL, description]);
         }
     }
 
-    /// Give up the state, so that another process can go on with the connection; `None` if the
-    /// connection has ended. The bytes hold its secrets, and may be imported only once.
+    /// Serialize the state, so that another process can continue the connection; `None` if the
+    /// connection has ended. The bytes hold the traffic secrets, and may be imported only once.
     pub fn export(self) -> Option<Zeroizing<Vec<u8>>> {
         let mut state = Zeroizing::new(Vec::with_capacity(STATE_BYTES_MAX));
         state.push(STATE_VERSION);
@@ -77,7 +81,7 @@ impl RecordLayer {
         Some(state)
     }
 
-    /// Go on from [`Self::export`]; `None` if the bytes are no such state.
+    /// Restore a state from [`Self::export`]; `None` if the bytes are malformed.
     pub fn import(state: &[u8]) -> Option<RecordLayer> {
         let mut state = Reader::from_slice(state.strip_prefix(&[STATE_VERSION])?);
         let outward = TrafficKeys::import(&mut state)?;

@@ -10,27 +10,33 @@ use super::record_layer::RecordLayer;
 
 /// A TLS connection after its handshake, without I/O.
 pub(crate) enum TlsSession {
+    /// TLS 1.3: our record layer encrypts and decrypts in place.
     InPlace(Box<RecordLayer>),
+    /// TLS 1.2: rustls handles the records.
     Rustls(Box<ClientConnection>),
 }
 
 impl TlsSession {
-    /// Make records of these bytes of `sealed`: full ones, and one with the rest.
+    /// Encrypt the range `data` of `sealed` as records of maximum size, and a last record with the
+    /// rest.
     pub(crate) fn seal(&mut self, sealed: &mut SealedBytes, data: Range<usize>) {
         match self {
             TlsSession::InPlace(layer) => layer.seal(sealed, data),
             TlsSession::Rustls(connection) => {
-                // The buffer has no limit. A connection that has failed reports that in `open`.
+                // rustls's send buffer has no limit. If the connection has failed, `open` reports
+                // the error.
                 let _ = connection.writer().write_all(&sealed.vector[data]);
                 append_records(connection, sealed);
             }
         }
     }
 
-    /// Open the records that `piece` completes. Returns whether the relay may send more.
+    /// Decrypt the records that the received bytes in `piece` complete. Returns whether the relay
+    /// may send more.
     ///
     /// # Errors
-    /// `InvalidData`; `plaintext` has the data before the wrong record, and `alert` the answer.
+    /// `InvalidData` for an invalid record. `plaintext` then holds the data before that record, and
+    /// `alert` the TLS alert to send.
     pub(crate) fn open(
         &mut self,
         piece: &mut [u8],
@@ -61,7 +67,8 @@ pub(super) fn append_records(connection: &mut ClientConnection, sealed: &mut Sea
     sealed.parts.push(start..sealed.vector.len());
 }
 
-/// Give rustls bytes, and append their data. Returns whether the relay may send more.
+/// Pass received bytes to rustls, and append the plaintext to `data`. Returns whether the relay may
+/// send more.
 fn read_records(
     connection: &mut ClientConnection,
     mut bytes: &[u8],

@@ -1,9 +1,9 @@
 //! The files of added services, in `added/ID/` below the state directory.
 //!
-//! A directory has what the state directory has for a configured service: revision counters,
-//! encrypted introduction points, nonces and clients. It has neither the key nor the address. Each
-//! addition gets a new ID, so a service that is removed and added again shares no file with its
-//! draining predecessor.
+//! A service's directory holds the same data as the state directory holds for a configured service:
+//! revision counters, encrypted introduction points, nonces and clients. It holds neither the key
+//! nor the address. Each addition gets a new ID, so a service that is removed and added again
+//! shares no file with its draining predecessor.
 
 use std::fs::DirBuilder;
 use std::io;
@@ -49,10 +49,11 @@ pub(crate) fn erase(directory: &Path) {
 
 /// Remove the directories of all services but the `kept` ones.
 pub(super) fn erase_all_but(state_dir: &Path, kept: &[PathBuf]) {
-    let all = state_dir.join(ADDED);
-    if kept.is_empty() || all.is_symlink() {
-        return erase(&all);
+    let added_dir = state_dir.join(ADDED);
+    if kept.is_empty() || added_dir.is_symlink() {
+        return erase(&added_dir);
     }
-    let found = std::fs::read_dir(all).into_iter().flatten().flatten().map(|entry| entry.path());
-    found.filter(|path| !kept.contains(path)).for_each(|path| erase(&path));
+    let directories =
+        std::fs::read_dir(added_dir).into_iter().flatten().flatten().map(|entry| entry.path());
+    directories.filter(|path| !kept.contains(path)).for_each(|path| erase(&path));
 }

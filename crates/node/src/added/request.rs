@@ -1,4 +1,4 @@
-//! What a caller gives to add a service at run time, and what the caller gets back.
+//! The argument, the result and the errors of adding a service at run time.
 
 use std::io;
 use std::path::PathBuf;
@@ -46,7 +46,7 @@ pub enum ServiceError {
     /// Another service has this key.
     #[error("this process serves the key's onion address already")]
     AddressTaken,
-    /// The process has as many added services as it may.
+    /// The number of added services has reached `added_services_max`.
     #[error("the limit of {0} added services is reached; remove one, or raise added_services_max")]
     Full(usize),
     /// Too many removed services still wait for their streams to end.
@@ -64,7 +64,7 @@ pub enum ServiceError {
     /// No added service has this name or address.
     #[error("no added service has this name or address")]
     Unknown,
-    /// The service to remove is one of the configuration.
+    /// The service to remove comes from the configuration.
     #[error("this service is configured: remove it from the configuration, and reload")]
     Configured,
     /// The process is ending.
@@ -90,7 +90,8 @@ impl NewService {
         NewService::from_table(service.into_table())
     }
 
-    /// The same for the keys of a `[[service]]`. Without a name, the process chooses one.
+    /// As [`NewService::new`], from a `[[service]]` table. If the table has no `name`, the process
+    /// chooses a name.
     #[doc(hidden)]
     pub fn from_table(table: toml::Table) -> NewService {
         NewService { table, key: None, clients: Vec::new(), ends_with_process: false }
@@ -109,7 +110,7 @@ impl NewService {
         self
     }
 
-    /// Keep the service from the new process of an upgrade.
+    /// End the service with this process: an upgrade does not hand it over.
     #[doc(hidden)]
     #[must_use]
     pub fn ends_with_process(self) -> NewService {
@@ -118,13 +119,16 @@ impl NewService {
 }
 
 impl AddedService {
-    pub(super) fn new(form: &ServiceShared, process: &watch::Receiver<RunCommand>) -> AddedService {
+    pub(super) fn new(
+        shared: &ServiceShared,
+        process: &watch::Receiver<RunCommand>,
+    ) -> AddedService {
         AddedService {
-            name: form.name().to_owned(),
-            onion: form.onion.clone(),
+            name: shared.name().to_owned(),
+            onion: shared.onion.clone(),
             new_key: None,
-            publisher: form.publisher.subscribe(),
-            commands: [form.commands(), process.clone()],
+            publisher: shared.publisher.subscribe(),
+            commands: [shared.commands(), process.clone()],
         }
     }
 
@@ -138,7 +142,8 @@ impl AddedService {
         &self.onion
     }
 
-    /// Take the key that was made for the service. Only the result of `add_service` has it, once.
+    /// Take the key that was generated for the service. Returns `Some` only once, and only on the
+    /// value that `add_service` returned.
     pub fn take_key(&mut self) -> Option<MasterKey> {
         self.new_key.take()
     }
@@ -164,7 +169,8 @@ impl AddedService {
     }
 }
 
-/// The error for a wrong `[[service]]`, without the lines, which are those of a generated text.
+/// Returns the error for an invalid `[[service]]`. Line numbers are left out, since they refer to
+/// generated text.
 pub(super) fn invalid(error: &ConfigError) -> ServiceError {
     let sentence = |Problem { key, reason, fix, .. }: &Problem| {
         format!("{}: {reason}; {fix}", key.trim_start_matches("service[0]."))
@@ -172,8 +178,8 @@ pub(super) fn invalid(error: &ConfigError) -> ServiceError {
     ServiceError::Invalid(error.problems().iter().map(sentence).collect())
 }
 
-/// The error for a change that the process does not take now.
-pub(super) fn not_now(error: ChangeError) -> ServiceError {
+/// Returns the error for a change that is refused because the process is upgrading or ending.
+pub(super) fn change_refused(error: ChangeError) -> ServiceError {
     match error {
         ChangeError::HandingOver => ServiceError::Upgrading,
         _ => ServiceError::Ending,

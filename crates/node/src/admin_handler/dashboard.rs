@@ -35,17 +35,19 @@ impl AdminHandler {
                 let drains = async {
                     let _ = command.wait_for(|command| *command >= RunCommand::Drain).await;
                 };
-                let (listen, state_dir) = ((address, DASHBOARD_SOCKET), self.state_dir.path());
+                let listen = (address, DASHBOARD_SOCKET);
+                let state_dir = self.state_dir.path();
                 let ended = http::serve(hosts.clone(), listen, state_dir, source, drains).await;
                 let error = ended.err().map(|error| error.to_string()).unwrap_or_default();
-                // Once the old process has ended, the same error is worth logging.
-                let beside = replace && self.is_beside_predecessor();
-                if logged != (error.clone(), beside) {
-                    match beside {
+                // An error that is expected while the old process runs is logged again, at error
+                // level, once that process has ended.
+                let old_process_runs = replace && self.is_beside_predecessor();
+                if logged != (error.clone(), old_process_runs) {
+                    match old_process_runs {
                         true => tracing::debug!("the old process has the dashboard: {error}"),
                         false => tracing::error!("there is no dashboard: {error}"),
                     }
-                    logged = (error, beside);
+                    logged = (error, old_process_runs);
                 }
                 tokio::time::sleep(Duration::from_millis(limits::HTTP_RETRY_MS)).await;
             }
@@ -54,14 +56,14 @@ impl AdminHandler {
         let is_upgrade = || self.components.change_lock.is_handing_over();
         tokio::select! {
             () = served => {}
-            // The new process waits for the address.
+            // Stop serving: the new process is waiting to bind the address.
             _ = command.wait_for(|command| *command >= RunCommand::HandedOver && is_upgrade()) => {}
         }
         std::future::pending().await
     }
 }
 
-/// Why the dashboard cannot bind its address.
+/// Returns the reason why the dashboard cannot bind its address, if there is one.
 pub(crate) fn dashboard_problem(config: &Config) -> Option<String> {
     http::check(config.admin.listen?).err().map(|error| error.to_string())
 }

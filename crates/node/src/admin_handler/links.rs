@@ -1,5 +1,6 @@
-//! Decides whether links pass in an upgrade, and keeps what each process knows of them meanwhile.
-//! [`handover`] moves them; where they do not pass, [`super::ration`] protects the guards.
+//! Decides whether an upgrade hands the links to relays over to the new process, and holds each
+//! process's state of that hand-over. [`handover`] transfers the links. If they cannot be
+//! transferred, [`super::ration`] keeps both processes below the guards' rate limit for circuits.
 
 use std::io;
 use std::os::unix::net::UnixStream;
@@ -19,15 +20,15 @@ use crate::options::Options;
 
 const POLL: Duration = Duration::from_millis(10);
 
-/// Only the control core uses it.
+/// The state of the links' hand-over. Only the control core uses it.
 pub(super) struct UpgradeLinks {
-    /// How this process opens links; `None` if they cannot pass.
+    /// The settings with which this process opens links; `None` if its links cannot be handed over.
     settings: Option<String>,
-    /// In the old process: whether the new one uses all its links to guards.
+    /// In the old process: whether all of its links to guards are shared with the new process.
     are_shared: AtomicBool,
-    /// In the old process: set once only the new one may dial guards.
+    /// In the old process: stops its own dialling of guards once the new process has taken over.
     dial_hold: OnceLock<Option<DialHold>>,
-    /// In the new process, until it has taken them.
+    /// In the new process: the old process's links, until this process has taken their sockets.
     inherited: Mutex<Option<InheritedLinks>>,
 }
 
@@ -66,13 +67,14 @@ impl UpgradeLinks {
         }
     }
 
-    /// The upgrade has failed.
+    /// Stop sharing the links, after a failed upgrade.
     pub(super) fn withdraw(&self) {
         self.are_shared.store(false, Ordering::Relaxed);
         handover::remove_guests();
     }
 
-    /// The new process has taken over. The error says why the links are not shared any more.
+    /// Stop dialling guards, after the new process has taken over. The error says why the links are
+    /// not shared any more.
     pub(super) fn leave(&self) -> Result<(), &'static str> {
         if !self.are_shared() {
             return Ok(());
@@ -83,7 +85,7 @@ impl UpgradeLinks {
         are_shared.then_some(()).ok_or("a link to a guard has opened during the upgrade")
     }
 
-    /// Become a guest on the old process's links.
+    /// Start to use the old process's links, while that process still owns their sockets.
     pub(super) async fn inherit(&self, stream: UnixStream) -> io::Result<()> {
         let links = InheritedLinks::receive(stream).await?;
         *self.inherited() = Some(links);
@@ -92,7 +94,7 @@ impl UpgradeLinks {
     }
 
     /// Wait until an inherited link to a guard has ended while the old process runs. That process
-    /// dials the guard again, and a link of this one would be a second.
+    /// dials the guard again, so a link from this process would be a second link to that guard.
     pub(super) async fn lost_guard(&self, old_process_runs: impl Fn() -> bool) {
         while self.inherited().is_some() {
             if self.has_lost_guard() {

@@ -1,9 +1,10 @@
-//! Keeps the clients of an upgrade's two processes in step, until one of them has ended.
+//! Keeps the authorized clients of private services the same in both processes of an upgrade, until
+//! one process has ended.
 //!
-//! | process | does | covers |
-//! |---|---|---|
-//! | new | sends each revocation, and awaits the receipt | commands, its start, reloads, peers |
-//! | old | reads the client books | a new process of an earlier release, which sends nothing |
+//! * The new process sends each revocation to the old process, and awaits the acknowledgement.
+//!   This covers revocations by a command, at its start, by a reload and by other nodes.
+//! * The old process also polls the stored client lists. This covers a new process of an earlier
+//!   release, which sends nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,30 +16,30 @@ use rustbalance_onion::publish::permit::Reason;
 
 use crate::limits;
 
-/// Send the clients of an address to the old process, if the address is private.
+/// Send the authorized clients of an onion address to the old process, if the service is private.
 pub(super) async fn send_clients(
     old_process: Arc<OldProcess>,
     registry: &ServiceRegistry,
     onion: &str,
 ) -> Result<(), Unreached> {
-    let update = registry.forms(onion).pop().and_then(|form| form.service.clients_update());
+    let update = registry.forms(onion).pop().and_then(|shared| shared.service.clients_update());
     let Some(update) = update else { return Ok(()) };
     old_process.send_clients(onion.to_owned(), update).await
 }
 
-/// Send the clients of each address, and again after each revocation, for as long as the future is
-/// polled.
+/// Send the authorized clients of each onion address, and again after each revocation, for as long
+/// as the future is polled.
 pub(super) async fn send_changes(old_process: &Arc<OldProcess>, registry: &ServiceRegistry) {
     let mut sent = BTreeMap::new();
     loop {
-        for form in registry.served() {
-            let revocations = form.service.revocations();
-            if sent.insert(form.onion.clone(), revocations) != Some(revocations)
+        for shared in registry.served() {
+            let revocations = shared.service.revocations();
+            if sent.insert(shared.onion.clone(), revocations) != Some(revocations)
                 && let Err(error) =
-                    send_clients(Arc::clone(old_process), registry, &form.onion).await
+                    send_clients(Arc::clone(old_process), registry, &shared.onion).await
             {
                 tracing::warn!(
-                    service = form.name(),
+                    service = shared.name(),
                     "{error}; until it ends, it can serve clients that are not authorized here"
                 );
             }
@@ -47,14 +48,14 @@ pub(super) async fn send_changes(old_process: &Arc<OldProcess>, registry: &Servi
     }
 }
 
-/// Follow the client books for as long as the new process publishes in place of this one.
-pub(super) async fn follow_books(registry: Arc<ServiceRegistry>) {
+/// Poll the stored client lists for as long as the new process publishes in place of this process.
+pub(super) async fn poll_client_lists(registry: Arc<ServiceRegistry>) {
     let is_handed_over =
-        |form: &Arc<ServiceShared>| form.service.publish_right.is_withheld(Reason::HandedOver);
+        |shared: &Arc<ServiceShared>| shared.service.publish_right.is_withheld(Reason::HandedOver);
     while registry.served().iter().any(is_handed_over) {
-        for form in registry.served() {
-            if let Err(error) = form.service.follow_client_book() {
-                tracing::debug!(service = form.name(), "{error}");
+        for shared in registry.served() {
+            if let Err(error) = shared.service.follow_client_book() {
+                tracing::debug!(service = shared.name(), "{error}");
             }
         }
         tokio::time::sleep(Duration::from_millis(limits::DISCONNECT_POLL_MS)).await;

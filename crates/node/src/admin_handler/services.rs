@@ -1,4 +1,4 @@
-//! The admin socket's requests about added services, and their passage in an upgrade.
+//! The admin socket's requests about added services, and their hand-over in an upgrade.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -61,7 +61,8 @@ impl ServiceCommands for AdminHandler {
 }
 
 impl AdminHandler {
-    /// Warn if the new process, which is of an earlier release, has not asked for the services.
+    /// Warn if the new process has not asked for the added services, as an earlier release does
+    /// not.
     pub(super) fn warn_of_unsent_services(&self) {
         let count = self.components.added.for_successor().len();
         if count > 0 && !self.has_sent_services.load(Ordering::Relaxed) {
@@ -72,8 +73,8 @@ impl AdminHandler {
     }
 
     /// Wait until the inherited services are published, at most until `deadline`. Returns `false`
-    /// if the process has only such services and none is published. A single late one has its
-    /// earlier descriptors and points, so it does not fail the upgrade.
+    /// if the process has only such services and none is published. A single late service does not
+    /// fail the upgrade, since its earlier descriptors and introduction points still work.
     pub(super) async fn wait_for_added_services(&self, deadline: Instant) -> bool {
         let services = self.components.added.list();
         let published = futures::future::join_all(services.iter().map(AddedService::reachable));
@@ -83,7 +84,8 @@ impl AdminHandler {
     }
 }
 
-/// Get the added services of an upgrade's old process, and check them for this one. Blocks.
+/// Get the added services of an upgrade's old process, and check them against this process's
+/// configuration. Blocks.
 pub(crate) fn inherited_services(
     predecessor: &Predecessor,
     config: &FullConfig,
@@ -100,7 +102,7 @@ pub(crate) fn inherited_services(
     let inherited = inherit().map_err(|error| {
         format!("cannot take over a service that was added at run time: {error}")
     })?;
-    // As in a reload.
+    // Like a reload, an upgrade must not remove the last service.
     match inherited.is_empty()
         && config.services.is_empty()
         && !predecessor.offer.services.is_empty()

@@ -21,7 +21,10 @@ use rustbalance_types::circuit_number;
 use rustbalance_vault::ServiceKeys;
 use tokio::sync::watch;
 
-use super::ration::{creates_left, is_behind, share_guards, share_no_more, shares, slowly, up};
+use super::ration::{
+    creates_left, extended_timeout, is_behind, lift_limit_later, running_stacks, share_guards,
+    shares,
+};
 use super::{AdminHandler, Predecessor, Successor, revocations};
 use crate::components::Components;
 use crate::limits;
@@ -32,7 +35,7 @@ impl LinkSuccession for AdminHandler {
         if *self.command.borrow() != RunCommand::Serve {
             return Err(SuccessionError::Ending);
         }
-        // A change of services that is under way ends first.
+        // Wait for a change of services that is in progress.
         let _change = self.components.change_lock.lock();
         if is_changing(&self.components.registry) {
             return Err(SuccessionError::Changing);
@@ -42,17 +45,17 @@ impl LinkSuccession for AdminHandler {
         }
         self.begin_hand_over()?;
         tracing::info!("a new process starts, to take over");
-        let (own, creates, rest_ms) = shares(creates_left(&self.components.stacks));
+        let (own_creates, creates, rest_ms) = shares(creates_left(&self.components.stacks));
         match self.links.offer(settings) {
-            // The ration of an upgrade that has just failed would stay otherwise.
+            // Lift a circuit limit that may remain from an upgrade that has just failed.
             Ok(()) => share_guards(&self.components.stacks, None),
-            Err(reason) => self.ration(own, reason),
+            Err(reason) => self.ration(own_creates, reason),
         }
         // The new process reads its guards from the disk, where arti writes them once a minute.
-        up(&self.components.stacks).for_each(|stack| stack.store_state());
+        running_stacks(&self.components.stacks).for_each(|stack| stack.store_state());
         self.has_sent_services.store(false, Ordering::Relaxed);
         let services = self.components.registry.configured();
-        let services = services.iter().map(|one| one.name());
+        let services = services.iter().map(|shared| shared.name());
         // The dashboard's service has its own key on each machine.
         let services = services.filter(|name| *name != DASHBOARD_SERVICE);
         let services = services.map(str::to_owned).collect();
@@ -88,7 +91,7 @@ impl Succession for AdminHandler {
         self.components.cluster.make_room();
         self.components.control_port.is_yielded.send_replace(true);
         set_handed_over(&self.components.registry, true);
-        runtime::spawn(revocations::follow_books(Arc::clone(&self.components.registry)));
+        runtime::spawn(revocations::poll_client_lists(Arc::clone(&self.components.registry)));
         Ok(())
     }
 
@@ -117,7 +120,8 @@ impl Succession for AdminHandler {
         // This process still holds the lock, unless `yield_state` has released it.
         self.state_dir.lock()?;
         self.links.withdraw();
-        // Before the next descriptor: the new process may have changed the clients.
+        // The new process may have changed the authorized clients: read them before the next
+        // descriptor is built.
         clients::read_all(&self.components.registry);
         set_handed_over(&self.components.registry, false);
         self.components.cluster.go_on();
@@ -126,9 +130,9 @@ impl Succession for AdminHandler {
         let change_lock = Arc::clone(&self.components.change_lock);
         change_lock.handing_over.store(false, Ordering::Relaxed);
         // The new process's links may still be open.
-        runtime::spawn(async move { share_no_more(&stacks, &change_lock).await });
+        runtime::spawn(async move { lift_limit_later(&stacks, &change_lock).await });
         // The new process may have replaced or removed the socket files.
-        self.went_on.send_replace(());
+        self.upgrade_failed.send_replace(());
         let listeners = &self.components.listeners;
         for error in listeners.take_over(&listeners.configs()) {
             tracing::error!("{error}; free the address, and SIGHUP tries again");
@@ -144,13 +148,15 @@ impl AdminHandler {
     fn begin_hand_over(&self) -> Result<(), SuccessionError> {
         let Components { vault, registry, change_lock, .. } = &self.components;
         let locks = vault.locks();
-        // Taken, so the refusal comes once: the next new process gets the keys that are open then.
-        let given = vault.locks_at_hand_over.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if given.is_some_and(|then| then != *locks) {
+        // The count is taken out, so only this attempt is refused: the next new process gets the
+        // keys that are unlocked at that time.
+        let locks_at_hand_over =
+            vault.locks_at_hand_over.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if locks_at_hand_over.is_some_and(|locks_then| locks_then != *locks) {
             return Err(SuccessionError::KeysLocked);
         }
         let locked =
-            |one: &Arc<ServiceShared>| matches!(**one.keys.borrow(), ServiceKeys::Locked(_));
+            |shared: &Arc<ServiceShared>| matches!(**shared.keys.borrow(), ServiceKeys::Locked(_));
         if vault.unlocker().is_locked() && registry.served().iter().any(locked) {
             return Err(SuccessionError::Locked);
         }
@@ -160,13 +166,13 @@ impl AdminHandler {
         }
     }
 
-    /// Limit this old process to so many circuits at once, and to a slow rate after them.
+    /// Limit this (old) process to a burst of `creates` circuits, and to a slow rate afterwards.
     fn ration(&self, creates: u64, reason: &str) {
         tracing::warn!("circuits are rationed, since the links cannot pass: {reason}");
         share_guards(&self.components.stacks, Some(GuardShare::Old(creates)));
     }
 
-    /// Connect to the old process, before this one takes a command or a client. No key can be
+    /// Connect to the old process, before this process accepts a command or a client. No key can be
     /// locked until the old process has ended. Blocks.
     pub(crate) fn connect(&self, _: &Predecessor) {
         self.components.change_lock.beside_predecessor.store(true, Ordering::Relaxed);
@@ -194,7 +200,8 @@ impl AdminHandler {
         Ok(())
     }
 
-    /// Returns only with an error, when this process has to leave the service to the old one.
+    /// Watch the inherited links. Returns only with an error, when a link to a guard has closed and
+    /// this process has to abandon the upgrade.
     pub(crate) async fn watch_inherited_links(&self) -> String {
         self.links.lost_guard(|| self.old_process_runs()).await;
         "a link to a guard has closed during the upgrade: the old process goes on; try again".into()
@@ -204,22 +211,23 @@ impl AdminHandler {
         self.old_process.get().is_some_and(|old_process| old_process.is_connected())
     }
 
-    /// Wait, within a bound, until every instance that fits into one descriptor has an introduction
-    /// point, and no further point waits ahead of the uploads: each would ask for another round.
-    /// Then have the old process release the state directory, and take it.
+    /// Wait, with a timeout, until every instance that fits into one descriptor has an introduction
+    /// point, and no circuit for a further point is queued: each late point would cause another
+    /// round of uploads. Then have the old process release the state directory, and lock it.
     ///
     /// # Errors
     /// When the old process still holds the directory.
     pub(crate) async fn take_over(&self, predecessor: Predecessor) -> Result<Successor, String> {
         let Components { registry, stacks, .. } = &self.components;
-        let has_points = || registry.all().iter().all(|one| one.service.has_essential_points());
-        let enough = async {
+        let has_points =
+            || registry.all().iter().all(|shared| shared.service.has_essential_points());
+        let points_ready = async {
             while !has_points() || is_behind(stacks) {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
-        let longest = slowly(registry, limits::HANDOVER_POINTS_SECONDS_MAX);
-        if tokio::time::timeout(longest, enough).await.is_err() {
+        let wait_max = extended_timeout(registry, limits::HANDOVER_POINTS_SECONDS_MAX);
+        if tokio::time::timeout(wait_max, points_ready).await.is_err() {
             tracing::warn!("introduction points are still missing; taking over anyway");
         }
         self.links.settled().await;
@@ -235,8 +243,8 @@ impl AdminHandler {
         Ok(successor)
     }
 
-    /// Tell the old process to leave once this one's descriptors are published, and wait for its
-    /// end. Returns only with an error.
+    /// Command the old process to end once this process has published its descriptors, and wait for
+    /// that end. Returns only with an error.
     pub(crate) async fn settle(
         &self,
         successor: Successor,
@@ -259,7 +267,7 @@ impl AdminHandler {
             }
         }
         change_lock.beside_predecessor.store(false, Ordering::Relaxed);
-        share_no_more(stacks, change_lock).await;
+        lift_limit_later(stacks, change_lock).await;
         tracing::info!("the old process has ended");
         std::future::pending().await
     }
@@ -271,34 +279,36 @@ impl AdminHandler {
         progress: &watch::Sender<Progress>,
     ) -> Result<(), String> {
         let Components { registry, stacks, .. } = &self.components;
-        let longest = slowly(registry, limits::HANDOVER_PUBLISH_SECONDS_MAX);
-        let mut now = progress.subscribe();
+        let wait_max = extended_timeout(registry, limits::HANDOVER_PUBLISH_SECONDS_MAX);
+        let mut updates = progress.subscribe();
         let may_stand_by = successor.offer.stands_by;
-        let ready = now.wait_for(|now| now.ready || may_stand_by && now.stands_by);
-        let deadline = tokio::time::Instant::now() + longest;
+        let ready = updates.wait_for(|latest| latest.ready || may_stand_by && latest.stands_by);
+        let deadline = tokio::time::Instant::now() + wait_max;
         let is_ready = tokio::time::timeout_at(deadline, ready).await.is_ok();
         if !is_ready || !self.wait_for_added_services(deadline).await {
-            let seconds = longest.as_secs();
+            let seconds = wait_max.as_secs();
             return Err(format!(
                 "nothing was published within {seconds} s: the old process goes on"
             ));
         }
-        // While uploads take circuits, the old process serves the clients that hold its descriptor.
-        let behind = async {
+        // While uploads still wait for circuits, the old process serves the clients that hold its
+        // descriptor.
+        let uploads_caught_up = async {
             while is_behind(stacks) {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         };
-        let longest = Duration::from_secs(limits::HANDOVER_UPLOADS_SECONDS_MAX);
-        let _ = tokio::time::timeout(longest, behind).await;
+        let wait_max = Duration::from_secs(limits::HANDOVER_UPLOADS_SECONDS_MAX);
+        let _ = tokio::time::timeout(wait_max, uploads_caught_up).await;
         #[cfg(feature = "fault-injection")]
         rustbalance_components::fault::while_unready().await;
         if *self.command.borrow() != RunCommand::Serve {
-            // This process drains and ends, and the old one goes on with its links and points.
+            // This process drains and ends, and the old process continues with its links and
+            // points.
             return std::future::pending().await;
         }
         self.links.take().await;
-        let told = successor.published().await;
+        let notified = successor.published().await;
         let is_rationed = !successor.shares_links();
         if is_rationed && stacks.share().is_none() {
             share_guards(stacks, Some(GuardShare::New(0)));
@@ -307,7 +317,7 @@ impl AdminHandler {
         registry.erase_unused_points();
         self.components.added.erase_unused_files();
         progress.send_modify(|progress| progress.takes_over = false);
-        match told {
+        match notified {
             Ok(()) => {
                 tracing::info!("took over: the old process ends soon");
                 // Until it drains, the old process serves the clients that hold its descriptor.
@@ -317,7 +327,8 @@ impl AdminHandler {
             }
             Err(error) => tracing::warn!("the old process does not answer: {error}"),
         }
-        // A process that is silent, or has given the dialogue up, still has clients and keys.
+        // An old process that does not answer, or has closed the upgrade connection, still has
+        // clients and keys.
         successor.ended().await;
         while self.old_process_runs() {
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -328,8 +339,8 @@ impl AdminHandler {
 
 /// Withhold or return the publish permit of every service.
 fn set_handed_over(registry: &ServiceRegistry, handed_over: bool) {
-    for one in registry.all().iter().filter(|one| one.command() == RunCommand::Serve) {
-        let permit = &one.service.publish_right;
+    for shared in registry.all().iter().filter(|shared| shared.command() == RunCommand::Serve) {
+        let permit = &shared.service.publish_right;
         match handed_over {
             true => permit.withhold(Reason::HandedOver),
             false => permit.give_back(Reason::HandedOver),
@@ -337,24 +348,26 @@ fn set_handed_over(registry: &ServiceRegistry, handed_over: bool) {
     }
 }
 
-/// Leave the introduction points of every service to the old process, or take them.
+/// Leave the introduction points of every service to the old process if `is_deferred`; otherwise
+/// take them over.
 fn defer_points(registry: &ServiceRegistry, is_deferred: bool) {
-    registry.all().iter().for_each(|form| form.service.set_points_deferred(is_deferred));
+    registry.all().iter().for_each(|shared| shared.service.set_points_deferred(is_deferred));
 }
 
 /// Whether a service waits for its cluster, or has never been reachable.
 fn stands_by(registry: &ServiceRegistry) -> bool {
     let served = registry.configured();
-    let waits = |one: &Arc<ServiceShared>| {
-        let now = one.publisher.borrow();
-        now.stands_by || !now.is_up
+    let waits = |shared: &Arc<ServiceShared>| {
+        let status = shared.publisher.borrow();
+        status.stands_by || !status.is_up
     };
     served.is_empty() || served.iter().any(waits)
 }
 
-/// Whether a service is about to be replaced by another form of itself.
+/// Whether a reload is about to replace a service with a newer form (a copy with other settings).
 fn is_changing(registry: &ServiceRegistry) -> bool {
-    let serving = registry.all().iter().filter(|one| one.command() == RunCommand::Serve).count();
+    let serving =
+        registry.all().iter().filter(|shared| shared.command() == RunCommand::Serve).count();
     serving > registry.served().len()
 }
 

@@ -1,8 +1,8 @@
 //! Serves the control port while this process holds the state directory.
 //!
 //! In an upgrade the new process opens the port when it gets the directory, and the old one stops
-//! accepting a moment later. The old one's connections, and the services that end with them, stay
-//! until the new one has published, so a failed upgrade costs a controller nothing.
+//! accepting a moment later. The old process keeps its connections, and the services that end with
+//! them, until the new process has published, so a failed upgrade does not affect controllers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,7 +69,8 @@ async fn accept(server: &Server, address: &ControlAddress, keys: &ControlKeys, i
     }
 }
 
-/// A port that cannot be opened after the checks of the start does not stop the services.
+/// Open the port, and retry until that succeeds. A failure after the checks at the start is logged,
+/// and does not stop the services.
 async fn open(
     address: &ControlAddress,
     keys: &ControlKeys,
@@ -80,8 +81,8 @@ async fn open(
         match ControlListener::open(address, keys, is_upgrade) {
             Ok(opened) => return opened,
             Err(error) => {
-                if let Some(more) = repeats.say() {
-                    tracing::error!("there is no control port: {error}{more}");
+                if let Some(suffix) = repeats.say() {
+                    tracing::error!("there is no control port: {error}{suffix}");
                 }
             }
         }

@@ -90,7 +90,8 @@ impl Controlled for ControlledProcess {
     async fn reload(&self) -> Result<(), ControlCommandError> {
         let (request, answer) = oneshot::channel();
         if let Some(reloads) = &self.reloads {
-            // A request that the program does not take is dropped, which ends the wait below.
+            // If the program no longer receives requests, the request is dropped, which ends the
+            // wait below.
             let _ = reloads.send(request).await;
         }
         match answer.await {
@@ -105,7 +106,8 @@ impl Controlled for ControlledProcess {
     }
 }
 
-/// The service for `ADD_ONION`. Its arguments mean what `import torrc` makes of tor's options.
+/// Build the service for `ADD_ONION`. The arguments are translated as `import torrc` translates the
+/// corresponding tor options.
 fn new_service(request: OnionRequest) -> NewService {
     let mut service = ports(&request).fold(ServiceBuilder::new(""), ServiceBuilder::port);
     if request.streams_max > 0 {
@@ -131,7 +133,7 @@ fn new_service(request: OnionRequest) -> NewService {
     clients.into_iter().fold(service, |service, client| service.client(client.0))
 }
 
-/// Each virtual port, with all of its targets as backends.
+/// Returns each virtual port, with all of its targets as backends.
 fn ports(request: &OnionRequest) -> impl Iterator<Item = PortBuilder> {
     let mut ports = BTreeMap::<u16, BTreeSet<String>>::new();
     for (port, target) in &request.ports {
@@ -148,7 +150,7 @@ fn ports(request: &OnionRequest) -> impl Iterator<Item = PortBuilder> {
     ports.into_iter().map(port)
 }
 
-/// The request's `[service.pow]`.
+/// Returns the `[service.pow]` table for the request.
 fn pow_table(request: &OnionRequest) -> toml::Table {
     let (rate, burst) = queue_rate_and_burst(request.pow_queue_rate, request.pow_queue_burst);
     toml::Table::from_iter([

@@ -6,7 +6,8 @@
 //!   an upgrade ---------------------> HandedOver, for drain_s ---> Drain, for drain_s --> end
 //! ```
 //!
-//! The last step takes no new client. Each step ends early once it has nothing to wait for.
+//! The diagram shows the steps for each cause, with their time limits. The last step accepts no new
+//! client. Each step ends early once it has nothing to wait for.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -21,18 +22,19 @@ const POLL: Duration = Duration::from_millis(50);
 const QUIET: Duration = Duration::from_millis(limits::DRAIN_QUIET_MS);
 
 impl ControlCore {
-    /// Wait for the command to leave; then let clients and the cluster go.
-    pub(super) async fn drain_when_told(&self) {
-        self.told(RunCommand::Stopping).await;
+    /// Wait for the command to end; then drain the clients, and stop this process's part in the
+    /// cluster.
+    pub(super) async fn drain_on_command(&self) {
+        self.wait_for_command(RunCommand::Stopping).await;
         let clients = async {
             tokio::select! {
                 () = self.drain_clients() => {}
-                () = self.told(RunCommand::Stop) => {}
+                () = self.wait_for_command(RunCommand::Stop) => {}
             }
         };
         let cluster = async {
-            // While it takes new clients, a node has to hear of clients that are removed.
-            self.told(RunCommand::HandedOver).await;
+            // As long as a node accepts new clients, it needs the cluster's revocations.
+            self.wait_for_command(RunCommand::HandedOver).await;
             self.components.cluster.end().await;
         };
         futures::future::join(clients, cluster).await;
@@ -40,21 +42,21 @@ impl ControlCore {
 
     async fn drain_clients(&self) {
         self.components.listeners.handoff.begin_drain();
-        self.serve_until(RunCommand::HandedOver, self.early_streams_end()).await;
+        self.serve_until(RunCommand::HandedOver, self.wait_for_early_streams()).await;
         self.components.listeners.end();
         let command = *self.command.borrow();
         if command == RunCommand::HandedOver {
             self.progress.send_modify(|progress| progress.handed_over = true);
-            self.serve_until(RunCommand::Drain, self.points_move()).await;
+            self.serve_until(RunCommand::Drain, self.wait_for_points_taken()).await;
         }
         if command == RunCommand::Stopping {
-            self.turn_new_clients_away();
-            let longest = Duration::from_millis(limits::DRAIN_LAST_CLIENTS_MS);
-            let _ = timeout(longest.min(self.drain), self.clients_leave()).await;
+            self.refuse_new_clients();
+            let wait_max = Duration::from_millis(limits::DRAIN_LAST_CLIENTS_MS);
+            let _ = timeout(wait_max.min(self.drain), self.wait_for_clients_gone()).await;
             self.close_points();
         } else {
             self.close_points();
-            let _ = timeout(self.drain, self.clients_leave()).await;
+            let _ = timeout(self.drain, self.wait_for_clients_gone()).await;
         }
         if self.has_daemons() {
             // After the last stream, a daemon still has cells in its circuits' queues.
@@ -62,9 +64,11 @@ impl ControlCore {
         }
     }
 
-    /// C tor's client repeats an introduction that gets no rendezvous, and then finds the next
-    /// process. A closed point it avoids for two minutes, which is right only beside other nodes.
-    fn turn_new_clients_away(&self) {
+    /// A cluster node closes its introduction points, so that clients use other nodes. A single
+    /// process keeps them open and drops introductions: a C tor client repeats an unanswered
+    /// introduction and then reaches the restarted process, but avoids a closed point for two
+    /// minutes.
+    fn refuse_new_clients(&self) {
         match self.components.cluster.status() {
             Some(_) => self.close_points(),
             None => self
@@ -72,54 +76,60 @@ impl ControlCore {
                 .registry
                 .all()
                 .iter()
-                .for_each(|form| form.service.drop_introductions()),
+                .for_each(|shared| shared.service.drop_introductions()),
         }
     }
 
+    /// Raise the command to `Drain`, at which the instances close their introduction points.
     fn close_points(&self) {
         self.command.send_modify(|command| *command = (*command).max(RunCommand::Drain));
     }
 
-    /// Wait until a step is `done` or the `next` command has come, for at most `drain_s`.
+    /// Wait until a step is `done` or the `next` command has arrived, for at most `drain_s`.
     async fn serve_until(&self, next: RunCommand, done: impl Future<Output = ()>) {
         tokio::select! {
-            () = self.told(next) => {}
+            () = self.wait_for_command(next) => {}
             _ = timeout(self.drain, done) => {}
         }
     }
 
-    async fn told(&self, least: RunCommand) {
+    /// Wait until the process's command is `minimum` or a later stage of the shutdown.
+    async fn wait_for_command(&self, minimum: RunCommand) {
         // Cannot fail: `self` holds the sender.
-        let _ = self.command.subscribe().wait_for(|command| *command >= least).await;
+        let _ = self.command.subscribe().wait_for(|command| *command >= minimum).await;
     }
 
-    /// Wait until the streams from before the command have ended, and their cells are acknowledged.
-    async fn early_streams_end(&self) {
-        while self.components.listeners.handoff.has_early_streams() || self.carries_old_process() {
+    /// Wait until the streams that were open when the drain began have ended, and their cells are
+    /// acknowledged.
+    async fn wait_for_early_streams(&self) {
+        while self.components.listeners.handoff.has_early_streams()
+            || self.is_old_process_draining()
+        {
             sleep(POLL).await;
         }
-        // A stream's circuit notes its end a moment later.
+        // A circuit records the end of a stream with a short delay.
         sleep(POLL).await;
         let ended = Instant::now();
         let registry = &self.components.registry;
-        while registry.all().iter().any(|form| form.service.is_delivering(ended.elapsed())) {
+        while registry.all().iter().any(|shared| shared.service.is_delivering(ended.elapsed())) {
             sleep(POLL).await;
         }
     }
 
-    /// Wait until the new process has taken every point. Clients that hold an older descriptor
-    /// still come to the others, and to those of C tor daemons.
-    async fn points_move(&self) {
+    /// Wait until the new process has taken over every introduction point. Clients that hold an
+    /// older descriptor still use the remaining points, and the points of C tor daemons.
+    async fn wait_for_points_taken(&self) {
         let registry = &self.components.registry;
-        while self.has_daemons() || registry.all().iter().any(|form| form.service.has_open_points())
+        while self.has_daemons()
+            || registry.all().iter().any(|shared| shared.service.has_open_points())
         {
             sleep(POLL).await;
         }
     }
 
     /// Wait until no client is left and the links have been quiet for a moment. No SENDME follows a
-    /// stream's last few cells, and arti's circuits do not tell what they hold.
-    async fn clients_leave(&self) {
+    /// stream's last few cells, and arti's circuits do not report their queued cells.
+    async fn wait_for_clients_gone(&self) {
         let group = &self.components.cores.group;
         let mut quiet_since = Instant::now();
         let (_, mut sent_before) = group.link_bytes();
@@ -141,12 +151,13 @@ impl ControlCore {
 
     fn is_busy(&self) -> bool {
         self.components.listeners.handoff.is_busy()
-            || self.carries_old_process()
-            || self.components.registry.all().iter().any(|form| form.service.is_busy())
+            || self.is_old_process_draining()
+            || self.components.registry.all().iter().any(|shared| shared.service.is_busy())
     }
 
-    /// Whether the old process of an upgrade drains. Its streams end with this process's links.
-    fn carries_old_process(&self) -> bool {
+    /// Whether the old process of an upgrade drains. Its streams use this process's links, and
+    /// would be cut if this process ended.
+    fn is_old_process_draining(&self) -> bool {
         self.components.change_lock.beside_predecessor.load(Ordering::Relaxed)
             && !self.progress.borrow().takes_over
     }

@@ -1,5 +1,5 @@
-//! One download of a descriptor from one HSDir (rend-spec-v3, section 2.2.6). The publisher reads
-//! its own descriptors with it, and `external::remote` those of other instances.
+//! One download of a descriptor from one HSDir (rend-spec-v3, section 2.2.6). The publisher uses it
+//! for its own descriptors, and `external::remote` for the descriptors of remote instances.
 
 use rustbalance_tor::circuits::{DirCircuit, RequestError};
 use rustbalance_tor::stack::CircuitPool;
@@ -12,8 +12,9 @@ use tor_netdoc::doc::hsdesc::HsDesc;
 
 use crate::defence::{Defence, DefenceFinding};
 
-/// Fetch what an HSDir holds under a blinded key, once. `None`: it holds nothing. `defence` counts
-/// an answer above `bytes_max` that is no signed descriptor.
+/// Fetch the descriptor that an HSDir holds under a blinded key, without a retry. Returns `None` if
+/// the HSDir has no descriptor. An answer above `bytes_max` that is not a signed descriptor is
+/// reported to `defence`.
 ///
 /// # Errors
 /// [`RequestError`].
@@ -47,8 +48,8 @@ pub(crate) async fn download(
     text.map(Some).map_err(|error| RequestError::Answer(Box::new(error)))
 }
 
-/// Whether an answer has more than `bytes_max`, and is anything but a descriptor that the blinded
-/// key has signed: the size of that one is the service's choice.
+/// Whether an answer exceeds `bytes_max` and is not a descriptor signed under the blinded key. A
+/// signed descriptor is exempt, since the service chooses its size, not the HSDir.
 pub(crate) fn is_padded(answer: &[u8], blinded: &HsBlindId, bytes_max: u64) -> bool {
     let is_signed = |text: &str| {
         text.starts_with("hs-descriptor ")

@@ -1,13 +1,14 @@
 //! The ring of HSDirs of one time period (rend-spec-v3, sections 2.2.1 to 2.2.3).
 //!
-//! arti names the current period, and neighbouring periods for which the consensus has a shared
-//! random value. A service always publishes for one neighbour: where the authorities made no value,
-//! C tor (client and service) uses the *disaster value* instead, and so do we (`live_rings`).
-//! Otherwise clients that see a period begin earlier than we do would find no descriptor.
+//! arti provides the current period, and neighbouring periods for which the consensus has a shared
+//! random value. A service always publishes for one neighbouring period too: where the authorities
+//! made no value, C tor (client and service) uses the *disaster value* instead, and so do we
+//! (`live_rings`). Otherwise clients that see a period begin earlier than we do would find no
+//! descriptor.
 //!
-//! arti's own rings are not used: it computes them once, from the microdescriptors that are there
-//! when a consensus becomes usable, and so leaves out HSDirs that clients ask. Here a ring is
-//! computed from each state of the directory, once for all services.
+//! arti's own rings are not used: it computes them once, from the microdescriptors that it has when
+//! a consensus becomes usable, and so leaves out HSDirs that clients ask. Here a ring is computed
+//! from each state of the directory, once for all services.
 
 use std::cell::RefCell;
 use std::sync::{Arc, Weak};
@@ -32,7 +33,8 @@ pub(crate) enum HashRing {
     Disaster(TimePeriod),
 }
 
-/// The rings of all periods that a service publishes for, by the consensus `netdir`.
+/// Returns the rings of all periods that a service publishes for, according to the consensus in
+/// `netdir`.
 pub(crate) fn live_rings(netdir: &NetDir) -> Vec<HashRing> {
     let mut rings: Vec<HashRing> =
         netdir.hs_all_time_periods().into_iter().map(HashRing::Directory).collect();
@@ -47,9 +49,9 @@ pub(crate) fn live_rings(netdir: &NetDir) -> Vec<HashRing> {
     rings
 }
 
-/// The period to publish for beside `current`: the one before it until the next shared random value
-/// is published, then the one after it. (A period begins in the middle of a shared random run; C
-/// tor, `hs_in_period_between_tp_and_srv`.)
+/// Returns the period to publish for in addition to `current`: the previous period until the next
+/// shared random value is published, then the next period. (A period begins in the middle of a
+/// shared random run; C tor, `hs_in_period_between_tp_and_srv`.)
 fn neighbour(
     current: TimePeriod,
     valid_after: SystemTime,
@@ -134,61 +136,61 @@ type RingIndex = [u8; 32];
 type RingKey = (TimePeriod, [u8; 32]);
 
 /// Every HSDir with its index on a ring, in order.
-type Sorted = Arc<[(RingIndex, RsaIdentity)]>;
+type SortedHsDirs = Arc<[(RingIndex, RsaIdentity)]>;
 
 /// A directory, and the rings that were computed from it.
-type Computed = (Weak<NetDir>, Vec<(RingKey, Sorted)>);
+type RingCache = (Weak<NetDir>, Vec<(RingKey, SortedHsDirs)>);
 
 thread_local! {
-    /// The rings of the directory that this thread was last asked about: two or three. A directory
-    /// that gets a microdescriptor is another `Arc`.
-    static COMPUTED: RefCell<Computed> = RefCell::default();
+    /// The two or three rings of the directory that this thread used last. A directory that gains a
+    /// microdescriptor is a new `Arc`, which invalidates the cache.
+    static RING_CACHE: RefCell<RingCache> = RefCell::default();
 }
 
-/// Where an HSDir stands among those that are responsible.
+/// The position of an HSDir among the responsible HSDirs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RingPosition {
     /// The replica, from 1.
     pub(crate) replica: u8,
-    /// Which HSDir after the replica's index on the ring, from 1.
+    /// The HSDir's rank after the replica's index on the ring, from 1.
     pub(crate) position: u8,
-    /// Whether clients ask it. (Where the HSDirs of two replicas overlap, as in a network of a few
-    /// relays, clients may ask the first replica's last one instead.)
+    /// Whether clients fetch from this HSDir. (Where the HSDirs of two replicas overlap, as in a
+    /// network of a few relays, clients may ask the first replica's last HSDir instead.)
     pub(crate) asked: bool,
 }
 
 impl RingPosition {
     /// The position of the HSDir at this index of [`HashRing::hsdirs`].
     pub(crate) fn of(index: usize, netdir: &NetDir) -> RingPosition {
-        let number = |value: i32| usize::try_from(value).unwrap_or(1).max(1);
-        let store = number(netdir.params().hsdir_spread_store.get());
-        let fetch = number(netdir.params().hsdir_spread_fetch.get());
-        let small = |value: usize| u8::try_from(value + 1).unwrap_or(u8::MAX);
+        let at_least_one = |value: i32| usize::try_from(value).unwrap_or(1).max(1);
+        let store = at_least_one(netdir.params().hsdir_spread_store.get());
+        let fetch = at_least_one(netdir.params().hsdir_spread_fetch.get());
+        let one_based = |value: usize| u8::try_from(value + 1).unwrap_or(u8::MAX);
         RingPosition {
-            replica: small(index / store),
-            position: small(index % store),
+            replica: one_based(index / store),
+            position: one_based(index % store),
             asked: index % store < fetch,
         }
     }
 }
 
-/// The HSDirs of a ring; computed only if this thread has not got them for this directory.
-fn relays_by_index(netdir: &Arc<NetDir>, key: RingKey) -> Sorted {
-    COMPUTED.with_borrow_mut(|(of, rings)| {
-        if of.as_ptr() != Arc::as_ptr(netdir) {
-            (*of, *rings) = (Arc::downgrade(netdir), Vec::new());
+/// Returns the HSDirs of a ring in ring order, from this thread's cache if possible.
+fn relays_by_index(netdir: &Arc<NetDir>, key: RingKey) -> SortedHsDirs {
+    RING_CACHE.with_borrow_mut(|(cached_netdir, rings)| {
+        if cached_netdir.as_ptr() != Arc::as_ptr(netdir) {
+            (*cached_netdir, *rings) = (Arc::downgrade(netdir), Vec::new());
         }
-        if let Some((_, relays)) = rings.iter().find(|(other, _)| *other == key) {
+        if let Some((_, relays)) = rings.iter().find(|(cached_key, _)| *cached_key == key) {
             return Arc::clone(relays);
         }
         let (period, shared_random) = key;
-        let place = |relay: Relay<'_>| {
+        let ring_entry = |relay: Relay<'_>| {
             (hsdir_index(period, relay.id().as_bytes(), &shared_random), *relay.rsa_id())
         };
         let hsdirs = netdir.relays().filter(|relay| relay.rs().is_flagged_hsdir());
-        let mut relays: Vec<_> = hsdirs.map(place).collect();
+        let mut relays: Vec<_> = hsdirs.map(ring_entry).collect();
         relays.sort_unstable_by_key(|(index, _)| *index);
-        let relays = Sorted::from(relays);
+        let relays = SortedHsDirs::from(relays);
         rings.push((key, Arc::clone(&relays)));
         relays
     })
@@ -209,9 +211,9 @@ fn responsible(
     for replica in 1..=replicas {
         let from = hs_index(period, blinded.as_ref(), replica);
         let start = relays.partition_point(|(index, _)| *index < from);
-        let around = (start..relays.len()).chain(0..start);
+        let ring_order = (start..relays.len()).chain(0..start);
         let free: Vec<usize> =
-            around.filter(|index| !chosen.contains(index)).take(spread).collect();
+            ring_order.filter(|index| !chosen.contains(index)).take(spread).collect();
         chosen.extend(free);
     }
     let chosen = chosen.into_iter().filter_map(|index| netdir.by_id(&relays[index].1));
@@ -239,7 +241,7 @@ fn hsdir_index(period: TimePeriod, identity: &[u8], shared_random: &[u8; 32]) ->
         .into()
 }
 
-/// Where a replica of a descriptor is on the ring.
+/// Returns the ring index of one replica of a descriptor.
 fn hs_index(period: TimePeriod, blinded: &[u8], replica: u64) -> RingIndex {
     Sha3_256::new()
         .chain_update(b"store-at-idx")

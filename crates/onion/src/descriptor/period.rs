@@ -1,7 +1,7 @@
 //! One time period of a service: blinded keys, subcredential, and the responsible HSDirs.
 //!
-//! See rend-spec-v3, sections 2.2.1 (time periods) and A.2 (key blinding). Made on the control core
-//! of what the vault provides; only the subcredential goes to the data cores.
+//! See rend-spec-v3, sections 2.2.1 (time periods) and A.2 (key blinding). The control core derives
+//! a period from the vault's keys; only the subcredential goes to the data cores.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -44,13 +44,14 @@ pub struct PeriodKeys {
     pub(crate) puzzle: Option<Puzzle>,
 }
 
-/// The blinded key to ask an HSDir with for one period's descriptor, and the subcredential to
-/// decrypt the answer, as a client does.
+/// The keys with which a client reads one period's descriptor: the blinded key for the request to
+/// an HSDir, and the subcredential to decrypt the answer.
 #[derive(Clone, Copy)]
 pub struct ReadKeys {
     pub(crate) blinded: HsBlindId,
     pub(crate) subcredential: Subcredential,
-    /// The service's own key among those of its authorized clients.
+    /// The secret key with which the service reads its own private descriptors, as an authorized
+    /// client.
     pub(crate) reader: Option<[u8; 32]>,
 }
 
@@ -60,7 +61,7 @@ pub(crate) fn client_keypair(secret: [u8; 32]) -> HsClientDescEncKeypair {
 }
 
 impl ReadKeys {
-    /// All layers of a descriptor, with their signatures checked.
+    /// Decrypt all layers of a descriptor, and check their signatures.
     pub(crate) fn decrypt(&self, text: &str) -> Result<TimeRangeBound<HsDesc>, HsDescError> {
         let reader = self.reader.map(client_keypair);
         HsDesc::parse_decrypt_validate(text, &self.blinded, &self.subcredential, reader.as_ref())
@@ -68,7 +69,8 @@ impl ReadKeys {
 }
 
 impl PeriodKeys {
-    /// The keys of one period. Without credentials there is still what clients' introductions need.
+    /// Derive the keys of one period. Without credentials, the result still has the public keys
+    /// that are needed to accept introductions.
     ///
     /// # Errors
     /// [`PeriodError::Vault`], with a probability of one in 2^250.
@@ -90,7 +92,7 @@ impl PeriodKeys {
 }
 
 impl Period {
-    /// The period of this ring, with what `keys` have for it.
+    /// Derive the period of this ring, with its keys from `keys`.
     pub(crate) fn derive(keys: &ServiceKeys, ring: HashRing) -> Result<Period, PeriodError> {
         let keys = PeriodKeys::derive(keys, ring.time_period())?;
         Ok(Period { ring, keys })
@@ -104,8 +106,9 @@ impl Period {
         self.keys.public.blinded.id()
     }
 
-    /// The revision counter that C tor would use at `now`, by the period's credentials. `None`
-    /// before the period's shared random run has begun: then our clock or the consensus is wrong.
+    /// The revision counter that C tor would use at `now`, computed with the period's credentials.
+    /// `None` before the period's shared random run has begun: then our clock or the consensus is
+    /// wrong.
     pub(crate) fn counter_at(
         &self,
         now: SystemTime,
@@ -114,7 +117,7 @@ impl Period {
         self.ring.seconds_into_run(now).map(|seconds| credentials.counter(seconds))
     }
 
-    /// The responsible HSDirs of this period's descriptor, by the consensus `netdir`.
+    /// The responsible HSDirs of this period's descriptor, according to the consensus in `netdir`.
     pub(crate) fn hsdirs(&self, netdir: &Arc<NetDir>) -> Result<Vec<OwnedCircTarget>, PeriodError> {
         self.ring.hsdirs(netdir, self.blinded_id()).ok_or(PeriodError::HsDirs)
     }

@@ -1,4 +1,5 @@
-//! An introduction point as a text, for another publisher of the same address.
+//! Encodes an introduction point as text, for another publisher of the same address. Sizes are in
+//! bytes:
 //!
 //! ```text
 //!   base64( ntor key 32 | session key 32 | service's ntor key 32 | link specifiers as in EXTEND2 )
@@ -15,7 +16,7 @@ use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use crate::limits;
 
-/// The text of a point; `None` for one that no relay could be extended to.
+/// Encode a point; `None` if its link specifiers do not fit into an EXTEND2 cell.
 pub fn write(point: &IntroPointDesc) -> Option<String> {
     let mut bytes = Vec::new();
     bytes.extend_from_slice(point.ipt_ntor_key().as_bytes());
@@ -26,17 +27,17 @@ pub fn write(point: &IntroPointDesc) -> Option<String> {
 }
 
 /// Write link specifiers as EXTEND2 has them; `None` if they are too many or too long for it.
-pub(crate) fn write_specifiers(bytes: &mut Vec<u8>, all: &[EncodedLinkSpec]) -> Option<()> {
-    bytes.push(u8::try_from(all.len()).ok()?);
-    all.iter().try_for_each(|specifier| bytes.write(specifier)).ok()
+pub(crate) fn write_specifiers(bytes: &mut Vec<u8>, specifiers: &[EncodedLinkSpec]) -> Option<()> {
+    bytes.push(u8::try_from(specifiers.len()).ok()?);
+    specifiers.iter().try_for_each(|specifier| bytes.write(specifier)).ok()
 }
 
-/// Read what [`write_specifiers`] has written, to the end.
+/// Parse the output of [`write_specifiers`]; `None` if it is malformed or bytes are left over.
 pub(crate) fn read_specifiers(mut reader: Reader<'_>) -> Option<Vec<EncodedLinkSpec>> {
     let count = reader.take_u8().ok()?;
-    let all = reader.extract_n(usize::from(count)).ok()?;
+    let specifiers = reader.extract_n(usize::from(count)).ok()?;
     reader.should_be_exhausted().ok()?;
-    Some(all)
+    Some(specifiers)
 }
 
 /// Decode a point; `None` if the text is malformed, or no descriptor could list the point.

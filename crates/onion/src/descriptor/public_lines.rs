@@ -1,9 +1,10 @@
-//! Sixteen `auth-client` lines in a descriptor that everybody may read (rend-spec-v3, "First layer
-//! plaintext format").
+//! Pads a public descriptor to sixteen `auth-client` lines (rend-spec-v3, "First layer plaintext
+//! format").
 //!
-//! arti's builder writes one, which tells every client who has built the descriptor, and cannot
-//! write more without a key that clients would need. So the first layer is opened again, gets the
-//! other lines, and the document is signed anew.
+//! arti's builder writes a single line, which reveals to every client that arti built the
+//! descriptor. It writes more lines only with client authorization. So this module decrypts the
+//! first layer, replaces that line with sixteen fake lines, and encrypts and signs the descriptor
+//! again.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
@@ -18,45 +19,49 @@ use tor_llcrypto::pk::ed25519;
 use crate::limits::AUTH_LINES_MULTIPLE;
 
 /// The text before the first layer, and after it.
-const AROUND: [&str; 2] = ["superencrypted\n-----BEGIN MESSAGE-----\n", "-----END MESSAGE-----\n"];
+const LAYER_DELIMITERS: [&str; 2] =
+    ["superencrypted\n-----BEGIN MESSAGE-----\n", "-----END MESSAGE-----\n"];
 
-/// The plaintext is a multiple of this, as arti pads it.
+/// The plaintext is padded to a multiple of this size, as in arti.
 const PADDED_BYTES: usize = 10 << 10;
 
 /// Encrypt or decrypt the first layer; returns the key of its MAC.
-fn apply(period: &PublicPeriod, revision: u64, salt: &[u8], bytes: &mut [u8]) -> [u8; 32] {
+fn apply_cipher(period: &PublicPeriod, revision: u64, salt: &[u8], bytes: &mut [u8]) -> [u8; 32] {
     let subcredential: &[u8; 32] = period.subcredential.as_ref();
     let secret = Shake256::default().chain(period.blinded.as_ref().as_bytes()).chain(subcredential);
     let mut keys = [0; 32 + 16 + 32];
     let input = secret.chain(revision.to_be_bytes()).chain(salt);
     input.chain("hsdir-superencrypted-data").finalize_xof_into(&mut keys);
     let cipher = Aes256Ctr::new_from_slices(&keys[..32], &keys[32..48]);
-    cipher.expect("these are its lengths").apply_keystream(bytes);
-    *keys.last_chunk().expect("it is longer")
+    cipher.expect("key and IV have the cipher's lengths").apply_keystream(bytes);
+    *keys.last_chunk().expect("the key material ends with the MAC key")
 }
 
-/// A line that no client can use.
+/// Returns an `auth-client` line of random bytes, which no client can use.
 fn fake_line(rng: &mut dyn CryptoRng) -> String {
     let bytes: [u8; 8 + 16 + 16] = std::array::from_fn(|_| rng.random());
     let parts = [&bytes[..8], &bytes[8..24], &bytes[24..]].map(|part| STANDARD_NO_PAD.encode(part));
     format!("auth-client {}\n", parts.join(" "))
 }
 
-/// The first layer of one of arti's documents, without its padding, and what stands before it.
+/// Decrypt the first layer of a descriptor that arti has built. Returns the text before the layer,
+/// and the layer without its padding.
 pub(crate) fn open<'a>(
     text: &'a str,
     period: &PublicPeriod,
     revision: u64,
 ) -> Option<(&'a str, String)> {
-    let (head, rest) = text.split_once(AROUND[0])?;
-    let sealed = STANDARD.decode(rest.split_once(AROUND[1])?.0.replace('\n', "")).ok()?;
+    let (head, rest) = text.split_once(LAYER_DELIMITERS[0])?;
+    let sealed =
+        STANDARD.decode(rest.split_once(LAYER_DELIMITERS[1])?.0.replace('\n', "")).ok()?;
     let (salt, rest) = sealed.split_first_chunk::<16>()?;
     let mut layer = rest.split_last_chunk::<32>()?.0.to_vec();
-    apply(period, revision, salt, &mut layer);
+    apply_cipher(period, revision, salt, &mut layer);
     Some((head, String::from_utf8(layer).ok()?.trim_end_matches('\0').to_owned()))
 }
 
-/// One of arti's documents without client authorization, with all lines.
+/// Returns a public descriptor that arti has built, with sixteen `auth-client` lines and a new
+/// signature.
 pub(super) fn padded(
     text: &str,
     period: &PublicPeriod,
@@ -65,21 +70,21 @@ pub(super) fn padded(
     rng: &mut dyn CryptoRng,
 ) -> Option<String> {
     let (head, layer) = open(text, period, revision)?;
-    let (before, own) = layer.split_once("auth-client ")?;
+    let (before, from_auth_line) = layer.split_once("auth-client ")?;
     let lines: String = (0..AUTH_LINES_MULTIPLE).map(|_| fake_line(rng)).collect();
-    let mut layer = [before, &lines, own.split_once('\n')?.1].concat().into_bytes();
+    let mut layer = [before, &lines, from_auth_line.split_once('\n')?.1].concat().into_bytes();
     layer.resize(layer.len().next_multiple_of(PADDED_BYTES), 0);
     let salt: [u8; 16] = rng.random();
-    let mac_key = apply(period, revision, &salt, &mut layer);
+    let mac_key = apply_cipher(period, revision, &salt, &mut layer);
     let mac = Sha3_256::default().chain(32_u64.to_be_bytes()).chain(mac_key);
     let mac = mac.chain(16_u64.to_be_bytes()).chain(salt).chain(&layer).finalize_fixed();
-    let mut text = [head, AROUND[0]].concat();
+    let mut text = [head, LAYER_DELIMITERS[0]].concat();
     // Lines of 64 characters.
     for line in [&salt[..], &layer, &mac].concat().chunks(48) {
         STANDARD.encode_string(line, &mut text);
         text.push('\n');
     }
-    text.push_str(AROUND[1]);
+    text.push_str(LAYER_DELIMITERS[1]);
     let signature =
         signing.sign(["Tor onion service descriptor sig v3", &text].concat().as_bytes());
     Some(format!("{text}signature {}\n", STANDARD_NO_PAD.encode(signature.to_bytes())))

@@ -1,4 +1,4 @@
-//! Which introduction points go into which descriptor.
+//! Distributes introduction points over descriptors. The points of one descriptor are a *set*.
 //!
 //! While all points fit into one descriptor, every HSDir gets the same one. When they do not, the
 //! HSDirs that clients ask get different ones: on the public network three positions of each of two
@@ -10,31 +10,33 @@
 //!                  '----- every instance, in turns -----'           '----- every instance again
 //! ```
 //!
-//! Points are dealt in passes, for each replica on its own: one of every instance, then another of
-//! every instance (of those with half a share, every second time), until its sets are full. So
-//! * an instance is in sets of both replicas as long as there are no more instances than places in
-//!   one replica's sets, and in one set as long as there are no more than places in all sets;
-//! * instances are chosen as often as their shares say, as far as they have points;
+//! Points are dealt round-robin, separately for each replica, until its sets are full. Each pass
+//! takes one point of every instance; an instance with half a share skips every second pass. So
+//! * an instance appears in both replicas if the instances do not outnumber the places in one
+//!   replica's sets, and in at least one set if they do not outnumber the places in all sets;
+//! * clients choose instances in proportion to their shares, as far as they have enough points;
 //! * an instance's places depend on its own number, and little on other instances: sets stay the
 //!   same while the points do, and change a little when a few points change.
 //!
 //! No set names a point or a relay twice. C tor's client finds a point by its relay (`hs_client.c`,
-//! `find_desc_intro_point_by_legacy_id`), so of two at one relay it uses only the first; once that
-//! one is gone, the client tries it again and again, since the second one never fails, and does not
-//! fetch the next descriptor. Pure: knows nothing about documents or HSDirs.
+//! `find_desc_intro_point_by_legacy_id`), so it uses only the first of two points at one relay.
+//! Once the first point is gone, the client keeps retrying it and does not fetch a new descriptor,
+//! since the second point never counts as failed. This module does no I/O, and knows nothing about
+//! documents or HSDirs.
 
 use std::sync::Arc;
 
-/// One instance and what is dealt of it.
+/// One instance, with the points to distribute.
 #[derive(Clone, Debug)]
 pub(crate) struct InstancePoints<T> {
     pub(crate) instance: usize,
     pub(crate) points: Arc<Vec<T>>,
-    /// How often clients are to choose it beside the others; 0: only if there is no other.
+    /// The instance's relative weight. With 0, its points are used only if no instance with a share
+    /// has points.
     pub(crate) share: u32,
 }
 
-/// Size and number of the sets that clients can meet.
+/// The size and the number of the sets that clients can fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Board {
     /// Replicas of a descriptor (`hsdir_n_replicas`).
@@ -56,7 +58,7 @@ pub(crate) struct Spread<T> {
 }
 
 impl<T> Spread<T> {
-    /// The set for a position (from 1) of a replica (from 1).
+    /// Returns the index in `sets` for a position (from 1) of a replica (from 1).
     pub(crate) fn set_for(&self, replica: usize, position: usize) -> usize {
         let replicas = self.sets.len() / self.asked.max(1);
         if self.asked == 0 || replicas == 0 {
@@ -68,7 +70,7 @@ impl<T> Spread<T> {
             return (replica % replicas) * self.asked + position;
         }
         // Where the HSDirs of two replicas overlap on a ring of few relays, clients ask the first
-        // replica's spare instead of the second one's last.
+        // replica's spare instead of the second replica's last HSDir.
         match replica + 1 < replicas {
             true if position == self.asked => (replica + 2) * self.asked - 1,
             _ => (replica % replicas) * self.asked + position % self.asked,
@@ -76,20 +78,23 @@ impl<T> Spread<T> {
     }
 }
 
-/// Deal the points. `same_relay` tells whether two points must not be in one set.
+/// Deal the points. `same_relay` returns whether two points must not be in one set.
 pub(crate) fn spread<T: Clone>(
     owners: &[InstancePoints<T>],
     board: Board,
     same_relay: impl Fn(&T, &T) -> bool,
 ) -> Spread<T> {
     let has_points = |owner: &&InstancePoints<T>| !owner.points.is_empty();
-    let wanted = owners.iter().filter(has_points).any(|owner| owner.share > 0);
-    let owners: Vec<&InstancePoints<T>> =
-        owners.iter().filter(has_points).filter(|owner| owner.share > 0 || !wanted).collect();
+    let any_has_share = owners.iter().filter(has_points).any(|owner| owner.share > 0);
+    let owners: Vec<&InstancePoints<T>> = owners
+        .iter()
+        .filter(has_points)
+        .filter(|owner| owner.share > 0 || !any_has_share)
+        .collect();
     let trimmed: Vec<InstancePoints<T>> = owners.iter().map(|owner| trim(owner, &owners)).collect();
-    let all: usize = trimmed.iter().map(|owner| owner.points.len()).sum();
+    let point_count: usize = trimmed.iter().map(|owner| owner.points.len()).sum();
     let differ = board.may_differ && board.replicas * board.asked > 1;
-    if all <= board.points_max || !differ {
+    if point_count <= board.points_max || !differ {
         let trimmed: Vec<&InstancePoints<T>> = trimmed.iter().collect();
         let single = Replica::deal(&trimmed, 0, 0, 1, board.points_max, &same_relay);
         return Spread { sets: single.sets, asked: 0 };
@@ -104,14 +109,14 @@ pub(crate) fn spread<T: Clone>(
     Spread { sets: sets.collect(), asked: board.asked }
 }
 
-/// The points of an instance in the one set that all instances share: as many of its points, in
-/// proportion, as its share is of the largest share; at least one.
-fn trim<T: Clone>(owner: &InstancePoints<T>, all: &[&InstancePoints<T>]) -> InstancePoints<T> {
-    let most = all.iter().map(|owner| u64::from(owner.share)).max().unwrap_or(0);
-    if u64::from(owner.share) == most {
+/// Returns the points that an instance contributes when all instances share one set. Their number
+/// is scaled by the ratio of its share to the largest share, and is at least one.
+fn trim<T: Clone>(owner: &InstancePoints<T>, owners: &[&InstancePoints<T>]) -> InstancePoints<T> {
+    let share_max = owners.iter().map(|owner| u64::from(owner.share)).max().unwrap_or(0);
+    if u64::from(owner.share) == share_max {
         return owner.clone();
     }
-    let count = (owner.points.len() as u64 * u64::from(owner.share)).div_ceil(most).max(1);
+    let count = (owner.points.len() as u64 * u64::from(owner.share)).div_ceil(share_max).max(1);
     let kept = usize::try_from(count).unwrap_or(usize::MAX);
     InstancePoints {
         points: Arc::new(owner.points.iter().take(kept).cloned().collect()),
@@ -125,12 +130,13 @@ struct Replica<'relay, T> {
     /// For each set: instance, and index of the point among the instance's points.
     dealt: Vec<Vec<(usize, usize)>>,
     points_max: usize,
-    /// Which replica it is, from 0: each begins with other points of an instance.
-    turn: usize,
+    /// The replica's number, from 0. Each replica begins with different points of an instance.
+    number: usize,
     /// Whether two points must not be in one set.
     same_relay: &'relay dyn Fn(&T, &T) -> bool,
 }
 
+/// An instance's progress in the dealing.
 struct Contributor<'points, T> {
     owner: &'points InstancePoints<T>,
     /// How many of its points were dealt.
@@ -144,7 +150,7 @@ impl<'relay, T: Clone> Replica<'relay, T> {
     /// least `first`.
     fn deal<'points>(
         owners: &[&'points InstancePoints<T>],
-        turn: usize,
+        number: usize,
         first: usize,
         count: usize,
         points_max: usize,
@@ -154,25 +160,26 @@ impl<'relay, T: Clone> Replica<'relay, T> {
             sets: vec![Vec::new(); count],
             dealt: vec![Vec::new(); count],
             points_max,
-            turn,
+            number,
             same_relay,
         };
         let begin = owners.iter().position(|owner| owner.instance >= first).unwrap_or(0);
         let order = owners[begin..].iter().chain(&owners[..begin]);
-        let most = owners.iter().map(|owner| i64::from(owner.share)).max().unwrap_or(0).max(1);
+        let share_max =
+            owners.iter().map(|owner| i64::from(owner.share)).max().unwrap_or(0).max(1);
         // In the first pass every instance has credit for one point.
         let contributor =
-            |owner: &&'points InstancePoints<T>| Contributor { owner, given: 0, credit: most };
+            |owner: &&'points InstancePoints<T>| Contributor { owner, given: 0, credit: share_max };
         let mut contributors: Vec<Contributor<'_, T>> = order.map(contributor).collect();
         while !contributors.is_empty() && replica.has_room() {
-            // An instance that can place no further point leaves.
+            // An instance that can place no further point is removed from the list.
             contributors.retain_mut(|contributor| {
-                if contributor.credit < most {
+                if contributor.credit < share_max {
                     contributor.credit += i64::from(contributor.owner.share.max(1));
                 }
-                match contributor.credit >= most {
+                match contributor.credit >= share_max {
                     true => {
-                        contributor.credit -= most;
+                        contributor.credit -= share_max;
                         replica.take_from(contributor)
                     }
                     false => true,
@@ -186,8 +193,9 @@ impl<'relay, T: Clone> Replica<'relay, T> {
         self.sets.iter().any(|set| set.len() < self.points_max)
     }
 
-    /// Put one more point of an instance into a set: first tried is the set given by its number and
-    /// by how many points it has placed, then the next sets. Returns whether a set took one.
+    /// Put one more point of an instance into a set: the search starts at the set given by the
+    /// instance's number plus the number of points it has placed. Returns whether a set took a
+    /// point.
     fn take_from(&mut self, contributor: &mut Contributor<'_, T>) -> bool {
         let Contributor { owner, given, .. } = contributor;
         let sets = self.sets.len();
@@ -198,7 +206,7 @@ impl<'relay, T: Clone> Replica<'relay, T> {
                 continue;
             }
             for try_point in 0..points {
-                let index = (self.turn + *given + *given / sets + try_point) % points;
+                let index = (self.number + *given + *given / sets + try_point) % points;
                 if self.takes(set, owner, index) {
                     self.sets[set].push((owner.instance, owner.points[index].clone()));
                     self.dealt[set].push((owner.instance, index));

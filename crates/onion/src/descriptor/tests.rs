@@ -88,7 +88,7 @@ fn the_order_of_points_says_nothing_of_instances_and_stays() {
         let number = |point: &IntroPointDesc| {
             points.iter().position(|(_, listed)| listed.ipt_sid_key() == point.ipt_sid_key())
         };
-        super::shuffled(points)
+        super::sorted_by_key(points)
             .iter()
             .map(|point| number(point).expect("it is one of them"))
             .collect()

@@ -2,8 +2,8 @@
 //! document once its signatures are verified.
 //!
 //! The author of the document may be hostile, for instance an instance that an attacker took over.
-//! What is read here goes into the descriptor that we sign, so it is bounded in number and size,
-//! and points that no client could use are left out.
+//! Its introduction points go into the descriptor that we sign, so they are bounded in number and
+//! size, and points that no client could use are left out.
 
 use std::num::NonZeroU8;
 use std::time::SystemTime;
@@ -26,16 +26,16 @@ pub enum ForeignError {
     /// The address is no public key.
     #[error("the onion address is not a valid public key: {0}")]
     Address(String),
-    /// It is not a descriptor of this address, or its signatures do not hold.
+    /// The document is not a descriptor of this address, or its signatures are invalid.
     #[error("the document is not a valid descriptor of the instance: {0}")]
     Invalid(String),
-    /// Its certificates have expired, or begin later.
+    /// The descriptor's certificates have expired, or are not yet valid.
     #[error("the instance's descriptor has expired, or a clock is wrong")]
     Expired,
     /// Clients have to authenticate.
     #[error("the instance requires authenticated introductions, which are not supported")]
     WantsAuthentication,
-    /// There is no usable point in it.
+    /// The descriptor has no usable introduction point.
     #[error("the instance's descriptor has no usable introduction point")]
     NoPoint,
 }
@@ -47,18 +47,18 @@ pub struct ForeignKeys {
     pub period: TimePeriod,
     /// The key under which HSDirs store the descriptor.
     pub blinded: HsBlindId,
-    /// The descriptor is encrypted with it.
+    /// The subcredential that decrypts the descriptor.
     subcredential: Subcredential,
 }
 
-/// What a descriptor says.
+/// The contents of another service's descriptor.
 #[derive(Clone, Debug)]
 pub struct Foreign {
-    /// Its revision counter.
+    /// The descriptor's revision counter.
     pub revision: u64,
-    /// The usable points, each once.
+    /// The usable introduction points, without duplicates.
     pub points: Vec<IntroPointDesc>,
-    /// `cc_sendme_inc` of the congestion control that it offers, if any.
+    /// `cc_sendme_inc` of the congestion control that the descriptor offers, if any.
     pub congestion_control: Option<NonZeroU8>,
 }
 
@@ -122,15 +122,16 @@ impl ForeignKeys {
     }
 }
 
-/// The points that clients can use, each once, at most as many as a descriptor holds.
+/// Returns the points that clients can use, without duplicates, and at most as many as a descriptor
+/// holds.
 fn usable(
     points: &[IntroPointDesc],
     leads_to_a_relay: impl Fn(&IntroPointDesc) -> bool,
 ) -> Vec<IntroPointDesc> {
     let mut usable: Vec<IntroPointDesc> = Vec::new();
     for point in points {
-        let known = usable.iter().any(|other| other.ipt_sid_key() == point.ipt_sid_key());
-        if !known && is_small(point) && leads_to_a_relay(point) {
+        let is_duplicate = usable.iter().any(|other| other.ipt_sid_key() == point.ipt_sid_key());
+        if !is_duplicate && is_small(point) && leads_to_a_relay(point) {
             usable.push(point.clone());
         }
     }

@@ -1,8 +1,9 @@
 //! Reads the introduction points of a managed C tor daemon from the text of its descriptor, which
 //! the daemon does not publish, so that the publisher can merge them.
 //!
-//! tor's current descriptor is that of a live period, or of a neighbouring one while its consensus
-//! differs from ours: so neighbouring periods are tried, too. `components` calls this.
+//! The daemon's descriptor belongs to a live time period, or to a neighbouring period while the
+//! daemon's consensus differs from ours. So neighbouring periods are tried, too. `components` calls
+//! this.
 
 use std::num::NonZeroU8;
 use std::time::SystemTime;
@@ -22,23 +23,23 @@ use crate::limits;
 /// Why a daemon's descriptor cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ManagedError {
-    /// There is no directory, from which the periods follow.
+    /// There is no Tor directory yet, so the time periods are unknown.
     #[error("no Tor directory yet")]
     NoDirectory,
     /// The address is invalid.
     #[error("the daemon has no address of its own")]
     Address,
-    /// It is no descriptor of the daemon in any live or neighbouring period.
+    /// The text is not a descriptor of the daemon for any live or neighbouring period.
     #[error("the daemon's descriptor cannot be read: {0}")]
     Descriptor(String),
 }
 
-/// What a descriptor says.
+/// The contents of a daemon's descriptor.
 #[derive(Clone, Debug, Default)]
 pub struct ManagedPoints {
     /// The instance's points.
     pub points: Vec<IntroPointDesc>,
-    /// `cc_sendme_inc` of the congestion control that it offers, if any.
+    /// `cc_sendme_inc` of the congestion control that the descriptor offers, if any.
     pub congestion_control: Option<NonZeroU8>,
 }
 
@@ -53,13 +54,13 @@ struct InstanceKeys {
 /// Reads the descriptors of one instance.
 #[derive(Default)]
 pub struct ManagedReader {
-    /// The keys that read the last descriptor; they usually fit the next.
+    /// The keys that decrypted the last descriptor; they usually decrypt the next descriptor too.
     last: Option<InstanceKeys>,
 }
 
 impl ManagedReader {
-    /// The points in a descriptor of the instance at `address` (without `.onion`); empty while it
-    /// has none.
+    /// Returns the points in a descriptor of the instance at `address` (without `.onion`); empty
+    /// while the instance has no points.
     ///
     /// # Errors
     /// [`ManagedError`].
@@ -69,7 +70,7 @@ impl ManagedReader {
         text: &str,
         stack: &TorStack,
     ) -> Result<ManagedPoints, ManagedError> {
-        // An outdated directory is enough to tell the neighbouring periods.
+        // An outdated directory is enough to determine the neighbouring periods.
         let netdir = stack.directory().netdir(Timeliness::Unchecked);
         let netdir = netdir.map_err(|_| ManagedError::NoDirectory)?;
         let address: OnionAddress =
@@ -77,7 +78,7 @@ impl ManagedReader {
         self.find(address, text, &periods(&netdir), SystemTime::now())
     }
 
-    /// Read the descriptor with the keys of its period, which is searched for.
+    /// Try the keys of each of `periods` until one set decrypts the descriptor.
     pub(crate) fn find(
         &mut self,
         address: OnionAddress,
@@ -130,9 +131,9 @@ fn periods(netdir: &NetDir) -> Vec<TimePeriod> {
     let live = netdir.hs_all_time_periods();
     let mut periods: Vec<TimePeriod> = live.iter().map(|params| params.time_period()).collect();
     for period in periods.clone() {
-        for beside in [period.prev(), period.next()].into_iter().flatten() {
-            if !periods.contains(&beside) {
-                periods.push(beside);
+        for neighbour in [period.prev(), period.next()].into_iter().flatten() {
+            if !periods.contains(&neighbour) {
+                periods.push(neighbour);
             }
         }
     }

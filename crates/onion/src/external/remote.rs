@@ -3,20 +3,21 @@
 //! in them are merged into ours.
 //!
 //! ```text
-//!                       every `interval_min`: are its points still there?
+//!                       every `interval_min`: probe its introduction points
 //!              .-----------------------------------------------------------.
-//!   descriptor |                                                           | a relay has lost one,
-//!   known -----'   every `interval_min` to `interval_max`: anything new?   | or it is time
+//!   descriptor |                                                           | a point is lost,
+//!   known -----'   every `interval_min` to `interval_max`: fetch again     | or a fetch is due
 //!      ^                                                                   v
 //!      '------------------------- fetch from its HSDirs <------------------'
-//!                                     | nothing, again and again
+//!                                     | repeated failures
 //!                                     v
 //!                             out of the descriptor
 //! ```
 //!
-//! The descriptor of a dead instance stays on its HSDirs for three hours, so only its points tell
-//! whether it lives: `probe` asks their relays. Lost points leave our descriptor at once, and the
-//! instance's own descriptor is fetched again, since it may name new ones.
+//! The descriptor of a dead instance stays on its HSDirs for three hours, so only its introduction
+//! points show whether the instance is alive: `probe` asks their relays. Lost points leave our
+//! descriptor at once, and the instance's own descriptor is fetched again, since it may name new
+//! ones.
 //!
 //! Runs on the control core, one future for each remote instance, all in one task.
 
@@ -74,7 +75,7 @@ struct Remote {
     config: RemoteConfig,
     /// Circuits of the control core.
     pool: CircuitPool,
-    /// Bounds what is fetched at the same time.
+    /// Limits the number of concurrent fetches and probes.
     slots: Arc<Semaphore>,
 }
 
@@ -104,13 +105,13 @@ impl Remote {
         loop {
             let lost = self.config.probe && self.probe(&mut view).await;
             if lost {
-                self.tell(&view, timing.failures());
+                self.report(&view, timing.failures());
             }
             if lost || fetch_at <= Instant::now() {
                 let wait = match self.fetch(&view).await {
                     Ok((period, found)) => {
-                        let news = view.note_descriptor(period, found, Instant::now());
-                        timing.fetched(news || lost)
+                        let has_changed = view.note_descriptor(period, found, Instant::now());
+                        timing.fetched(has_changed || lost)
                     }
                     Err(FetchError::Stale) => timing.fetched(lost),
                     Err(error) => {
@@ -121,7 +122,7 @@ impl Remote {
                 };
                 fetch_at = Instant::now() + jittered(wait);
             }
-            self.tell(&view, timing.failures());
+            self.report(&view, timing.failures());
             let until_fetch = fetch_at.saturating_duration_since(Instant::now());
             let pause = match view.is_known() && self.config.probe {
                 true => until_fetch.min(jittered(timing.probe_interval())),
@@ -131,13 +132,14 @@ impl Remote {
         }
     }
 
-    /// Ask whether some of the points are still there; returns whether one is gone.
+    /// Probe some of the instance's points; returns whether a point was lost.
     async fn probe(&self, view: &mut RemoteView) -> bool {
         let points = view.take_probes();
         let answers = join_all(points.iter().map(|point| async {
             // The semaphore is never closed.
             let _slot = self.slots.acquire().await;
-            // Its limits are not known here. One refusal is enough for a point that was gone.
+            // The relay's rate limit is unknown, so a refusal is retried, unless the point was
+            // already gone.
             probe::probe(&self.pool, point, view.is_there(point)).await
         }));
         let answers = answers.await;
@@ -159,18 +161,18 @@ impl Remote {
         let known = view.revision_in(keys.period.interval_num());
         let client =
             self.config.client_key.as_deref().map(read_private).transpose().map_err(Box::new)?;
-        let (defence, bytes_max) =
-            (&self.service.defence, self.service.settings.defence.hsdir_bytes_max);
+        let defence = &self.service.defence;
+        let bytes_max = self.service.settings.defence.hsdir_bytes_max;
         let mut failed = FetchError::NoHsDirs;
         for hsdir in hsdirs.into_iter().take(limits::REMOTE_HSDIRS_TRIED_MAX) {
             let text = match download(&self.pool, defence, bytes_max, hsdir, keys.blinded).await {
                 Ok(Some(text)) => text,
                 Ok(None) => {
-                    failed = worse(failed, FetchError::NotFound);
+                    failed = error_to_report(failed, FetchError::NotFound);
                     continue;
                 }
                 Err(error) => {
-                    failed = worse(failed, FetchError::Hsdir(Box::new(error)));
+                    failed = error_to_report(failed, FetchError::Hsdir(Box::new(error)));
                     continue;
                 }
             };
@@ -179,14 +181,14 @@ impl Remote {
                     failed = FetchError::Stale;
                 }
                 Ok(found) => return Ok((keys.period.interval_num(), found)),
-                Err(error) => failed = worse(failed, error.into()),
+                Err(error) => failed = error_to_report(failed, error.into()),
             }
         }
         Err(failed)
     }
 
-    /// Tell the service what may be published.
-    fn tell(&self, view: &RemoteView, failures: u32) {
+    /// Report the instance's publishable points to the service, or the reason why it has none.
+    fn report(&self, view: &RemoteView, failures: u32) {
         let before = self.external.now().state;
         let name = &self.config.name;
         match view.verdict(failures, Instant::now()) {
@@ -226,9 +228,9 @@ fn hsdirs(netdir: &Arc<NetDir>, keys: &ForeignKeys) -> Result<Vec<OwnedCircTarge
 
 /// The later of two failures, unless the earlier is [`FetchError::Stale`]: an HSDir with an older
 /// copy is no failure.
-fn worse(before: FetchError, now: FetchError) -> FetchError {
-    match before {
-        FetchError::Stale => before,
-        _ => now,
+fn error_to_report(earlier: FetchError, later: FetchError) -> FetchError {
+    match earlier {
+        FetchError::Stale => earlier,
+        _ => later,
     }
 }

@@ -1,11 +1,14 @@
 //! A hostile author of descriptors: the fuzzer writes the text of every layer, and this module adds
-//! what needs the author's keys (rend-spec-v3, sections 2.4 and 2.5).
+//! the certificates, encryption and signature, which need the author's keys (rend-spec-v3, sections
+//! 2.4 and 2.5).
+//!
+//! The fuzzer's input has this layout:
 //!
 //! ```text
 //!   second layer [ 0xff first layer [ 0xff outer layer [ 0xff text after the signature ] ] ]
 //! ```
 //!
-//! A missing layer is a valid one. These lines get an object:
+//! A missing layer is replaced by a valid default. The module appends a PEM object to these lines:
 //!
 //! | line | object |
 //! |---|---|
@@ -45,7 +48,7 @@ const FIRST_LAYER: &str = "desc-auth-type x25519\n\
 pub(super) struct AuthoredDescriptor {
     pub(super) text: String,
     pub(super) first_layer: String,
-    /// Whether the input has left the outer layer as it is.
+    /// Whether the input has no outer layer, so that [`OUTER_LAYER`] was used.
     pub(super) has_default_outer_layer: bool,
 }
 
@@ -54,9 +57,10 @@ impl AuthoredDescriptor {
         let parts =
             Vec::from_iter(data.splitn(4, |byte| *byte == 0xff).map(String::from_utf8_lossy));
         let part =
-            |index: usize, default: &'static str| parts.get(index).map_or(default, |one| one);
+            |index: usize, default: &'static str| parts.get(index).map_or(default, |text| text);
         let credentials = keys.credentials.as_ref().expect("a master key has credentials");
-        let (signing, outer) = (credentials.signing_key(), part(2, OUTER_LAYER));
+        let signing = credentials.signing_key();
+        let outer = part(2, OUTER_LAYER);
         let revision = outer.lines().find_map(|line| line.strip_prefix("revision-counter "));
         let revision = revision.and_then(|number| number.parse().ok()).unwrap_or_default();
         let with_layer = |text: &str, keyword: &str, layer: &str| {
@@ -91,7 +95,8 @@ fn certified(layer: &str, signing: &ed25519::Keypair, now: SystemTime) -> String
     let key_after = |keyword: &str, line: &str| -> Option<[u8; 32]> {
         STANDARD.decode(line.strip_prefix(keyword)?.trim_end()).ok()?.try_into().ok()
     };
-    let (mut text, mut enc_key) = (String::new(), None);
+    let mut text = String::new();
+    let mut enc_key = None;
     for line in layer.split_inclusive('\n') {
         if let Some(key) = key_after("auth-key ", line) {
             text.push_str("auth-key\n");
@@ -108,7 +113,7 @@ fn certified(layer: &str, signing: &ed25519::Keypair, now: SystemTime) -> String
     text
 }
 
-/// The text with an object after the first line that is only this keyword.
+/// Returns `text` with `object` inserted after the first line that consists of `keyword`.
 fn with_object(text: &str, keyword: &str, object: &str) -> String {
     text.replacen(&format!("\n{keyword}\n"), &format!("\n{keyword}\n{object}"), 1)
 }
@@ -120,13 +125,15 @@ fn object(label: &str, bytes: &[u8]) -> String {
 
 /// Salt, ciphertext and MAC of the layer that follows this keyword.
 fn encrypt(layer: &str, period: &PublicPeriod, revision: u64, keyword: &str) -> Vec<u8> {
-    let (salt, mut keys, mut bytes) = ([0; 16], [0; 32 + 16 + 32], layer.as_bytes().to_vec());
+    let salt = [0; 16];
+    let mut keys = [0; 32 + 16 + 32];
+    let mut bytes = layer.as_bytes().to_vec();
     let subcredential: &[u8; 32] = period.subcredential.as_ref();
     let secret = Shake256::default().chain(period.blinded.as_ref().as_bytes()).chain(subcredential);
     let input = secret.chain(revision.to_be_bytes()).chain(salt);
     input.chain(format!("hsdir-{keyword}-data")).finalize_xof_into(&mut keys);
     let cipher = Aes256Ctr::new_from_slices(&keys[..32], &keys[32..48]);
-    cipher.expect("these are its lengths").apply_keystream(&mut bytes);
+    cipher.expect("key and IV have the cipher's lengths").apply_keystream(&mut bytes);
     let mac = Sha3_256::default().chain(32_u64.to_be_bytes()).chain(&keys[48..]);
     let mac = mac.chain(16_u64.to_be_bytes()).chain(salt).chain(&bytes).finalize_fixed();
     [&salt[..], &bytes, &mac].concat()

@@ -1,20 +1,21 @@
 //! Verifies an introduction: refuses replays, checks the MAC and decrypts, checks the proof of work
 //! and the rendezvous point, and hands the request to a core.
 //!
-//! Only a message whose rendezvous begins is remembered, and wears its point out. The point's relay
-//! can send a refused message again, and the service then serves it once at most.
+//! A message enters the replay cache, and counts towards its point's limit of introductions, only
+//! when its rendezvous begins. The point's relay can resend a refused message, and the service then
+//! serves it at most once.
 //!
 //! Runs on the core whose point received the message. It costs about a twentieth of what serving
 //! the rendezvous costs (proposal 327: 0.26 ms against 5.3 ms in C tor), so only the rendezvous is
-//! balanced over cores, and over the nodes of a cluster where this one cannot serve it
+//! balanced over cores, and over the nodes of a cluster when this node cannot serve it
 //! ([`crate::rendezvous::referral`]). With proof of work the cores share the decryption too, and
 //! requests wait by effort (`intro::pow`).
 //!
-//! This module decrypts and parses what clients write, one message at a time; a panic on one
-//! message loses that message alone. Only the header, which is not encrypted and which the point's
-//! relay has parsed before, is parsed by tor-proto in the circuit's reactor: tor-proto 0.47 gives a
-//! handler no undecoded message. A panic there would cost the point, which is then established
-//! again.
+//! This module decrypts and parses untrusted input from clients, one message at a time; a panic on
+//! one message loses that message alone. Only the header, which is not encrypted and which the
+//! point's relay has parsed before, is parsed by tor-proto in the circuit's reactor: tor-proto 0.47
+//! gives a handler no undecoded message. A panic there would close the introduction point, which is
+//! then established again.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -45,7 +46,8 @@ pub(crate) struct IntroAcceptor<'a> {
     pub(crate) dispatcher: &'a Dispatcher,
 }
 
-/// Decrypt what arrives through one core's points, for as long as the future is polled.
+/// Decrypt the introductions that arrive through one core's points, for as long as the future is
+/// polled.
 pub(crate) async fn run(
     acceptor: IntroAcceptor<'_>,
     local: &LocalInstance,
@@ -85,12 +87,14 @@ async fn take_all(
     loop {
         let introduction = introductions.next().await;
         count_failure(counters, || accept(&introduction));
-        // One message per turn: sockets and circuits of this core go on under a flood.
+        // Yield after each message, so that this core's sockets and circuits are served during a
+        // flood.
         tokio::task::yield_now().await;
     }
 }
 
-/// Verify one INTRODUCE2, and queue its request for a core or by effort. Waits for nothing.
+/// Verify one INTRODUCE2, and hand its request to a core or, with proof of work, queue it by
+/// effort. Never blocks.
 pub(crate) fn accept(
     IntroAcceptor { subcredentials, pow, dispatcher }: IntroAcceptor<'_>,
     instance: usize,
@@ -145,13 +149,13 @@ pub(crate) fn read_request(
     let OnionKey::NtorOnionKey(ntor_key) = payload.onion_key() else {
         return Err(IntroductionError::Unsupported);
     };
-    let congestion_control = negotiated(payload)?;
+    let congestion_control = asks_congestion_control(payload)?;
     let specifiers = payload.link_specifiers().to_vec();
     let point = Box::new(RendezvousPoint { specifiers, ntor_key: *ntor_key });
     Ok(RendezvousRequest { point, client, cookie: *payload.cookie(), congestion_control, received })
 }
 
-/// The [`PointCheck`] by a directory.
+/// Check a rendezvous point against the directory; this implements [`PointCheck`].
 pub(crate) fn check_point(
     point: &RendezvousPoint,
     directory: &dyn NetDirProvider,
@@ -163,7 +167,7 @@ pub(crate) fn check_point(
 }
 
 /// Whether the client asks for congestion control; any other request is refused.
-fn negotiated(payload: &IntroduceHandshakePayload) -> Result<bool, IntroductionError> {
+fn asks_congestion_control(payload: &IntroduceHandshakePayload) -> Result<bool, IntroductionError> {
     match payload.subprotocol_request_extension() {
         Some(_) => Err(IntroductionError::Unsupported),
         None => Ok(payload.cc_request_extension().is_some()),

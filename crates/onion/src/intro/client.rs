@@ -1,5 +1,6 @@
 //! A client between the decryption of its introduction and its rendezvous, and the reasons to
-//! refuse one. `accept` begins its rendezvous at once, `pow` after its wait in the queue.
+//! refuse a client. `accept` begins the rendezvous at once; with proof of work, `pow` begins it
+//! after the client's wait in the queue.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -13,10 +14,10 @@ use crate::rendezvous::dispatch::Dispatcher;
 use crate::rendezvous_request::RendezvousRequest;
 use crate::rendezvous_request::point::RendezvousPoint;
 
-/// Refused introductions are logged where they are verified, also after a wait in the queue.
+/// Refused introductions are logged under the `accept` module, even after a wait in the queue.
 const LOG_TARGET: &str = "rustbalance_onion::intro::accept";
 
-/// Why an INTRODUCE2 led to nothing. All of these are counted. None but a panic is logged above
+/// Why an INTRODUCE2 was not served. All of these are counted. None but a panic is logged above
 /// debug, since any client of an introduction point can cause them at will.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum IntroductionError {
@@ -62,7 +63,8 @@ pub(crate) fn count_failure(
     counters: &InstanceCounters,
     accept: impl FnOnce() -> Result<(), IntroductionError>,
 ) {
-    // A panic leaves no state of ours half changed: what is shared is behind locks that outlive it.
+    // A panic leaves no shared state half changed: that state is behind locks that outlive the
+    // call.
     let accepted = std::panic::catch_unwind(AssertUnwindSafe(accept));
     if let Err(error) = accepted.unwrap_or(Err(IntroductionError::Panicked)) {
         count(&error, counters);
@@ -93,10 +95,10 @@ pub(super) fn count(error: &IntroductionError, counters: &InstanceCounters) {
 
 impl DecryptedClient {
     /// Remember the message and its cookie, and hand the request to a core or another node. Returns
-    /// whether one has taken it.
+    /// whether a core or a node has taken the request.
     ///
     /// # Errors
-    /// The message or the cookie came before, or the rendezvous point is unusable.
+    /// The message or the cookie was seen before, or the rendezvous point is unusable.
     pub(crate) fn begin(
         self,
         dispatcher: &Dispatcher,

@@ -1,4 +1,5 @@
-//! The introduction points of one instance: each point slot keeps one point up.
+//! The introduction points of one instance. The instance has a fixed number of slots, and each slot
+//! keeps one point established.
 //!
 //! ```text
 //!            choose a relay         establish          lifetime or INTRODUCE2 used up,
@@ -15,13 +16,16 @@
 //!
 //! A point is also replaced when its relay has left the consensus, as in C tor.
 //!
-//! Roulette may retire the published points: these linger for its grace only. A flood may supersede
-//! them: each slot then keeps its relay and its lifetime, and takes new keys.
+//! Roulette may retire the published points, which then linger only for its grace period. After a
+//! flood the points may be superseded: each slot then keeps its relay and its lifetime, and
+//! generates new keys.
 //!
-//! A slot begins with the point that the `store` has for it, if there is one.
+//! A slot begins with its stored point, if the `store` has one. That point may come from an earlier
+//! process, or from an older *form* of the service: its copy from before a reload.
 //!
-//! A slot tells the table when its point comes up, and when the first attempt to bring a lost
-//! point back has failed. No slot waits for another, so readiness never depends on all of them.
+//! A slot notifies the instance table when its point comes up, and when the first attempt to bring
+//! a lost point back has failed. No slot waits for another, so readiness never depends on all of
+//! them.
 
 mod establishment;
 mod inherited_points;
@@ -54,7 +58,7 @@ use crate::intro_point::{EstablishedPoint, PointKeys};
 use crate::limits;
 use crate::table::{InstanceTable, LocalInstance};
 
-/// What the slots of one instance share; all on one core.
+/// The state that the slots of one instance share. All slots run on one core.
 pub(crate) struct Points {
     dos: Option<IntroDos>,
     /// Whether circuits go straight to the relay, in single onion mode.
@@ -63,8 +67,9 @@ pub(crate) struct Points {
     local: Arc<LocalInstance>,
     /// Circuits of this core.
     pool: CircuitPool,
-    /// Where INTRODUCE2 go for decryption.
+    /// The queue of INTRODUCE2 messages that wait for decryption.
     introductions: Arc<Backlog>,
+    /// The points that the slots have reported for publishing.
     shown: ShownPoints,
     paths: PointPaths,
     relays: Arc<Relays>,
@@ -127,7 +132,8 @@ impl Points {
         Some(SlotPoint { claim, _reserved: reserved, relay: None })
     }
 
-    /// Keep one slot's point up, `held` first, for as long as the future is polled.
+    /// Keep one slot's point established, for as long as the future is polled. `held` is the point
+    /// to begin with, if any.
     pub(crate) async fn keep_slot(&self, slot: u8, mut held: Option<SlotPoint>) {
         let mut retry = RetryState::new();
         loop {
@@ -146,7 +152,8 @@ impl Points {
             if retry.apply(event) {
                 let ended = Instant::now();
                 self.back_off(&mut retry).await;
-                // Asked after the wait: a circuit may close before its link's end is recorded.
+                // Checked after the wait: a circuit may close before the loss of its link is
+                // recorded.
                 let has_failed = matches!(event, PointEvent::Lost(_) | PointEvent::Refused);
                 if has_failed && self.pool.has_lost_link_around(ended) {
                     retry.apply(PointEvent::LinkWasLost);
@@ -155,8 +162,9 @@ impl Points {
         }
     }
 
-    /// One attempt at a relay, and the life of the point if it comes up. Returns the point too,
-    /// unless the slot needs another.
+    /// Try once to establish the point and, on success, wait until it is lost or due for
+    /// replacement. Returns the outcome, and the point for the next attempt, or `None` if the slot
+    /// must choose a new relay.
     async fn attempt(&self, slot: u8, mut chosen: SlotPoint) -> (PointEvent, Option<SlotPoint>) {
         let SlotPoint { claim, relay: last, .. } = &mut chosen;
         let established = async {
@@ -176,18 +184,19 @@ impl Points {
             }
         };
         let up_since = Instant::now();
-        // Before the publisher hears of the point.
+        // Record the point as unpublished before the publisher learns of it.
         self.table.note_unpublished_point(&claim.keys);
         self.shown.announce(slot.into(), Some(point.description.clone()));
         let is_spent = tokio::select! {
             () = point.circuit.wait_for_close() => false,
             () = self.store.until(|| !point.delivers_to(&self.introductions)) => false,
             () = self.store.until(|| claim.keys.is_retired()) => true,
-            () = self.spent(claim, &relay, &point.description) => true,
+            () = self.wait_until_spent(claim, &relay, &point.description) => true,
         };
         if is_spent {
             if claim.keys.is_retired() {
-                // The node may be selected again before the slot has another point.
+                // Withdraw the retired point now: Roulette may select this node again before the
+                // slot has a new point.
                 self.shown.announce(slot.into(), None);
             }
             let linger = |claim| self.linger(claim, point);
@@ -200,8 +209,14 @@ impl Points {
         (PointEvent::Lost(up_since.elapsed()), Some(chosen))
     }
 
-    /// Wait until a point is to be replaced, and this form may do so.
-    async fn spent(&self, claim: &PointClaim, relay: &OwnedCircTarget, point: &IntroPointDesc) {
+    /// Wait until a point is due for replacement, and this form has not yielded its points to a
+    /// successor.
+    async fn wait_until_spent(
+        &self,
+        claim: &PointClaim,
+        relay: &OwnedCircTarget,
+        point: &IntroPointDesc,
+    ) {
         tokio::select! {
             () = self.table.wear.due(&claim.keys) => {}
             () = runtime::sleep_until(claim.place().ends) => {}
@@ -216,7 +231,8 @@ impl Points {
         self.store.until(|| self.store.phase() != FormPhase::Yielded).await;
     }
 
-    /// Give a `spent` point to `release`. Returns new keys at its relay if it was superseded.
+    /// Pass the `spent` point to `release`. If it was superseded, returns a point with new keys at
+    /// the same relay.
     fn successor(
         &self,
         slot: u8,
@@ -243,8 +259,8 @@ impl Points {
         self.lingering.push(circuit, keys, until, Instant::now());
     }
 
-    /// Wait until this point has to leave its relay to an external instance, and there is another
-    /// relay for it.
+    /// Wait until this point has to give up its relay to an external instance, and another relay is
+    /// free.
     async fn gives_way(&self, point: &IntroPointDesc) {
         loop {
             self.table.gives_way(point).await;
@@ -256,9 +272,9 @@ impl Points {
         }
     }
 
-    /// Wait before the next attempt, twice as long as last time, with jitter; or until some point
-    /// of the service comes up: then the network is back, and the waits start at the shortest
-    /// again.
+    /// Wait before the next attempt, with exponential back-off and jitter. If another point of the
+    /// service comes up meanwhile, the network is back: the wait ends early, and the back-off is
+    /// reset.
     async fn back_off(&self, retry: &mut RetryState) {
         let backoff_ms = retry.backoff_ms();
         let jitter = rand::rng().random_range(0..=backoff_ms / 2);
@@ -275,18 +291,18 @@ impl Points {
     }
 
     /// Close replaced points that no client can use any more, for as long as the future is polled.
-    /// One after another: [`crate::instance`] says why.
+    /// They close one at a time, for the reason given in [`crate::instance`].
     pub(crate) async fn expire_lingering(&self) {
         let mut changes = self.store.changes();
         loop {
             let poll = Duration::from_millis(limits::POINTS_LINGERING_POLL_MS);
             let _ = runtime::timeout(poll, changes.changed()).await;
-            let mut most = 0;
+            let mut useless_max = 0;
             while let useless @ 1.. = self.lingering.useless(Instant::now()) {
-                most = most.max(useless as u64);
-                let gap_ms = (limits::POINTS_USELESS_CLOSE_MS_MAX / most)
+                useless_max = useless_max.max(useless as u64);
+                let gap_ms = (limits::POINTS_USELESS_CLOSE_MS_MAX / useless_max)
                     .clamp(2 * limits::POINT_CLOSE_GAP_MS, limits::POINT_LEAVE_GAP_MS_MAX);
-                // At random, since other instances close theirs at the same time.
+                // Add jitter, since other instances close their points at the same time.
                 let gap = Duration::from_millis(rand::rng().random_range(gap_ms / 2..=gap_ms));
                 runtime::sleep(gap).await;
                 self.lingering.close_one_useless(Instant::now());
@@ -299,7 +315,7 @@ impl Points {
         self.lingering.close_oldest()
     }
 
-    /// A relay and new keys for it; `None` when no relay is left.
+    /// Choose a relay, and generate keys for a new point there; `None` when no relay is left.
     fn choose(&self, slot: u8) -> Option<SlotPoint> {
         let netdir = self.pool.directory().netdir(Timeliness::Timely).ok()?;
         let reserved = self.relays.reserve(&netdir)?;
@@ -310,7 +326,8 @@ impl Points {
     }
 
     /// Take a slot's point out of the descriptor, unless it was replaced and still answers. A
-    /// superseded one would keep all others from closing.
+    /// superseded point is always taken out: while it is listed, the other superseded points cannot
+    /// close.
     fn withdraw(&self, slot: u8) {
         let now = Instant::now();
         self.shown.withdraw(slot.into(), |name| {
@@ -320,7 +337,7 @@ impl Points {
     }
 }
 
-/// How long a point lives, drawn for each set of keys.
+/// Returns a random lifetime for a new point.
 fn lifetime() -> Duration {
     let bounds = limits::POINT_LIFETIME_SECONDS_MIN..=limits::POINT_LIFETIME_SECONDS_MAX;
     Duration::from_secs(rand::rng().random_range(bounds))

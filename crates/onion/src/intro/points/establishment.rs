@@ -1,4 +1,5 @@
-//! Gives a point a circuit: a new one, or after a reload the one that the older form has.
+//! Establishes an introduction point on a new circuit, or after a reload takes over the circuit
+//! from the older form of the service (its copy with the old settings).
 
 use std::sync::Arc;
 
@@ -21,8 +22,8 @@ impl Points {
         Ok(OwnedCircTarget::from_circ_target(&relay))
     }
 
-    /// Establish a point for `slot`, or with `None` to linger. Where circuits are rationed, one
-    /// that the service can do without waits behind uploads and clients.
+    /// Establish a point for `slot`, or a lingering point if `slot` is `None`. While circuits are
+    /// rate-limited, a point that is not essential waits behind uploads and clients.
     pub(super) async fn establish(
         &self,
         slot: Option<u8>,

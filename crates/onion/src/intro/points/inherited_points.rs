@@ -1,5 +1,6 @@
-//! Inherited points without a slot: those that lingered before, and those whose slot or instance is
-//! gone. They linger here, for clients that have an older descriptor.
+//! Re-establishes introduction points that are inherited from before a reload or a restart and have
+//! no slot: they were already lingering, or their slot or instance is gone. They stay open (linger)
+//! for clients that have an older descriptor.
 
 use std::time::Instant;
 
@@ -12,7 +13,8 @@ use super::retry::{PointEvent, RetryState};
 use crate::intro_point::store::{FormPhase, PointClaim, PointPlace};
 
 impl Points {
-    /// Establish such points, for as long as the future is polled. The slots claim theirs first.
+    /// Establish the inherited points without a slot, for as long as the future is polled. The
+    /// slots claim their own points first.
     pub(crate) async fn keep_inherited(&self) {
         let mut changes = self.store.changes();
         let mut establishing = FuturesUnordered::new();
@@ -35,7 +37,8 @@ impl Points {
         }
     }
 
-    /// Whether a point is this instance's. The published instances share those of a missing one.
+    /// Whether this instance inherits the point at `place`. The points of a missing instance are
+    /// divided among the published instances.
     fn inherits(&self, place: &PointPlace) -> bool {
         let mut locals = self.table.point_holders();
         locals.retain(|local| !local.is_draining());

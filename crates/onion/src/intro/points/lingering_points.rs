@@ -9,19 +9,19 @@ use tor_hscrypto::pk::HsIntroPtSessionIdKey;
 use crate::intro_point::PointKeys;
 use crate::limits;
 
-/// One of them; `C` is its circuit, which closes when it is dropped.
+/// A lingering point; `C` is its circuit, which closes when it is dropped.
 struct Lingering<C> {
     circuit: C,
     keys: Arc<PointKeys>,
-    /// When no descriptor names it any more.
+    /// The time from which no descriptor lists the point.
     until: Instant,
 }
 
 /// The lingering points of one instance, oldest first; when there are
-/// [`limits::POINTS_LINGERING_MAX`], a further one closes the oldest.
+/// [`limits::POINTS_LINGERING_MAX`], adding another point closes the oldest.
 pub(super) struct LingeringPoints<C> {
     is_closed: fn(&C) -> bool,
-    /// Closes a point that shall never come back.
+    /// Closes a point permanently, so that it is not established again.
     end: fn(C),
     points: Mutex<VecDeque<Lingering<C>>>,
 }
@@ -35,7 +35,7 @@ impl<C> LingeringPoints<C> {
         self.points.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn is_of_use(&self, point: &Lingering<C>, now: Instant) -> bool {
+    fn is_usable(&self, point: &Lingering<C>, now: Instant) -> bool {
         !(self.is_closed)(&point.circuit)
             && now < point.until
             && !point.keys.seen.is_full()
@@ -54,26 +54,28 @@ impl<C> LingeringPoints<C> {
         points.push_back(Lingering { circuit, keys, until });
     }
 
+    /// Whether a lingering point with the authentication key `name` is still usable.
     pub(super) fn answers(&self, name: &HsIntroPtSessionIdKey, now: Instant) -> bool {
         let points = self.lock();
-        let mut alive = points.iter().filter(|point| self.is_of_use(point, now));
+        let mut alive = points.iter().filter(|point| self.is_usable(point, now));
         alive.any(|point| point.keys.session_id() == *name)
     }
 
-    /// Drop the points that another form or process has taken, without ending them.
+    /// Drop the points that a successor has taken over in a reload or an upgrade, without calling
+    /// `end`.
     pub(super) fn release_closed(&self) {
         self.lock().retain(|point| !(self.is_closed)(&point.circuit));
     }
 
     /// Returns the number of points that no client can use any more.
     pub(super) fn useless(&self, now: Instant) -> usize {
-        self.lock().iter().filter(|point| !self.is_of_use(point, now)).count()
+        self.lock().iter().filter(|point| !self.is_usable(point, now)).count()
     }
 
-    /// Close the oldest of these points, if there is one.
+    /// Close the oldest point that no client can use any more, if there is such a point.
     pub(super) fn close_one_useless(&self, now: Instant) {
         let mut points = self.lock();
-        if let Some(at) = points.iter().position(|point| !self.is_of_use(point, now))
+        if let Some(at) = points.iter().position(|point| !self.is_usable(point, now))
             && let Some(useless) = points.remove(at)
         {
             (self.end)(useless.circuit);
@@ -100,12 +102,12 @@ mod tests {
     /// A circuit that closes when the other handle says so, and is open while both exist.
     type Circuit = Rc<Cell<bool>>;
 
-    /// None yet, of such circuits.
+    /// Returns an empty list.
     fn none() -> LingeringPoints<Circuit> {
         LingeringPoints::new(|closed| closed.get(), drop)
     }
 
-    /// A point is replaced: its circuit and its keys.
+    /// Add a replaced point; returns its circuit and its keys.
     fn replace(points: &LingeringPoints<Circuit>, now: Instant) -> (Circuit, Arc<PointKeys>) {
         let (circuit, keys) = (Circuit::default(), PointKeys::generate());
         let until = now + Duration::from_secs(limits::POINT_LINGER_SECONDS);

@@ -1,10 +1,11 @@
 //! Chooses the relays of one instance's points; each is reserved for the whole service.
 //!
-//! A relay carries one point of a service, those of external instances included. Where the
-//! directory has no free relay left, as in a network of few relays, a relay carries one point of
-//! each instance; even then no descriptor names a relay twice.
+//! A relay carries at most one point of a service, counting the points of external instances too.
+//! Where the directory has no free relay left, as in a network of few relays, a relay carries one
+//! point of each instance; even then no descriptor names a relay twice.
 //!
-//! Two nodes may choose a relay before they know of each other. One of them then takes another.
+//! Two nodes may choose a relay before they know of each other. One of the nodes then chooses
+//! another relay.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -21,7 +22,7 @@ use crate::table::InstanceTable;
 pub(super) struct Relays {
     table: Arc<InstanceTable>,
     reservations: Arc<RelayReservations>,
-    /// Reserved for this instance.
+    /// The relays that are reserved for this instance.
     own: Mutex<Vec<RelayIds>>,
 }
 
@@ -43,17 +44,18 @@ impl Relays {
         table: &Arc<InstanceTable>,
         reservations: &Arc<RelayReservations>,
     ) -> Arc<Relays> {
-        let (table, reservations) = (Arc::clone(table), Arc::clone(reservations));
+        let table = Arc::clone(table);
+        let reservations = Arc::clone(reservations);
         Arc::new(Relays { table, reservations, own: Mutex::default() })
     }
 
-    /// The instance's own.
+    /// Lock the list of this instance's relays.
     fn own(&self) -> MutexGuard<'_, Vec<RelayIds>> {
         self.own.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A random relay for a point; `None` when each relay carries a point of this instance, or
-    /// another core has reserved the relay in between.
+    /// Reserve a random relay for a point; `None` when each relay carries a point of this instance,
+    /// or another core has reserved the relay in between.
     pub(super) fn reserve(self: &Arc<Self>, netdir: &NetDir) -> Option<Reserved> {
         let own = self.own().clone();
         let (relay, shared) = match self.select_free(netdir) {
@@ -72,7 +74,8 @@ impl Relays {
         Some(Reserved { relays: Arc::clone(self), ids })
     }
 
-    /// A random relay without a point of the service, wherever its instance is.
+    /// Returns a random relay that has no point of the service, from a local or an external
+    /// instance.
     pub(super) fn select_free(&self, netdir: &NetDir) -> Option<OwnedCircTarget> {
         let mut taken = self.reservations.relays();
         taken.extend(self.table.form_points().unclaimed_relays());
@@ -83,7 +86,8 @@ impl Relays {
     }
 }
 
-/// Wait until the consensus does not list `relay`. One whose microdescriptor is missing is listed.
+/// Wait until the consensus does not list `relay`. A relay whose microdescriptor is missing still
+/// counts as listed.
 pub(super) async fn unlisted(directory: &dyn NetDirProvider, relay: &OwnedCircTarget) {
     let mut events = directory.events();
     let listed = || directory.netdir(Timeliness::Timely).ok()?.ids_listed(relay);
@@ -94,7 +98,7 @@ pub(super) async fn unlisted(directory: &dyn NetDirProvider, relay: &OwnedCircTa
     }
 }
 
-/// A relay for an introduction point that is none of `taken`.
+/// Select a relay for an introduction point, excluding the relays in `taken`.
 fn select(netdir: &NetDir, taken: &[RelayIds]) -> Option<OwnedCircTarget> {
     let exclusion = RelayExclusion::exclude_identities(
         taken.iter().flat_map(|ids| ids.identities().map(|id| id.to_owned())).collect(),
@@ -138,15 +142,15 @@ mod tests {
 
     /// How many different relays these are.
     fn different<'a>(reserved: impl IntoIterator<Item = &'a Reserved>) -> usize {
-        reserved.into_iter().map(|one| one.ids.clone()).collect::<HashSet<RelayIds>>().len()
+        reserved.into_iter().map(|relay| relay.ids.clone()).collect::<HashSet<RelayIds>>().len()
     }
 
     #[test]
     fn two_instances_have_different_relays_while_there_are_enough() {
         let (service, netdir) = (service(2), netdir());
-        let (one, other) = (relays_of(&service), relays_of(&service));
+        let (first, second) = (relays_of(&service), relays_of(&service));
         let reserved: Vec<Reserved> = (0..10)
-            .flat_map(|_| [&one, &other])
+            .flat_map(|_| [&first, &second])
             .map(|relays| relays.reserve(&netdir).expect("there are enough"))
             .collect();
         assert_eq!(different(&reserved), 20);
@@ -156,17 +160,17 @@ mod tests {
     #[test]
     fn where_there_are_too_few_an_instance_shares_with_others_and_never_with_itself() {
         let (service, netdir) = (service(2), netdir());
-        let (one, other) = (relays_of(&service), relays_of(&service));
-        let ones = reserve_all(&one, &netdir);
-        let others = reserve_all(&other, &netdir);
-        assert!(!ones.is_empty());
-        assert_eq!((different(&ones), different(&others)), (ones.len(), ones.len()));
-        assert_eq!(others.len(), ones.len());
-        assert_eq!(different(ones.iter().chain(&others)), ones.len());
-        // What both have is taken until both have given it back.
-        drop(ones);
-        assert_eq!(service.reservations.relays().len(), others.len());
-        assert!(other.reserve(&netdir).is_none());
+        let (first, second) = (relays_of(&service), relays_of(&service));
+        let of_first = reserve_all(&first, &netdir);
+        let of_second = reserve_all(&second, &netdir);
+        assert!(!of_first.is_empty());
+        assert_eq!((different(&of_first), different(&of_second)), (of_first.len(), of_first.len()));
+        assert_eq!(of_second.len(), of_first.len());
+        assert_eq!(different(of_first.iter().chain(&of_second)), of_first.len());
+        // A shared relay stays reserved until both instances have released it.
+        drop(of_first);
+        assert_eq!(service.reservations.relays().len(), of_second.len());
+        assert!(second.reserve(&netdir).is_none());
     }
 
     #[test]

@@ -1,25 +1,31 @@
-//! Which attempts of one slot count against its relay, and how long the slot waits between two
-//! attempts. Synchronous: the slot reports the outcome of each attempt.
+//! Decides which failed attempts to establish an introduction point count against its relay, and
+//! how long the point's slot waits between attempts. Synchronous: the slot reports the outcome of
+//! each attempt.
 
 use std::time::Duration;
 
 use crate::limits;
 
-/// The outcome of an attempt, of a point's life or of a wait.
+/// The outcome of an attempt to establish a point, the end of an established point, or the end of a
+/// wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PointEvent {
+    /// No relay could be chosen.
     NoRelay,
+    /// The attempt failed, and counts against the relay.
     Refused,
     /// The point could not be established, and the relay was not asked.
     NotAsked,
-    /// The circuit closed after the point had been up for so long.
+    /// The circuit closed after the point had been up for this duration.
     Lost(Duration),
-    /// The last attempt or short life has ended with a guard's link: the relay is not to blame.
+    /// The last failure coincided with the loss of a link to a guard, so it does not count against
+    /// the relay.
     LinkWasLost,
     /// The point's lifetime or its introductions are used up.
     Spent,
-    /// A newer form or process has taken the point, or is about to.
+    /// A successor has taken the point over in a reload or an upgrade, or is about to.
     Yielded,
+    /// The back-off wait has elapsed.
     Waited,
     /// Another point came up during a wait: the network is back.
     NetworkBack,
@@ -28,7 +34,7 @@ pub(super) enum PointEvent {
 /// The failures and the back-off of one point slot.
 #[derive(Debug)]
 pub(super) struct RetryState {
-    /// Failed attempts and short lives since the point was last up for long.
+    /// The number of failed attempts and short-lived circuits since the point was last stable.
     failures: u32,
     /// The next wait, without jitter.
     backoff_ms: u64,
@@ -39,7 +45,7 @@ impl RetryState {
         RetryState { failures: 0, backoff_ms: limits::POINT_BACKOFF_MS_MIN }
     }
 
-    /// Take in an event; returns whether the slot waits before its next attempt.
+    /// Apply an event; returns whether the slot waits before its next attempt.
     pub(super) fn apply(&mut self, event: PointEvent) -> bool {
         let steady = Duration::from_secs(limits::POINT_STEADY_SECONDS);
         match event {
@@ -84,7 +90,8 @@ impl RetryState {
         self.backoff_ms
     }
 
-    /// Whether waits have grown, so that a point that comes up elsewhere cuts them short.
+    /// Whether the back-off has grown above its minimum. Only then does another point that comes up
+    /// end the wait early.
     pub(super) fn has_waited(&self) -> bool {
         self.backoff_ms > limits::POINT_BACKOFF_MS_MIN
     }
@@ -97,10 +104,10 @@ mod tests {
     use super::{PointEvent, RetryState};
     use crate::limits;
 
-    /// Up for so long, a point is steady.
+    /// A point that was up for this long counts as steady.
     const STEADY: Duration = Duration::from_secs(limits::POINT_STEADY_SECONDS);
 
-    /// Whether the relay is given up after these.
+    /// Whether the relay is given up after these events.
     fn gives_up_after(events: &[PointEvent]) -> bool {
         let mut retry = RetryState::new();
         for event in events {
