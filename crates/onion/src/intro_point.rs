@@ -46,25 +46,27 @@ impl IntroError {
     }
 }
 
-/// The keys of one introduction point, and what belongs to them. Each point has new ones.
+/// The keys of one introduction point, with its replay cache and usage count. No two points share
+/// keys.
 pub(crate) struct PointKeys {
-    /// Gives all other keys. Leaves the process only in the point's encrypted record.
+    /// All other keys are derived from this seed. It leaves the process only in the point's
+    /// encrypted record.
     pub(crate) seed: SecretBytes<32>,
-    /// Names the point to its relay, and signs ESTABLISH_INTRO.
+    /// Identifies the point to its relay, and signs ESTABLISH_INTRO.
     session_id: ed25519::Keypair,
     /// Decrypts INTRODUCE2.
     pub(crate) ntor: HsSvcNtorKeypair,
     pub(crate) seen: SeenMessages,
     introductions: AtomicU32,
-    /// After so many the point is replaced.
+    /// The number of introductions after which the point is worn out and is replaced.
     pub(crate) introductions_max: u32,
-    /// Notified once when [`limits::WEAR_WATCHED_PERCENT`] of them were accepted.
+    /// Notified once, at [`limits::WEAR_WATCHED_PERCENT`] of `introductions_max`.
     nearly_worn_out: Notify,
-    /// Notified once when so many were accepted.
+    /// Notified once, at `introductions_max`.
     pub(crate) worn_out: Notify,
     /// Whether a descriptor has ever listed the point.
     is_published: AtomicBool,
-    /// From when on its INTRODUCE2 are dropped, if it was retired. Its circuit closes later.
+    /// For a retired point, the time from which INTRODUCE2 are dropped. Its circuit closes later.
     ends: Mutex<Option<Instant>>,
 }
 
@@ -102,7 +104,7 @@ impl PointKeys {
         })
     }
 
-    /// Go on with the replay log of another process, and with the wear that the log shows.
+    /// Continues the replay log of another process, and takes the introduction count from the log.
     pub(crate) fn resume(&self, log: ReplayLog) -> std::io::Result<()> {
         self.seen.attach(log)?;
         let count = u32::try_from(self.seen.count()).unwrap_or(u32::MAX);
@@ -110,7 +112,7 @@ impl PointKeys {
         Ok(())
     }
 
-    /// Returns a name that no descriptor shows.
+    /// Returns the name of the point's file, which cannot be derived from a descriptor.
     pub(crate) fn file_name(&self) -> String {
         derive(&self.seed, "file")[..8].iter().map(|byte| format!("{byte:02x}")).collect()
     }
@@ -137,12 +139,12 @@ impl PointKeys {
         self.ends.lock().unwrap_or_else(PoisonError::into_inner).is_some()
     }
 
-    /// Whether the point was retired, and its grace is over.
+    /// Whether the point was retired, and its grace period is over.
     pub(crate) fn has_ended(&self, now: Instant) -> bool {
         self.ends.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|ends| ends <= now)
     }
 
-    /// Count an INTRODUCE2; notify `worn_out` at the last one for these keys.
+    /// Counts an INTRODUCE2, and notifies `nearly_worn_out` or `worn_out` at their thresholds.
     pub(crate) fn count_introduction(&self) {
         let before = self.introductions.fetch_add(1, Ordering::Relaxed);
         if before.saturating_add(1) == self.introductions_watched() {
@@ -153,12 +155,12 @@ impl PointKeys {
         }
     }
 
-    /// INTRODUCE2 until the point is worn out.
+    /// Returns how many more INTRODUCE2 the point takes until it is worn out.
     pub(crate) fn introductions_left(&self) -> u32 {
         self.introductions_max.saturating_sub(self.introductions.load(Ordering::Relaxed))
     }
 
-    /// Wait until most of its INTRODUCE2 are used up.
+    /// Waits until the point has used most of `introductions_max`.
     pub(crate) async fn nearly_worn_out(&self) {
         if self.introductions.load(Ordering::Relaxed) < self.introductions_watched() {
             self.nearly_worn_out.notified().await;
@@ -174,21 +176,21 @@ fn derive(seed: &SecretBytes<32>, label: &str) -> [u8; 32] {
     Sha3_256::new().chain_update(seed.expose()).chain_update(label).finalize().into()
 }
 
-/// An INTRODUCE2 on its way to decryption.
+/// An INTRODUCE2 that is not decrypted yet.
 pub(crate) struct Introduction {
     pub(crate) keys: Arc<PointKeys>,
     pub(crate) message: Introduce2,
     pub(crate) arrived: Instant,
 }
 
-/// A point that is up. Dropping it closes its circuit.
+/// An established introduction point. Dropping it closes its circuit.
 pub(crate) struct EstablishedPoint {
     pub(crate) circuit: PointCircuit,
     /// The point's entry in a descriptor.
     pub(crate) description: IntroPointDesc,
-    /// The limits that the relay was given.
+    /// The rate limits that were sent to the relay.
     pub(crate) dos: Option<IntroDos>,
-    /// Where its INTRODUCE2 go. A reload changes that, and keeps the circuit.
+    /// The backlog that receives the INTRODUCE2. A reload replaces it, and keeps the circuit.
     backlog: watch::Sender<Arc<Backlog>>,
 }
 

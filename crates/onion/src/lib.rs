@@ -18,13 +18,13 @@
 //! | Where is an introduction verified (replay, MAC, proof of work)? | [`intro::accept`] |
 //! | How do points outlive a core, a reload and the process? | `intro_point::store` |
 //! | Which core serves a client, and over which circuit? | [`rendezvous`] |
-//! | What does a descriptor say, and when is it uploaded? | [`descriptor`], [`publish`] |
-//! | Which instances has a service, and whose points are published? | [`table`] |
+//! | What does a descriptor contain, and when is it uploaded? | [`descriptor`], [`publish`] |
+//! | Which instances does a service have, and whose points are published? | [`table`] |
 //! | What do the cores of a service share? | [`service`] |
 //! | How are instances added and removed, and how does one run? | [`instances`], [`instance`] |
 //!
-//! Each folder imports only those after it: `publish`, `external`, `service`, `intro`,
-//! `rendezvous`, `table`, `rendezvous_request`, `intro_point`, `descriptor`, `puzzle`.
+//! Each of these modules imports only modules later in the list: `publish`, `external`, `service`,
+//! `intro`, `rendezvous`, `table`, `rendezvous_request`, `intro_point`, `descriptor`, `puzzle`.
 //!
 //! In-process instances have no onion address: each makes its introduction points' keys itself, and
 //! the master key signs the only descriptor. [External instances](external) report points with keys

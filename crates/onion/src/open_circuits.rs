@@ -1,13 +1,13 @@
-//! The client circuits that are open on one core, with what our side of tor-proto shows of them, so
-//! that `eviction` finds the least useful ones when memory is short.
+//! The client circuits that are open on one core, with the activity of their streams, so that
+//! `eviction` finds the least useful circuits when memory is short.
 //!
 //! | shared | written by | read by |
 //! |---|---|---|
-//! | a circuit's times and streams | its core, when a stream comes and goes | control core |
-//! | bytes that a stream has moved, if it waits | its core, at a read or write | control core |
-//! | since when it has moved none | control core, at each poll | the same |
+//! | a circuit's times and streams | its core, when a stream opens or ends | control core |
+//! | a stream's byte count, and if it is blocked | its core, at a read or write | control core |
+//! | since when a stream has moved no byte | control core, at each poll | control core |
 //!
-//! While nothing is short no stream is polled.
+//! Streams are polled only during a shortage.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -28,46 +28,47 @@ pub(crate) fn now_ms() -> u64 {
     u64::try_from(time::uptime().as_millis()).unwrap_or(u64::MAX - 1) + 1
 }
 
-/// One open stream. tor-proto does not tell what waits in a stream's queues. This records whether
-/// the stream takes what the backend sends, and whether we take what the client sends: where one
-/// side takes nothing, a queue is full, which is [`limits::STREAM_STUCK_BYTES`].
+/// The activity of one open stream. tor-proto does not report the length of a stream's queues, so
+/// this records whether each direction is blocked. A blocked direction has a full queue, estimated
+/// at [`limits::STREAM_STUCK_BYTES`].
 #[derive(Debug, Default)]
 pub(crate) struct Flow {
-    /// Bytes that went through, both ways.
+    /// Bytes transferred, in both directions.
     moved: AtomicU64,
-    /// The client takes nothing now.
+    /// Whether writing to the client is blocked.
     outward_waits: AtomicBool,
-    /// We take nothing that the client sends now.
+    /// Whether the client's bytes are not being read.
     inward_waits: AtomicBool,
     /// [`Self::moved`] at the last poll.
     seen: AtomicU64,
-    /// When [`Self::seen`] was first found; 0 before the first poll.
+    /// When a poll first saw the current value of [`Self::seen`]; 0 before the first poll.
     seen_at_ms: AtomicU64,
 }
 
 /// The result of polling a stream, or all streams of a circuit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct StreamActivity {
-    /// Bytes that wait, about.
+    /// An estimate of the queued bytes.
     held: u64,
-    /// Of these, bytes that have not moved for long.
+    /// The part of `held` that has not moved for [`limits::STREAM_STUCK_MS`].
     stuck: u64,
     quiet_ms: u64,
 }
 
 impl Flow {
-    /// Bytes were offered to the client: `taken` of them went out, or none yet.
+    /// Records a write to the client: `taken` is the number of bytes written, or `None` if pending.
     pub(crate) fn note_outward(&self, taken: Option<usize>) {
         self.note(taken, &self.outward_waits, taken.is_none());
     }
 
-    /// Bytes were asked of the client: `came` arrived, or none yet. A reader that takes bytes reads
-    /// again until none comes, so bytes that came count as waiting until the next read.
-    pub(crate) fn note_inward(&self, came: Option<usize>) {
-        self.note(came, &self.inward_waits, came.is_some_and(|bytes| bytes > 0));
+    /// Records a read from the client: `received` is the number of bytes, or `None` if pending. An
+    /// active reader reads until a read is pending, so after a read of some bytes the direction
+    /// counts as blocked until the next read.
+    pub(crate) fn note_inward(&self, received: Option<usize>) {
+        self.note(received, &self.inward_waits, received.is_some_and(|bytes| bytes > 0));
     }
 
-    /// Bytes have moved or not; the side waits or not.
+    /// Adds `bytes` to the count, and stores whether this direction is blocked.
     fn note(&self, bytes: Option<usize>, waits: &AtomicBool, now_waits: bool) {
         if let Some(bytes) = bytes {
             self.moved.fetch_add(bytes as u64, Ordering::Relaxed);
@@ -102,21 +103,22 @@ pub(crate) struct OpenCircuit {
     opened_ms: u64,
     /// When a stream last began or ended; 0 while there was none.
     used_ms: AtomicU64,
-    /// Whether a stream has ended that [`Self::deliver`] does not wait for yet.
+    /// Whether a stream has ended whose cells [`Self::deliver`] is not waiting for yet.
     has_stream_ended: AtomicBool,
-    /// While cells of ended streams are not acknowledged, a time no later than those ends; else 0.
+    /// While cells of ended streams are unacknowledged, a time no later than the end of those
+    /// streams; otherwise 0.
     delivering_since_ms: AtomicU64,
-    /// How long it may be without a stream while something is short.
+    /// How long the circuit may be without a stream during a shortage.
     idle_ms_max: u64,
-    /// Its open streams, and some that are gone.
+    /// The open streams, and ended streams that are not removed yet.
     flows: Mutex<Vec<Weak<Flow>>>,
-    /// Whether it was told to close.
-    told: AtomicBool,
+    /// Whether the circuit was asked to close.
+    is_closing: AtomicBool,
     /// Notified when the circuit shall close.
     close: Notify,
 }
 
-/// When a circuit closes: earlier turns close first.
+/// The order of eviction: circuits of earlier variants close first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum EvictionRank {
     /// A circuit that never had a stream: the oldest first.
@@ -125,11 +127,11 @@ pub(crate) enum EvictionRank {
     Idle,
     /// A circuit that never had a stream, and whose client may still begin one: the oldest first.
     Young,
-    /// Its streams hold bytes that do not move: the most bytes first.
+    /// A circuit whose streams hold bytes that do not move: the most bytes first.
     Stuck,
-    /// Its streams have moved nothing for a while: the longest first.
+    /// A circuit whose streams have moved nothing for a while: the longest quiet first.
     Quiet,
-    /// Its streams move: the one that holds the most bytes first.
+    /// A circuit whose streams move bytes: the most queued bytes first.
     Moving,
 }
 
@@ -147,13 +149,13 @@ impl EvictionRank {
 /// A circuit that may be closed to make room.
 #[derive(Debug)]
 pub(crate) struct Candidate {
-    /// Its turn.
+    /// The circuit's rank.
     pub(crate) turn: EvictionRank,
-    /// Its place within its turn: the largest inner value closes first.
+    /// The order within the rank: the largest inner value closes first.
     pub(crate) order: Reverse<u64>,
     /// Whether the circuit has been without a stream for longer than a shortage allows.
     pub(crate) overdue: bool,
-    /// Bytes that it gives back, about.
+    /// An estimate of the bytes that closing the circuit frees.
     pub(crate) bytes: u64,
     pub(crate) circuit: Arc<OpenCircuit>,
 }
@@ -163,16 +165,16 @@ impl OpenCircuit {
         self.streams_max.saturating_sub(self.free.available_permits())
     }
 
-    /// A stream has begun, or is about to give back its permit.
+    /// Records that a stream has begun, or is about to release its permit.
     pub(crate) fn note_used(&self, now_ms: u64) {
         self.used_ms.store(now_ms, Ordering::Relaxed);
     }
 
-    /// A stream is open until the returned value is dropped.
+    /// Registers a stream, which counts as open until the returned value is dropped.
     pub(crate) fn open_flow(&self) -> Arc<Flow> {
         let flow = Arc::new(Flow::default());
         let mut flows = self.flows.lock().unwrap_or_else(PoisonError::into_inner);
-        // Removed when the list would otherwise grow.
+        // Remove ended streams only when the vector would otherwise grow.
         if flows.len() == flows.capacity() {
             flows.retain(|flow| flow.strong_count() > 0);
         }
@@ -180,10 +182,11 @@ impl OpenCircuit {
         flow
     }
 
-    /// A stream has ended. The circuit counts as one with a stream until the `delivery` has caught
-    /// up with that end, whatever its other streams send: relays drop queued cells with a circuit.
+    /// Waits, after a stream has ended, until `delivery` shows that the client has acknowledged the
+    /// cells sent up to then; later cells of other streams do not count. Meanwhile the circuit
+    /// counts as having a stream, because relays drop queued cells when a circuit closes.
     pub(crate) async fn deliver(&self, delivery: impl Fn() -> Delivery) {
-        /// Ends the delivery also when the task is dropped with its core.
+        /// Clears `delivering_since_ms`, also if the task is dropped with its core.
         struct Delivering<'a>(&'a AtomicU64);
         impl Drop for Delivering<'_> {
             fn drop(&mut self) {
@@ -191,7 +194,8 @@ impl OpenCircuit {
             }
         }
         self.has_stream_ended.store(true, Ordering::Relaxed);
-        // The task of an earlier stream may still be here, and goes on for this one.
+        // If the task of an earlier stream is still in the loop below, it waits for this stream
+        // too.
         if self.delivering_since_ms().is_some() || delivery().unacknowledged_cells == 0 {
             return;
         }
@@ -220,21 +224,21 @@ impl OpenCircuit {
     }
 
     fn poll(&self, now_ms: u64) -> StreamActivity {
-        let mut all = StreamActivity { held: 0, stuck: 0, quiet_ms: u64::MAX };
+        let mut total = StreamActivity { held: 0, stuck: 0, quiet_ms: u64::MAX };
         let mut flows = self.flows.lock().unwrap_or_else(PoisonError::into_inner);
         flows.retain(|flow| {
             let Some(flow) = flow.upgrade() else { return false };
             let found = flow.poll(now_ms);
-            all.held += found.held;
-            all.stuck += found.stuck;
-            all.quiet_ms = all.quiet_ms.min(found.quiet_ms);
+            total.held += found.held;
+            total.stuck += found.stuck;
+            total.quiet_ms = total.quiet_ms.min(found.quiet_ms);
             true
         });
-        all
+        total
     }
 
-    /// Its turn, if it may close now; its place within that turn; and the bytes that its streams
-    /// give back.
+    /// Returns the circuit's rank, its order within that rank, and the bytes that its streams hold;
+    /// `None` if the circuit may not close now.
     fn turn(&self, now_ms: u64, shortage: Shortage) -> Option<(EvictionRank, u64, u64)> {
         let scarce = shortage >= Shortage::Scarce;
         let used_ms = self.used_ms.load(Ordering::Relaxed);
@@ -279,10 +283,10 @@ impl OpenCircuit {
         now_ms.saturating_sub(self.used_ms.load(Ordering::Relaxed).max(self.opened_ms))
     }
 
-    /// Tell it to close; `false` when it was told before.
+    /// Asks the circuit to close. Returns `false` if it was already asked.
     pub(crate) fn tell_to_close(&self) -> bool {
         self.close.notify_one();
-        !self.told.swap(true, Ordering::Relaxed)
+        !self.is_closing.swap(true, Ordering::Relaxed)
     }
 
     pub(crate) async fn close_wanted(&self) {
@@ -299,7 +303,7 @@ pub(crate) struct OpenCircuits {
     are_native: AtomicBool,
     /// The core's share of the memory budget, in bytes.
     memory_share: AtomicU64,
-    /// Each of their streams holds a clone.
+    /// Each stream of these circuits holds a clone.
     streams: StreamCount,
 }
 
@@ -333,15 +337,15 @@ impl OpenCircuits {
         self.memory_share.store(bytes, Ordering::Relaxed);
     }
 
-    /// How many the core may have: what its share of the memory holds, and no fewer than
-    /// [`limits::RENDEZVOUS_OPEN_MAX`].
+    /// Returns how many circuits the core may have: as many as fit into its share of the memory,
+    /// and no fewer than [`limits::RENDEZVOUS_OPEN_MAX`].
     pub(crate) fn most(&self) -> u64 {
         let fitting = self.memory_share.load(Ordering::Relaxed) / limits::USED_CIRCUIT_BYTES;
         let fitting = if self.are_native() { fitting } else { 0 };
         fitting.clamp(limits::RENDEZVOUS_OPEN_MAX, limits::NATIVE_CIRCUITS_MAX)
     }
 
-    /// Whether they run on the circuit engine.
+    /// Whether the circuits run on the native engine.
     pub(crate) fn are_native(&self) -> bool {
         self.are_native.load(Ordering::Relaxed)
     }
@@ -354,7 +358,8 @@ impl OpenCircuits {
         }
     }
 
-    /// A circuit has opened at this time; `free` of its `streams_max` streams may still be served.
+    /// Adds a circuit that opened at `opened_ms`. `free` has a permit for each of the `streams_max`
+    /// streams that may still be served.
     pub(crate) fn enter(
         &self,
         serial: u32,
@@ -372,7 +377,7 @@ impl OpenCircuits {
             delivering_since_ms: AtomicU64::new(0),
             idle_ms_max: rand::rng().random_range(bounds),
             flows: Mutex::default(),
-            told: AtomicBool::new(false),
+            is_closing: AtomicBool::new(false),
             close: Notify::new(),
         });
         self.lock().insert(serial, Arc::clone(&circuit));
@@ -387,12 +392,12 @@ impl OpenCircuits {
         self.lock().len()
     }
 
-    /// A stream has begun.
+    /// Counts a stream until the returned value is dropped.
     pub(crate) fn count_stream(&self) -> StreamCount {
         self.streams.clone()
     }
 
-    /// How many streams they have, with those that wait for a backend.
+    /// Returns the number of streams of all circuits, including streams that wait for a backend.
     pub(crate) fn streams(&self) -> usize {
         Arc::strong_count(&self.streams.0) - 1
     }
@@ -423,7 +428,7 @@ impl OpenCircuits {
         }
     }
 
-    /// Close all circuits; those that are still being built close as soon as they open.
+    /// Closes all circuits; circuits that are still being built close as soon as they open.
     pub(crate) fn end(&self) {
         self.ended.store(true, Ordering::SeqCst);
         self.close_all();
@@ -431,9 +436,9 @@ impl OpenCircuits {
 
     /// The circuits that may close at this shortage, unordered.
     pub(crate) fn candidates(&self, now_ms: u64, shortage: Shortage) -> Vec<Candidate> {
-        let all: Vec<_> = self.lock().values().cloned().collect();
+        let circuits: Vec<_> = self.lock().values().cloned().collect();
         let candidate = |circuit: Arc<OpenCircuit>| {
-            if circuit.told.load(Ordering::Relaxed) {
+            if circuit.is_closing.load(Ordering::Relaxed) {
                 return None;
             }
             let (turn, order, bytes) = circuit.turn(now_ms, shortage)?;
@@ -442,7 +447,7 @@ impl OpenCircuits {
             let overdue = has_no_stream && circuit.idle_ms(now_ms) >= circuit.idle_ms_max;
             Some(Candidate { turn, order: Reverse(order), overdue, bytes, circuit })
         };
-        all.into_iter().filter_map(candidate).collect()
+        circuits.into_iter().filter_map(candidate).collect()
     }
 }
 

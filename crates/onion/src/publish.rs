@@ -14,6 +14,6 @@ pub mod publisher;
 mod released;
 pub mod revision;
 
-// The paths by which the crates above name these modules.
+// Re-exports: higher crates import these modules through `publish`.
 pub use crate::descriptor::{self, period};
 pub use crate::service::permit;

@@ -8,7 +8,7 @@ pub(crate) mod v1;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Puzzle {
     pub(crate) seed: [u8; 32],
-    /// When it expires, in seconds since the epoch.
+    /// When the seed expires, in seconds since the epoch.
     pub(crate) expires_seconds: u64,
     pub(crate) effort: u32,
 }

@@ -39,7 +39,7 @@ pub use crate::rendezvous_request::RendezvousRequest;
 pub use crate::service::eviction;
 use crate::table::LocalInstance;
 
-/// What the rendezvous tasks of one instance share.
+/// The state that the rendezvous tasks of one instance share.
 pub(crate) struct RendezvousContext {
     pub(crate) settings: ServiceSettings,
     pub(crate) dispatcher: Arc<Dispatcher>,
@@ -53,15 +53,15 @@ enum RendezvousError {
     /// No circuit can end at the point. Only a referred client gets this far with such a point.
     #[error("unusable rendezvous point")]
     BadPoint,
-    /// Clients name the point too often, and `[defence]` refuses such points.
+    /// Clients choose this rendezvous point too often, and `[defence]` refuses such points.
     #[error("overused rendezvous point")]
     Overused,
-    /// It waited so long that the client has given up by now.
+    /// The request waited so long that the client has given up by now.
     #[error("waited too long for a core")]
     TooLate,
     #[error(transparent)]
     Circuit(#[from] MeetingError),
-    /// Newer requests waited, and its slot was given up for them.
+    /// The build was abandoned to free its slot for a newer request.
     #[error("given up for a newer one")]
     GivenUp,
     /// A revocation has closed all circuits since the client's introduction.
@@ -86,7 +86,8 @@ pub(crate) async fn run(
     }
     loop {
         let mut request = local.rendezvous.recv().await;
-        let (open, young) = (local.counters.open_rendezvous(), local.counters.young_rendezvous());
+        let open = local.counters.open_rendezvous();
+        let young = local.counters.young_rendezvous();
         let is_rationed = slots.are_all_taken();
         let slot = slots.take().await;
         if is_rationed {
@@ -94,13 +95,15 @@ pub(crate) async fn run(
                 note_failed(&context, late.cookie, &RendezvousError::GivenUp);
             });
         }
-        let (context, serve) = (Arc::clone(&context), serve.clone());
-        let met =
+        let context = Arc::clone(&context);
+        let serve = serve.clone();
+        let connecting =
             meet_in_time(Arc::clone(&context), pool.clone(), request, slot, Arc::clone(&times));
-        // Boxed: the task lives on with the session, and would keep room for all of this.
-        let met = Box::pin(met);
+        // Boxed: the task lives as long as the session, and would otherwise keep the memory of this
+        // large future.
+        let connecting = Box::pin(connecting);
         runtime::spawn(async move {
-            let Some(session) = met.await else { return };
+            let Some(session) = connecting.await else { return };
             let RendezvousContext { settings, defence, local, .. } = &*context;
             session.run(local, &settings.defence, defence, young, &serve).await;
             drop(open);
@@ -108,7 +111,7 @@ pub(crate) async fn run(
     }
 }
 
-/// [`meet`] within its time limit. Counts the outcome, and gives the slot back.
+/// Runs [`meet`] with a time limit. Counts the outcome, and releases the slot.
 async fn meet_in_time(
     context: Arc<RendezvousContext>,
     pool: CircuitPool,
@@ -116,7 +119,8 @@ async fn meet_in_time(
     slot: Slot,
     times: Arc<BuildTimes>,
 ) -> Option<Session> {
-    let (cookie, received) = (request.cookie, request.received);
+    let cookie = request.cookie;
+    let received = request.received;
     let deadline = Duration::from_millis(limits::RENDEZVOUS_BUILD_MS_MAX);
     let built = runtime::timeout(deadline, meet(&context, &pool, request, &slot, &times)).await;
     drop(slot);
@@ -131,26 +135,27 @@ async fn meet_in_time(
     Some(session)
 }
 
-/// The first request whose client still waits, or else the newest; those before it are `skipped`.
-/// In the queue's order each slot would go to a client that has left.
+/// Returns the first request that is recent enough for its client to be waiting, or else the
+/// newest, and passes the other requests that it takes to `skipped`. In strict queue order, each
+/// slot would go to a client that has left.
 fn skip_late(
     mut request: RendezvousRequest,
     queue: &Mailbox<RendezvousRequest>,
     mut skipped: impl FnMut(RendezvousRequest),
 ) -> RendezvousRequest {
     while request.received.elapsed() > Duration::from_millis(limits::INTRODUCTIONS_IN_ORDER_MS)
-        && let Some(mut other) = queue.try_recv()
+        && let Some(mut queued) = queue.try_recv()
     {
-        // A core that is behind decrypts the newest introduction first.
-        if other.received > request.received {
-            std::mem::swap(&mut request, &mut other);
+        // The queue is not sorted by arrival: an overloaded core decrypts the newest first.
+        if queued.received > request.received {
+            std::mem::swap(&mut request, &mut queued);
         }
-        skipped(other);
+        skipped(queued);
     }
     request
 }
 
-/// Count a rendezvous that has failed. Its client may come again with the same cookie.
+/// Counts a failed rendezvous and forgets its cookie, so that the client may retry with it.
 fn note_failed(context: &RendezvousContext, cookie: RendCookie, error: &RendezvousError) {
     let local = &context.local;
     local.counters.note_rendezvous_failed();
@@ -165,7 +170,7 @@ fn note_failed(context: &RendezvousContext, cookie: RendCookie, error: &Rendezvo
     tracing::debug!(instance = local.number(), "rendezvous: {error}");
 }
 
-/// Build the circuit, add the client as its last hop, and tell the client.
+/// Builds the circuit, adds the client as its last hop, and sends RENDEZVOUS1.
 async fn meet(
     context: &RendezvousContext,
     pool: &CircuitPool,
@@ -195,13 +200,14 @@ async fn meet(
     Ok(circuit.meet(client, congestion_control, cookie, streams_max).await?)
 }
 
-/// An error before either engine was asked.
+/// Wraps an error that occurred before either circuit engine was called.
 fn before_engine(error: impl Into<CircuitError>) -> MeetingError {
     MeetingError::Circuit(error.into())
 }
 
-/// A circuit to the rendezvous point of a client whose introduction has `arrived`. The first
-/// attempt `is_direct` in single onion mode: it asks no guard, so it waits for no turn.
+/// Builds a circuit to the rendezvous point of a client whose introduction arrived at `arrived`.
+/// With `is_direct` (single onion mode) the first attempt uses no guard, so it skips the guards'
+/// rate limit.
 async fn build(
     pool: &CircuitPool,
     netdir: &Arc<NetDir>,
@@ -223,9 +229,9 @@ async fn build(
             tracing::debug!(number, "another attempt at a rendezvous circuit");
             slot.note_failed();
         }
-        let patience = Duration::from_millis(limits::RENDEZVOUS_ATTEMPT_MS_MAX);
+        let timeout = Duration::from_millis(limits::RENDEZVOUS_ATTEMPT_MS_MAX);
         let begun = Instant::now();
-        let built = runtime::timeout(patience, async {
+        let built = runtime::timeout(timeout, async {
             if is_direct
                 && number == 0
                 && let Some(built) = RendezvousCircuit::build_direct(pool, netdir, target).await
@@ -260,13 +266,13 @@ mod tests {
         let mut clients = Clients::new();
         // In the future, so that the ages hold however slowly this test runs.
         let (now, fresh) = (Instant::now(), Instant::now() + Duration::from_secs(3600));
-        let ago = |seconds| now.checked_sub(Duration::from_secs(seconds)).expect("it has booted");
+        let ago = |seconds| now.checked_sub(Duration::from_secs(seconds)).expect("enough uptime");
         let mut choose = |arrivals: &[Instant]| {
             let (queue, mut skipped) = (Mailbox::new(8), 0);
             for &received in arrivals {
-                queue.push(RendezvousRequest { received, ..clients.next() }).expect("it has room");
+                queue.push(RendezvousRequest { received, ..clients.next() }).expect("at most 8");
             }
-            let first = queue.try_recv().expect("there is one");
+            let first = queue.try_recv().expect("a request was pushed");
             (skip_late(first, &queue, |_| skipped += 1).received, skipped, queue.len())
         };
         assert_eq!(choose(&[fresh, ago(5)]), (fresh, 0, 1));

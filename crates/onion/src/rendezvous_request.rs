@@ -14,7 +14,7 @@ use self::point::RendezvousPoint;
 /// core it is handed to serves it.
 pub struct RendezvousRequest {
     pub(crate) point: Box<RendezvousPoint>,
-    /// Our half of its handshake.
+    /// The service's half of the client's handshake.
     pub(crate) client: ClientHandshake,
     pub(crate) cookie: RendCookie,
     pub(crate) congestion_control: bool,

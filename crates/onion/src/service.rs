@@ -2,17 +2,18 @@
 //!
 //! | component | holds | used by |
 //! |---|---|---|
-//! | [`InstanceTable`] | instances, their points, which are published | all three jobs |
+//! | [`InstanceTable`] | instances, their points, which are published | all parts |
 //! | `RelayReservations` | the relays of introduction points | introduction |
-//! | `Subcredentials` | what an INTRODUCE2 is decrypted with | introduction; set by publishing |
+//! | `Subcredentials` | the subcredentials that decrypt INTRODUCE2 | introduction, publishing |
 //! | `PowDefence` | seeds, nonces, the queue by effort | introduction, publishing |
 //! | `Dispatcher` | cookies, the choice of a core or node | introduction, rendezvous |
-//! | `ServiceClients` | who may read the descriptor; one for all forms | publishing |
+//! | `ServiceClients` | the authorized clients, shared by all forms | publishing |
 //! | [`PublishPermit`] | why this process may not publish | publishing |
 //! | `CheckRequests` | requests to verify the HSDirs | publishing |
 //!
-//! [`Service`] only holds the components, and none of them knows it. It dereferences to its table.
-//! No lock in them is held across an await, and none is taken for each byte or cell.
+//! [`Service`] only holds the components, and no component refers back to it. It dereferences to
+//! its table. No lock in the components is held across an await, and none is taken for each byte or
+//! cell. A reload can create a new [`Service`] for the same address; each is called a *form*.
 
 pub(crate) mod check_requests;
 pub mod clients;
@@ -42,7 +43,7 @@ use crate::rendezvous::referral::{Referrals, Taken};
 use crate::table::InstanceTable;
 pub use crate::table::{LocalInstance, OwnPoints};
 
-/// What the cores of one service share. Made by [`crate::Instances::add_service`].
+/// The state that the cores of one service share. Created by [`crate::Instances::add_service`].
 #[derive(Debug)]
 pub struct Service {
     /// The service's configuration.
@@ -51,7 +52,7 @@ pub struct Service {
     pub publish_right: PublishPermit,
     /// The dispatcher's queue of clients that another node shall serve.
     pub referrals: Referrals,
-    /// Proof of work, where it is on.
+    /// Proof of work, if it is enabled.
     pub pow: Option<PowDefence>,
     pub(crate) table: Arc<InstanceTable>,
     pub(crate) reservations: Arc<RelayReservations>,
@@ -72,7 +73,8 @@ impl Deref for Service {
 }
 
 impl Service {
-    /// The service of these instances. It takes no new client while `overload` is short.
+    /// Creates the service for the instances in `table`. It accepts no new client while `overload`
+    /// reports a shortage of memory.
     pub(crate) fn with_table(
         settings: ServiceSettings,
         table: Arc<InstanceTable>,
@@ -129,7 +131,8 @@ impl Service {
         self.check_requests.add()
     }
 
-    /// Wait for at most `count` clients for other nodes. One task at a time may wait.
+    /// Waits for clients to refer to other nodes, and returns at most `count` encoded requests. One
+    /// task at a time may wait.
     pub async fn next_referrals(&self, count: usize) -> Vec<String> {
         self.dispatcher.next_referrals(count).await
     }
@@ -166,7 +169,7 @@ impl Service {
         self.clients.join(&form.clients, &self.settings, state_dir)
     }
 
-    /// Read the client book in `state_dir`, and the directory of `*.auth` files. Blocks.
+    /// Reads the client list in `state_dir`, and the directory of `*.auth` files. Blocks.
     pub fn read_clients(&self, state_dir: &Path) -> Result<(), ClientsError> {
         self.clients.with(|address| address.read(state_dir))
     }
@@ -176,22 +179,23 @@ impl Service {
         self.clients.with(|address| address.add(name, key))
     }
 
-    /// Revoke a client; if it `disconnects`, all circuits close as well. Blocks.
+    /// Revokes a client. With `disconnects`, all circuits close as well. Blocks.
     pub fn remove_client(&self, name: &str, disconnects: bool) -> Result<(), ClientsError> {
         self.clients.with(|address| address.remove(name, disconnects))
     }
 
-    /// The entries of the client book, for other nodes; `None` for a public service.
+    /// The entries of the client list, for other nodes; `None` for a public service.
     pub fn client_entries(&self) -> Option<ClientEntries> {
         self.clients.with(|address| address.entries())
     }
 
-    /// Merge another node's entries into the client book. Blocks.
+    /// Merges another node's entries into the client list. Blocks.
     pub fn merge_clients(&self, theirs: &ClientEntries) -> Result<(), ClientsError> {
         self.clients.with(|address| address.merge(theirs))
     }
 
-    /// How often a client of the address, or the public, was shut out in this process.
+    /// How often this process has revoked access: by removing clients, or by making the service
+    /// private.
     pub fn revocations(&self) -> u64 {
         self.clients.with(|address| address.revocations())
     }
@@ -201,18 +205,18 @@ impl Service {
         self.clients.with(|address| address.update())
     }
 
-    /// Shut out the clients that the new process of an upgrade has shut out. Writes no file.
+    /// Revokes the clients that the new process of an upgrade has revoked. Writes no file.
     pub fn follow_clients(&self, update: &ClientsUpdate) {
         self.clients.with(|address| address.follow_update(update));
     }
 
-    /// As [`Self::follow_clients`], from the client book that the new process writes. Blocks.
+    /// As [`Self::follow_clients`], from the client list that the new process writes. Blocks.
     pub fn follow_client_book(&self) -> Result<(), ClientsError> {
         self.clients.with(|address| address.follow_file())
     }
 
-    /// Close all circuits, if a revocation has asked for that and its old points answer no more.
-    /// Returns whether it was due.
+    /// Closes all circuits, if a revocation has requested that and its retired points no longer
+    /// answer. Returns whether the circuits were closed.
     pub fn disconnect_if_due(&self, now: Instant) -> bool {
         self.clients.disconnect_if_due(now)
     }

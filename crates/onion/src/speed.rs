@@ -1,7 +1,7 @@
-//! How fast cores refuse and accept introductions together, for `rustbalance speed`: in memory,
-//! through one service's real queue, replay memories, cookies and dispatcher.
+//! Measures how fast the cores together refuse and accept introductions, for `rustbalance speed`.
+//! Runs in memory, through one service's real queue, replay caches, cookies and dispatcher.
 //!
-//! Only the service's time counts, not that of the clients in the same threads.
+//! Only the service's time counts, not the time of the simulated clients in the same threads.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -27,7 +27,7 @@ const PERIODS: [[u8; 32]; 2] = [[1; 32], [2; 32]];
 /// The introductions that one thread has handled.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct IntroductionCount {
-    /// Their number.
+    /// The number of introductions.
     pub count: u64,
     /// The time that the service took for them.
     pub time: Duration,
@@ -55,17 +55,18 @@ impl MeasuredService {
     pub fn flooded(threads: u16) -> Result<MeasuredService, IntroductionFailed> {
         let service = MeasuredService::new(threads, 1);
         let keys = PointKeys::generate();
-        let (backlog, message) = (Backlog::new(&Arc::default()), new_client(&keys)?);
+        let backlog = Backlog::new(&Arc::default());
+        let message = new_client(&keys)?;
         (0..POW_QUEUE_MIN).try_for_each(|_| service.receive(0, &backlog, &keys, &message))?;
         Ok(service)
     }
 
-    /// Returns a service whose rate holds no client back.
+    /// Returns a service whose queue rate is too high to delay any client.
     pub fn unlimited(threads: u16) -> MeasuredService {
         MeasuredService::new(threads, 1_000_000)
     }
 
-    /// Have an instance of a [flooded](Self::flooded) service refuse introductions `until` then.
+    /// Makes an instance of a [flooded](Self::flooded) service refuse introductions until `until`.
     ///
     /// # Errors
     /// [`IntroductionFailed`].
@@ -76,7 +77,7 @@ impl MeasuredService {
     ) -> Result<IntroductionCount, IntroductionFailed> {
         let keys = PointKeys::generate();
         let backlog = Backlog::new(&self.0.local_instances()[instance].counters);
-        // The service remembers no refused message, so one stands for all.
+        // The service does not record refused messages, so one message can be reused.
         let message = new_client(&keys)?;
         let begun = Instant::now();
         let mut count = 0;
@@ -89,8 +90,9 @@ impl MeasuredService {
         (refused >= count).then_some(IntroductionCount { count, time }).ok_or(IntroductionFailed)
     }
 
-    /// Have an instance take new clients, and answer those that it is handed, `until` then.
-    /// `build_circuit` makes a circuit's handshakes, and returns the service's time for them.
+    /// Makes an instance accept new clients, and answer the clients that are handed to it, until
+    /// `until`. `build_circuit` does a circuit's handshakes, and returns the service's time for
+    /// them.
     ///
     /// # Errors
     /// [`IntroductionFailed`].
@@ -137,7 +139,8 @@ impl MeasuredService {
         MeasuredService(service)
     }
 
-    /// Takes a message from a point's circuit to its verdict.
+    /// Passes a message through the backlog and `accept`, as if it had arrived on a point's
+    /// circuit.
     fn receive(
         &self,
         instance: usize,
@@ -153,7 +156,7 @@ impl MeasuredService {
     }
 }
 
-/// There is no directory.
+/// Accepts every rendezvous point, because the benchmark has no directory to check against.
 fn accept_any_point(_: &RendezvousPoint) -> Result<(), IntroductionError> {
     Ok(())
 }

@@ -14,9 +14,10 @@
 //! | nonces, queue | every core | every core, control core |
 //! | efforts | control core | every core |
 //!
-//! A solution below the suggested effort is verified only at its turn, so its forgery costs no more
-//! than a missing one. A solution for a seed that this process does not know counts as effort 0: a
-//! node without credentials, or with a wrong clock, still serves.
+//! A solution below the suggested effort is verified only when its client leaves the queue, so a
+//! forged solution costs the service no more than a missing one. A solution for a seed that this
+//! process does not know counts as effort 0, so a node without credentials, or with a wrong clock,
+//! still serves.
 
 mod backlogs;
 mod control;
@@ -56,7 +57,7 @@ use crate::rendezvous::dispatch::Dispatcher;
 use crate::status::PowStatus;
 use crate::table::LocalInstance;
 
-/// A client's claim of work, with the seed that it names.
+/// A client's unverified solution, with the seed that it refers to.
 struct SolutionClaim {
     seed: Arc<LiveSeed>,
     proof: ClaimedProof,
@@ -65,7 +66,7 @@ struct SolutionClaim {
 /// A client's place in the queue.
 pub(crate) struct QueuePlace {
     priority: Priority,
-    /// The solution, if it is verified at the client's turn.
+    /// The solution, if its verification is deferred until the client leaves the queue.
     unverified: Option<SolutionClaim>,
 }
 
@@ -75,11 +76,12 @@ struct QueuedClient {
     unverified: Option<SolutionClaim>,
 }
 
-/// What the cores of a service with proof of work share.
+/// The proof-of-work state that the cores of a service share.
 pub struct PowDefence {
     seeds: RwLock<Vec<Arc<LiveSeed>>>,
     queue: SharedEffortQueue<QueuedClient>,
-    /// Whether the rate follows the completed rendezvous. Written and read by the control core.
+    /// Whether the queue's rate adapts to the rate of completed rendezvous. Written and read by the
+    /// control core.
     is_rate_auto: AtomicBool,
     queued: Notify,
     /// The introductions that wait for their decryption, on every core.
@@ -88,7 +90,7 @@ pub struct PowDefence {
     own_effort: AtomicU32,
     /// The highest effort that another node asks for.
     others_effort: AtomicU32,
-    /// When the first seed expires that descriptors name, in seconds since the epoch; 0 for none.
+    /// The earliest expiry of a published seed, in seconds since the epoch; 0 for none.
     seed_until: AtomicU64,
     verified: AtomicU64,
     /// Solutions that were wrong, or for an unknown seed.
@@ -96,7 +98,7 @@ pub struct PowDefence {
     replayed: AtomicU64,
     /// Clients that left the queue, and that no core or node took.
     dropped: AtomicU64,
-    /// When points that a renewal has superseded were last seen open.
+    /// When the old points of a renewal were last seen open.
     renewing_at: Mutex<Option<Instant>>,
 }
 
@@ -107,7 +109,7 @@ impl fmt::Debug for PowDefence {
 }
 
 impl PowDefence {
-    /// The defence of a service with these settings, without a seed; `None` where it is off.
+    /// Creates the defence, without a seed. Returns `None` if `settings` disable proof of work.
     pub(crate) fn new(settings: PowSettings) -> Option<PowDefence> {
         let PowSettings { enabled, queue_rate, queue_burst } = settings;
         enabled.then(|| PowDefence {
@@ -127,7 +129,7 @@ impl PowDefence {
         })
     }
 
-    /// A defence with one seed, which solutions name by `head`.
+    /// Creates a defence with one seed, whose first four bytes are taken to be `head`.
     #[cfg(any(test, fuzzing))]
     pub(crate) fn with_seed(
         keys: &crate::descriptor::period::PeriodKeys,
@@ -140,11 +142,11 @@ impl PowDefence {
         Some(PowDefence { seeds: RwLock::new(vec![Arc::new(seed)]), ..defence })
     }
 
-    /// Returns the place of a client in the queue; `None` if the queue is full of better ones.
-    /// That refusal does not take the queue's lock.
+    /// Returns the place of a client in the queue, or `None` if the queue is full of clients with
+    /// the same or a higher priority. That refusal does not take the queue's lock.
     ///
     /// # Errors
-    /// A solution of the suggested effort is wrong, or came before.
+    /// A solution that claims at least the suggested effort is wrong, or is a replay.
     pub(crate) fn admit(
         &self,
         payload: &IntroduceHandshakePayload,
@@ -162,7 +164,7 @@ impl PowDefence {
         Ok(Some(QueuePlace { priority, unverified }))
     }
 
-    /// Queue a client that [`Self::admit`] has let in.
+    /// Queues a client that [`Self::admit`] has accepted.
     pub(crate) fn enqueue(&self, client: DecryptedClient, place: QueuePlace) {
         let QueuePlace { priority, unverified } = place;
         let arrived = client.request.received;
@@ -170,8 +172,8 @@ impl PowDefence {
         self.queued.notify_one();
     }
 
-    /// Hand queued clients to the cores, for as long as the future is polled. Every instance runs
-    /// this. `guard_turns` tells for how many clients the guards have a turn now.
+    /// Hands queued clients to the cores, for as long as the future is polled. Every instance runs
+    /// this. `guard_turns` returns how many circuits the guards' rate limit allows now.
     pub(crate) async fn serve(
         &self,
         dispatcher: &Dispatcher,
@@ -180,7 +182,7 @@ impl PowDefence {
     ) {
         loop {
             match self.hand_out(dispatcher, check, guard_turns(), Instant::now()) {
-                // A client that pays may have its turn sooner.
+                // A new client with a solution may be due before `next`.
                 Some(next) => tokio::select! {
                     () = runtime::sleep_until(next) => {}
                     () = self.queued.notified() => {}
@@ -190,8 +192,9 @@ impl PowDefence {
         }
     }
 
-    /// Hand out as many clients as the rate and the cores allow, and `clients_max` at most; returns
-    /// when to go on, if clients still wait. The others stay here, where their efforts count.
+    /// Hands out as many clients as the rate and the cores allow, at most `clients_max`. The rest
+    /// stay in this queue, which orders them by effort. Returns when to call again, or `None` if no
+    /// client waits.
     pub(crate) fn hand_out(
         &self,
         dispatcher: &Dispatcher,
@@ -216,13 +219,13 @@ impl PowDefence {
         self.renewing_at().is_some_and(|at| now < at + closing)
     }
 
-    /// Let the rate follow what guards and cores complete, or go back to the configured one.
+    /// Switches between the configured queue rate and a rate that adapts to completed rendezvous.
     #[doc(hidden)]
     pub fn set_rate_auto(&self, is_auto: bool) {
         self.is_rate_auto.store(is_auto, Relaxed);
     }
 
-    /// The clients a second that may leave the queue now.
+    /// Returns the current queue rate, in clients per second.
     #[doc(hidden)]
     pub fn queue_rate(&self) -> u32 {
         self.queue.with(|queue| queue.rate())
@@ -247,7 +250,7 @@ impl PowDefence {
         self.queue.with(|queue| queue.waiting())
     }
 
-    /// What status shows.
+    /// Returns the effort and the counters for the status report.
     pub fn status(&self) -> PowStatus {
         let time = |seconds| rfc3339(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds));
         let seed_until = Some(self.seed_until.load(Relaxed)).filter(|at| *at > 0).map(time);
@@ -265,7 +268,7 @@ impl PowDefence {
         })
     }
 
-    /// Returns `None` for a seed that this process does not know.
+    /// Pairs a solution with its seed. Returns `None` if this process does not know the seed.
     fn with_its_seed(&self, proof: ClaimedProof) -> Option<SolutionClaim> {
         let seeds = self.seeds.read().unwrap_or_else(PoisonError::into_inner);
         let Some(seed) = seeds.iter().find(|seed| seed.head == proof.head()) else {
@@ -292,8 +295,8 @@ impl PowDefence {
         Ok(effort)
     }
 
-    /// Begin the rendezvous of a client at its turn. A failure uses the turn up, which bounds the
-    /// verifications of cheap forgeries.
+    /// Begins the rendezvous of a client that has left the queue. A failure also counts against the
+    /// rate, which bounds how many forged low-effort solutions are verified.
     fn begin(
         &self,
         dispatcher: &Dispatcher,

@@ -1,15 +1,15 @@
-//! The introductions that wait for their decryption on one instance, and which of them is next.
+//! The queue of introductions that wait for decryption on one instance.
 //!
-//! | the oldest has waited for | next is |
+//! | the oldest has waited for | the backlog |
 //! |---|---|
-//! | up to [`limits::INTRODUCTIONS_IN_ORDER_MS`] | the oldest |
-//! | longer | the newest |
-//! | longer than [`limits::RENDEZVOUS_WAIT_MS_MAX`] | the oldest is dropped |
+//! | up to [`limits::INTRODUCTIONS_IN_ORDER_MS`] | returns the oldest |
+//! | longer | returns the newest |
+//! | longer than [`limits::RENDEZVOUS_WAIT_MS_MAX`] | drops the oldest |
 //!
 //! A full backlog drops the oldest as well. Each drop is counted in `queue_full_total`.
 //!
-//! A core that is behind and kept the order would build circuits only to clients that have given
-//! up. This is adaptive LIFO (Maurer, "Fail at Scale", ACM Queue 13(8), 2015).
+//! With strict FIFO, an overloaded core would build circuits only to clients that have given up.
+//! This is adaptive LIFO (Maurer, "Fail at Scale", ACM Queue 13(8), 2015).
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,8 +21,8 @@ use tokio::sync::Notify;
 use super::Introduction;
 use crate::limits;
 
-/// The circuits of the instance's points add to it, and the instance's task takes from it; with
-/// proof of work, those of other instances too.
+/// One instance's queue. The circuits of the instance's points add to it, and the instance's task
+/// takes from it. With proof of work, the tasks of other instances take from it too.
 pub(crate) struct Backlog {
     /// The oldest first.
     waiting: Mutex<VecDeque<Introduction>>,
@@ -37,7 +37,7 @@ impl Backlog {
     }
 
     pub(crate) fn holding(waiting_max: usize, counters: &Arc<InstanceCounters>) -> Arc<Backlog> {
-        // After a restart of the core: the backlog of the run before is gone.
+        // Reset the gauge: after a restart of the core, it still counts the previous backlog.
         counters.set_introductions_waiting(0);
         let counters = Arc::clone(counters);
         Arc::new(Backlog { waiting: Mutex::default(), waiting_max, added: Notify::new(), counters })
@@ -47,7 +47,7 @@ impl Backlog {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Add an introduction that has just arrived. Waits for nothing.
+    /// Adds an introduction that has just arrived. Never waits for room.
     pub(crate) fn add(&self, introduction: Introduction) {
         let mut waiting = self.lock();
         if waiting.len() >= self.waiting_max {
@@ -83,7 +83,7 @@ impl Backlog {
         &self.counters
     }
 
-    /// The introduction that is next at `now`, if any.
+    /// Removes and returns the introduction that is next at `now`, if any.
     pub(crate) fn take(&self, now: Instant) -> Option<Introduction> {
         let is_older = |introduction: &Introduction, ms| {
             now.saturating_duration_since(introduction.arrived) > Duration::from_millis(ms)
@@ -120,16 +120,15 @@ mod tests {
     };
     use crate::rendezvous::session::{introduce2, parsed};
 
-    /// A backlog whose introductions are known by their arrival, in milliseconds since its start.
+    /// A backlog whose introductions are identified by their arrival, in milliseconds from its
+    /// start.
     struct Timed {
-        /// The backlog.
         backlog: Arc<Backlog>,
         /// The introduction that all others copy; it arrived at the start.
         first: Introduction,
     }
 
     impl Timed {
-        /// An empty one.
         fn new() -> Timed {
             let keys = PointKeys::lasting(1);
             let message = parsed(&introduce2(&keys, [1; 32].into(), b"")).expect("it is whole");

@@ -1,9 +1,9 @@
-//! Refuses what was seen before: INTRODUCE2 for each introduction point, rendezvous cookies for the
-//! whole service.
+//! Replay protection: for INTRODUCE2 per introduction point, and for rendezvous cookies per
+//! service.
 //!
 //! * [`SeenMessages`] belongs to one introduction point and lives as long as its keys: a message
-//!   that is replayed to other keys does not decrypt, so nothing is kept longer than the point.
-//!   A stored point has a `log` of them in its file.
+//!   that is replayed to other keys does not decrypt, so nothing is kept longer than the point. A
+//!   stored point also has a `log` of its messages in its file.
 //! * [`SeenCookies`] is shared by all cores: C tor sends a cookie again through another point when
 //!   the first does not answer, and a second circuit to the same rendezvous point with the same
 //!   cookie is useless.
@@ -36,7 +36,7 @@ pub(crate) type MessageMac = [u8; MAC_BYTES];
 /// that decrypt have the same MAC only when they are the same message.
 #[derive(Default)]
 pub(crate) struct SeenMessages {
-    /// Keys the tags, so that a file does not show which messages a relay has passed on.
+    /// Salts the tags, so that a file does not reveal which messages a relay has forwarded.
     salt: [u8; 32],
     seen: Mutex<SeenTags>,
     /// Whether no further message is accepted.
@@ -47,7 +47,7 @@ pub(crate) struct SeenMessages {
 struct SeenTags {
     /// About [`limits::INTRODUCTIONS_SEEN_MAX`] at most.
     tags: HashSet<MessageTag>,
-    /// Has all of `tags`.
+    /// The log on disk, which contains all of `tags`.
     log: Option<ReplayLog>,
 }
 
@@ -56,13 +56,13 @@ impl SeenMessages {
         SeenMessages { salt, ..SeenMessages::default() }
     }
 
-    /// Whether this message was accepted before. Asked before the costly decryption.
+    /// Whether this message was accepted before. Checked before the costly decryption.
     pub(crate) fn contains(&self, encrypted_body: &[u8]) -> bool {
         self.tag(encrypted_body).is_some_and(|tag| self.lock().tags.contains(&tag))
     }
 
-    /// Remember a message whose rendezvous begins. `false` when it was seen before or cannot be
-    /// kept.
+    /// Records a message whose rendezvous begins. Returns `false` if the message is a replay or
+    /// cannot be recorded.
     ///
     /// If the log cannot be written, the point goes on without its file. If the file cannot be
     /// invalidated either, the point accepts nothing more.
@@ -85,7 +85,7 @@ impl SeenMessages {
         self.lock().tags.len()
     }
 
-    /// Whether no further message can be told from a replay: then the point is useless.
+    /// Whether no further message can be recorded. The point then accepts nothing more.
     pub(crate) fn is_full(&self) -> bool {
         *self.is_full.borrow()
     }
@@ -96,7 +96,7 @@ impl SeenMessages {
         let _ = self.is_full.subscribe().wait_for(|is_full| *is_full).await;
     }
 
-    /// Read `log`, add the tags that it lacks, and use it from now on.
+    /// Reads `log`, appends the tags that are only in memory, and uses `log` from now on.
     pub(crate) fn attach(&self, mut log: ReplayLog) -> io::Result<()> {
         let mut logged = HashSet::new();
         log.read(&mut logged)?;
@@ -118,14 +118,15 @@ impl SeenMessages {
         self.lock().log.is_some()
     }
 
-    /// Run `write`, unless the log has failed: a record would make its emptied file valid again.
+    /// Runs `write`, unless the log has failed. A failed log's file was emptied, and writing the
+    /// point's record would make that file valid again.
     pub(crate) fn with_whole_log(&self, write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         let SeenTags { tags, log } = &mut *self.lock();
         log.as_mut().ok_or_else(|| io::Error::other("a replay log has failed"))?.read(tags)?;
         write()
     }
 
-    /// Accept nothing more; returns the log, which is complete.
+    /// Stops accepting messages, and returns the complete log.
     pub(crate) fn close(&self) -> Option<ReplayLog> {
         let mut seen = self.lock();
         self.is_full.send_replace(true);
@@ -148,43 +149,43 @@ pub(crate) type Cookie = [u8; 20];
 /// The rendezvous cookies of the last five minutes at least, for all cores of a service.
 #[derive(Debug)]
 pub(crate) struct SeenCookies {
-    /// Two generations: every [`limits::COOKIE_MEMORY_SECONDS`] the young one becomes the old one,
-    /// so a cookie is known for one to two of these times.
+    /// Every [`limits::COOKIE_MEMORY_SECONDS`] the young generation becomes the old one, so a
+    /// cookie is remembered for one to two such intervals.
     generations: Mutex<Generations>,
 }
 
 #[derive(Debug)]
 struct Generations {
-    /// Cookies since `turned`.
+    /// Cookies since `rotated_at`.
     young: HashSet<Cookie>,
     /// Cookies of the generation before.
     old: HashSet<Cookie>,
-    /// When `young` was last begun.
-    turned: Instant,
+    /// When the generations were last rotated.
+    rotated_at: Instant,
 }
 
 impl SeenCookies {
     pub(crate) fn new(now: Instant) -> SeenCookies {
         let young = HashSet::new();
         let old = HashSet::new();
-        SeenCookies { generations: Mutex::new(Generations { young, old, turned: now }) }
+        SeenCookies { generations: Mutex::new(Generations { young, old, rotated_at: now }) }
     }
 
-    /// Remember a cookie. `false` when it is known: its rendezvous was begun.
+    /// Records a cookie. Returns `false` if its rendezvous was already begun.
     ///
-    /// Under a flood a full generation turns early: memory stays bounded, and all that an attacker
-    /// gains is that one of their own cookies may be used twice.
+    /// Under a flood a full generation is rotated early: memory stays bounded, and all that an
+    /// attacker gains is that one of their own cookies may be used twice.
     pub(crate) fn insert(&self, cookie: Cookie, now: Instant) -> bool {
         let mut generations = self.generations.lock().unwrap_or_else(PoisonError::into_inner);
-        let age = now.saturating_duration_since(generations.turned);
+        let age = now.saturating_duration_since(generations.rotated_at);
         let memory = Duration::from_secs(limits::COOKIE_MEMORY_SECONDS);
         if age >= memory * 2 {
             generations.old.clear();
             generations.young.clear();
-            generations.turned = now;
+            generations.rotated_at = now;
         } else if age >= memory || generations.young.len() >= limits::COOKIES_PER_GENERATION_MAX {
             generations.old = std::mem::take(&mut generations.young);
-            generations.turned = now;
+            generations.rotated_at = now;
         }
         !generations.old.contains(&cookie) && generations.young.insert(cookie)
     }

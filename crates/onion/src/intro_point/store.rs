@@ -1,5 +1,7 @@
 //! The introduction points of one address, which outlive a core, a form of the service and the
-//! process. A relay gives a point to the newest circuit that proves the point's key.
+//! process. A *form* is the service under one configuration; a reload can create a new form. Points
+//! can be taken over because a relay moves a point to the newest circuit that proves the point's
+//! key.
 //!
 //! ```text
 //!   slots of every form --add, claim, end--> PointStore <--read, write--> points/*/  (`files`)
@@ -7,9 +9,10 @@
 //!   Hydra, Turbo, floods, revocations --end-----'      the publisher runs the `writer`
 //! ```
 //!
-//! A point is *inheritable* from its first descriptor until it ends. Only such a point has a file,
-//! and stays in the store without a [`PointClaim`]. One form of one process is *active* and
-//! sends ESTABLISH_INTRO for published points, so no two of them fight over a point.
+//! A point is *inheritable* from its first descriptor until it ends. Only an inheritable point has
+//! a file, and stays in the store without a [`PointClaim`]. Only one form of one process is
+//! *active* and sends ESTABLISH_INTRO for published points, so two forms never compete for a point.
+//! A point *lingers* when it has left its slot but still answers clients with older descriptors.
 //!
 //! Data cores take the store's lock, which is never held during I/O.
 
@@ -42,25 +45,27 @@ use crate::limits;
 /// A form's phase, which decides what it may do with published points.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FormPhase {
-    /// An older form or process may serve them. This form only builds circuits to their relays.
+    /// An older form or process may serve the points. This form only builds circuits to their
+    /// relays.
     Preparing,
-    /// This form establishes, replaces and ends them.
+    /// This form establishes, replaces and ends the points.
     Active,
-    /// A newer form or process takes them. This form serves what arrives, and changes nothing.
+    /// A newer form or process takes the points over. This form still serves introductions, but
+    /// changes no point.
     Yielded,
 }
 
 #[derive(Default)]
 struct PointStore {
     points: Mutex<Vec<Arc<KnownPoint>>>,
-    /// The newest form whose publisher has begun; 0 for none. The control core writes this and the
-    /// next two.
+    /// The newest form whose publisher has begun; 0 for none. The control core writes this field,
+    /// `is_owner` and `is_deferred`.
     active_form: AtomicU64,
     /// Whether this process holds the state directory, and has read the files since it took it.
     is_owner: Arc<AtomicBool>,
     /// Whether the old process of an upgrade keeps the points until this one has published.
     is_deferred: AtomicBool,
-    /// Wakes the slots.
+    /// Wakes the tasks of the point slots.
     changed: watch::Sender<()>,
     /// Wakes the writer.
     unwritten: Notify,
@@ -74,7 +79,7 @@ pub(crate) struct FormPoints {
     store: Arc<PointStore>,
     /// A later form has a higher number.
     form: u64,
-    /// Points of each instance.
+    /// The number of points of each instance.
     slots: u8,
 }
 
@@ -85,13 +90,13 @@ impl std::fmt::Debug for FormPoints {
 }
 
 impl FormPoints {
-    /// The first form of an address, without points and files.
+    /// Creates a form with a new, empty store.
     pub(crate) fn new(slots: u8) -> FormPoints {
         static NEXT_FORM: AtomicU64 = AtomicU64::new(1);
         FormPoints { store: Arc::default(), form: NEXT_FORM.fetch_add(1, Ordering::Relaxed), slots }
     }
 
-    /// Use the points of an `older` form.
+    /// Shares the store of an `older` form.
     pub(crate) fn join(&mut self, older: &FormPoints) {
         self.store = Arc::clone(&older.store);
     }
@@ -114,22 +119,24 @@ impl FormPoints {
         self.store.is_owner.store(true, Ordering::Relaxed);
     }
 
-    /// Leave the points to the old process of an upgrade, if that process has any; or take them.
+    /// With `is_deferred`, leaves the points to the old process of an upgrade, if that process has
+    /// any. Without it, takes the points over.
     pub(crate) fn set_deferred(&self, is_deferred: bool) {
         let has_any = self.all().iter().any(|point| point.state().is_of_old_process);
         self.store.is_deferred.store(is_deferred && has_any, Ordering::Relaxed);
         self.note_change();
     }
 
-    /// Changes with the phase, and when a point moves, ends or is released.
+    /// Returns a receiver that is notified when the phase changes, and when a point moves, ends or
+    /// is released.
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.store.changed.subscribe()
     }
 
-    /// Wait until `holds`, which is asked at each of the [changes](Self::changes).
-    pub(crate) async fn until(&self, holds: impl Fn() -> bool) {
+    /// Waits until `condition` is true. It is checked at each of the [changes](Self::changes).
+    pub(crate) async fn until(&self, condition: impl Fn() -> bool) {
         let mut changes = self.changes();
-        while !holds() {
+        while !condition() {
             // Cannot fail: `self` holds the sender.
             let _ = changes.changed().await;
         }
@@ -153,7 +160,8 @@ impl FormPoints {
         points.iter().find(is_free).map(|point| PointClaim::new(self, point))
     }
 
-    /// Returns the relays of the points that wait for their slots.
+    /// Returns the relays of the inheritable points that have a slot and that this form has not
+    /// claimed yet.
     pub(crate) fn unclaimed_relays(&self) -> Vec<RelayIds> {
         let mut points = self.all();
         points.retain(|point| !point.state().claims.contains(&self.form));
@@ -181,8 +189,8 @@ impl FormPoints {
         self.note_change();
     }
 
-    /// Have all published points get successors at their relays. They answer until
-    /// [`Self::end_superseded`].
+    /// Marks all published points for replacement by new points at the same relays. The old points
+    /// answer until [`Self::end_superseded`].
     pub(crate) fn supersede(&self) {
         for point in self.all().iter().filter(|point| point.is_inheritable()) {
             point.state().is_superseded = true;
@@ -205,9 +213,10 @@ impl FormPoints {
         self.note_change();
     }
 
-    /// Follow an instance's role. A replaced instance may still be published again.
+    /// Applies an instance's new role to its points. The points of a replaced instance do not end,
+    /// because the instance may be published again.
     pub(crate) fn follow_role(&self, instance: u16, role: Role) {
-        // Also while the form has yielded: the upgrade may fail.
+        // Unlike `is_in_charge`, this check lets a yielded form through: the upgrade may fail.
         if self.store.active_form.load(Ordering::Acquire) != self.form {
             return;
         }
@@ -219,9 +228,10 @@ impl FormPoints {
         self.note_change();
     }
 
-    /// An instance's points were down. C tor's client avoids a point that has failed for two
-    /// minutes, and a descriptor of only such points gives it nothing. So one point of the instance
-    /// lingers, and its slot gets a new one. The slots differ, so that each descriptor has some.
+    /// Handles a gap, a time in which an instance's points were down. C tor's client avoids a
+    /// failed point for two minutes, so it cannot use a descriptor that has only such points.
+    /// Therefore one point of the instance lingers, and its slot gets a new point. The slot depends
+    /// on the instance, so that each descriptor gets some new points.
     pub(crate) fn note_gap(&self, instance: u16) {
         let renewed = u8::try_from(instance % u16::from(self.slots.max(1))).ok();
         let mut points = self.all();
@@ -237,7 +247,8 @@ impl FormPoints {
         self.note_change();
     }
 
-    /// Have the writer compare the files with the points and the clients.
+    /// Wakes the writer, which brings the files up to date with the points and the authorized
+    /// clients.
     pub(crate) fn wake_writer(&self) {
         self.store.unwritten.notify_one();
     }

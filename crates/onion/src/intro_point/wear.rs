@@ -1,8 +1,9 @@
-//! When a point that a flood wears out is replaced.
+//! Decides when to replace a point that wears out, that is, nears its limit of introductions.
 //!
-//! A flood wears all points of a descriptor out within minutes, and a new descriptor takes up to a
-//! minute. So a point that will soon reach its limit is replaced early, and the points of a service
-//! take turns. A point that gets no turn, or wears slowly, is replaced at its limit, as in C tor.
+//! A flood wears out all points of a descriptor within minutes, and publishing a new descriptor
+//! takes up to a minute. So a point that will soon reach its limit is replaced early, and the
+//! points of a service take turns for that. A point that gets no turn, or wears slowly, is replaced
+//! at its limit, as in C tor.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -12,7 +13,7 @@ use rustbalance_runtime as runtime;
 use super::PointKeys;
 use crate::limits::{WEAR_AHEAD_SECONDS, WEAR_GAP_SECONDS, WEAR_POLL_SECONDS};
 
-/// The time of the next free turn of a service's points.
+/// The earliest time for the next early replacement among a service's points.
 #[derive(Debug, Default)]
 pub(crate) struct WearTurns(Mutex<Option<Instant>>);
 
@@ -39,8 +40,9 @@ impl WearTurns {
         }
     }
 
-    /// The turn of a point that has so many introductions `left`, and had more one poll `before`.
-    /// `None` while its limit is far, or if the limit comes before the next free turn.
+    /// Reserves a turn for a point that has `left` introductions left, and had `before` left at the
+    /// previous poll. Returns the time of the turn, or `None` if the point's limit is far off or is
+    /// reached before the next free turn.
     fn take(&self, before: u32, left: u32, now: Instant) -> Option<Instant> {
         let lasts = (Duration::from_secs(WEAR_POLL_SECONDS) * left).checked_div(before - left)?;
         let mut free = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -62,12 +64,12 @@ mod tests {
         INTRODUCTIONS_PER_POINT_MAX, INTRODUCTIONS_PER_POINT_MIN, WEAR_WATCHED_PERCENT,
     };
 
-    /// 16 points get `rate` introductions a second each. Returns each replacement of so many
-    /// `seconds`: its second, and the seconds that the point had left.
+    /// Simulates 16 points that each get `rate` introductions a second, for `seconds`. Returns each
+    /// replacement: its second, and the seconds that the point had left.
     fn replacements(rate: u32, seconds: u64, seed: u64) -> Vec<(u64, u32)> {
         let turns = WearTurns::default();
         let start = Instant::now();
-        let mut all = Vec::new();
+        let mut replaced = Vec::new();
         let mut rng = StdRng::seed_from_u64(seed);
         let mut new = || {
             let most = rng.random_range(INTRODUCTIONS_PER_POINT_MIN..=INTRODUCTIONS_PER_POINT_MAX);
@@ -84,12 +86,12 @@ mod tests {
                     *turn = turns.take(*left + rate * WEAR_POLL_SECONDS as u32, *left, now);
                 }
                 if *left == 0 || turn.is_some_and(|at| at <= now) {
-                    all.push((second, *left / rate));
+                    replaced.push((second, *left / rate));
                     *point = new();
                 }
             }
         }
-        all
+        replaced
     }
 
     #[test]

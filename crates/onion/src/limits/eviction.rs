@@ -1,31 +1,32 @@
-//! Which client circuits are closed when memory, or room for circuits on a core, is short, and
-//! which introductions and rendezvous are given up when too many wait or are being built.
+//! Limits for eviction: closing client circuits when memory or a core's room for circuits is short,
+//! and dropping introductions and rendezvous when too many wait or are being built.
 
 use super::{
     RELAY_BUFFER_BYTES, RENDEZVOUS_ATTEMPT_MS_MAX, RENDEZVOUS_FIRST_STREAM_SECONDS,
     RENDEZVOUS_IDLE_SECONDS, RENDEZVOUS_WAIT_MS_MAX, SHORT_PERCENT, SOCKET_RECEIVED_BYTES_MAX,
 };
 
-/// Circuits without a stream are closed until this part is held.
+/// Circuits without a stream are closed until usage is down to this percentage of the limit.
 pub const SHORT_GOAL_PERCENT: u64 = 72;
 
-/// What a rendezvous circuit of arti's without a stream costs: 100 of them were measured at 107 kB
-/// each, with full vanguards.
+/// Memory of a rendezvous circuit on arti without a stream: 100 such circuits were measured at 107
+/// kB each, with full vanguards.
 pub const CIRCUIT_BYTES: u64 = 107_000;
 
-/// The same for a circuit of the native engine: the bound of `clients.memory`.
+/// Memory of a native circuit without a stream: the bound of the benchmark `clients.memory`.
 pub(crate) const NATIVE_CIRCUIT_BYTES: u64 = 4_000;
 
-/// What is planned for such a circuit with a stream, when the memory budget is divided.
+/// Memory that is planned for a native circuit with a stream, when the budget is divided.
 pub(crate) const USED_CIRCUIT_BYTES: u64 = 12_000;
 
-/// Such circuits on one core, whatever its memory: eviction checks each of them once a second.
+/// Native circuits on one core, regardless of memory: eviction checks each of them once a second.
 pub(crate) const NATIVE_CIRCUITS_MAX: u64 = 250_000;
 
-/// A circuit that never had a stream may be closed after this long, ...
+/// A circuit that never had a stream may be closed after this long.
 pub const CIRCUIT_UNUSED_MS: u64 = 10_000;
 
-/// ... or after this long, where no other circuit is left to close before new clients are refused.
+/// Replaces [`CIRCUIT_UNUSED_MS`] when no other circuit is left to close, and new clients would
+/// otherwise be refused.
 pub const CIRCUIT_UNUSED_MS_MIN: u64 = RENDEZVOUS_FIRST_STREAM_SECONDS * 1000;
 
 /// The last bytes of a circuit's last stream may be on their way to the client for this long: 64 kB
@@ -36,26 +37,26 @@ pub const CIRCUIT_ENDED_MS: u64 = 5_000;
 /// How often a circuit on which a stream has ended checks for the client's acknowledgements.
 pub(crate) const DELIVERY_POLL_MS: u64 = 250;
 
-/// After so long the stream counts as delivered, whatever its client has acknowledged.
+/// After this long an ended stream counts as delivered, even without the client's acknowledgements.
 pub(crate) const DELIVERY_MS_MAX: u64 = 120_000;
 
-/// While memory is short a circuit without a stream closes after a time between these, drawn at
-/// random for each.
+/// Lower bound of the idle time after which a circuit without a stream closes while memory is
+/// short. The time is drawn at random for each circuit.
 pub const CIRCUIT_IDLE_MS_MIN: u64 = 60_000;
-/// The upper end of that range.
+/// The upper end of the range that begins at [`CIRCUIT_IDLE_MS_MIN`].
 pub const CIRCUIT_IDLE_MS_MAX: u64 = 120_000;
 
-/// At a check one in this many circuits is closed for being of no use, ...
+/// One eviction pass closes at most one in this many open circuits.
 pub const EVICT_ONE_OF: usize = 8;
 
-/// ... but at least this many.
+/// One eviction pass may always close this many circuits, regardless of [`EVICT_ONE_OF`].
 pub const EVICT_AT_ONCE_MIN: usize = 32;
 
 /// A stream that could move bytes and has moved none for this long is stuck.
 pub const STREAM_STUCK_MS: u64 = 10_000;
 
-/// Bytes that a stream holds whose client takes nothing: 128 cells in tor-proto's queue, one buffer
-/// of ours, and what its backend's socket has received ahead. A stream whose backend takes nothing
+/// Bytes that a stream holds if its client reads nothing: 128 cells in tor-proto's queue, one relay
+/// buffer, and the received bytes of the backend's socket. A stream whose backend reads nothing
 /// holds about as much: tor-proto stops a client after 500 cells.
 pub const STREAM_STUCK_BYTES: u64 =
     128 * 498 + (RELAY_BUFFER_BYTES + SOCKET_RECEIVED_BYTES_MAX) as u64;
@@ -67,9 +68,9 @@ pub const INTRODUCTIONS_WAITING_MAX: usize = 1024;
 /// Once the oldest INTRODUCE2 has waited for longer, the newest is decrypted first.
 pub const INTRODUCTIONS_IN_ORDER_MS: u64 = 2_000;
 
-/// When every slot of a core is taken and a newer rendezvous waits, one that has been built for
-/// this long is given up; earlier if its first attempt has failed. Longer than the last hop takes,
-/// which for most is all that is left to build: a second on the public network.
+/// When all build slots of a core are taken and a newer rendezvous waits, a build that has run for
+/// this long is abandoned; earlier if its first attempt has failed. Most builds only add the last
+/// hop, which takes a second on the public network.
 pub const RENDEZVOUS_SLOT_MS: u64 = 5_000;
 
 const _: () = assert!(INTRODUCTIONS_IN_ORDER_MS < RENDEZVOUS_WAIT_MS_MAX);

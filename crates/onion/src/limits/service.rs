@@ -20,38 +20,40 @@ pub const INTRODUCTIONS_PER_POINT_MIN: u32 = 16_384;
 /// The upper end of the range that begins at [`INTRODUCTIONS_PER_POINT_MIN`].
 pub const INTRODUCTIONS_PER_POINT_MAX: u32 = 32_768;
 
-/// From this part of its limit on, the rate at which a point wears is watched.
+/// From this percentage of a point's introduction limit on, its introduction rate is measured.
 pub(crate) const WEAR_WATCHED_PERCENT: u32 = 70;
 
-/// The time over which that rate is taken.
+/// The interval over which a point's introduction rate is measured.
 pub(crate) const WEAR_POLL_SECONDS: u64 = 2;
 
 /// A point that would reach its limit within this time is replaced early: two rounds of uploads.
 pub(crate) const WEAR_AHEAD_SECONDS: u64 = 2 * PUBLISH_ROUND_INTERVAL_SECONDS;
 
-/// Between two early replacements in a service: six for a round of uploads.
+/// The shortest time between two early replacements in a service: six per round of uploads.
 pub(crate) const WEAR_GAP_SECONDS: u64 = 10;
 
-/// From this part of the budget on new clients are refused, if no circuit without a stream is left
-/// to close.
+/// From this percentage of the memory budget on, new clients are refused if no circuit without a
+/// stream is left to close.
 pub const MEMORY_REFUSE_PERCENT: u64 = 90;
 
-/// INTRODUCE2 that one introduction point remembers: it takes as many again while it lingers, and
-/// closes when the memory is full, since it could not detect a replay then. 2 MB with the table.
+/// INTRODUCE2 in one introduction point's replay cache: twice the point's limit, because a replaced
+/// point lingers and keeps serving. The point closes when the cache is full, since it could not
+/// detect a replay then. 2 MB with the hash table.
 pub const INTRODUCTIONS_SEEN_MAX: usize = 2 * INTRODUCTIONS_PER_POINT_MAX as usize;
 
 /// Points of one core that linger at the same time; more of them means a flood, and the oldest
 /// closes.
 pub const POINTS_LINGERING_MAX: usize = 40;
 
-/// Lingering points of one instance that come back after a restart or a panic; the older ones end.
-/// Each gap adds one, so this bounds the circuits of a process that crashes again and again.
+/// Lingering points of one instance that are re-established after a restart or a panic; older
+/// points end. Each outage adds a lingering point, so this bounds the circuits of a process that
+/// crashes repeatedly.
 pub(crate) const POINTS_LINGERING_AFTER_GAP_MAX: usize = 6;
 
 /// How often the files of points are compared with the points, so that a failed write is retried.
 pub(crate) const POINT_FILES_POLL_SECONDS: u64 = 30;
 
-/// How often lingering points are checked: those of no use close.
+/// How often lingering points are checked, and closed if they are no longer useful.
 pub const POINTS_LINGERING_POLL_MS: u64 = 5_000;
 
 /// A point that was up for this long and is lost is established again at once, as after a guard's
@@ -71,11 +73,12 @@ pub const POINT_BACKOFF_MS_MAX: u64 = 60_000;
 /// one cell.
 pub const POINT_CLOSE_GAP_MS: u64 = 30;
 
-/// The lingering points of an instance that are of no use close within about this time: a client
-/// fetches a new descriptor only when all points of its own have closed.
+/// An instance's lingering points that are no longer useful close within about this time: a client
+/// fetches a new descriptor only when all points of its cached descriptor have closed.
 pub(crate) const POINTS_USELESS_CLOSE_MS_MAX: u64 = 3_000;
 
-/// A defence against floods waits this long for all HSDirs that clients ask, and then for half.
+/// After new points are published, a flood defence waits this long for all HSDirs that clients ask
+/// to have the descriptor. After that, half of them are enough.
 pub(crate) const ACCEPTED_BY_ALL_SECONDS_MAX: u64 = 5;
 
 /// Rendezvous that wait for a core; one more is refused.
@@ -86,12 +89,12 @@ pub const RENDEZVOUS_WAITING_MAX: usize = 512;
 /// to `RENDEZVOUS_BUILD_MS_MAX`, or for `RENDEZVOUS_SLOT_MS` while newer ones wait.
 pub const RENDEZVOUS_BUILDING_MAX: usize = 512;
 
-/// The core of a client's link is preferred until it has this fraction of the circuits that it may
-/// build, or keep open.
+/// A client is served on the core of its link until that core reaches its limit of building or of
+/// open circuits, divided by this number.
 pub(crate) const HOME_SHARE_DIVISOR: usize = 8;
 
 /// Rendezvous circuits open on one core with arti's engine: 42 kB each, so about 340 MB. The native
-/// engine may have as many more as the core's share of the memory holds.
+/// engine may have more, if they fit into the core's share of the memory.
 pub const RENDEZVOUS_OPEN_MAX: u64 = 8192;
 
 /// A request older than this is not served any more: the client has given up.
@@ -129,8 +132,8 @@ pub const REPUBLISH_SECONDS_MIN: u64 = 60 * 60;
 /// The upper end of the range that begins at [`REPUBLISH_SECONDS_MIN`].
 pub const REPUBLISH_SECONDS_MAX: u64 = 120 * 60;
 
-/// The times of two periods are at least this far apart: an observer of HSDirs of both periods
-/// shall not see both descriptors arrive together.
+/// The republish times of two periods are at least this far apart, so that an observer of HSDirs of
+/// both periods does not see both descriptors arrive together.
 pub const REPUBLISH_APART_SECONDS: u64 = 120;
 
 /// The first descriptor is uploaded when every instance has a point, or after this long.
@@ -142,19 +145,19 @@ pub const PUBLISH_DEBOUNCE_MS: u64 = 1_000;
 /// Rounds of uploads that may follow each other at the debounce interval.
 pub const PUBLISH_ROUNDS_BURST: u32 = 4;
 
-/// Rounds that may follow each other for instances and nodes that are gone: clients that have not
-/// fetched a descriptor yet shall not be sent there, however many rounds changes have used.
+/// Burst of upload rounds for lost instances and nodes. It is separate from the burst for other
+/// changes, so that new clients are not sent to dead points after a series of changes.
 pub const LOSS_ROUNDS_BURST: u32 = 3;
 
-/// After these, one in this time.
+/// The interval between such rounds once [`LOSS_ROUNDS_BURST`] is used up.
 pub const LOSS_ROUND_INTERVAL_SECONDS: u64 = 30;
 
-/// Uploads that have ended and that the publisher has not taken in yet: it takes in each within
-/// milliseconds. Room for those of all rounds that may begin within a minute, and a margin: an
-/// upload that found the queue full would count as under way for ever.
+/// Results of uploads that wait for the publisher, which handles each within milliseconds. The
+/// queue has room for all rounds that may begin within a minute, and a margin: an upload whose
+/// result was dropped would count as running for ever.
 pub const UPLOADS_ENDED_MAX: usize = 1024;
 
-/// How often the publisher checks what sends no event: the clock and links.
+/// How often the publisher checks the clock and the links, which send no event.
 pub const PUBLISHER_POLL_SECONDS: u64 = 5;
 
 /// First and longest wait between attempts to upload to one HSDir.
@@ -168,18 +171,18 @@ pub const REFUSED_WAIT_SECONDS_MIN: u64 = 5;
 /// The upper end of the range that begins at [`REFUSED_WAIT_SECONDS_MIN`].
 pub const REFUSED_WAIT_SECONDS_MAX: u64 = 3600;
 
-/// Skew of our clock from which on a warning is logged.
+/// A warning is logged when our clock's skew is at least this large.
 pub const CLOCK_SKEW_WARN_MS: u64 = 60_000;
 
-/// Names of clients that a service remembers. Then the oldest removal is forgotten, and a node that
-/// has missed it could bring that client back.
+/// Client names that a service remembers, including removed clients. Beyond this the oldest removal
+/// is forgotten, and a node that has missed it could bring that client back.
 pub(crate) const CLIENT_ENTRIES_MAX: usize = 1024;
 
-/// How long the introduction points that a removed client knows still answer the others.
+/// How long the introduction points that a removed client knows still answer the other clients.
 pub(crate) const CLIENT_GRACE_SECONDS: u64 = 12;
 
-/// How long a node without `[service.clients]` publishes for the clients of other nodes, after the
-/// last of them has named any.
+/// How long a node without `[service.clients]` encrypts descriptors for the authorized clients of
+/// other nodes, after it last received a client list.
 pub(crate) const OTHERS_CLIENTS_SECONDS: u64 = 3600;
 
 const _: () = assert!(POINTS_LINGERING_AFTER_GAP_MAX <= POINTS_LINGERING_MAX);
@@ -188,7 +191,7 @@ const _: () = assert!(INTRODUCTIONS_PER_POINT_MIN < INTRODUCTIONS_PER_POINT_MAX)
 const _: () = assert!(REPUBLISH_SECONDS_MAX < DESCRIPTOR_LIFETIME_MINUTES as u64 * 60);
 const _: () = assert!(REFUSED_WAIT_MS_MAX < RENDEZVOUS_BUILD_MS_MAX);
 const _: () = assert!(REPUBLISH_SECONDS_MIN < REPUBLISH_SECONDS_MAX);
-// Most of the drawn times are far enough from all others.
+// Most random republish times are far enough from those of all other periods.
 const _: () = assert!(
     REPUBLISH_APART_SECONDS * 2 * PERIODS_LIVE_MAX as u64 * 2
         < REPUBLISH_SECONDS_MAX - REPUBLISH_SECONDS_MIN
@@ -199,5 +202,5 @@ const _: () = assert!(CLOCK_SKEW_WARN_MS < CLOCK_SKEW_PUBLISH_MS_MAX);
 const _: () = assert!(RENDEZVOUS_BUILDING_MAX as u64 <= RENDEZVOUS_OPEN_MAX);
 const _: () = assert!(RENDEZVOUS_ATTEMPT_MS_MAX < RENDEZVOUS_BUILD_MS_MAX);
 const _: () = assert!(INTRODUCTIONS_SEEN_MAX > INTRODUCTIONS_PER_POINT_MAX as usize);
-// Two uploads to one HSDir must be a second apart: that is the grain of the revision counter.
+// Two uploads to one HSDir must be a second apart: the resolution of the revision counter.
 const _: () = assert!(PUBLISH_DEBOUNCE_MS >= 1_000 && UPLOAD_BACKOFF_MS_MIN >= 1_000);

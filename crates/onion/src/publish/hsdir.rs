@@ -1,7 +1,7 @@
-//! One upload of one descriptor to one HSDir (rend-spec-v3, section 2.2.6), and one download of
-//! what an HSDir holds.
+//! Uploads a descriptor to one HSDir (rend-spec-v3, section 2.2.6), or downloads the descriptor
+//! that an HSDir holds.
 //!
-//! The publisher calls it on the control core, and does the retries.
+//! The publisher calls these functions on the control core, and does the retries.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -22,15 +22,15 @@ use crate::descriptor::period::ReadKeys;
 /// Why an HSDir does not have our descriptor.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum UploadError {
-    /// The HSDir was not asked to take it.
+    /// The descriptor was not sent.
     #[error(transparent)]
     NotSent(RequestError),
-    /// The descriptor went out, and no answer came: the HSDir may have it.
+    /// The descriptor was sent and no response arrived: the HSDir may have it.
     #[error("no receipt: {0}")]
     NoReceipt(#[source] RequestError),
     #[error("the HSDir refused the descriptor: {0}")]
     Refused(String),
-    /// When the upload's turn for a circuit came, it was not wanted any more.
+    /// The upload was cancelled, because this process may no longer publish.
     #[error("not wanted any more")]
     NotWanted,
 }
@@ -47,7 +47,7 @@ impl From<RequestError> for UploadError {
 /// Wait until an [`upload`] may build its circuit.
 ///
 /// # Errors
-/// [`UploadError::NotSent`], where too many wait.
+/// [`UploadError::NotSent`], if too many circuit requests wait.
 pub(crate) async fn upload_turn(pool: &CircuitPool) -> Result<(), UploadError> {
     Ok(pool.turn(Purpose::Upload).await.map_err(RequestError::from)?)
 }
@@ -67,7 +67,7 @@ pub(crate) async fn upload(
     Ok(())
 }
 
-/// What an HSDir holds under a blinded key.
+/// The result of asking an HSDir for the descriptor under a blinded key.
 #[derive(Clone, Debug)]
 pub enum Held {
     /// No descriptor.
@@ -90,7 +90,7 @@ pub struct HeldDescriptor {
     pub(crate) points: Vec<IntroPointDesc>,
 }
 
-/// Ask `hsdir` what it holds of a period, once.
+/// Downloads a period's descriptor from `hsdir`, without retries.
 pub(crate) async fn held(
     pool: &CircuitPool,
     defence: &Defence,

@@ -1,4 +1,4 @@
-//! What a publisher reports about each upload, for the control port's event `HS_DESC`.
+//! A publisher's notifications about each upload, for the control port's event `HS_DESC`.
 
 use std::sync::Arc;
 
@@ -16,15 +16,15 @@ pub struct UploadNotice {
     pub step: UploadStep,
 }
 
-/// An upload begins, and then has one of three ends.
+/// The progress of an upload: `Begun`, and then one of the other three steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UploadStep {
     /// The upload waits for its circuit.
     Begun,
-    /// The HSDir has sent its receipt.
+    /// The HSDir has accepted the descriptor.
     Taken,
     /// The HSDir has refused the descriptor.
     Refused,
-    /// The descriptor was not sent, or no answer came.
+    /// The descriptor was not sent, or no response arrived.
     Failed,
 }

@@ -9,13 +9,13 @@
 //!   degraded <--------------------------------------------------->  ready
 //! ```
 //!
-//! A *round* builds a descriptor for one live period (or several different ones, where there are
-//! more points than one holds: `super::spread`) and uploads it to every HSDir of the period.
-//! Rounds of all periods begin when points have changed (changes are collected for a second;
-//! [`pacing`] bounds the rate, with rounds of their own for lost instances). A round of one period
-//! begins when
+//! A *round* builds a descriptor for one live period and uploads it to every HSDir of the period.
+//! If the points do not fit into one descriptor, the round builds several (`super::spread`). Rounds
+//! of all periods begin when points have changed (changes are collected for a second; [`pacing`]
+//! bounds the rate, with a separate allowance for lost instances). A round of one period begins
+//! when
 //! * the period begins, or its HSDir set changes with the directory,
-//! * its puzzle has another seed or effort,
+//! * its puzzle's seed or effort changes,
 //! * its published descriptor is one to two hours old, at a random time (`timetable`),
 //! * an HSDir has refused its descriptor, as HSDirs do when they hold a higher counter: the
 //!   publisher asks the HSDir what it holds and uses a higher counter in the next round. The wait
@@ -25,9 +25,9 @@
 //! them until the last descriptor of the old period has expired.
 //!
 //! Runs on the control core. The loop (`event_loop`) waits for one event and passes it to `apply`,
-//! with the time, the state of Tor's network and an rng; `apply` is synchronous and
-//! returns what is to be done. No other part of the publisher reads a clock or builds a circuit, so
-//! a test can drive days of publishing by events.
+//! with the time, the state of Tor's network and an rng; `apply` is synchronous and returns the
+//! actions to carry out. No other part of the publisher reads a clock or builds a circuit, so a
+//! test can drive days of publishing by events.
 
 mod action;
 mod announcement;
@@ -82,19 +82,19 @@ use crate::status::{DescriptorStatus, PublisherStatus, ServiceState, UploadCount
 /// Publishes the descriptors of one service.
 pub struct Publisher {
     service: Arc<Service>,
-    /// Set where other machines have the key as well.
+    /// Set if other machines have the key as well.
     fence: Option<Arc<dyn Fence>>,
-    /// Is told of each upload.
+    /// Notified of each upload.
     observer: Option<UploadObserver>,
     /// The service's keys; the vault may replace them.
     keys: watch::Receiver<Arc<ServiceKeys>>,
-    /// What the operator was last told about them, and when.
-    told_of_keys: Option<(Instant, String)>,
+    /// The time and text of the last warning about the keys.
+    keys_warning: Option<(Instant, String)>,
     revisions: Revisions,
     periods: Periods,
-    /// Seeds and effort, where the service has proof of work.
+    /// Seeds and effort, if the service has proof of work.
     pow: PowControl,
-    /// When the seed of the puzzle changes, where only other nodes have proof of work.
+    /// When the puzzle's seed changes, if only other nodes have proof of work.
     seed_ends_at: Option<Instant>,
     /// The protections of the descriptors when the points last changed.
     protections: Option<StatedProtections>,
@@ -103,9 +103,9 @@ pub struct Publisher {
     was_ready: bool,
     /// Why nothing can be published now, if there is a reason.
     obstacle: Option<String>,
-    /// Rounds that could not be built, for the log.
+    /// Limits how often a failure to build a round is logged.
     not_built: Repeats,
-    /// When a revision counter could last not be written, if that was the last thing tried.
+    /// When writing a revision counter last failed; cleared when a round is built.
     unwritten_at: Option<Instant>,
     warned_of_clock: bool,
     /// Bounds uploads that run at the same time.
@@ -128,14 +128,14 @@ enum Event {
     Announced(AnnouncementDone),
     Done(UploadDone),
     Answer(HsdirAnswer),
-    /// An HSDir has said what clients get, while the cluster does not answer.
+    /// A relay has answered the partition probe.
     ProbeResult(ProbeResult),
-    /// Time has passed, or the operator wants to know what the HSDirs hold.
+    /// A timer has fired, the operator has requested a check, or the permit has changed.
     Tick,
 }
 
 impl Publisher {
-    /// A publisher, and the reading end of its status. Call on the control core.
+    /// Creates a publisher and a receiver of its status. Call on the control core.
     pub fn new(
         service: Arc<Service>,
         keys: watch::Receiver<Arc<ServiceKeys>>,
@@ -152,7 +152,7 @@ impl Publisher {
             fence: None,
             observer: None,
             keys,
-            told_of_keys: None,
+            keys_warning: None,
             published: Published::load(&revisions.beside("published")),
             revisions,
             periods: Periods::default(),
@@ -173,21 +173,21 @@ impl Publisher {
         (publisher, reader)
     }
 
-    /// Other machines have the key as well: ask this before an upload.
+    /// Sets the fence that approves each upload when other machines have the key as well.
     #[must_use]
     pub fn beside(self, fence: Option<Arc<dyn Fence>>) -> Publisher {
         Publisher { fence, ..self }
     }
 
-    /// Tell `observer` when an upload begins, and how it ends.
+    /// Notifies `observer` when an upload begins and when it ends.
     #[doc(hidden)]
     #[must_use]
     pub fn observed_by(self, observer: UploadObserver) -> Publisher {
         Publisher { observer: Some(observer), ..self }
     }
 
-    /// If `is_unknown`, the key may have published descriptors of which there is no list. Then only
-    /// one that is newer than ours raises the theft alarm.
+    /// Pass `true` if descriptors were published with the key that are not in this publisher's
+    /// list. An unknown descriptor then raises the theft alarm only if it is not older than ours.
     #[doc(hidden)]
     #[must_use]
     pub fn without_history(mut self, is_unknown: bool) -> Publisher {
@@ -212,7 +212,7 @@ impl Publisher {
 
     /// The next time at which something is due without an event, if any.
     fn next_due(&self, now: Instant, view: &NetworkView) -> Option<Instant> {
-        // While an obstacle stands, rounds do not set a timer: an event says when it is gone.
+        // While there is an obstacle, rounds set no timer: an event signals its end.
         let free = self.obstacle.is_none();
         let may_upload = self.slots.available_permits() > 0 && !self.is_elsewhere();
         let first_wait = Duration::from_millis(limits::FIRST_PUBLISH_WAIT_MS);
@@ -231,7 +231,7 @@ impl Publisher {
         times.into_iter().flatten().min()
     }
 
-    /// Take in one event; returns what is to be done.
+    /// Applies one event, and returns the actions to carry out.
     fn apply(
         &mut self,
         event: Event,
@@ -252,7 +252,7 @@ impl Publisher {
         }
         self.periods.poll(now);
         self.watch_permit(view, instant);
-        self.learn(now);
+        self.import_announcements(now);
         if self.periods.expire(instant) {
             self.share_subcredentials();
         }
@@ -266,8 +266,8 @@ impl Publisher {
         let mut actions = self.take_announcements(instant);
         actions.extend(self.take_uploads(instant));
         actions.extend(self.take_questions(view, now, rng));
-        actions.extend(self.watch_alone(view, now, rng));
-        self.tell(view, now);
+        actions.extend(self.poll_partition_probe(view, now, rng));
+        self.update_status(view, now);
         self.report_accepted(instant);
         actions
     }
@@ -276,8 +276,8 @@ impl Publisher {
         self.service.publish_right.is_elsewhere()
     }
 
-    /// Note the reasons against publishing that the publisher itself sees. When another publisher
-    /// has given the permit back, read the counters that it may have used, and publish again.
+    /// Sets the permit's reasons that the publisher detects itself. When the permit returns from
+    /// another publisher, reloads the revision counters that it may have used, and publishes again.
     fn watch_permit(&mut self, view: &NetworkView, now: Instant) {
         let permit = &self.service.publish_right;
         permit.note(Reason::Clock, view.fast_clock());
@@ -294,10 +294,10 @@ impl Publisher {
             }
             self.published.reload();
             if self.fence.is_none() {
-                // The other process may have published points that are gone with it.
+                // The other process may have published points that closed when it exited.
                 self.periods.want(Urgency::Now, now);
             } else if self.give_up_replaced() || is_unpublished {
-                // The machine that had the permit may have died, or clients find nothing of use.
+                // The previous publisher may have died, or clients find no usable descriptor.
                 self.periods.want(Urgency::AtOnce, now);
             }
         }
@@ -320,7 +320,7 @@ impl Publisher {
         self.service.subcredentials.set(self.periods.subcredentials());
     }
 
-    /// Points have changed: want rounds, as urgently as clients need them.
+    /// Requests rounds after a change of the points, as urgently as clients need them.
     fn note_points(&mut self, now: Instant) {
         if !self.service.has_points() {
             return;
@@ -344,16 +344,16 @@ impl Publisher {
     /// Whether no point of `round` is left.
     fn is_gone(&self, round: &Round) -> bool {
         let instance_points = self.service.instance_points();
-        !instance_points.iter().any(|one| one.points.iter().any(|point| round.contains(point)))
+        !instance_points.iter().any(|entry| entry.points.iter().any(|point| round.contains(point)))
     }
 
-    /// Whether an instance that is in `round` has no point or no share for the next.
+    /// Whether an instance in `round` now has no point, or no share of the next round.
     fn has_lost_an_instance(&self, round: &Round) -> bool {
         let instance_points = self.service.instance_points();
         let mut before = round.instances();
         before.any(|instance| {
-            let one = instance_points.iter().find(|one| one.instance == instance);
-            one.is_none_or(|one| one.share == 0 || one.points.is_empty())
+            let entry = instance_points.iter().find(|entry| entry.instance == instance);
+            entry.is_none_or(|entry| entry.share == 0 || entry.points.is_empty())
         })
     }
 
@@ -361,7 +361,7 @@ impl Publisher {
     fn find_obstacle(&self, view: &NetworkView, now: Instant) -> Option<String> {
         let permit = &self.service.publish_right;
         let withheld = permit.why_no_round();
-        // Where another node publishes, the lack of points is the more useful reason.
+        // If another node publishes, the lack of points is the more useful reason.
         if withheld.is_some()
             && (self.service.has_points() || !permit.is_withheld(Reason::NotDrawn))
         {
@@ -389,15 +389,16 @@ impl Publisher {
         self.obstacle = obstacle;
     }
 
-    /// Whether status tells of failed uploads. HSDirs of a service that was ready have its last
-    /// descriptors, and on the public network some upload of most rounds fails.
+    /// Whether the status should report failed uploads. Once the service was ready, only failures
+    /// at most HSDirs count: HSDirs still have the previous descriptors, and on the public network
+    /// most rounds have some failed upload.
     fn have_uploads_failed(&self) -> bool {
         let has_failed = if self.was_ready { Round::has_failed } else { Round::has_failures };
         self.periods.rounds().any(has_failed)
     }
 
-    /// Publish the status.
-    fn tell(&mut self, view: &NetworkView, now: Now) {
+    /// Computes the status, and sends it to the receivers if it has changed.
+    fn update_status(&mut self, view: &NetworkView, now: Now) {
         let by_another = self.is_published_by_another();
         let descriptors: Vec<DescriptorStatus> = match by_another {
             // The other node has replaced this node's descriptors.
@@ -407,12 +408,12 @@ impl Publisher {
         let published = !descriptors.is_empty()
             && descriptors
                 .iter()
-                .all(|one| one.hsdirs_total > 0 && one.hsdirs_ok * 2 >= one.hsdirs_total);
+                .all(|round| round.hsdirs_total > 0 && round.hsdirs_ok * 2 >= round.hsdirs_total);
         self.was_ready |= published || by_another;
         let waiting = self.obstacle.clone().or_else(|| self.periods.failed());
         let (state, reason) = match (published, waiting) {
             _ if by_another => (ServiceState::Ready, None),
-            // That node is about to announce a new time period, or its first descriptors.
+            // The publishing node is about to announce a new time period, or its first descriptors.
             _ if self.was_ready && self.is_not_drawn() => (ServiceState::Ready, None),
             (true, None) if view.is_refused_circuits => {
                 let why = "a guard refuses circuits: requests are slowed, so clients wait longer";

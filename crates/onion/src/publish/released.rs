@@ -1,5 +1,5 @@
-//! The revision counters and lists of published descriptors that releases have written, from
-//! `tests/no_network/released/stored/`.
+//! Tests against the revision counters and lists of published descriptors that earlier releases
+//! wrote. The files are in `tests/no_network/released/stored/`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,27 +14,27 @@ use super::revision::Revisions;
 /// Each release, and how many descriptors its service `main` had published.
 const RELEASES: [(&str, usize); 2] = [("23b8155", 2), ("17311ff", 4)];
 
-/// A file of a release's process.
+/// Returns the path of a file that `release` wrote.
 fn fixture(release: &str, name: &str) -> PathBuf {
-    let all = rustbalance_types::testing::repository().join("tests/no_network/released/stored");
-    all.join(release).join("single").join(name)
+    let root = rustbalance_types::testing::repository().join("tests/no_network/released/stored");
+    root.join(release).join("single").join(name)
 }
 
-/// What a file says.
+/// Returns the content of a file.
 fn text(path: &Path) -> String {
-    std::fs::read_to_string(path).expect("it is there")
+    std::fs::read_to_string(path).expect("the file exists")
 }
 
-/// The strings of a JSON text that have so many bytes.
+/// Returns the strings in a JSON text that are `length` bytes long.
 fn strings(text: &str, length: usize) -> impl Iterator<Item = &str> {
-    text.split('"').skip(1).step_by(2).filter(move |one| one.len() == length)
+    text.split('"').skip(1).step_by(2).filter(move |string| string.len() == length)
 }
 
 #[test]
 fn counters_go_on_above_those_that_a_release_has_published() {
     for (release, _) in RELEASES {
-        let told: BTreeMap<String, Value> =
-            serde_json::from_str(&text(&fixture(release, "told.json"))).expect("it is JSON");
+        let reported: BTreeMap<String, Value> =
+            serde_json::from_str(&text(&fixture(release, "told.json"))).expect("valid JSON");
         let path = fixture(release, "state/revisions-main.json");
         let mut revisions = Revisions::load(&path).expect(release);
         let last = |name: &str| {
@@ -44,21 +44,21 @@ fn counters_go_on_above_those_that_a_release_has_published() {
         };
         let mut counters: Vec<u64> = strings(&text(&path), 64).map(last).collect();
         counters.sort_unstable();
-        assert_eq!(Value::from(counters), told["main"]["revisions"], "{release}");
+        assert_eq!(Value::from(counters), reported["main"]["revisions"], "{release}");
     }
 }
 
-/// Proves that a release reads the file after a failed upgrade.
+/// Proves that an earlier release can read the file after a failed upgrade.
 #[test]
 fn counters_are_written_as_the_releases_wrote_them() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("revisions-main.json");
     for (release, _) in RELEASES {
         let theirs = text(&fixture(release, "state/revisions-main.json"));
-        whole_file::replace(&path, theirs.as_bytes()).expect("there is room");
+        whole_file::replace(&path, theirs.as_bytes()).expect("the directory is writable");
         let revisions = Revisions::load(&path).expect(release);
-        std::fs::remove_file(&path).expect("it is there");
-        revisions.store().expect("there is room");
+        std::fs::remove_file(&path).expect("the file was just written");
+        revisions.store().expect("the directory is writable");
         assert_eq!(text(&path), theirs, "{release}");
     }
 }
@@ -68,14 +68,14 @@ fn descriptors_that_a_release_has_published_are_known_as_ours() {
     for (release, count) in RELEASES {
         let path = fixture(release, "state/published-main.json");
         let published = Published::load(&path);
-        let is_known = |one: &&str| {
-            published.contains(&Digest::try_from((*one).to_owned()).expect("it is a digest"))
+        let is_known = |hex: &&str| {
+            published.contains(&Digest::try_from((*hex).to_owned()).expect("a valid digest"))
         };
         assert_eq!(strings(&text(&path), 32).filter(is_known).count(), count, "{release}");
     }
 }
 
-/// Proves that the process which goes on after a failed upgrade keeps what its successor wrote.
+/// Proves that after a failed upgrade the old process does not overwrite its successor's files.
 #[test]
 fn files_that_get_a_later_version_while_a_process_runs_are_not_written() {
     let directory = tempfile::tempdir().expect("a temporary directory");
@@ -84,7 +84,7 @@ fn files_that_get_a_later_version_while_a_process_runs_are_not_written() {
     let mut published = Published::load(&paths[1]);
     let later = "{\"version\":2}\n";
     for path in &paths {
-        whole_file::replace(path, later.as_bytes()).expect("there is room");
+        whole_file::replace(path, later.as_bytes()).expect("the directory is writable");
     }
     for result in [revisions.reload(), revisions.store()] {
         let error = result.expect_err("it has version 2").to_string();

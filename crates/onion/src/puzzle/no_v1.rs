@@ -1,4 +1,4 @@
-//! In place of `v1.rs` without the feature `pow`. The configuration then refuses proof of work, so
+//! Replaces `v1.rs` when the feature `pow` is off. The configuration then refuses proof of work, so
 //! there is no puzzle and no solution.
 
 use tor_cell::relaycell::hs::intro_payload::IntroduceHandshakePayload;
@@ -7,7 +7,7 @@ use tor_netdoc::doc::hsdesc::HsDescBuilder;
 
 use super::Puzzle;
 
-/// Has no value: no solution can be read.
+/// Uninhabited: without the feature, no solution can be parsed.
 pub(crate) enum ClaimedProof {}
 
 impl ClaimedProof {
@@ -25,12 +25,12 @@ impl ClaimedProof {
     }
 }
 
-/// No introduction has a solution that can be read.
+/// Always returns `None`: without the feature, no solution can be parsed.
 pub(crate) fn proof(_: &IntroduceHandshakePayload) -> Option<ClaimedProof> {
     None
 }
 
-/// Never called, since there is no [`ClaimedProof`].
+/// A stub that never verifies anything, since no [`ClaimedProof`] exists.
 pub(crate) struct SeedVerifier;
 
 impl SeedVerifier {

@@ -1,5 +1,5 @@
-//! The scheme `v1` of hspow-spec, Equi-X with an effort, by arti's crates. No other file of the
-//! library needs the feature `pow`.
+//! The scheme `v1` of hspow-spec (Equi-X with an effort), implemented with arti's crates. No other
+//! file of the library needs the feature `pow`.
 
 use std::time::{Duration, SystemTime};
 
@@ -44,10 +44,11 @@ pub(crate) fn proof(payload: &IntroduceHandshakePayload) -> Option<ClaimedProof>
 pub(crate) struct SeedVerifier(Verifier);
 
 impl SeedVerifier {
-    /// For a seed of the period with this blinded key.
+    /// Creates a verifier for `seed`, in the time period with this blinded key.
     pub(crate) fn new(blinded: HsBlindId, seed: [u8; 32]) -> SeedVerifier {
         let mut verifier = Verifier::new(Instance::new(blinded, seed.into()));
-        // The systemd unit forbids executable memory, and one verification gains little from it.
+        // Do not compile HashX: the systemd unit forbids executable memory, and a single
+        // verification gains little from compiled code.
         verifier.runtime(RuntimeOption::InterpretOnly);
         SeedVerifier(verifier)
     }

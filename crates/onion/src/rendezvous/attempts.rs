@@ -5,9 +5,11 @@
 //!                '-- fails, or is late --> turn --> attempt 2 -->  and the other closes
 //! ```
 //!
-//! C tor makes one attempt more than `hs_service_max_rdv_failures`, and begins the next one when
-//! its circuit build timeout and a second have passed (`hs_circuit.c`, `circuituse.c`). So do we,
-//! but a late attempt goes on beside the next: on a slow link it is still the first to end.
+//! C tor makes one attempt more than `hs_service_max_rdv_failures`, and begins the next attempt
+//! when its circuit build timeout and a second have passed (`hs_circuit.c`, `circuituse.c`). This
+//! module does the same, but keeps a late attempt running beside the next: on a slow link the late
+//! attempt still finishes first. Each attempt first waits for its *turn* under the guards' rate
+//! limit.
 
 use std::pin::pin;
 use std::sync::{Mutex, PoisonError};
@@ -17,12 +19,12 @@ use futures::future::{FusedFuture as _, FutureExt as _};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use rustbalance_runtime as runtime;
 
-/// What the first circuit of a core is expected to take: a second on the public network.
+/// The expected build time of a core's first circuit: a second on the public network.
 const FIRST_ESTIMATE: Duration = Duration::from_secs(1);
 /// C tor's allowance for the hop to the rendezvous point.
 const ALLOWANCE: Duration = Duration::from_secs(1);
-/// So many attempts that end before the rendezvous point do not count: the point has not seen
-/// them, and the next one may go to the other guard.
+/// Up to this many attempts that fail before the rendezvous point do not count as retries: the
+/// point has not seen them, and the next attempt may use the other guard.
 const REFUSALS_FREE: u32 = 4;
 
 /// How long the circuits of one core take to build: the smoothed mean and deviation of RFC 6298.
@@ -48,15 +50,15 @@ impl BuildTimes {
 
 /// The attempts of one rendezvous: how many, how far apart, and how each is made.
 pub(super) struct CircuitAttempts<Turn, Build, E> {
-    /// How many may follow the first.
+    /// How many attempts may follow the first.
     pub(super) retries: u32,
-    /// When the next one begins beside one that has not ended.
+    /// How long an attempt may run before the next attempt begins beside it.
     pub(super) late_after: Duration,
-    /// Waits for the turn of an attempt; after an error none follows.
+    /// Waits for the turn of an attempt. If it fails, that attempt is not made.
     pub(super) turn: Turn,
-    /// Makes the attempt of this number, from 0.
+    /// Makes the attempt with the given number, counted from 0.
     pub(super) build: Build,
-    /// Whether an attempt has ended before the rendezvous point.
+    /// Whether an error occurred before the circuit reached the rendezvous point.
     pub(super) is_refusal: fn(&E) -> bool,
 }
 
@@ -79,8 +81,10 @@ impl<Turn, Build, E> CircuitAttempts<Turn, Build, E> {
             };
             turn.fuse()
         };
-        let (mut next, mut running) = (pin!(turn_after(Duration::ZERO)), FuturesUnordered::new());
-        let (mut begun, mut refused) = (0, 0);
+        let mut next = pin!(turn_after(Duration::ZERO));
+        let mut running = FuturesUnordered::new();
+        let mut begun = 0;
+        let mut refused = 0;
         loop {
             let error = tokio::select! {
                 biased;
@@ -121,18 +125,18 @@ mod tests {
 
     use super::{ALLOWANCE, BuildTimes, CircuitAttempts, REFUSALS_FREE};
 
-    /// What becomes of an attempt.
+    /// The outcome of an attempt.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     enum Fate {
         Built,
         Failed,
         Refused,
         Silent,
-        /// It is built once the next attempt has begun.
+        /// The attempt succeeds once the next has begun.
         Late,
         /// The attempt fails once the next has begun.
         LateFailure,
-        /// It is not made.
+        /// The attempt gets no turn.
         NoTurn,
     }
     use Fate::{Built, Failed, Late, LateFailure, NoTurn, Refused, Silent};

@@ -1,8 +1,8 @@
-//! Chooses the instance that serves a client, in a time that does not grow with their number.
+//! Chooses the instance that serves a client, in a time independent of the number of instances.
 //!
-//! A client's *home* is the instance on the core that owns its link. There its cells cross no core,
-//! and no second core has to wake up. The home serves the client while it has time and room.
-//! Otherwise the least loaded of the home and two random instances does.
+//! A client's *home* is the instance on the core that owns the client's link. At home, cells stay
+//! on one core, and no second core has to wake up. The home serves the client while it has CPU time
+//! and room. Otherwise the least loaded of the home and two random instances serves the client.
 
 use std::sync::Arc;
 
@@ -11,14 +11,15 @@ use rand::seq::IndexedRandom as _;
 use crate::limits;
 use crate::table::LocalInstance;
 
-/// Returns the instance on this core. Its place is the core's number, unless Turbo has left gaps.
+/// Returns the instance on `core`. Its index is the core's number, unless Turbo has left gaps.
 pub(super) fn on_core(locals: &[Arc<LocalInstance>], core: u16) -> Option<&Arc<LocalInstance>> {
     let likely = locals.get(usize::from(core));
     likely.into_iter().chain(locals).find(|local| local.entry.core == core)
 }
 
-/// Returns the instance for a client, which may build `building_max` circuits at a time. `None` if
-/// the candidates are full or draining. `is_busy` tells of a core whether it lacks time.
+/// Returns the instance for a client, or `None` if the candidates are full or draining. Each
+/// instance may build `building_max` circuits at a time. `is_busy` returns whether a core is short
+/// of CPU time.
 pub(super) fn choose<'a>(
     locals: &'a [Arc<LocalInstance>],
     home: Option<&'a Arc<LocalInstance>>,
@@ -34,8 +35,8 @@ pub(super) fn choose<'a>(
     home.into_iter().chain(others).min_by_key(|local| local.load())
 }
 
-/// A core has only its share of the slots, the stems and the memory, so a home leaves most of its
-/// share to the clients that it has.
+/// Whether `home` uses only a small part of its limits. A core has only its share of the build
+/// slots, the stems and the memory, and keeps most of that share for its existing clients.
 fn is_far_from_full(home: &LocalInstance, building_max: usize) -> bool {
     let building = home.rendezvous_waiting() + home.counters.rendezvous_building() as usize;
     building * limits::HOME_SHARE_DIVISOR < building_max
@@ -48,7 +49,7 @@ mod tests {
     use crate::limits::{HOME_SHARE_DIVISOR, RENDEZVOUS_OPEN_MAX};
     use crate::service::tests::service;
 
-    /// Returns how many of so many clients each of four instances gets, if core 2 owns their link.
+    /// Returns how many of `clients` each of four instances gets, if core 2 owns their link.
     fn shares(clients: u64, is_building: bool, is_busy: bool) -> Vec<u64> {
         let locals = service(4).local_instances();
         let serve = |_| {

@@ -1,4 +1,4 @@
-//! Decides who serves an accepted client: a core ([`core_choice`]), or another node.
+//! Decides where an accepted client is served: on a core ([`core_choice`]), or on another node.
 //!
 //! Every core calls [`Dispatcher::place`]; the control core moves clients between nodes
 //! ([`super::referral`]).
@@ -73,14 +73,14 @@ impl Dispatcher {
         self.table.close_circuits();
     }
 
-    /// Whether a client that has `arrived` then was disconnected before its circuit opened.
+    /// Whether a disconnect covers a client that arrived at `arrived` and has no open circuit yet.
     pub(crate) fn is_disconnected(&self, arrived: Instant) -> bool {
         let until = *self.disconnected_until.lock().unwrap_or_else(PoisonError::into_inner);
         until.is_some_and(|until| arrived <= until)
     }
 
-    /// Whether an introduction that has waited until `now` may be that of a removed client, whose
-    /// points have ended since it `arrived`.
+    /// Whether a queued introduction may be from a removed client: the grace period of retired
+    /// points has ended between `arrived` and `now`.
     pub(crate) fn may_be_shut_out(&self, arrived: Instant, now: Instant) -> bool {
         self.is_private.load(Ordering::Relaxed) && self.table.has_grace_ended_in(arrived, now)
     }
@@ -93,9 +93,9 @@ impl Dispatcher {
         self.referrals.is_open() || self.table.local_instances().iter().any(has_room)
     }
 
-    /// Have a client served that came through the point of `from`: by a core, or by another node
-    /// where this one lacks backends, memory or room. Returns whether a queue has taken the
-    /// request; if not, the caller counts the loss.
+    /// Queues a client that arrived through a point of the instance `from`: for a core, or for
+    /// another node if this node lacks backends, memory or room. Returns whether a queue has taken
+    /// the request; if not, the caller counts the loss.
     pub(crate) fn place(&self, from: usize, request: RendezvousRequest, has_memory: bool) -> bool {
         let has_backend = !self.referrals.is_preferred();
         let tries_here = has_memory && has_backend;
@@ -116,19 +116,20 @@ impl Dispatcher {
                 }
                 true
             }
-            // Without a backend the client at least gets a refusal here.
+            // No other node takes the client. Serve it here, so that it at least gets a refusal.
             Err(Full(request)) => {
                 has_memory && !has_backend && self.dispatch(from, request).is_ok()
             }
         }
     }
 
-    /// Hand a rendezvous to a core; it came through a point of the instance `from`. Its link leads
-    /// to a random guard, or in single onion mode to its rendezvous point. A draining instance gets
-    /// it only if no other can take it. Returns the instance.
+    /// Hands a rendezvous that arrived through a point of the instance `from` to a core, and
+    /// returns the number of the chosen instance. Prefers the core that owns the link to a random
+    /// guard, or in single onion mode to the rendezvous point. A draining instance is chosen only
+    /// if no other can take the request.
     ///
     /// # Errors
-    /// [`NoInstance`], when no core can take it, and the request.
+    /// [`NoInstance`] together with the request, if no core can take it.
     pub(crate) fn dispatch(
         &self,
         from: usize,
@@ -138,17 +139,17 @@ impl Dispatcher {
         let link_core =
             if self.is_single_onion { request.point.link_core() } else { random_guard_core() };
         let home = link_core.and_then(|core| core_choice::on_core(&locals, core));
-        // arti draws the guard of its circuits itself.
+        // arti chooses the guard of its circuits itself, so the link's core is unknown.
         let home = home.filter(|home| self.is_single_onion || home.circuits.are_native());
         let chosen = core_choice::choose(&locals, home, self.building_max, is_busy);
-        // All instances are searched only if the chosen one takes nothing.
-        let all = std::iter::once_with(|| {
-            let mut all: Vec<_> = locals.iter().filter(|local| local.has_room()).collect();
-            all.sort_by_cached_key(|local| (local.is_draining(), local.load()));
-            all
+        // The other instances are sorted and tried only if the chosen instance refuses.
+        let fallbacks = std::iter::once_with(|| {
+            let mut by_load: Vec<_> = locals.iter().filter(|local| local.has_room()).collect();
+            by_load.sort_by_cached_key(|local| (local.is_draining(), local.load()));
+            by_load
         });
         let mut refusal = NoInstance::CoresFull;
-        for local in chosen.into_iter().chain(all.flatten()) {
+        for local in chosen.into_iter().chain(fallbacks.flatten()) {
             refusal = NoInstance::QueuesFull;
             match local.rendezvous.push(request) {
                 Ok(()) => {
@@ -165,23 +166,24 @@ impl Dispatcher {
         Err((refusal, request))
     }
 
-    /// Wait for the next clients for other nodes, at most `count`. Those that have waited for too
-    /// long are served here. One task at a time may wait.
+    /// Waits for clients to refer to other nodes, and returns at most `count` encoded requests.
+    /// Clients that have waited too long are served here. One task at a time may wait.
     pub(crate) async fn next_referrals(&self, count: usize) -> Vec<String> {
         let first = self.referrals.waiting.recv().await;
         let others = std::iter::from_fn(|| self.referrals.waiting.try_recv());
-        let all = std::iter::once(first).chain(others).take(count);
-        all.filter_map(|request| match request.received.elapsed().as_millis() {
-            age if age <= u128::from(REFERRAL_AGE_MS_MAX) => write(request),
-            _ => {
-                self.serve_here(request);
-                None
-            }
-        })
-        .collect()
+        let requests = std::iter::once(first).chain(others).take(count);
+        requests
+            .filter_map(|request| match request.received.elapsed().as_millis() {
+                age if age <= u128::from(REFERRAL_AGE_MS_MAX) => write(request),
+                _ => {
+                    self.serve_here(request);
+                    None
+                }
+            })
+            .collect()
     }
 
-    /// No other node is asked any more: clients that wait for one are served here.
+    /// Stops referring clients to other nodes, and serves the waiting clients here.
     pub(crate) fn end_referrals(&self) {
         self.referrals.open(false);
         while let Some(request) = self.referrals.waiting.try_recv() {
@@ -196,11 +198,11 @@ impl Dispatcher {
         }
     }
 
-    /// Serve a client that could go to another node, or count that it is lost.
+    /// Serves a client from the referral queue on this node, or counts it as lost.
     fn serve_here(&self, request: RendezvousRequest) {
         let cookie = request.cookie.into();
         let is_refused = self.overload.refuses();
-        // `usize::MAX`: it came through no instance here.
+        // `usize::MAX` stands for no source instance.
         if is_refused || self.dispatch(usize::MAX, request).is_err() {
             self.cookies.forget(&cookie);
             if let Some(local) = self.table.local_instances().first().filter(|_| !is_refused) {
@@ -209,8 +211,8 @@ impl Dispatcher {
         }
     }
 
-    /// Serve a client that another node has introduced. Clients of this node come first: it takes
-    /// others only while few wait.
+    /// Serves a client that another node has referred. This node's own clients have priority, so a
+    /// referral is accepted only while an instance's queue is short.
     pub(crate) fn take_referral(&self, text: &str) -> Taken {
         let now = Instant::now();
         let is_free = |local: &Arc<LocalInstance>| {

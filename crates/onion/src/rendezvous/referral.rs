@@ -1,5 +1,5 @@
-//! Clients that another node of the cluster shall serve: this node has decrypted their INTRODUCE2,
-//! and has no backend, no memory or no core for them.
+//! Refers clients to another node of the cluster, when this node has decrypted their INTRODUCE2 but
+//! has no backend, no memory or no core for them.
 //!
 //! ```text
 //!   introduction --Referrals--> cluster --a text--> another node: Dispatcher::take_referral
@@ -9,7 +9,8 @@
 //!           what RENDEZVOUS1 carries 64 | ntor key 32 | link specifiers as in EXTEND2 )
 //! ```
 //!
-//! The other node gets the keys of this one client, and nothing of the service's.
+//! The numbers are lengths in bytes. The other node gets the keys of this one client, and no key of
+//! the service.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -47,12 +48,12 @@ impl Referrals {
         }
     }
 
-    /// Say whether there is another node that can serve.
+    /// Sets whether another node can serve clients.
     pub fn open(&self, is_open: bool) {
         self.is_open.store(is_open, Ordering::Relaxed);
     }
 
-    /// Say whether this node has no backend, so that others serve its clients if they can.
+    /// Sets whether this node has no backend, so that other nodes serve its clients if they can.
     pub fn prefer(&self, is_preferred: bool) {
         self.is_preferred.store(is_preferred, Ordering::Relaxed);
     }
@@ -65,10 +66,10 @@ impl Referrals {
         self.is_preferred.load(Ordering::Relaxed)
     }
 
-    /// Have another node serve this client.
+    /// Queues a client for another node.
     ///
     /// # Errors
-    /// [`Full`]: there is no other node, or too many wait.
+    /// [`Full`]: there is no other node, or the queue is full.
     pub(crate) fn push(&self, request: RendezvousRequest) -> Result<(), Full<RendezvousRequest>> {
         if self.is_open() { self.waiting.push(request) } else { Err(Full(request)) }
     }
@@ -78,14 +79,14 @@ impl Referrals {
     }
 }
 
-/// What became of a client that a node was asked to serve.
+/// The outcome of asking a node to serve a referred client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Taken {
-    /// It is served.
+    /// The node serves the client.
     Served,
-    /// Its cookie was seen before.
+    /// The client's cookie was seen before.
     Seen,
-    /// This node cannot serve it.
+    /// The node cannot serve the client.
     Unable,
 }
 
@@ -158,7 +159,7 @@ mod tests {
         });
         assert!(here.dispatcher.place(0, clients.next(), false), "nor does it take memory");
         assert_eq!(here.local_instances()[0].counters.handed_to_nodes_total(), 3);
-        let referred = next().expect("they wait");
+        let referred = next().expect("three referrals wait");
         assert_eq!(referred.len(), 3);
         assert_eq!(there.take_referral(&referred[0]), Taken::Served);
         assert_eq!(there.take_referral(&referred[0]), Taken::Seen);
@@ -171,10 +172,10 @@ mod tests {
             2,
             "the client is told here at least"
         );
-        // Clients of a node come first, and so do those that have waited for long.
+        // A node's own clients have priority, and a client that has waited long is not referred.
         there.referrals.prefer(false);
         for _ in 1..REFERRALS_AT_ONCE {
-            there.dispatcher.dispatch(0, clients.next()).expect("it has room");
+            there.dispatcher.dispatch(0, clients.next()).expect("the queue has room");
         }
         assert_eq!(there.take_referral(&referred[2]), Taken::Unable);
         let long_ago = Duration::from_millis(REFERRAL_AGE_MS_MAX + 1);
@@ -190,14 +191,14 @@ mod tests {
     #[test]
     fn a_client_is_read_as_it_was_written_and_nothing_else_is() {
         let (mut clients, now) = (Clients::new(), Instant::now());
-        let text = write(clients.next()).expect("it is new");
-        let again = read(&text, now).expect("it was just written");
+        let text = write(clients.next()).expect("a new request encodes");
+        let again = read(&text, now).expect("an encoded request decodes");
         assert!(again.congestion_control);
         assert!(read(&text[..text.len() - 4], now).is_none(), "it is cut off");
         assert!(read(&format!("{text}AAAA"), now).is_none(), "there is more");
         assert!(read("what?", now).is_none());
-        // The age may be another one by now.
-        let written = write(again).expect("it is new still");
+        // Skip the age field, which may have changed.
+        let written = write(again).expect("a decoded request encodes");
         assert_eq!((&written[..27], &written[36..]), (&text[..27], &text[36..]));
     }
 }

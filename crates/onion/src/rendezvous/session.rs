@@ -1,4 +1,5 @@
-//! A client's rendezvous circuit for the rest of the program: it opens, yields streams, and closes.
+//! A client's rendezvous circuit as the rest of the program sees it: it opens, yields streams, and
+//! closes.
 //!
 //! In `onion`, only this module knows which engine carries the circuit: `rendezvous_circuit` builds
 //! it, and `carrier` makes both engines look alike. Circuits of introduction points and to HSDirs
@@ -59,16 +60,16 @@ pub(crate) struct Session {
     /// The circuit; open streams hold it as well.
     tunnel: ClientCircuit,
     begun: BegunStreams,
-    /// Streams that may still be served. The circuit's own count goes down when a client ends a
-    /// stream, possibly long before the backend's part has ended.
+    /// Permits for the streams that may still be served. The circuit's own stream count is not
+    /// enough: it falls when a client ends a stream, possibly long before the backend has finished.
     served: Arc<Semaphore>,
     streams_max: usize,
 }
 
 impl Session {
-    /// Serve the client's streams until the circuit closes, has been without a stream for long, or
-    /// is told to close. The client counts as `young` until its first stream has ended, or until
-    /// the time for a first stream has passed.
+    /// Serves the client's streams until the circuit closes, has had no stream for a long time, or
+    /// is asked to close. The guard `young` counts the client as new until its first stream has
+    /// ended, or until the time for a first stream has passed.
     pub(crate) async fn run(
         mut self,
         local: &LocalInstance,
@@ -98,7 +99,7 @@ impl Session {
                 too_old_at.map_or(patience, |at| at.saturating_duration_since(Instant::now()));
             let next = tokio::select! {
                 () = &mut closed => return,
-                // Told to close (memory is short, or on request): its streams end with it.
+                // Evicted, or closed on request. The streams end with the circuit.
                 () = listed.circuit.close_wanted() => return self.tunnel.close(),
                 next = runtime::timeout(patience.min(left), self.begun.next()) => next,
             };
@@ -130,7 +131,7 @@ impl Session {
         }
     }
 
-    /// A stream that the client has just begun.
+    /// Wraps a stream that the client has just begun.
     fn stream(
         &self,
         wire: BegunStream,
@@ -142,7 +143,7 @@ impl Session {
         SessionStream { wire, tunnel: self.tunnel.clone(), circuit, open: Arc::clone(open), budget }
     }
 
-    /// Serve a stream in a task of its own, and drop what it has `held` at its end.
+    /// Serves a stream in its own task, and drops `held` when the stream ends.
     fn spawn_stream(
         &self,
         served: impl Future<Output = ()> + Send + 'static,
@@ -151,7 +152,8 @@ impl Session {
     ) {
         let tunnel = self.tunnel.clone();
         runtime::spawn(async move {
-            // A backend that reads nothing would keep a stream whose client is gone for ever.
+            // Without `linger`, a backend that reads nothing would keep the stream for ever after
+            // the client has left.
             tokio::select! {
                 () = served => {}
                 () = linger(&tunnel) => {}
@@ -163,7 +165,7 @@ impl Session {
     }
 }
 
-/// Wait until a circuit has been closed for a while.
+/// Waits until the circuit has been closed for [`limits::RENDEZVOUS_LINGER_SECONDS`].
 async fn linger(tunnel: &ClientCircuit) {
     tunnel.closed().await;
     runtime::sleep(Duration::from_secs(limits::RENDEZVOUS_LINGER_SECONDS)).await;
@@ -216,7 +218,7 @@ pub struct OpenStream {
     data: AcceptedStream,
     /// Keeps the circuit open.
     tunnel: ClientCircuit,
-    /// Records the stream's bytes for `open`.
+    /// Records the stream's activity for eviction.
     flow: Arc<Flow>,
     budget: Option<Arc<CircuitBudget>>,
 }
@@ -240,8 +242,8 @@ impl OpenStream {
     }
 }
 
-/// How many bytes a read or a write has moved: `None` while it has to wait, 0 after a failure,
-/// since a failed stream waits for nothing.
+/// Returns the bytes that a read or a write has moved, or `None` if it is pending. A failure gives
+/// 0, so that a failed stream does not count as blocked.
 fn moved(result: &Poll<io::Result<usize>>) -> Option<usize> {
     match result {
         Poll::Pending => None,

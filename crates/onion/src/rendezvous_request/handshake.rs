@@ -10,18 +10,21 @@ use zeroize::Zeroizing;
 
 use crate::intro_point::PointKeys;
 
-/// Bytes of the virtual hop's keys: a digest's seed and a cipher's key for each direction
-/// (rend-spec-v3, section 4.2; 32 bytes each), and 20 by which tor-proto knows the circuit.
+/// Bytes of the virtual hop's keys: a digest seed and a cipher key for each direction
+/// (rend-spec-v3, section 4.2; 32 bytes each), and 20 bytes by which tor-proto identifies the
+/// circuit.
 pub(crate) const HOP_KEY_BYTES: usize = 4 * 32 + 20;
 
-/// Bytes of what RENDEZVOUS1 carries: our public key, and what proves that we know the service's.
+/// Bytes of the handshake reply in RENDEZVOUS1: our public key, and the MAC that proves that we
+/// know the service's key.
 pub(crate) const ANSWER_BYTES: usize = 2 * 32;
 
 /// Our half of a client's handshake (hs-ntor).
 pub(crate) enum ClientHandshake {
-    /// Answered when the client's circuit is built: under a flood most are not.
+    /// Decrypted only. The reply is computed when the client's circuit is built, because under a
+    /// flood most clients never get a circuit.
     Introduced(Box<Introduced>),
-    /// Answered by another node.
+    /// The hop keys and the reply, as another node has computed them.
     Answered(HopKeys, Vec<u8>),
 }
 
@@ -55,8 +58,8 @@ impl ClientHandshake {
         Some((ClientHandshake::Introduced(Box::new(client)), plaintext))
     }
 
-    /// The keys of the virtual hop, and what RENDEZVOUS1 carries to the client: [`HOP_KEY_BYTES`]
-    /// and [`ANSWER_BYTES`].
+    /// Completes the handshake. Returns the keys of the virtual hop ([`HOP_KEY_BYTES`]) and the
+    /// reply for RENDEZVOUS1 ([`ANSWER_BYTES`]).
     pub(crate) fn into_parts(self) -> Option<(SecretBuf, Vec<u8>)> {
         match self {
             ClientHandshake::Answered(keys, answer) => Some((keys.0, answer)),
@@ -68,7 +71,7 @@ impl ClientHandshake {
         }
     }
 
-    /// The handshake of which another node has sent the parts.
+    /// Rebuilds a handshake from the result of [`Self::into_parts`] on another node.
     pub(crate) fn from_parts(keys: &[u8], answer: &[u8]) -> ClientHandshake {
         ClientHandshake::Answered(HopKeys(keys.to_vec().into()), answer.to_vec())
     }

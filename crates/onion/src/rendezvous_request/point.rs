@@ -1,4 +1,4 @@
-//! The rendezvous point that a client names, and whether a circuit can end there.
+//! The rendezvous point that a client has chosen, and whether a circuit can end there.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -32,8 +32,9 @@ impl RendezvousPoint {
         })
     }
 
-    /// Whether the point is worth a circuit. No relay extends a circuit to a private address, but
-    /// on a private network: there the consensus lists the address, or the operator allows it.
+    /// Whether a circuit to the point can succeed. Relays extend circuits to private addresses only
+    /// on a private network, so such an address must be in the consensus or allowed by the
+    /// operator.
     pub(crate) fn is_usable(&self, netdir: &NetDir, allows_local_addrs: bool) -> bool {
         let Some(target) = self.target(netdir) else { return false };
         let is_listed = |address| {
@@ -44,7 +45,7 @@ impl RendezvousPoint {
     }
 }
 
-/// Whether an address is one of the internet, by the rules of C tor's `tor_addr_is_internal`.
+/// Whether an address is public, by the rules of C tor's `tor_addr_is_internal`.
 fn is_public(address: SocketAddr) -> bool {
     let is_private = match address.ip().to_canonical() {
         IpAddr::V4(ip) => {
@@ -72,7 +73,7 @@ mod tests {
     fn unlisted(address: &str, ntor_key: [u8; 32]) -> RendezvousPoint {
         let mut target = OwnedCircTarget::builder();
         target.ntor_onion_key(ntor_key.into()).protocols(tor_protover::Protocols::new());
-        // arti wants an IPv4 address of every point.
+        // arti requires an IPv4 address for every rendezvous point.
         let addrs =
             ["198.51.100.1:443", address].map(|text| text.parse().expect("an address")).into();
         target
@@ -80,13 +81,14 @@ mod tests {
             .addrs(addrs)
             .ed_identity([99; 32].into())
             .rsa_identity([99; 20].into());
-        let specifiers = target.build().expect("it is whole").linkspecs().expect("they encode");
+        let target = target.build().expect("all fields are set");
+        let specifiers = target.linkspecs().expect("valid link specifiers");
         RendezvousPoint { specifiers, ntor_key: ntor_key.into() }
     }
 
     #[test]
     fn a_private_address_and_an_empty_key_cost_no_circuit() {
-        let netdir = construct_netdir().unwrap_if_sufficient().expect("it has all it needs");
+        let netdir = construct_netdir().unwrap_if_sufficient().expect("a complete test network");
         for public in ["192.0.2.1:443", "100.128.0.1:443", "172.32.0.1:443", "[2001:db8::1]:443"] {
             assert!(unlisted(public, [7; 32]).is_usable(&netdir, false), "{public}");
             assert!(!unlisted(public, [0; 32]).is_usable(&netdir, true), "{public}");
@@ -99,8 +101,8 @@ mod tests {
             assert!(unlisted(private, [7; 32]).is_usable(&netdir, true), "{private}");
         }
         // The first relay of this network is at 0.0.0.3.
-        let relay = netdir.relays().next().expect("it has relays");
-        let specifiers = relay.linkspecs().expect("they encode");
+        let relay = netdir.relays().next().expect("the test network has relays");
+        let specifiers = relay.linkspecs().expect("valid link specifiers");
         let listed = RendezvousPoint { specifiers, ntor_key: *relay.ntor_onion_key() };
         assert!(listed.is_usable(&netdir, false));
     }

@@ -19,7 +19,7 @@ impl CheckRequests {
         number
     }
 
-    /// Wait for a request. For the publisher alone.
+    /// Waits for a request. Only the publisher may call this.
     pub(crate) async fn added(&self) {
         self.added.notified().await;
     }

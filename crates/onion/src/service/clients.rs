@@ -1,4 +1,4 @@
-//! Client authorization: who may read a service's descriptor.
+//! Client authorization: the clients that may read a service's descriptor.
 //!
 //! ```text
 //!   directory of *.auth --start, reload--> ClientBook <--> clients-NAME.json
@@ -7,11 +7,12 @@
 //!                            descriptor lines; after a removal, new introduction points
 //! ```
 //!
-//! The book decides, and the directory follows it where it can be written. Of two entries with one
-//! name the later one holds, so nodes that exchange their books end with the same clients.
+//! The client list ([`ClientBook`]) is authoritative, and the directory is updated to match if it
+//! is writable. Of two entries with the same name the later one wins, so nodes that exchange their
+//! lists end with the same clients.
 //!
-//! An address has one book in a process ([`address`]), however many forms of its service a reload
-//! has left ([`form`]).
+//! A process has one list for each address ([`address`]). All forms of the service share it; a
+//! [`form`] is the service under one configuration, and a reload can leave several.
 
 mod address;
 mod form;
@@ -28,12 +29,12 @@ use serde::{Deserialize, Serialize};
 pub(crate) use self::form::ServiceClients;
 use crate::limits::{AUTH_LINES_MULTIPLE, CLIENT_ENTRIES_MAX, CLIENTS_MAX};
 
-/// What a service keeps of its clients.
+/// The stored list of a service's authorized and removed clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientBook {
     /// The last change of each name.
     entries: ClientEntries,
-    /// What the directory had when it was last read: only its changes since then count.
+    /// The directory's content when it was last read. Only changes since then are applied.
     files: BTreeMap<String, ClientKey>,
 }
 
@@ -58,7 +59,7 @@ pub enum ClientsError {
     /// The directory is gone.
     #[error("the client directory {} is missing; restore it, or create it empty", .0.display())]
     Missing(PathBuf),
-    /// The book's file cannot be read or written.
+    /// The list's file cannot be read or written.
     #[error("cannot use {path}: {source}", path = .0.display(), source = .1)]
     Book(PathBuf, #[source] io::Error),
 }
@@ -72,15 +73,15 @@ pub struct ClientsUpdate {
 }
 
 impl ClientBook {
-    /// The file of a service's book.
+    /// Returns the path of a service's client list.
     pub fn path(state_dir: &Path, service: &str) -> PathBuf {
         state_dir.join(format!("clients-{service}.json"))
     }
 
-    /// Read a book; `None` if there is no file.
+    /// Reads a client list; `None` if there is no file.
     ///
     /// # Errors
-    /// [`ClientsError::Book`]. Without the book a removed client could come back.
+    /// [`ClientsError::Book`]. Without the list a removed client could regain access.
     pub fn load(path: &Path) -> Result<Option<ClientBook>, ClientsError> {
         match file_version::read(path).and_then(|text| Ok(serde_json::from_slice(&text)?)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -88,8 +89,8 @@ impl ClientBook {
         }
     }
 
-    /// Refuse a directory that had files and is gone, as a mount may be: its clients would count as
-    /// removed, and its files, when it is back, as new.
+    /// Fails if `directory` had files and is now missing, as after an unmount. Otherwise its
+    /// clients would count as removed, and later as newly added.
     ///
     /// # Errors
     /// [`ClientsError::Missing`].
@@ -111,8 +112,8 @@ impl ClientBook {
         self.entries.insert(name.to_owned(), ClientEntry { at_ms, disconnects, key });
     }
 
-    /// Take in how the directory has changed. The files of a `new` book are older than any entry
-    /// of another node: they may be an old copy.
+    /// Applies the directory's changes since the last read. If the list `is_new`, its files get the
+    /// time 0, so any entry of another node wins: the files may be an old copy.
     fn follow(&mut self, files: BTreeMap<String, ClientKey>, is_new: bool) {
         let before = std::mem::replace(&mut self.files, files.clone());
         for name in before.keys().filter(|name| !files.contains_key(*name)) {
@@ -139,8 +140,8 @@ impl ClientBook {
     /// Forget the oldest removals beyond the bound.
     fn trim(&mut self) {
         while self.entries.len() > CLIENT_ENTRIES_MAX {
-            let all = self.entries.iter();
-            let oldest = all.min_by_key(|(_, entry)| (entry.key.is_some(), entry.at_ms));
+            let entries = self.entries.iter();
+            let oldest = entries.min_by_key(|(_, entry)| (entry.key.is_some(), entry.at_ms));
             let Some(name) = oldest.map(|(name, _)| name.clone()) else { return };
             self.entries.remove(&name);
         }
@@ -148,7 +149,8 @@ impl ClientBook {
 
     /// Write and remove the files of names that have changed since `before`.
     fn write_files(&mut self, directory: &Path, before: &ClientEntries) {
-        for (name, entry) in self.entries.iter().filter(|(name, it)| before.get(*name) != Some(it))
+        for (name, entry) in
+            self.entries.iter().filter(|(name, entry)| before.get(*name) != Some(entry))
         {
             let path = directory.join(format!("{name}.auth"));
             let written = match entry.key {
@@ -169,7 +171,8 @@ impl ClientBook {
     }
 }
 
-/// The `auth-client` lines of a descriptor for so many clients; one is the service's own.
+/// Returns the number of `auth-client` lines in a descriptor for `clients` clients, including the
+/// service's own line and the padding.
 pub fn auth_lines(clients: usize) -> usize {
     (clients + 1).next_multiple_of(AUTH_LINES_MULTIPLE)
 }

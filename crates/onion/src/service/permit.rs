@@ -3,19 +3,19 @@
 //! | reason | while | withheld by |
 //! |---|---|---|
 //! | [`Reason::HandedOver`] | another process takes over | `node::admin_handler` |
-//! | [`Reason::Replaced`] | another form of the service takes its place | `components` |
+//! | [`Reason::Replaced`] | a reconfigured copy of the service takes over | `components` |
 //! | [`Reason::NotJoined`] | the process has not joined its cluster | `components::cluster` |
 //! | [`Reason::Alone`] | more than half of the cluster does not answer | `components::cluster` |
 //! | [`Reason::NotDrawn`] | another node of the cluster publishes | `components::cluster` |
 //! | [`Reason::Clock`] | our clock is proven to be fast | the publisher |
 //! | [`Reason::Offline`] | there is no timely directory | the publisher |
-//! | [`Reason::NoKeys`] | keys for the live time periods are locked, or ended | the publisher |
-//! | [`Reason::Fenced`] | the cluster refuses a round, though this node is drawn | the publisher |
+//! | [`Reason::NoKeys`] | keys for the live time periods are locked or expired | the publisher |
+//! | [`Reason::Fenced`] | the cluster refuses a round of its chosen publisher | the publisher |
 //!
 //! Each reason is set and cleared independently of the others; the process has the permit while
-//! none is set. For a further reason add a variant of [`Reason`], and a call where it is known.
-//! The control core and the admin handler write their reasons; the publisher writes its own
-//! reasons, reads all of them, and tells status and the log.
+//! none is set. To add a reason, add a variant of [`Reason`], and set it where the condition is
+//! detected. The control core and the admin handler write their reasons; the publisher writes its
+//! own reasons, reads all of them, and reports them in the status and the log.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -28,9 +28,9 @@ use tokio::sync::{Notify, watch};
 pub enum Reason {
     /// Another process takes over, as in an upgrade.
     HandedOver,
-    /// Another form of the service, in this process, takes its place.
+    /// A reconfigured copy of the service, in this process, takes over.
     Replaced,
-    /// The process shall be in a cluster, and is in none.
+    /// The process is configured for a cluster, but has not joined one.
     NotJoined,
     /// More than half of the cluster's nodes do not answer: they may publish without this one.
     Alone,
@@ -40,16 +40,16 @@ pub enum Reason {
     Clock,
     /// There is no timely directory.
     Offline,
-    /// The keys can sign no descriptor of a live time period: they are locked, or have ended.
+    /// The keys can sign no descriptor of a live time period: they are locked, or have expired.
     NoKeys,
-    /// The cluster refuses to take note of a round, which is not uploaded before it has: this node
-    /// may be the publisher no more, and not know it yet.
+    /// The cluster refuses the announcement that precedes a round's upload. This node may no longer
+    /// be the publisher, without knowing it yet.
     Fenced,
 }
 
 impl Reason {
-    /// Whether another publisher has the permit instead: then even finished descriptors are not
-    /// uploaded, and what the other has published is read before this process publishes again.
+    /// Whether another publisher has the permit instead. Then even finished descriptors are not
+    /// uploaded, and this process reads the other publisher's records before it publishes again.
     fn is_elsewhere(self) -> bool {
         match self {
             Reason::HandedOver
@@ -61,7 +61,7 @@ impl Reason {
         }
     }
 
-    /// The reason in words, where no more details are known.
+    /// Returns the default message for this reason.
     fn words(self) -> &'static str {
         match self {
             Reason::HandedOver => "another process takes over, and publishes from now on",
@@ -86,12 +86,12 @@ impl Reason {
 /// The reasons for which this process may not publish a service. By default there is none.
 #[derive(Debug, Default)]
 pub struct PublishPermit {
-    /// Why it is withheld, in words for the operator.
+    /// The reasons that are set, each with its message for the operator.
     withheld: Mutex<BTreeMap<Reason, String>>,
-    /// Whether no node publishes, as one that is [`Reason::Alone`] has learned from HSDirs: then
-    /// `components` gives it the permit for one round.
+    /// Whether a node that is [`Reason::Alone`] has found at the HSDirs that no node publishes.
+    /// `components` then gives that node the permit for one round.
     is_unpublished: AtomicBool,
-    /// Whether another publisher has had it since [`Self::comes_back`] was last true.
+    /// Whether another publisher has had the permit since [`Self::comes_back`] last returned true.
     was_elsewhere: AtomicBool,
     /// Wakes the publisher when a reason is gone.
     given_back: Notify,
@@ -104,8 +104,8 @@ impl PublishPermit {
         self.withheld.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Withhold the permit for this reason. If another publisher has it then, and the caller
-    /// is on the control core, no descriptor is built after this returns.
+    /// Withholds the permit for this reason. If the reason means that another publisher has the
+    /// permit, and the caller is on the control core, no descriptor is built after this returns.
     pub fn withhold(&self, reason: Reason) {
         let mut reasons = self.reasons();
         reasons.insert(reason, reason.words().to_owned());
@@ -125,12 +125,12 @@ impl PublishPermit {
         self.hand_overs.subscribe()
     }
 
-    /// Wait until a reason is gone. For the publisher alone.
+    /// Waits until a reason is cleared. Only the publisher may call this.
     pub(crate) async fn given_back(&self) {
         self.given_back.notified().await;
     }
 
-    /// Set this reason with these words; `None` clears it.
+    /// Sets `reason` with the message `words`; `None` clears the reason.
     pub(crate) fn note(&self, reason: Reason, words: Option<String>) {
         match words {
             Some(words) => drop(self.reasons().insert(reason, words)),
@@ -138,7 +138,7 @@ impl PublishPermit {
         }
     }
 
-    /// Whether it is withheld for this reason.
+    /// Whether the permit is withheld for this reason.
     pub fn is_withheld(&self, reason: Reason) -> bool {
         self.reasons().contains_key(&reason)
     }
@@ -147,7 +147,7 @@ impl PublishPermit {
         self.reasons().len()
     }
 
-    /// Whether a node that is alone has to publish.
+    /// Whether this node has to publish although most of its cluster does not answer.
     pub fn is_unpublished(&self) -> bool {
         self.is_unpublished.load(Ordering::Relaxed)
     }
@@ -162,15 +162,16 @@ impl PublishPermit {
         self.reasons().keys().any(|reason| reason.is_elsewhere())
     }
 
-    /// Whether another publisher has had the permit, however briefly, and has it no more. True
-    /// once; for the publisher alone.
+    /// Whether the permit has returned from another publisher, however briefly that publisher had
+    /// it. Returns true once for each return. Only the publisher may call this.
     pub(crate) fn comes_back(&self) -> bool {
         let reasons = self.reasons();
         let is_elsewhere = reasons.keys().any(|reason| reason.is_elsewhere());
         !is_elsewhere && self.was_elsewhere.swap(false, Ordering::Relaxed)
     }
 
-    /// Why nothing may be published, in words for the operator; `None` while it is held.
+    /// Why nothing may be published, as a message for the operator; `None` if publishing is
+    /// allowed.
     pub fn why_not(&self) -> Option<String> {
         self.reasons().first_key_value().map(|(_, words)| words.clone())
     }
@@ -196,9 +197,9 @@ mod tests {
         assert!(!permit.is_elsewhere(), "no other publisher has it");
         permit.withhold(Reason::Replaced);
         permit.withhold(Reason::HandedOver);
-        let told = permit.why_not().expect("it is withheld");
-        assert!(told.contains("another process takes over"), "{told}");
-        // The other process fails: that says nothing of the other form.
+        let message = permit.why_not().expect("the permit is withheld");
+        assert!(message.contains("another process takes over"), "{message}");
+        // The other process fails. The reason `Replaced` stays set.
         permit.give_back(Reason::HandedOver);
         assert!(permit.is_elsewhere() && permit.is_withheld(Reason::Replaced));
         assert!(!permit.comes_back(), "it is elsewhere still");

@@ -1,5 +1,5 @@
-//! The calls with which `components` and `node` pass a service's introduction points on, and the
-//! service's side of the writer that stores them.
+//! The methods with which `components` and `node` carry a service's introduction points across a
+//! reload, a restart or an upgrade, and the service's side of the writer that stores the points.
 
 use std::io;
 use std::path::Path;
@@ -15,8 +15,9 @@ use crate::intro_point::store::{PointFiles, PointOwner, PointWriter, points_dire
 
 #[doc(hidden)]
 impl Service {
-    /// Inherit the points of an `older` form, or else those in `state_dir`. Call it after the
-    /// clients were read, and before a core runs the service. Writes nothing. Blocks.
+    /// Inherits the points of `older`, the service before a reload, or else the points stored in
+    /// `state_dir`. Call it after the clients were read, and before a core runs the service. Writes
+    /// nothing. Blocks.
     pub fn inherit_points(&self, older: Option<&Service>, state_dir: &Path, keys: &ServiceKeys) {
         if let Some(older) = older.map(|older| older.form_points()) {
             self.form_points.lock().unwrap_or_else(PoisonError::into_inner).join(&older);
@@ -25,7 +26,7 @@ impl Service {
             let files = PointFiles::new(directory, self.settings.single_onion.is_some());
             self.form_points().open(files, keys, self.clients.digest());
         }
-        // An instance whose points are known must not become one of Hydra's standbys.
+        // An instance with published points must not become one of Hydra's standbys.
         for number in self.form_points().published_instances() {
             let local = self.local_instance(number.into());
             if let Some(local) = local.filter(|local| local.role() == Role::Standby) {
@@ -39,7 +40,8 @@ impl Service {
         !self.form_points().published_instances().is_empty()
     }
 
-    /// Publish the points of an upgrade's old process, but leave them there; or take them.
+    /// With `is_deferred`, publishes the points of an upgrade's old process, but lets that process
+    /// serve them. Without it, takes the points over.
     pub fn set_points_deferred(&self, is_deferred: bool) {
         self.form_points().set_deferred(is_deferred);
     }
@@ -49,7 +51,7 @@ impl Service {
         self.form_points().has_open()
     }
 
-    /// Erase the files of the points, after the keys were locked. The points serve on. Blocks.
+    /// Erases the files of the points, after the keys were locked. The points keep serving. Blocks.
     pub fn erase_stored_points(&self) -> io::Result<()> {
         self.form_points().erase(false)
     }
@@ -61,7 +63,7 @@ impl Service {
 }
 
 impl Service {
-    /// Put this form in charge of its address's points, and return their writer.
+    /// Makes this service the owner of its address's points, and returns their writer.
     pub(crate) fn begin_point_writer(
         self: &Arc<Self>,
         keys: watch::Receiver<Arc<ServiceKeys>>,

@@ -1,4 +1,5 @@
-//! Which points of an instance may be published: what is up, by slot.
+//! Tracks the established introduction point in each slot of an instance. Only these points may be
+//! published.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -24,7 +25,7 @@ impl ShownPoints {
         ShownPoints { table: Arc::clone(table), local: Arc::clone(local), up }
     }
 
-    /// Set what is up in a slot; tells the table if that has changed.
+    /// Sets or clears the point of a slot, and updates the table if that is a change.
     pub(super) fn announce(&self, slot: usize, point: Option<IntroPointDesc>) {
         let points = {
             let mut up = self.up.lock().unwrap_or_else(PoisonError::into_inner);
@@ -42,7 +43,7 @@ impl ShownPoints {
         self.table.set_points(&self.local, points);
     }
 
-    /// Take a slot's point out of the descriptor, unless it still `answers`.
+    /// Takes a slot's point out of the descriptor, unless `answers` returns true for its key.
     pub(super) fn withdraw(
         &self,
         slot: usize,
@@ -68,7 +69,7 @@ mod tests {
     use crate::service::tests::service;
 
     /// Whether the publisher has been woken since the last call.
-    fn is_told(service: &Service) -> bool {
+    fn is_woken(service: &Service) -> bool {
         service.points_changed().now_or_never().is_some()
     }
 
@@ -80,17 +81,17 @@ mod tests {
         let names = || local.points().iter().map(point_name).collect::<Vec<_>>();
         let (first, second) = (point(1), point(2));
         shown.announce(2, None);
-        assert!(!is_told(&service), "nothing was up");
+        assert!(!is_woken(&service), "nothing was up");
         shown.announce(2, Some(second.clone()));
-        assert!(is_told(&service));
+        assert!(is_woken(&service));
         shown.announce(0, Some(first.clone()));
-        assert!(is_told(&service));
+        assert!(is_woken(&service));
         assert_eq!(names(), [point_name(&first), point_name(&second)]);
         shown.announce(0, Some(first.clone()));
-        assert!(!is_told(&service), "it is back with the same keys");
+        assert!(!is_woken(&service), "it is back with the same keys");
         let other = point(3);
         shown.announce(0, Some(other.clone()));
-        assert!(is_told(&service));
+        assert!(is_woken(&service));
         assert_eq!(names(), [point_name(&other), point_name(&second)]);
     }
 
@@ -102,12 +103,12 @@ mod tests {
         let old = point(1);
         shown.withdraw(0, |_| panic!("there is nothing to ask about"));
         shown.announce(0, Some(old.clone()));
-        assert!(is_told(&service));
+        assert!(is_woken(&service));
         shown.withdraw(0, |name| name == old.ipt_sid_key());
-        assert!(!is_told(&service));
+        assert!(!is_woken(&service));
         assert_eq!(local.points().len(), 1);
         shown.withdraw(0, |_| false);
-        assert!(is_told(&service));
+        assert!(is_woken(&service));
         assert!(local.points().is_empty());
     }
 }

@@ -1,6 +1,7 @@
-//! Decryption that the cores of a service share. The effort is in the encrypted part of an
-//! INTRODUCE2, so a backlog that overflows drops clients whatever they have paid. A core therefore
-//! decrypts in batches, and takes batches of the longest backlog when its own is empty.
+//! Shares the decryption of introductions among the cores of a service. The effort is in the
+//! encrypted part of an INTRODUCE2, so a backlog that overflows drops clients regardless of their
+//! effort. A core therefore decrypts in batches, and takes batches from the longest backlog when
+//! its own is empty.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Instant;
@@ -15,16 +16,16 @@ use crate::limits::POW_BATCH;
 /// The backlogs of all instances of a service.
 #[derive(Default)]
 pub(crate) struct SharedBacklogs {
-    /// Each with the number of its instance.
-    all: Mutex<Vec<(usize, Weak<Backlog>)>>,
+    /// Each backlog, with the number of its instance.
+    backlogs: Mutex<Vec<(usize, Weak<Backlog>)>>,
     /// Notified when a backlog has more than a batch left.
     behind: Notify,
 }
 
 impl SharedBacklogs {
-    /// Call `accept` with the introductions of the backlog of this `instance`, and with those of
-    /// instances that are behind, for as long as the future is polled. `accept` gets the number and
-    /// the counters of the instance to which the introduction came.
+    /// Calls `accept` for each introduction in the `own` backlog of this `instance`, and in the
+    /// backlogs of instances that are behind, for as long as the future is polled. `accept` gets
+    /// the number and the counters of the instance that received the introduction.
     pub(crate) async fn take_all(
         &self,
         instance: usize,
@@ -48,8 +49,9 @@ impl SharedBacklogs {
             if backlog.waiting() > 2 * POW_BATCH {
                 self.behind.notify_one();
             }
-            for one in std::iter::from_fn(|| backlog.take(Instant::now())).take(POW_BATCH) {
-                accept(from, backlog.counters(), &one);
+            let batch = std::iter::from_fn(|| backlog.take(Instant::now())).take(POW_BATCH);
+            for introduction in batch {
+                accept(from, backlog.counters(), &introduction);
             }
             tokio::task::yield_now().await;
         }
@@ -57,12 +59,14 @@ impl SharedBacklogs {
 
     /// The longest backlog, if it has more than a batch.
     fn longest(&self) -> Option<(usize, Arc<Backlog>)> {
-        let all = self.lock();
-        let alive = all.iter().filter_map(|(number, one)| Some((*number, one.upgrade()?)));
-        alive.max_by_key(|(_, one)| one.waiting()).filter(|(_, one)| one.waiting() > POW_BATCH)
+        let backlogs = self.lock();
+        let alive = backlogs.iter().filter_map(|(number, weak)| Some((*number, weak.upgrade()?)));
+        alive
+            .max_by_key(|(_, backlog)| backlog.waiting())
+            .filter(|(_, backlog)| backlog.waiting() > POW_BATCH)
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<(usize, Weak<Backlog>)>> {
-        self.all.lock().unwrap_or_else(PoisonError::into_inner)
+        self.backlogs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

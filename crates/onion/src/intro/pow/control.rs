@@ -1,5 +1,5 @@
-//! The control core's part of proof of work: seeds and their files, and once in a while the
-//! [`FloodControl`]. The publisher owns it, and tells it the time.
+//! The control core's part of proof of work: maintains the seeds and their nonce files, and polls
+//! the [`FloodControl`]. The publisher owns the [`PowControl`], and passes the time to it.
 
 use std::fs::DirBuilder;
 use std::io;
@@ -28,22 +28,22 @@ use crate::table::InstanceTable;
 pub(crate) struct PowControl {
     name: String,
     directory: PathBuf,
-    /// The seeds that the cores have, each with its file.
+    /// The seeds that the cores accept, each with its nonce file.
     seeds: Vec<(Arc<LiveSeed>, NonceFile)>,
     /// The seed of the current slot, by the blinded key of its period.
     current: Vec<(HsBlindId, SlotSeed)>,
     /// When the next poll is due; `None` before the first.
     poll_at: Option<Instant>,
-    /// Begins with the first poll.
+    /// Created at the first poll.
     flood: Option<FloodControl>,
     /// The effort as it was last read or written.
     stored: StoredEffort,
-    /// Files that could not be used, for the log.
+    /// Limits how often file errors are logged.
     failures: Repeats,
 }
 
 impl PowControl {
-    /// For the service of this name, whose nonces are kept in `directory`.
+    /// Creates the control for the service `name`, whose nonces are kept in `directory`.
     pub(crate) fn new(name: &str, directory: PathBuf) -> PowControl {
         PowControl {
             name: name.to_owned(),
@@ -61,8 +61,8 @@ impl PowControl {
         self.poll_at
     }
 
-    /// Exchange nonces with the files, drop old seeds and compute the effort, each if it is due.
-    /// Points are renewed only while the service `has_all_keys` of its live periods.
+    /// If a poll is due: drops old seeds, exchanges nonces with the files and computes the effort.
+    /// Points are renewed only if `has_all_keys`: the service has the keys of all live periods.
     pub(crate) fn poll(
         &mut self,
         settings: &ServiceSettings,
@@ -102,7 +102,7 @@ impl PowControl {
         }
     }
 
-    /// What the descriptors of each of the live periods shall say; `None` for a period without
+    /// Returns the puzzle for the descriptors of each live period; `None` for a period without
     /// credentials. Every core accepts the seeds when this returns.
     pub(crate) fn puzzles<'a>(
         &mut self,
@@ -118,7 +118,7 @@ impl PowControl {
         };
         let puzzles: Vec<Option<Puzzle>> = periods.map(puzzle).collect();
         if self.seeds.len() > before {
-            // First: the nonces of an earlier process.
+            // Read the nonces of an earlier process before the cores accept the seed.
             self.exchange(now);
             self.share(pow);
         }
@@ -127,7 +127,8 @@ impl PowControl {
         puzzles
     }
 
-    /// The seed that a period's descriptors name now. At a new slot, keeps the seeds around it.
+    /// Returns the seed that a period's descriptors list now. When a new slot has begun, also adds
+    /// the seeds of the previous and the next slot.
     fn current_seed(&mut self, period: &PeriodKeys, now_seconds: u64) -> Option<SlotSeed> {
         let (credentials, key) = (period.credentials.as_ref().ok()?, period.public.blinded.id());
         if let Some((_, slot)) = self.current.iter().find(|(known, _)| *known == key) {
@@ -168,8 +169,8 @@ impl PowControl {
         }
     }
 
-    /// Make the directory, in place of a link if there is one, and remove the files of seeds that
-    /// are not accepted any more.
+    /// Creates the directory, replacing a symbolic link if there is one, and removes the files of
+    /// seeds that are no longer accepted.
     fn remove_old_files(&self, now_seconds: u64) -> io::Result<()> {
         if self.directory.is_symlink() {
             std::fs::remove_file(&self.directory)?;
@@ -186,7 +187,7 @@ impl PowControl {
         Ok(())
     }
 
-    /// Keep the effort for the next form or process.
+    /// Writes the effort to its file, so that it survives a reload or a restart.
     fn store(&mut self, current: StoredEffort, now: Instant) {
         if std::mem::replace(&mut self.stored, current) != current
             && let Err(error) = current.write(&self.directory)

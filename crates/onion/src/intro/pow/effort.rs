@@ -1,18 +1,20 @@
-//! The effort that this process asks for, by the load of its queue. Takes the time as an argument,
-//! so that a test can drive it.
+//! Computes the effort that this process asks for from the load of its queue. Takes the time as an
+//! argument, so that a test can drive it. A client *pays* if it has a verified solution of at least
+//! the suggested effort; all others are *unpaid*.
 //!
 //! | clients that wait long | the effort |
 //! |---|---|
-//! | have paid, and more pay than are served | rises to 1.5 times their work for each served one |
-//! | are unpaid | is at least 8, and stays above the effort that fills the unpaid turns |
+//! | pay, and more pay than are served | rises to 1.5 times their total effort per served client |
+//! | are unpaid | is at least 8, and stays above the lowest effort of served unpaid clients |
 //! | none | may fall to 0 |
 //!
-//! As in proposal 362, only verified solutions raise an effort above the lowest: an attacker has to
-//! fill the whole rate at the current effort to make it dearer for the others.
+//! As in proposal 362, only verified solutions raise the effort above its minimum: to make it
+//! higher for other clients, an attacker has to fill the whole rate at the current effort.
 //!
-//! A fall that a flood then outbids costs a renewal of the points, and a flood that pays grows as
-//! the effort falls. So the effort falls only as far as the recent peak of paying clients leaves
-//! room, and each flood that returns doubles the time before the first fall.
+//! Lowering the effort is risky: a paying flood grows as the effort falls, and if it then outbids
+//! honest clients, the points have to be renewed. So the effort falls only as far as the recent
+//! peak of paying clients leaves room, and each flood that returns doubles the time before the
+//! first fall.
 
 use std::time::{Duration, Instant};
 
@@ -28,7 +30,7 @@ use crate::limits::{
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct QueueLoad {
     pub(super) lasted: Duration,
-    /// Clients that came with a verified solution of the suggested effort or more.
+    /// Clients that arrived with a verified solution of the suggested effort or more.
     pub(super) paying: u64,
     /// The sum of their efforts.
     pub(super) paid: u64,
@@ -38,9 +40,9 @@ pub(super) struct QueueLoad {
     pub(super) allowed: u64,
     /// The lowest effort that an unpaid client proved at its turn.
     pub(super) unpaid_effort_min: Option<u32>,
-    /// The highest effort, verified or claimed, with which a client waits long at the end.
+    /// The highest effort, verified or claimed, of a client that is stuck in the queue at the end.
     pub(super) outbid: Option<u32>,
-    /// The same of verified solutions.
+    /// As `outbid`, counting only verified solutions.
     pub(super) outbid_paid: Option<u32>,
 }
 
@@ -65,8 +67,8 @@ impl EffortControl {
         EffortControl { own, set_at: now, hold, fell_at: None, peak_percent: 0, peak_since: now }
     }
 
-    /// Returns the effort from now on. Descriptors name `suggested`, which another node may have
-    /// asked for.
+    /// Returns this process's new effort. `suggested` is the published effort, which another node
+    /// may have asked for.
     pub(super) fn update(&mut self, suggested: u32, load: QueueLoad, now: Instant) -> u32 {
         let needed = needed(suggested, load);
         if needed > self.own
@@ -135,8 +137,9 @@ fn needed(suggested: u32, load: QueueLoad) -> u32 {
     let needed = match load.outbid_paid.filter(|outbid| *outbid >= suggested && is_overbought) {
         _ if load.outbid.is_none() => return 0,
         Some(outbid) => {
-            // A flood has to fill no burst. It has to fill a fifth of the rate also while guards
-            // ration circuits, or a little work would bring the highest effort.
+            // The divisor is at most the rate, so a flood need not fill the burst too. It is at
+            // least a fifth of the rate: otherwise, while guards throttle circuits, a little work
+            // would drive the effort to its maximum.
             let price = load.paid / load.served.clamp(load.allowed / 5, load.allowed).max(1);
             u32::try_from(price + price / 2).unwrap_or(u32::MAX).max(above(outbid))
         }
@@ -153,8 +156,8 @@ mod tests {
     use crate::intro::pow::queue::{Priority, SharedEffortQueue};
     use crate::limits::{POW_EFFORT_MAX, POW_EFFORT_MIN, POW_UPDATE_SECONDS};
 
-    /// Returns the effort in each of so many seconds, at a queue of 20 a second. `flood` says, by
-    /// second and suggested effort, how many clients come and with which effort.
+    /// Returns the effort in each of `seconds` seconds, at a queue rate of 20 a second. `flood`
+    /// maps the second and the suggested effort to the number of new clients and their effort.
     fn efforts(seconds: u64, flood: impl Fn(u64, u32) -> (u32, u32)) -> Vec<u32> {
         let start = Instant::now();
         let queue = SharedEffortQueue::new(20, 20, start);

@@ -1,5 +1,5 @@
-//! Applies the decisions on a flood to a service: its effort, its automatic rate, and the renewal
-//! of its points. On the control core.
+//! Reacts to a flood: updates a service's effort and automatic queue rate, and renews its
+//! introduction points. Runs on the control core.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -13,18 +13,18 @@ use crate::config::ServiceSettings;
 use crate::limits::POW_UPDATE_SECONDS;
 use crate::table::InstanceTable;
 
-/// The state of these decisions.
+/// The state that the reactions to a flood keep between two updates.
 pub(super) struct FloodControl {
     effort: EffortControl,
     renewal: PointRenewal,
     updated_at: Instant,
-    /// The cores' totals of completed and of lost rendezvous at that time.
+    /// The cores' totals of completed and of lost rendezvous at `updated_at`.
     completed_total: u64,
     lost_total: u64,
 }
 
 impl FloodControl {
-    /// Goes on from the effort of an earlier form or process.
+    /// Resumes from the effort that was stored before a reload or a restart.
     pub(super) fn resume(pow: &PowDefence, stored: StoredEffort, now: Instant) -> FloodControl {
         pow.own_effort.store(stored.effort, Relaxed);
         FloodControl {
@@ -36,9 +36,9 @@ impl FloodControl {
         }
     }
 
-    /// Returns the state for the next form or process.
+    /// Returns the state to store for a reload or a restart.
     pub(super) fn to_stored(&self, pow: &PowDefence, now_seconds: u64) -> StoredEffort {
-        // Until superseded points have closed, their descriptors are of use.
+        // Until the superseded points have closed, clients can use older descriptors.
         let is_renewing = pow.is_renewing_points(self.updated_at);
         let held_effort_min = if is_renewing { 0 } else { self.renewal.held_effort_min };
         match pow.own_effort() {
@@ -47,7 +47,8 @@ impl FloodControl {
         }
     }
 
-    /// Close superseded points if HSDirs have their successors, and decide anew if that is due.
+    /// Closes superseded points once HSDirs have their successors. If an update is due, also
+    /// updates the rate and the effort, and decides whether to renew the points.
     pub(super) fn poll(
         &mut self,
         settings: &ServiceSettings,
@@ -108,7 +109,7 @@ impl FloodControl {
                 counters.rendezvous_braked_total() + counters.rendezvous_given_up_total();
             totals.building += counters.rendezvous_building();
         }
-        // An instance that ends takes its counts along.
+        // A total falls when an instance ends, hence the saturating subtraction.
         let growth =
             |last: &mut u64, total: u64| total.saturating_sub(std::mem::replace(last, total));
         let completions = Completions {

@@ -1,12 +1,12 @@
 //! The nonces of one seed whose solutions were accepted, in memory and in a file.
 //!
-//! The first nonces are kept exactly, and more in a Bloom filter of fixed size. Neither forgets, so
-//! a replay never gets a place in the queue. The filter takes a few new nonces for spent ones,
-//! whose clients try again with another.
+//! The first nonces are kept in a set; when that is full, they move to a Bloom filter of fixed
+//! size. Neither forgets a nonce, so a replay never gets a place in the queue. The filter has a few
+//! false positives, whose clients retry with another nonce.
 //!
-//! The file is a row of records of 8 bytes, big-endian: 60 bits of the nonce, and the binary
-//! logarithm of the effort. Each process of the service appends to it and reads what the others
-//! have appended.
+//! The file is a sequence of big-endian records of 8 bytes: 60 bits of the nonce, and the binary
+//! logarithm of the effort. Each process of the service appends to the file and reads the records
+//! of the other processes.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher as _, RandomState};
@@ -21,14 +21,14 @@ use crate::limits::{POW_NONCE_FILTER_WORDS, POW_NONCES_EXACT_MAX};
 
 const RECORD_BYTES: usize = 8;
 
-/// Bytes that are read, and taken in under the lock, at a time.
+/// Bytes that are read from the file, and inserted under the lock, at a time.
 const CHUNK_BYTES: usize = 1024 * RECORD_BYTES;
 
 /// Bits that a nonce sets in its word of the filter.
 const FILTER_BITS: u32 = 6;
 
-/// The part of a solution that is remembered. Clients draw nonces at random, so a client that makes
-/// two keys equal refuses only its own solution.
+/// The part of a solution that is remembered. Honest clients draw nonces at random, so a client
+/// that crafts two equal keys gets only its own solution refused.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct NonceKey(u64);
 
@@ -41,8 +41,8 @@ impl NonceKey {
     }
 }
 
-/// The nonces of a seed. Both forms hash with std's random key, so an attacker cannot choose
-/// buckets or bits.
+/// The spent nonces of a seed. The set and the filter hash with std's random key, so an attacker
+/// cannot choose buckets or bits.
 #[derive(Default)]
 pub(super) struct SpentNonces {
     /// Empty once there is a filter.
@@ -58,7 +58,7 @@ struct NonceFilter {
 }
 
 impl SpentNonces {
-    /// Remember the nonce of a right solution, for the file too; returns whether it is new.
+    /// Records the nonce of a valid solution and queues it for the file. Returns whether it is new.
     pub(super) fn spend(&mut self, key: NonceKey) -> bool {
         let is_new = self.remember(key);
         if is_new {
@@ -94,23 +94,23 @@ impl NonceFilter {
     }
 }
 
-/// The file of one seed. It is made with the first nonce.
+/// The nonce file of one seed. It is created when the first nonce is written.
 pub(super) struct NonceFile {
     pub(super) path: PathBuf,
     read_bytes: u64,
 }
 
 impl NonceFile {
-    /// The file at this path, of which nothing was read.
+    /// Creates a handle on the file at `path`, without reading the file.
     pub(super) fn new(path: PathBuf) -> NonceFile {
         NonceFile { path, read_bytes: 0 }
     }
 
-    /// Append the seed's new nonces, and take in those that other processes have appended. The file
-    /// is not synced: it outlasts the process, and a loss of power may cost its end.
+    /// Appends the seed's new nonces, and reads the nonces that other processes have appended. The
+    /// file is not synced: it survives the process, but a power loss may truncate it.
     ///
     /// # Errors
-    /// What the system said; the new nonces are in memory only.
+    /// The I/O error. After a failed write, the new nonces are in memory only.
     pub(super) fn exchange(&mut self, seed: &LiveSeed) -> io::Result<()> {
         let new = std::mem::take(&mut seed.nonces().unwritten);
         let written = if new.is_empty() { Ok(()) } else { self.append(&new) };
@@ -120,7 +120,7 @@ impl NonceFile {
     fn append(&self, records: &[u8]) -> io::Result<()> {
         let mut file = no_follow::options().append(true).create(true).open(&self.path)?;
         let length = file.metadata()?.len();
-        // A part of a record would shift all that follow.
+        // A partial record would misalign all later records.
         let torn = length % RECORD_BYTES as u64;
         if torn > 0 {
             file.set_len(length - torn)?;
@@ -128,7 +128,7 @@ impl NonceFile {
         file.write_all(records)
     }
 
-    /// Take in the records that were not read yet.
+    /// Adds the unread records of the file to the seed's nonces.
     fn read(&mut self, seed: &LiveSeed) -> io::Result<()> {
         let file = match no_follow::options().read(true).open(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),

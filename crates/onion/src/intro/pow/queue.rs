@@ -1,12 +1,12 @@
 //! The queue of decrypted introductions. Takes the time as an argument, so that a test can drive
 //! it.
 //!
-//! The highest [`Priority`] leaves first, at a bounded rate. Of equal ones the oldest leaves, or
-//! the newest if the oldest has waited so long that its client is about to give up. *Unpaid*
-//! clients, whose solution is missing or below the suggested effort, have a rate of their own,
-//! which a flood lowers.
+//! Clients leave at a bounded rate, the highest [`Priority`] first. Among equal priorities the
+//! oldest client leaves first, or the newest if the oldest has waited so long that it is about to
+//! give up. *Unpaid* clients, whose solution is missing or below the suggested effort, have a
+//! separate rate, which is lowered during a flood.
 //!
-//! A full queue publishes its lowest priority in an atomic, by which cores refuse a flood without
+//! A full queue publishes its lowest priority in an atomic, so cores refuse a flood without taking
 //! the lock.
 
 use std::collections::BTreeMap;
@@ -22,13 +22,13 @@ use crate::limits::{
     POW_QUEUE_MIN, POW_UNPAID_RATE_DIVISOR, POW_WAIT_MS_MAX,
 };
 
-/// A client's place in the order: each solution that is verified on arrival is ahead of each claim
-/// that is verified at its turn, so a forgery evicts no client that has paid.
+/// A client's rank in the queue. Solutions that are verified on arrival rank above all claims that
+/// are verified only on leaving, so a forged claim never evicts a client that has paid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Priority(u32);
 
 impl Priority {
-    /// Without a solution.
+    /// The priority of a client without a solution.
     #[cfg(test)]
     pub(super) const NONE: Priority = Priority(0);
     const PAID: u32 = 1 << 16;
@@ -55,21 +55,21 @@ const _: () = assert!(POW_EFFORT_MAX < Priority::PAID);
 /// An [`EffortQueue`] for all cores.
 pub(super) struct SharedEffortQueue<T> {
     queue: Mutex<EffortQueue<T>>,
-    /// The lowest priority that gets a place. Written under the lock.
+    /// The lowest priority that the queue admits. Written under the lock.
     admitted: AtomicU32,
-    /// Clients that were refused by that value.
+    /// Clients that were refused because their priority was below `admitted`.
     refused_total: AtomicU64,
 }
 
 impl<T> SharedEffortQueue<T> {
-    /// An empty queue that `rate` clients leave in a second, and `burst` at once.
+    /// Creates an empty queue that releases `rate` clients a second, and up to `burst` at once.
     pub(super) fn new(rate: u32, burst: u32, now: Instant) -> SharedEffortQueue<T> {
         let queue = Mutex::new(EffortQueue::new(rate, burst, now));
         SharedEffortQueue { queue, admitted: AtomicU32::new(0), refused_total: AtomicU64::new(0) }
     }
 
-    /// Whether the queue is full of clients with this priority or more. Takes no lock, and counts
-    /// so many `clients` as refused.
+    /// Whether the queue is full of clients with this priority or more. If so, adds `clients` to
+    /// the count of refused clients. Takes no lock.
     pub(super) fn refuses(&self, priority: Priority, clients: u64) -> bool {
         let refuses = priority.0 < self.admitted.load(Relaxed);
         if refuses {
@@ -90,11 +90,11 @@ impl<T> SharedEffortQueue<T> {
 
 /// Clients by priority.
 pub(super) struct EffortQueue<T> {
-    /// The clients with their arrivals, by priority and serial number.
+    /// The clients with their arrival times, by priority and serial number.
     by_priority: BTreeMap<(Priority, u64), (T, Instant)>,
-    /// Their priorities by arrival and serial number.
+    /// The clients' priorities, by arrival time and serial number.
     by_age: BTreeMap<(Instant, u64), Priority>,
-    /// Also the number of clients that were queued.
+    /// The last serial number, which is also the number of clients queued so far.
     serial: u64,
     rate: u32,
     burst: u32,
@@ -102,13 +102,13 @@ pub(super) struct EffortQueue<T> {
     /// The rate of unpaid clients without a flood: the rate with which the queue began.
     unpaid_rate: u32,
     unpaid_turns: TokenBucket,
-    /// Whether descriptors named an effort at the last [`Self::take_load`].
+    /// Whether descriptors suggested an effort above 0 at the last [`Self::take_load`].
     asks_for_work: bool,
     /// The load since [`Self::take_load`].
     load: QueueLoad,
-    /// The time of that call, and the clients that had come until then.
+    /// The time of the last [`Self::take_load`], and the number of arrivals until then.
     load_since: (Instant, u64),
-    /// A copy of the [`SharedEffortQueue`]'s count.
+    /// A copy of `refused_total` of the [`SharedEffortQueue`].
     refused_total: u64,
     evicted_total: u64,
     /// Clients that were dropped because they had waited too long.
@@ -150,7 +150,7 @@ impl<T> EffortQueue<T> {
             self.by_age.remove(&(arrived, serial));
             self.evicted_total += 1;
         }
-        // A flood that returns shall not get the whole rate until the next update.
+        // Throttle at once, or a returning flood would get the whole rate until the next update.
         if self.waiting() == self.capacity() {
             self.limit_unpaid(true, arrived);
         }
@@ -175,7 +175,7 @@ impl<T> EffortQueue<T> {
         Some((client, priority))
     }
 
-    /// Record the effort that an unpaid client has proved at its turn.
+    /// Records the effort that an unpaid client proved when it left the queue.
     pub(super) fn note_unpaid(&mut self, effort: u32) {
         let lowest = &mut self.load.unpaid_effort_min;
         *lowest = Some(lowest.map_or(effort, |lowest| lowest.min(effort)));
@@ -195,8 +195,8 @@ impl<T> EffortQueue<T> {
         Some(if highest.is_paid() { turn } else { turn.max(self.unpaid_turns.next_turn(now)) })
     }
 
-    /// Returns the load since the last call, and sets the rate of unpaid clients by that load.
-    /// Descriptors name the effort `suggested`.
+    /// Returns the load since the last call, and sets the rate of unpaid clients from that load.
+    /// `suggested` is the published effort.
     pub(super) fn take_load(&mut self, suggested: u32, now: Instant) -> QueueLoad {
         let arrivals = self.serial + self.refused_total;
         let (since, earlier) = std::mem::replace(&mut self.load_since, (now, arrivals));
@@ -219,7 +219,7 @@ impl<T> EffortQueue<T> {
         self.rate
     }
 
-    /// Change the rate of all clients together. That of unpaid clients stays.
+    /// Changes the overall rate. The rate of unpaid clients stays as it is.
     pub(super) fn set_rate(&mut self, rate: u32, now: Instant) {
         self.rate = rate;
         self.turns.set(rate, self.burst, now);
@@ -234,7 +234,7 @@ impl<T> EffortQueue<T> {
         self.refused_total + self.evicted_total
     }
 
-    /// Set the rate of unpaid clients. While a puzzle is published they have no burst to speak of.
+    /// Sets the rate of unpaid clients. While an effort is suggested, their burst is small.
     fn limit_unpaid(&mut self, is_flooded: bool, now: Instant) {
         let share = self.unpaid_rate.div_ceil(POW_UNPAID_RATE_DIVISOR);
         match (self.asks_for_work, is_flooded) {
@@ -244,7 +244,8 @@ impl<T> EffortQueue<T> {
         }
     }
 
-    /// As many clients as get a turn before they expire: more would only pass through the lock.
+    /// Returns how many clients can leave before they expire. A longer queue would only add work
+    /// under the lock.
     fn capacity(&self) -> usize {
         let turns = u64::from(self.rate) * POW_WAIT_MS_MAX / 1000;
         usize::try_from(turns).unwrap_or(usize::MAX).clamp(POW_QUEUE_MIN, POW_QUEUE_MAX)

@@ -1,15 +1,15 @@
-//! The rate at which clients leave the queue: its token bucket, and the value of `"auto"`. Takes
-//! the time as an argument, so that a test can drive it.
+//! The rate at which clients leave the queue: its token bucket, and the computation of
+//! `queue_rate = "auto"`. Takes the time as an argument, so that a test can drive it.
 
 use std::time::{Duration, Instant};
 
 use crate::limits::{POW_AUTO_BUILD_SECONDS_MAX, POW_AUTO_RATE_MAX, POW_AUTO_RATE_MIN};
 
-/// So many turns a second, and a burst of them after a quiet time.
+/// Allows a fixed number of turns (tokens) a second, and a burst after an idle time.
 pub(super) struct TokenBucket {
-    /// The time that one turn takes of the rate.
+    /// The time between two turns at the steady rate.
     interval: Duration,
-    /// How far `used_until` may be ahead: the burst.
+    /// How far `used_until` may be ahead of the current time, which sets the burst.
     tolerance: Duration,
     /// The turns so far have used the rate up to this time.
     used_until: Instant,
@@ -21,7 +21,7 @@ impl TokenBucket {
         TokenBucket { interval, tolerance: interval * burst.saturating_sub(1), used_until: now }
     }
 
-    /// Change rate and burst. The turns that are left stay, as far as the new burst holds them.
+    /// Changes rate and burst. Unused turns are kept, up to the new burst.
     pub(super) fn set(&mut self, rate: u32, burst: u32, now: Instant) {
         let mut new = TokenBucket::new(rate, burst, now);
         if (new.interval, new.tolerance) != (self.interval, self.tolerance) {
@@ -43,7 +43,7 @@ impl TokenBucket {
     }
 }
 
-/// The rendezvous of all cores between two updates.
+/// The rendezvous counts of all cores between two updates.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Completions {
     pub(super) lasted: Duration,
@@ -51,9 +51,9 @@ pub(super) struct Completions {
     pub(super) begun: u64,
     /// Clients whose circuit was built.
     pub(super) completed: u64,
-    /// Clients that got no turn at a guard, or lost their slot on a core.
+    /// Clients that a guard's rate limit refused, or that lost their build slot on a core.
     pub(super) lost: u64,
-    /// Circuits that are being built at the end.
+    /// Circuits that are still being built at the second update.
     pub(super) building: u64,
 }
 

@@ -1,12 +1,13 @@
-//! When a flood makes the service renew its introduction points.
+//! Decides when a flood makes the service renew its introduction points.
 //!
-//! C tor's client keeps the effort of the descriptor that it holds, and fetches another only when
-//! all points of that one have closed. So when an effort that descriptors have named no longer gets
-//! a client in, the points get successors with new keys at the same relays. The old points close
-//! when HSDirs have those.
+//! C tor's client uses the effort in its cached descriptor, and fetches a new descriptor only when
+//! all points of the cached one have closed. So when a previously published effort is no longer
+//! enough to be served, the points get successors with new keys at the same relays. The old points
+//! close once HSDirs have the successors.
 //!
-//! One flood causes one decision. Where Hydra has just replaced an instance, the other points stay
-//! unless the flood outlasts that; and Hydra swaps nothing during a renewal.
+//! A flood triggers either a renewal or a Hydra swap, not both at once. After Hydra has replaced an
+//! instance, the other points are renewed only if the flood continues. During a renewal Hydra swaps
+//! nothing.
 
 use std::time::{Duration, Instant};
 
@@ -17,15 +18,15 @@ use crate::limits::{POW_AFTER_SWAP_SECONDS, POW_RENEWAL_SECONDS_MIN};
 pub(super) struct FloodSigns {
     /// The effort that descriptors suggest from now on.
     pub(super) suggested: u32,
-    /// The highest effort with which a client waits long in this process.
+    /// The highest effort of a client that is stuck in this process's queue.
     pub(super) outbid: Option<u32>,
-    /// Whether HSDirs take descriptors, and the last renewal is over.
+    /// Whether HSDirs accept descriptors, and the last renewal is over.
     pub(super) can_renew: bool,
     /// When an instance was last replaced by a standby.
     pub(super) swapped_at: Option<Instant>,
 }
 
-/// The efforts that clients may hold, and the time of the last renewal.
+/// The lowest effort that cached descriptors may suggest, and the time of the last renewal.
 #[derive(Debug)]
 pub(super) struct PointRenewal {
     /// The lowest effort that was suggested together with the present points.

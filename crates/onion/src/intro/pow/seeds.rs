@@ -1,9 +1,9 @@
-//! Which seed a time period has at which time.
+//! Derives a time period's proof-of-work seed from the current time.
 //!
 //! Time is cut into slots of [`POW_SEED_SECONDS`], and a slot's seed is a digest of its number and
 //! a secret in the period's credentials. So every core, every node and every later process has the
-//! same seeds without a message or a file, and no client can compute one ahead. The slots of each
-//! period begin at a secret offset: the uploads of two periods do not coincide.
+//! same seeds without a message or a file, and no client can compute a seed in advance. The slots
+//! of each period begin at a secret offset, so the uploads of two periods do not coincide.
 //!
 //! Solutions are accepted for the current slot and the one before, as in C tor, and for the next
 //! one, which a node whose clock is ahead may have published.
@@ -27,7 +27,7 @@ impl Puzzle {
         Some(slot.puzzle(effort.min(POW_EFFORT_MAX)))
     }
 
-    /// How long it takes until the next slot's seed is due.
+    /// Returns the time until the next slot's seed is due.
     pub(crate) fn slot_left(&self, now_seconds: u64) -> Duration {
         let ends_seconds = self.expires_seconds - POW_SEED_OVERLAP_SECONDS;
         Duration::from_secs(ends_seconds.saturating_sub(now_seconds))
@@ -42,7 +42,7 @@ pub(super) struct SlotSeed {
 }
 
 impl SlotSeed {
-    /// The seeds of the slot before the one of this time, of that slot, and of the next.
+    /// Returns the seeds of the previous, the current and the next slot.
     pub(super) fn around(credentials: &PeriodCredentials, now_seconds: u64) -> [SlotSeed; 3] {
         let [a, b, c, d, ..] = credentials.pow_seed(u64::MAX);
         let offset = u64::from(u32::from_be_bytes([a, b, c, d])) % POW_SEED_SECONDS;
@@ -62,7 +62,7 @@ impl SlotSeed {
         Puzzle { seed: self.seed, expires_seconds, effort }
     }
 
-    /// The bytes by which a solution names the seed.
+    /// Returns the seed's first four bytes, by which a solution identifies the seed.
     pub(super) fn head(&self) -> [u8; 4] {
         let [a, b, c, d, ..] = self.seed;
         [a, b, c, d]
@@ -71,16 +71,16 @@ impl SlotSeed {
 
 /// A seed for which solutions are accepted.
 pub(super) struct LiveSeed {
-    /// The bytes by which a solution names it.
+    /// The seed's first four bytes, by which a solution identifies the seed.
     pub(super) head: [u8; 4],
-    /// Until when it is accepted, in seconds since the epoch.
+    /// Until when solutions are accepted, in seconds since the epoch.
     pub(super) until_seconds: u64,
     pub(super) verifier: SeedVerifier,
     nonces: Mutex<SpentNonces>,
 }
 
 impl LiveSeed {
-    /// A seed of the period with this blinded key, without a nonce.
+    /// Creates a seed of the period with this blinded key. No nonce is spent yet.
     pub(super) fn new(blinded: HsBlindId, slot: &SlotSeed) -> LiveSeed {
         LiveSeed {
             head: slot.head(),

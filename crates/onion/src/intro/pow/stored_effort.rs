@@ -1,4 +1,4 @@
-//! The effort of a service in a file, from which the next form or process begins.
+//! Stores the effort of a service in a file, so that it survives a reload or a restart.
 
 use std::io;
 use std::path::Path;
@@ -14,21 +14,21 @@ const FILE_NAME: &str = "effort.json";
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredEffort {
     pub(super) effort: u32,
-    /// The lowest effort that a client may hold for the present points.
+    /// The lowest effort that a cached descriptor with the current points may suggest.
     pub(super) held_effort_min: u32,
     /// The time of writing, in minutes since the epoch.
     pub(super) minute: u64,
 }
 
 impl StoredEffort {
-    /// Reads the file in `directory`. Effort 0 stands for a missing, damaged or old one.
+    /// Reads the file in `directory`. Returns effort 0 if the file is missing, damaged or too old.
     pub(super) fn read(directory: &Path, now_seconds: u64) -> StoredEffort {
         let text = file_version::read(&directory.join(FILE_NAME)).unwrap_or_default();
-        let holds = |stored: &StoredEffort| {
+        let is_valid = |stored: &StoredEffort| {
             stored.effort <= POW_EFFORT_MAX
                 && stored.minute.abs_diff(now_seconds / 60) <= POW_STORED_SECONDS_MAX / 60
         };
-        serde_json::from_slice(&text).ok().filter(holds).unwrap_or_default()
+        serde_json::from_slice(&text).ok().filter(is_valid).unwrap_or_default()
     }
 
     /// Writes the file, or removes it for effort 0.

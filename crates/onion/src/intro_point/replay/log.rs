@@ -1,8 +1,10 @@
-//! The replay log of one point: the tags of its messages, after the record in its file.
+//! The replay log of one introduction point: the tags of its messages, which follow the point's
+//! record in the point's file.
 //!
 //! A data core appends a tag before the rendezvous begins, without fsync. The two processes of an
-//! upgrade append to one file, and the kernel orders their appends. Each then reads what lies
-//! between its last tag and the new one, so only the first to append a tag serves the message.
+//! upgrade append to one file, and the kernel orders their appends. After an append, each process
+//! reads the tags between its previous tag and its new tag, so only the first process to append a
+//! tag serves the message.
 
 use std::collections::HashSet;
 use std::fs::File;
@@ -20,10 +22,10 @@ const TAG_BYTES: usize = 16;
 /// A longer log is damaged. Both processes of an upgrade may have appended each tag.
 const LOG_BYTES_MAX: u64 = (2 * INTRODUCTIONS_SEEN_MAX * TAG_BYTES) as u64;
 
-// No tag spans two pages, so no reader sees a part of one.
+// No tag spans two pages, so a reader never sees a partial tag.
 const _: () = assert!(ENCRYPTED_BYTES.is_multiple_of(TAG_BYTES));
 
-/// Names a message: 12 bytes of a digest, and 4 that show damage.
+/// Identifies a message: 12 bytes of a digest, and a checksum of 4 bytes.
 pub(super) type MessageTag = [u8; TAG_BYTES];
 
 /// Returns the tag that begins with the first 12 bytes of `digest`.
@@ -50,7 +52,7 @@ impl ReplayLog {
         ReplayLog { file, known_bytes: ENCRYPTED_BYTES as u64, is_owner: Arc::clone(is_owner) }
     }
 
-    /// Append `new`, and add the tags to `seen` that another process has appended before them.
+    /// Appends `new`. Tags that another process has appended in the meantime are added to `seen`.
     pub(super) fn append(
         &mut self,
         new: &[MessageTag],
@@ -63,15 +65,16 @@ impl ReplayLog {
         Ok(())
     }
 
-    /// Add the tags to `seen` that were not read yet.
+    /// Adds the unread tags of the file to `seen`.
     pub(super) fn read(&mut self, seen: &mut HashSet<MessageTag>) -> io::Result<()> {
         self.read_up_to(self.file.metadata()?.len(), seen)
     }
 
-    /// Empty the file, so that no other process uses the point with a log that lacks a tag. Returns
-    /// whether that was done; only the holder of the state directory may.
+    /// Empties the file, so that no other process uses the point with a log that lacks a tag.
+    /// Returns whether the file was emptied; only the process that holds the state directory may do
+    /// so.
     pub(super) fn invalidate(mut self, seen: &mut HashSet<MessageTag>) -> bool {
-        // A damaged log has nothing to add.
+        // The error is ignored: a damaged log has no tags to add.
         let _ = self.read(seen);
         self.is_owner.load(Ordering::Relaxed) && self.file.set_len(0).is_ok()
     }

@@ -1,4 +1,4 @@
-//! A form's claim on one point of the store.
+//! A claim on one point of the store by a form (the service under one configuration).
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use super::known_point::KnownPoint;
 use super::mutex::lock;
 use super::{FormPhase, FormPoints};
 
-/// A form keeps a point. Dropping the claim leaves an inheritable point in the store.
+/// Marks a point as used by a form. Dropping the claim leaves an inheritable point in the store.
 pub(crate) struct PointClaim {
     form: FormPoints,
     point: Arc<KnownPoint>,
@@ -19,13 +19,14 @@ impl PointClaim {
         PointClaim { form: form.clone(), point: Arc::clone(point) }
     }
 
-    /// Take the point out of its slot for good, and let it linger at `instance`.
+    /// Takes the point out of its slot permanently. The point keeps answering at `instance` for a
+    /// while, for clients with older descriptors.
     pub(crate) fn linger_at(&self, instance: u16) {
         self.point.linger(instance);
         self.form.note_change();
     }
 
-    /// End the point, unless another form or process decides on it.
+    /// Ends the point, if this form is the active one.
     pub(crate) fn end(&self) {
         if self.form.phase() == FormPhase::Active {
             self.state().has_ended = true;
@@ -48,7 +49,7 @@ impl Drop for PointClaim {
         match self.keys.is_published() {
             // The writer removes the point when it has erased the file.
             true => self.form.note_change(),
-            false => lock(&self.form.store.points).retain(|other| !Arc::ptr_eq(other, &self.point)),
+            false => lock(&self.form.store.points).retain(|known| !Arc::ptr_eq(known, &self.point)),
         }
     }
 }

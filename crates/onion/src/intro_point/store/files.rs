@@ -7,9 +7,10 @@
 //! ```
 //!
 //! A record decrypts only in the inode that it was written to, so a copy or a restored backup has
-//! no points. It holds only in the boot that wrote it, unless `synced` names that boot: after a
-//! loss of power a log may lack its end, and an erased file may be back. Each process that has a
-//! point holds a shared lock on its file, which tells the next process that there was no gap.
+//! no points. A record is valid only during the boot that wrote it, unless `synced` contains that
+//! boot's ID: after a power loss a log may be truncated, and an erased file may reappear. Each
+//! process that uses a point holds a shared lock on the point's file; the lock shows the next
+//! process that the point was never down.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{DirBuilder, File, Metadata, TryLockError};
@@ -37,19 +38,20 @@ const SYNCED: &str = "synced";
 const CACHE_TAG: &str = "CACHEDIR.TAG";
 const CACHE_TAG_TEXT: &[u8] = b"Signature: 8a477f597d28d172789f06886806bc55\n";
 
-/// The directory of one address, and what this process has written there.
+/// The directory of one address, and the records that this process has written there.
 pub(crate) struct PointFiles {
     directory: PathBuf,
-    /// The start of the files' names. Points of the other mode are erased without a key.
+    /// The prefix of the file names, for single onion or anonymous mode. It lets files of the other
+    /// mode be erased without a key.
     mode: &'static str,
     pub(super) boot: [u8; 32],
     pub(super) is_owner: Arc<AtomicBool>,
-    /// Whether the files were read since this process took the state directory. Locked keys delay
-    /// that.
+    /// Whether the files were read since this process took the state directory. They cannot be read
+    /// while the keys are locked.
     pub(super) is_read: bool,
     /// The digest of the clients for which this process has last written the records.
     pub(super) clients: Option<[u8; 32]>,
-    /// The files of known points, each with the record that this process has written, if it has.
+    /// The files of known points, each with the content of its record if this process wrote it.
     pub(super) written: BTreeMap<PathBuf, Option<(PointPlace, RecordTerms)>>,
 }
 
@@ -93,8 +95,8 @@ impl PointFiles {
         self.directory.join(format!("{}{}", self.mode, point.keys.file_name()))
     }
 
-    /// Returns the points that hold for these `clients`, each with its unread log, and the number
-    /// of files that give no point. Writes nothing.
+    /// Returns the points whose records are valid for the digest `clients`, each with its unread
+    /// log, and the number of unusable files. Writes nothing.
     pub(super) fn read(
         &self,
         keys: &ServiceKeys,
@@ -110,8 +112,8 @@ impl PointFiles {
             let is_held = matches!(file.try_lock(), Err(TryLockError::WouldBlock));
             point.state().is_of_old_process = is_held;
             let is_whole = is_held || terms.boot == self.boot || terms.boot[..] == synced;
-            let holds = is_whole && terms.clients == clients && *path == self.path_of(&point);
-            holds.then(|| (point, self.log_in(file)))
+            let is_valid = is_whole && terms.clients == clients && *path == self.path_of(&point);
+            is_valid.then(|| (point, self.log_in(file)))
         };
         let mut paths = self.list().unwrap_or_default();
         paths.retain(|path| !path.ends_with(SYNCED));
@@ -133,7 +135,7 @@ impl PointFiles {
     pub(super) fn erase_but(&mut self, points: &[Arc<KnownPoint>]) -> io::Result<()> {
         let logged = points.iter().filter(|point| point.keys.seen.has_log());
         let kept: BTreeSet<PathBuf> = logged.map(|point| self.path_of(point)).collect();
-        // Before the listing, which needs a file descriptor.
+        // Erase known files first: the listing needs a file descriptor, and may fail.
         erase_each(self.written.keys().filter(|path| !kept.contains(*path)))?;
         let mut paths = BTreeSet::from_iter(self.list()?);
         self.written.retain(|path, _| paths.contains(path));
@@ -183,7 +185,7 @@ impl PointFiles {
         Ok(())
     }
 
-    /// Sync the files of `points`, which accept nothing from now on, and write `synced`.
+    /// Closes and syncs the logs of `points`, which then accept nothing, and writes `synced`.
     pub(super) fn close(&self, points: &[Arc<KnownPoint>]) -> io::Result<()> {
         if self.written.is_empty() {
             return Ok(());
@@ -195,12 +197,12 @@ impl PointFiles {
             }
         }
         let path = self.directory.join(SYNCED);
-        // First the removals.
+        // Make the removals durable before `synced` is written.
         whole_file::sync_name(&path)?;
         whole_file::replace(&path, &self.boot)
     }
 
-    /// Make a point's file, with its log and without a record: a crash leaves no valid part.
+    /// Creates a point's file with its log and a zeroed record, so a crash leaves an invalid file.
     fn create(&self, path: &Path, point: &KnownPoint) -> io::Result<()> {
         DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
         let tag = self.directory.with_file_name(CACHE_TAG);
@@ -213,12 +215,13 @@ impl PointFiles {
     }
 
     fn log_in(&self, file: File) -> ReplayLog {
-        // Without the lock, the next process assumes a gap.
+        // If locking fails, the next process only assumes that the point was down.
         let _ = file.try_lock_shared();
         ReplayLog::new(file, &self.is_owner)
     }
 
-    /// Returns what a copy of the file does not share with it, even as a hard link.
+    /// Returns the encryption context of a record: the mode, and the inode numbers and birth times
+    /// of the directory and the file. A copy has another context, even if made of hard links.
     fn context(&self, file: &File) -> io::Result<Vec<u8>> {
         let identity = |inode: Metadata| {
             let born = inode.created().ok();
@@ -242,7 +245,7 @@ fn short_digest(bytes: &[u8]) -> String {
     Sha3_256::digest(bytes)[..8].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Returns the entries of a directory; none for a link, or a missing directory.
+/// Returns the entries of a directory; none if it is a symbolic link or is missing.
 fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
     if directory.is_symlink() || !directory.is_dir() {
         return Ok(Vec::new());
@@ -250,14 +253,14 @@ fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
     std::fs::read_dir(directory)?.map(|entry| Ok(entry?.path())).collect()
 }
 
-/// Erase all of `paths`, also after a failure.
+/// Erases all of `paths`, continuing after a failure. Returns the first error.
 fn erase_each<'a>(paths: impl IntoIterator<Item = &'a PathBuf>) -> io::Result<()> {
     let results: Vec<_> = paths.into_iter().map(|path| erase(path)).collect();
     results.into_iter().collect()
 }
 
-/// Overwrite a record and remove its file, or do so in a directory. The log stays whole for a
-/// process that has it open.
+/// Overwrites a file's record and removes the file; a directory is erased recursively. The log
+/// stays intact for a process that has the file open.
 fn erase(path: &Path) -> io::Result<()> {
     let inode = match path.symlink_metadata() {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -267,7 +270,8 @@ fn erase(path: &Path) -> io::Result<()> {
         return erase_each(&list(path)?).and_then(|()| std::fs::remove_dir(path));
     }
     if inode.is_file() && inode.nlink() == 1 && inode.len() >= ENCRYPTED_BYTES as u64 {
-        // The removal needs no descriptor and no room on the disk, and is enough to end the point.
+        // The overwrite may fail. The removal needs no file descriptor and no disk space, and is
+        // enough to end the point.
         let file = no_follow::options().write(true).open(path);
         let _ = file.and_then(|file| file.write_all_at(&[0; ENCRYPTED_BYTES], 0));
     }

@@ -13,11 +13,11 @@ use crate::limits;
 
 const LINGER: Duration = Duration::from_secs(limits::POINT_LINGER_SECONDS);
 
-/// Which instance keeps a point, and for how long.
+/// The instance and slot of a point, and how long the point stays there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PointPlace {
     pub(crate) instance: u16,
-    /// `None` for a point that lingers.
+    /// `None` for a lingering point, which only answers clients with older descriptors.
     pub(crate) slot: Option<u8>,
     /// When the point leaves its slot, or stops lingering.
     pub(crate) ends: Instant,
@@ -32,20 +32,20 @@ pub(crate) struct KnownPoint {
 
 pub(super) struct KnownPointState {
     pub(super) place: PointPlace,
-    /// Whether the point is never established again.
+    /// Whether the point must never be established again.
     pub(super) has_ended: bool,
     /// Whether Hydra has replaced the point's instance, and is about to close the point.
     pub(super) is_replaced: bool,
-    /// Whether a flood has the point make room for new keys at the same relay.
+    /// Whether a flood has caused the point's replacement by one with new keys at the same relay.
     pub(super) is_superseded: bool,
-    /// Whether another process had the point when its file was read.
+    /// Whether another process was using the point when its file was read.
     pub(super) is_of_old_process: bool,
-    /// The forms that have a claim.
+    /// The numbers of the forms (configurations of the service) that have claimed the point.
     pub(super) claims: Vec<u64>,
     circuit: Option<CircuitOnCore>,
 }
 
-/// A point's last circuit. Only its core may upgrade the reference.
+/// A point's most recent circuit. Only the circuit's core may upgrade the weak reference.
 struct CircuitOnCore {
     core: u16,
     established: Weak<EstablishedPoint>,
@@ -74,13 +74,13 @@ impl KnownPoint {
         self.state().is_superseded
     }
 
-    /// Whether the point may be established in this slot, or with `None` to linger.
+    /// Whether the point may be established in `slot`; `None` stands for a lingering point.
     pub(crate) fn is_wanted_in(&self, slot: Option<u8>) -> bool {
         let state = self.state();
         !state.has_ended && !state.is_replaced && state.place.slot == slot
     }
 
-    /// Record the point's circuit, on that circuit's `core`.
+    /// Records the point's circuit. Call it on `core`, which runs the circuit.
     pub(crate) fn set_established(&self, core: u16, established: &Arc<EstablishedPoint>) {
         let has_closed = Arc::new(AtomicBool::new(false));
         let closed = established.circuit.wait_for_close();
@@ -104,7 +104,7 @@ impl KnownPoint {
         })
     }
 
-    /// Whether clients may know the point, and nothing has ended it.
+    /// Whether the point was published and has not ended, so that a successor may take it over.
     pub(super) fn is_inheritable(&self) -> bool {
         if !self.keys.is_published() || self.keys.seen.is_full() {
             return false;

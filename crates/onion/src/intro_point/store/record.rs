@@ -1,11 +1,12 @@
-//! The record of one point, before the vault encrypts it. Numbers are big-endian; zeros follow.
+//! The record of one point, before the vault encrypts it. Numbers are big-endian, and the record is
+//! padded with zeros.
 //!
-//! | bytes | what |
+//! | bytes | field |
 //! |---|---|
 //! | 32 | the seed of the point's keys |
 //! | 32, 20 | the relay's Ed25519 and RSA identities |
 //! | 2, 1 | instance and slot; slot 255 for a point that lingers |
-//! | 8 | when the point leaves that place, in seconds since 1970 |
+//! | 8 | when the point leaves its slot or stops lingering, in seconds since 1970 |
 //! | 4 | the introductions after which the point is replaced |
 //! | 32, 32 | [`RecordTerms`] |
 
@@ -25,7 +26,7 @@ const NO_SLOT: u8 = u8::MAX;
 /// Digests of the conditions under which a record was written.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct RecordTerms {
-    /// The kernel's run, in whose page cache the end of the replay log may be.
+    /// Identifies the boot. The end of the replay log may exist only in that boot's page cache.
     pub(super) boot: [u8; 32],
     /// The authorized clients.
     pub(super) clients: [u8; 32],
@@ -57,8 +58,8 @@ pub(super) fn encode(point: &KnownPoint, terms: RecordTerms) -> Option<SecretByt
     Some(record)
 }
 
-/// Returns the point of a record; `None` if its time is over. A clock that was set back gives the
-/// point no more than a new point's time.
+/// Decodes a record; `None` if the point has expired. If the clock was set back, the point's
+/// remaining time is capped at the lifetime of a new point.
 pub(super) fn decode(record: &SecretBytes<PLAIN_BYTES>) -> Option<(KnownPoint, RecordTerms)> {
     let (seed, rest) = record.expose().split_first_chunk()?;
     let mut reader = Reader::from_slice(rest);

@@ -1,7 +1,8 @@
-//! Keeps the files equal to the inheritable points, on the control core.
+//! Keeps the files in sync with the inheritable points. Runs on the control core.
 //!
-//! A form's publisher runs the writer, because a publisher begins when its process holds the state
-//! directory and older forms have made way. While the keys are locked the writer only erases.
+//! Each form of a service (the service under one configuration) has a writer. The form's publisher
+//! runs it, because a publisher starts only when its process holds the state directory and older
+//! forms have yielded. While the keys are locked the writer only erases files.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -18,7 +19,7 @@ use super::mutex::lock;
 use super::{FormPoints, KnownPoint, PointFiles};
 use crate::limits;
 
-/// The form of a service whose points are stored, as far as the writer depends on it.
+/// The writer's view of the service whose points it stores.
 pub(crate) trait PointOwner: Send + Sync {
     /// The service's name, for the log.
     fn service_name(&self) -> &str;
@@ -36,7 +37,7 @@ pub(crate) trait PointOwner: Send + Sync {
     fn is_private(&self) -> bool;
 }
 
-/// Writes the points of one form. Dropping the writer that is in charge closes the files.
+/// Writes the points of one form. Dropping the writer of the active form closes the files.
 pub(crate) struct PointWriter {
     service: Arc<dyn PointOwner>,
     points: FormPoints,
@@ -47,7 +48,7 @@ pub(crate) struct PointWriter {
 }
 
 impl PointWriter {
-    /// Put the form in charge of its address's points.
+    /// Creates the writer, and makes its form the active one unless a newer form is active.
     pub(crate) fn begin(
         service: Arc<dyn PointOwner>,
         points: FormPoints,
@@ -63,7 +64,8 @@ impl PointWriter {
         writer
     }
 
-    /// Follow the points, the keys and the permit, until a newer form does.
+    /// Updates the files when the points, the keys or the publish permit change, until a newer form
+    /// is active.
     pub(crate) async fn run(&mut self) {
         let mut hand_overs = self.service.hand_overs();
         while !self.is_superseded() {
@@ -79,12 +81,12 @@ impl PointWriter {
                 () = runtime::sleep(Duration::from_secs(limits::POINT_FILES_POLL_SECONDS)) => {}
             }
         }
-        // This writer may have taken the newer one's notification.
+        // This writer may have consumed a notification that was meant for the newer writer.
         self.points.wake_writer();
     }
 
-    /// Take or yield the files as the permit says, and bring them up to date. Returns whether
-    /// they are.
+    /// Brings the files up to date, or gives them up if the service was handed over. Returns
+    /// whether this process owns the files and they are up to date.
     pub(super) fn poll(&self) -> bool {
         let store = &self.points.store;
         let is_owner = !self.service.is_handed_over();
@@ -106,12 +108,14 @@ impl PointWriter {
     }
 
     fn write(&self, files: &mut PointFiles) -> io::Result<()> {
-        // Under the lock of the files, so that nothing is written after `vault wipe`.
+        // Read the keys under the lock of the files, so that nothing is written after `vault wipe`.
         let keys = Arc::clone(&self.keys.borrow());
         let is_locked = matches!(*keys, ServiceKeys::Locked(_));
-        // Before the points: a removal has ended them by the time that it changes this digest.
+        // Read the digest before the points: a client's removal ends the points first, and then
+        // changes the digest.
         let clients = self.service.clients_digest();
-        // Keys may have been locked since the first reading.
+        // Known files are read even with locked keys, which may have been locked since the first
+        // read.
         if !files.is_read && (!is_locked || !files.written.is_empty()) {
             self.take_files(files, &keys, clients);
         }
@@ -119,16 +123,18 @@ impl PointWriter {
         points.retain(|point| point.is_inheritable());
         files.erase_but(&points)?;
         if is_locked {
-            // No record can name a client that was added since, so its removal would go unseen.
+            // Locked keys cannot rewrite the records for a newly added client, so that client's
+            // later removal would go unnoticed. Erase the records instead.
             let is_outdated = files.clients.is_some_and(|recorded| recorded != clients);
             return if is_outdated { files.erase_all() } else { Ok(()) };
         }
         files.clients = Some(clients);
-        let all: Vec<_> = points.iter().map(|point| files.write(point, &keys, clients)).collect();
-        all.into_iter().collect()
+        let results: Vec<_> =
+            points.iter().map(|point| files.write(point, &keys, clients)).collect();
+        results.into_iter().collect()
     }
 
-    /// Read the files, which another process has written last.
+    /// Takes over the files, which another process wrote last.
     fn take_files(&self, files: &mut PointFiles, keys: &ServiceKeys, clients: [u8; 32]) {
         let service = self.service.service_name();
         let unusable = self.points.read(files, keys, clients);
@@ -186,21 +192,23 @@ impl Drop for PointWriter {
 }
 
 impl FormPoints {
-    /// Use these files, and read their points unless the `keys` are locked. Writes nothing. Blocks.
+    /// Attaches `files` to the store, and reads their points unless the `keys` are locked. Writes
+    /// nothing. Blocks.
     pub(crate) fn open(&self, mut files: PointFiles, keys: &ServiceKeys, clients: [u8; 32]) {
         files.is_owner = Arc::clone(&self.store.is_owner);
         self.read(&mut files, keys, clients);
         *lock(&self.store.files) = Some(files);
     }
 
-    /// Erase the files. If that `ends` the points, their open circuits are their last. Blocks.
+    /// Erases the files. With `ends`, the points also end: their circuits stay open, but are not
+    /// rebuilt. Blocks.
     pub(crate) fn erase(&self, ends: bool) -> io::Result<()> {
         self.all().iter().for_each(|point| point.state().has_ended |= ends);
         lock(&self.store.files).as_mut().map_or(Ok(()), PointFiles::erase_all)
     }
 
-    /// Take in the files; returns how many give no point. A point whose file another process has
-    /// erased ends, unless its circuit has never left this process.
+    /// Reads the files into the store, and returns the number of unusable files. A point whose file
+    /// another process has erased ends, unless its circuit is still open in this process.
     fn read(&self, files: &mut PointFiles, keys: &ServiceKeys, clients: [u8; 32]) -> usize {
         let before = std::mem::take(&mut files.written);
         let (stored, mut unusable) = files.read(keys, clients);

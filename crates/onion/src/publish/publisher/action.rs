@@ -8,16 +8,16 @@ use super::queued_upload::QueuedUpload;
 use super::verification::{HsdirAnswer, Question};
 use crate::publish::hsdir::Held;
 
-/// Turns what an HSDir holds into the answer to its question.
+/// Converts an HSDir's response into the answer to the question that it was asked.
 pub(super) type ToAnswer = Box<dyn FnOnce(Held) -> HsdirAnswer + Send>;
 
 /// An action that the publisher has decided on; its result comes back as an `Event`.
 pub(super) enum PublisherAction {
     Announce(Announcement),
-    /// Ask an HSDir what clients get from it.
+    /// Send a request of the partition probe.
     Probe(ProbeRequest),
-    /// Upload a descriptor to an HSDir. The permit is given back when the upload has ended.
+    /// Upload a descriptor to an HSDir. The semaphore permit is released when the upload ends.
     Upload(QueuedUpload, OwnedSemaphorePermit),
-    /// Ask an HSDir what it holds. The permit is given back when it has answered.
+    /// Download an HSDir's descriptor. The semaphore permit is released when the download ends.
     Ask(Box<Question>, ToAnswer, OwnedSemaphorePermit),
 }

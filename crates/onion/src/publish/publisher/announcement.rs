@@ -8,7 +8,7 @@ use crate::publish::fence::NotAnnounced;
 pub(super) struct Announcement {
     pub(super) round: u64,
     pub(super) key: [u8; 32],
-    /// The counter of all its documents.
+    /// The revision counter of all documents of the round.
     pub(super) counter: u64,
     pub(super) documents: Vec<u128>,
 }
@@ -19,12 +19,12 @@ pub(super) struct AnnouncementDone {
     pub(super) end: Result<(), NotAnnounced>,
 }
 
-/// How far the announcement of a round is.
+/// The progress of a round's announcement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Announcing {
-    /// To be made at this time.
+    /// The announcement is due at this time.
     Waiting(Instant),
     Running,
-    /// Made, or not needed: the round is uploaded.
+    /// The announcement was made or is not needed, so the round may be uploaded.
     Done,
 }

@@ -1,4 +1,5 @@
-//! The publisher's part in checks: which HSDirs to ask now, and what follows from the answers.
+//! The publisher's part in verifying the HSDirs: chooses the HSDirs to ask, and acts on their
+//! answers.
 
 use std::sync::Arc;
 
@@ -14,13 +15,14 @@ use super::verification::{HsdirAnswer, Remedy};
 
 impl Publisher {
     /// Whether HSDirs can be asked: there is a descriptor and a directory, and the permit is ours.
-    /// When the ring has changed, a check waits for the round that goes to its new HSDirs.
+    /// When the hash ring has changed, a check waits for the round that uploads to the new HSDirs.
     pub(super) fn can_verify(&self, view: &NetworkView) -> bool {
         let waits = self.obstacle.is_none() && self.periods.awaits_other_hsdirs();
         self.periods.has_published() && view.netdir.is_some() && !self.is_elsewhere() && !waits
     }
 
-    /// The HSDirs to ask now, when a check is due or the operator wants one.
+    /// Returns the actions that ask HSDirs now, if a check is due or the operator has requested
+    /// one.
     pub(super) fn take_questions(
         &mut self,
         view: &NetworkView,
@@ -52,7 +54,7 @@ impl Publisher {
         actions
     }
 
-    /// An HSDir has answered: upload again or begin a new round, where the answer requires it.
+    /// Handles an HSDir's answer: uploads again or begins a new round, if the answer requires it.
     pub(super) fn note_answer(&mut self, answer: HsdirAnswer, now: Now, rng: &mut dyn CryptoRng) {
         let periods = &self.periods;
         let owner =

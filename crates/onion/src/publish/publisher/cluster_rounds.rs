@@ -1,5 +1,5 @@
-//! The publisher's part where several machines have the key: it announces a round before it uploads
-//! it, and learns what the others have published.
+//! The publisher's part in a cluster, where several machines have the key: announces each round
+//! before its upload, and reads the announcements of the other machines.
 
 use std::time::{Duration, Instant};
 
@@ -25,8 +25,8 @@ impl Publisher {
 
     pub(super) fn note_announced(&mut self, done: &AnnouncementDone, now: Now) {
         let again = now.instant + Duration::from_millis(limits::ANNOUNCE_RETRY_MS);
-        let of_it = |round: &&mut Round| round.number() == done.round;
-        let Some(round) = self.periods.rounds_mut().find(of_it) else { return };
+        let is_match = |round: &&mut Round| round.number() == done.round;
+        let Some(round) = self.periods.rounds_mut().find(is_match) else { return };
         let key = round.blinded_id();
         match &done.end {
             Ok(()) => round.set_announcing(Announcing::Done),
@@ -42,9 +42,9 @@ impl Publisher {
         }
     }
 
-    /// Take in what other machines have published: their counters are exceeded, and their
-    /// descriptors are ours.
-    pub(super) fn learn(&mut self, now: Now) {
+    /// Records the announcements of other machines, so that our next counters are higher than
+    /// theirs and their descriptors do not count as foreign.
+    pub(super) fn import_announcements(&mut self, now: Now) {
         let Some(fence) = &self.fence else { return };
         for live in &self.periods.live {
             let key = live.period.blinded_id();
@@ -53,16 +53,16 @@ impl Publisher {
                 self.revisions.note_seen(key, announced.counter, now.seconds());
             }
             let documents = announced.documents.into_iter().map(Digest::from);
-            let news: Vec<Digest> =
+            let unknown: Vec<Digest> =
                 documents.filter(|digest| !self.published.contains(digest)).collect();
-            if !news.is_empty() {
-                self.published.record(news.into_iter(), now.seconds());
+            if !unknown.is_empty() {
+                self.published.record(unknown.into_iter(), now.seconds());
             }
         }
     }
 
-    /// Upload nothing more of rounds that another machine has replaced; whether there is one, or a
-    /// period without a round.
+    /// Stops the uploads of rounds that another machine has replaced. Returns whether any period
+    /// has such a round, or has no round.
     pub(super) fn give_up_replaced(&mut self) -> bool {
         let Some(fence) = &self.fence else { return false };
         let mut is_any = false;
@@ -79,14 +79,15 @@ impl Publisher {
         is_any
     }
 
-    /// Whether this machine serves, and waits for its cluster before anything is published.
+    /// Whether this machine has points, but cannot publish until it joins or reaches its cluster.
     pub(super) fn stands_by(&self) -> bool {
         let permit = &self.service.publish_right;
-        let waits = [Reason::NotJoined, Reason::Alone].iter().any(|one| permit.is_withheld(*one));
+        let waits =
+            [Reason::NotJoined, Reason::Alone].iter().any(|reason| permit.is_withheld(*reason));
         waits && self.service.has_points()
     }
 
-    /// Whether this machine serves, and only leaves publishing to another node.
+    /// Whether this machine has points, and lacks the permit only because another node publishes.
     pub(super) fn is_not_drawn(&self) -> bool {
         let permit = &self.service.publish_right;
         permit.is_withheld(Reason::NotDrawn)
@@ -94,7 +95,7 @@ impl Publisher {
             && self.service.has_points()
     }
 
-    /// Whether another machine has published every live period, and clients find this one's points.
+    /// Whether this machine has points, and another machine has published every live period.
     pub(super) fn is_published_by_another(&self) -> bool {
         let Some(fence) = &self.fence else { return false };
         let is_published = |live: &Live| {

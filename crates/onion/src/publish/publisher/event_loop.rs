@@ -1,6 +1,6 @@
-//! The publisher's loop: waits for an event, tells the publisher the time and the state of Tor's
-//! network, and carries out what it decides. The only part of the publisher that reads a clock,
-//! draws from the system's random numbers, or builds circuits.
+//! The publisher's loop: waits for an event, passes it to the publisher with the time and the state
+//! of Tor's network, and carries out the resulting actions. The only part of the publisher that
+//! reads a clock, draws from the system's random numbers, or builds circuits.
 //!
 //! ```text
 //!   points, directory, time ----> event, Now, NetworkView, rng ---> apply (synchronous, pure)
@@ -37,7 +37,7 @@ use crate::publish::hsdir::{self, Held, UploadError};
 use crate::publish::notice::{UploadNotice, UploadObserver, UploadStep};
 use crate::service::Service;
 
-/// How often the loop polls what sends no event: the clock and links.
+/// How often the loop polls the clock and the links, which send no event.
 const POLL: Duration = Duration::from_secs(limits::PUBLISHER_POLL_SECONDS);
 
 impl Now {
@@ -46,16 +46,16 @@ impl Now {
     }
 }
 
-/// Tor's network, as the loop uses it.
+/// The handles with which the loop reaches Tor's network, and the queues for the results.
 #[derive(Clone)]
 struct Network {
-    /// Asked for clock skew, and for guards that refuse.
+    /// Reports the clock skew, and whether guards refuse circuits.
     stack: Arc<TorStack>,
     /// Circuits of the control core.
     pool: CircuitPool,
-    /// Asked whether an upload is still wanted.
+    /// Has the publish permit, which is checked again before an upload.
     service: Arc<Service>,
-    /// Asked where other machines have the key as well.
+    /// Set if other machines have the key as well.
     fence: Option<Arc<dyn Fence>>,
     observer: Option<UploadObserver>,
     announced: Mailbox<AnnouncementDone>,
@@ -83,7 +83,8 @@ impl Publisher {
             probe_results: Mailbox::new(limits::ANSWERS_WAITING_MAX),
             questions: Arc::clone(&self.questions),
         };
-        // Clients come to inherited points before any upload.
+        // Clients reach inherited points before any upload, so the cores need subcredentials and
+        // seeds first.
         self.note_directory(&network.view(), Instant::now());
         self.follow_puzzles(Now::read());
         let mut writer = self.service.begin_point_writer(self.keys.clone(), self.fence.is_some());
@@ -95,7 +96,7 @@ impl Publisher {
         let mut event = Event::Directory;
         loop {
             network.stack.meet_links().await;
-            let wake = self.take_in(event, &network);
+            let wake = self.handle_event(event, &network);
             event = tokio::select! {
                 () = self.service.points_changed() => Event::Points,
                 Some(_) = directory_events.next() => Event::Directory,
@@ -111,8 +112,9 @@ impl Publisher {
         }
     }
 
-    /// Take in an event and begin what is decided; returns how long to sleep if no event comes.
-    fn take_in(&mut self, event: Event, network: &Network) -> Duration {
+    /// Applies an event and starts the resulting actions. Returns how long to sleep if no event
+    /// arrives.
+    fn handle_event(&mut self, event: Event, network: &Network) -> Duration {
         let view = network.view();
         for action in self.apply(event, Now::read(), &view, &mut rand::rng()) {
             network.begin(action);
@@ -186,15 +188,15 @@ impl Network {
                     async move { probe(&pool, &point, may_limit).await }
                 });
                 let asked = asked.buffer_unordered(limits::ISLAND_PROBES_MAX);
-                // The first one that is there, or does not answer, ends it.
+                // Stop at the first point that still exists, or whose relay does not answer.
                 let are_gone = asked.all(async |presence| presence == Presence::Gone).await;
                 ProbeResult::Points { number, are_gone }
             }
         }
     }
 
-    /// Do a step of an upload. The fence is checked each time that the step goes further: a process
-    /// that was stopped, and has lost its permit meanwhile, sends nothing.
+    /// Runs a step of an upload, and checks the fence before each poll of the step. So a process
+    /// that was suspended, and has lost its permit meanwhile, sends nothing.
     async fn while_fence_is_open(
         &self,
         step: impl Future<Output = Result<(), UploadError>>,
@@ -214,10 +216,10 @@ impl Network {
         }
     }
 
-    /// Upload once; after a refusal or a lost receipt, ask the HSDir what it holds.
+    /// Uploads once. After a refusal or a missing response, downloads the HSDir's descriptor.
     async fn upload(&self, queued: QueuedUpload, slot: OwnedSemaphorePermit) -> UploadDone {
-        // Before the wait for a circuit: a controller gives up once all uploads that it knows of
-        // have failed.
+        // Notify before waiting for a circuit: a control port client gives up once all uploads that
+        // it knows of have failed.
         let notice = queued.notice();
         self.notify(notice, UploadStep::Begun);
         let turn = self.while_fence_is_open(hsdir::upload_turn(&self.pool)).await;
@@ -240,7 +242,7 @@ impl Network {
         if let Err(error) = &result {
             tracing::debug!("upload: {error}");
         }
-        // Polled only after a refusal or a lost receipt.
+        // Polled only after a refusal or a missing response.
         let held = async {
             // The semaphore is never closed.
             let _question = self.questions.acquire().await;

@@ -20,12 +20,12 @@ use crate::status::DescriptorStatus;
 
 pub(super) struct Live {
     pub(super) period: Period,
-    /// Its last descriptor, and the uploads.
+    /// The period's last round: its descriptors and their uploads.
     pub(super) round: Option<Round>,
     times: Timetable,
     /// Why the last round could not be built, if it could not.
     failed: Option<String>,
-    /// Whether the ring has an HSDir that the last round has not.
+    /// Whether the hash ring has an HSDir that the last round does not upload to.
     has_moved: bool,
 }
 
@@ -38,14 +38,14 @@ impl Live {
         self.period.keys.credentials.is_ok()
     }
 
-    /// Whether HSDirs soon forget its last descriptor, or have none.
+    /// Whether the last descriptor is about to expire at the HSDirs, or none was published.
     fn runs_out(&self, now: Now) -> bool {
         let longest = Duration::from_secs(limits::REPUBLISH_SECONDS_MAX);
         self.round.as_ref().is_none_or(|round| round.age(now.wall) > longest)
     }
 }
 
-/// All live periods, and what is kept of ended ones.
+/// All live periods, and the subcredentials of ended periods.
 #[derive(Default)]
 pub(super) struct Periods {
     pub(super) live: Vec<Live>,
@@ -53,16 +53,16 @@ pub(super) struct Periods {
     retired: Vec<(Subcredential, Instant)>,
 }
 
-/// An HSDir that refused a descriptor, as it does for a higher counter.
+/// An HSDir that refused a descriptor, perhaps because it holds a higher revision counter.
 pub(super) struct SuspectHsDir {
     pub(super) period: u64,
-    /// The relay, as [`crate::status::Position`] names it.
+    /// The relay's identity, as in [`crate::status::Position`].
     pub(super) relay: String,
 }
 
 impl Periods {
-    /// The directory has changed: derive the keys of new periods and want their rounds, and want
-    /// rounds of periods whose HSDirs have changed. Returns whether the subcredentials have
+    /// Applies a new directory: derives the keys of new periods, and requests rounds for new
+    /// periods and for periods whose HSDirs have changed. Returns whether the subcredentials have
     /// changed: all cores must have them before a round begins.
     pub(super) fn follow(
         &mut self,
@@ -71,7 +71,7 @@ impl Periods {
         now: Instant,
     ) -> Result<bool, PeriodError> {
         let changed = self.update(netdir, keys, now)?;
-        // Only this period: the other's HSDirs have its descriptor.
+        // Only a period with a new HSDir needs a round.
         for live in &mut self.live {
             live.has_moved =
                 live.round.as_ref().is_some_and(|round| !round.has_hsdirs(&live.period, netdir));
@@ -92,7 +92,7 @@ impl Periods {
         let mut changed = false;
         let mut live = Vec::new();
         for ring in live_rings(netdir) {
-            let same = |one: &Live| one.period.time_period() == ring.time_period();
+            let same = |known: &Live| known.period.time_period() == ring.time_period();
             match self.live.iter().position(same) {
                 Some(index) => {
                     let mut known = self.live.swap_remove(index);
@@ -111,24 +111,25 @@ impl Periods {
             }
         }
         let keep = Duration::from_secs(u64::from(limits::DESCRIPTOR_LIFETIME_MINUTES) * 60);
-        for over in std::mem::replace(&mut self.live, live) {
+        for ended in std::mem::replace(&mut self.live, live) {
             changed = true;
-            self.retired.push((over.period.keys.public.subcredential, now + keep));
+            self.retired.push((ended.period.keys.public.subcredential, now + keep));
         }
         Ok(changed)
     }
 
-    /// The service has other keys: take the credentials of every live period from them, and want
-    /// rounds of the periods that had none. Where they are locked, live periods keep theirs.
+    /// Takes the credentials of every live period from the service's new `keys`, and requests
+    /// rounds for the periods that had none. If the keys are locked, live periods keep their
+    /// credentials.
     pub(super) fn renew(&mut self, keys: &ServiceKeys, now: Instant) {
         for live in &mut self.live {
-            let could = live.can_publish();
-            if could && keys.leaves_live() {
+            let could_publish = live.can_publish();
+            if could_publish && keys.leaves_live() {
                 continue;
             }
             let of_period = &mut live.period.keys;
             of_period.credentials = keys.period(of_period.public.clone());
-            if !could && live.can_publish() {
+            if !could_publish && live.can_publish() {
                 live.failed = None;
                 live.times.want(Urgency::Turn, now);
             }
@@ -141,7 +142,7 @@ impl Periods {
         Window::starting(periods.min_by_key(|period| period.interval_num())?, 1)
     }
 
-    /// Their blinded keys.
+    /// Returns the blinded keys of the live periods.
     pub(super) fn keys(&self) -> Vec<[u8; 32]> {
         self.live.iter().map(|live| *live.period.blinded_id().as_ref()).collect()
     }
@@ -177,7 +178,7 @@ impl Periods {
         self.live.iter_mut().filter_map(|live| live.round.as_mut())
     }
 
-    /// What status shows of the last round of each period.
+    /// Returns the status of the last round of each period.
     pub(super) fn status(&self) -> Vec<DescriptorStatus> {
         let shown = |live: &Live| {
             let next = live.times.next_round().into_iter().chain(live.times.republish_at()).min();
@@ -190,7 +191,7 @@ impl Periods {
         self.rounds().next().is_some()
     }
 
-    /// Whether a round for other HSDirs is about to replace one.
+    /// Whether a period's HSDirs have changed, and the round for the new HSDirs is about to begin.
     pub(super) fn awaits_other_hsdirs(&self) -> bool {
         self.live.iter().any(|live| live.has_moved && live.can_publish() && live.failed.is_none())
     }
@@ -199,17 +200,17 @@ impl Periods {
         self.live.iter_mut().for_each(|live| live.times.want(urgency, now));
     }
 
-    /// Want a round of the period with this blinded key, if it is live.
+    /// Requests a round for the period with this blinded key, if it is live.
     pub(super) fn want_of(&mut self, key: HsBlindId, now: Instant) {
-        let of_it = |live: &&mut Live| live.period.blinded_id() == key;
-        if let Some(live) = self.live.iter_mut().find(of_it) {
+        let is_match = |live: &&mut Live| live.period.blinded_id() == key;
+        if let Some(live) = self.live.iter_mut().find(is_match) {
             live.times.want(Urgency::Turn, now);
         }
     }
 
-    /// Want rounds of the periods whose descriptors are to be replaced now. While a machine sleeps,
-    /// the timetable's clock stands still, and HSDirs forget descriptors all the same: the wall
-    /// clock tells then.
+    /// Requests rounds for the periods whose descriptors are due for replacement. Also checks the
+    /// wall clock, because the timetable's monotonic clock stops while the machine is suspended,
+    /// and descriptors expire meanwhile.
     pub(super) fn poll(&mut self, now: Now) {
         for live in &mut self.live {
             live.times.poll(now.instant);
@@ -219,12 +220,12 @@ impl Periods {
         }
     }
 
-    /// Whether HSDirs soon forget the last descriptor of the period with this index, or have none.
+    /// Whether the last descriptor of the period at `index` is about to expire, or none exists.
     pub(super) fn runs_out(&self, index: usize, now: Now) -> bool {
         self.live[index].runs_out(now)
     }
 
-    /// When the next wanted round may begin. Rounds without credentials wait for these.
+    /// Returns when the next requested round may begin. Periods without credentials are skipped.
     pub(super) fn next_round(&self) -> Option<Instant> {
         let able = self.live.iter().filter(|live| live.can_publish());
         able.filter_map(|live| live.times.next_round()).min()
@@ -238,7 +239,8 @@ impl Periods {
         self.rounds().filter_map(Round::next_attempt).min()
     }
 
-    /// Indexes of the periods whose wanted rounds begin now. They are then no longer wanted.
+    /// Returns the indexes of the periods whose requested rounds begin now, and clears the
+    /// requests.
     pub(super) fn take_due(&mut self, now: Instant) -> Vec<usize> {
         let due = |(index, live): (usize, &mut Live)| {
             (live.can_publish() && live.times.take(now)).then_some(index)
@@ -250,8 +252,8 @@ impl Periods {
         &self.live[index].period
     }
 
-    /// A round of the period with this index has begun. Its next round is timed apart from the
-    /// others'.
+    /// Records the new round of the period at `index`, and schedules its next round apart from the
+    /// rounds of other periods.
     pub(super) fn note_begun(
         &mut self,
         index: usize,
@@ -260,7 +262,8 @@ impl Periods {
         rng: &mut dyn CryptoRng,
     ) {
         let others = self.live.iter().enumerate().filter(|(other, _)| *other != index);
-        let others: Vec<Instant> = others.filter_map(|(_, one)| one.times.republish_at()).collect();
+        let others: Vec<Instant> =
+            others.filter_map(|(_, live)| live.times.republish_at()).collect();
         let live = &mut self.live[index];
         let was_refused = live.round.as_ref().is_some_and(Round::was_refused);
         live.times.note_begun(was_refused, &others, now, rng);
@@ -284,17 +287,17 @@ impl Periods {
         self.rounds_mut().find_map(|round| round.take_due(now))
     }
 
-    /// Take in the end of an upload. After a refusal the HSDir is a suspect, and the period's next
-    /// round is brought forward. The end of an older round's upload is ignored.
+    /// Records the result of an upload. After a refusal, brings the period's next round forward and
+    /// returns the HSDir as a suspect. The result of an older round's upload is ignored.
     pub(super) fn note_done(
         &mut self,
         done: UploadDone,
         now: Now,
         rng: &mut dyn CryptoRng,
     ) -> Option<SuspectHsDir> {
-        let of_it =
+        let is_match =
             |live: &&mut Live| live.round.as_ref().is_some_and(|round| round.has_upload(done.name));
-        let live = self.live.iter_mut().find(of_it)?;
+        let live = self.live.iter_mut().find(is_match)?;
         let round = live.round.as_mut()?;
         let period = round.period();
         let FollowUp::HigherCounter { first, relay } = round.note_done(done, now, rng) else {

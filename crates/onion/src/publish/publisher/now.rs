@@ -5,9 +5,9 @@ use std::time::{Instant, SystemTime};
 /// The time, by both clocks.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Now {
-    /// By the monotonic clock: waits use it.
+    /// The monotonic clock, for timers.
     pub(super) instant: Instant,
-    /// By the wall clock, which the Tor network uses.
+    /// The wall clock, which the Tor network uses.
     pub(super) wall: SystemTime,
 }
 

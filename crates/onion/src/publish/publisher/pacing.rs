@@ -1,7 +1,8 @@
-//! When a round of uploads may begin: changes are collected for a moment, a few rounds may follow
-//! each other directly, then one a minute. Lost instances and nodes have rounds of their own, two a
-//! minute; so have changes of the effort or of the authorized clients, four a minute. Knows nothing
-//! about descriptors; takes the time as an argument, so that a test can drive it.
+//! Decides when a round of uploads may begin. Changes are collected for a moment; a burst of rounds
+//! may follow each other directly, and then one round a minute. Lost instances and nodes have a
+//! separate allowance of two rounds a minute. Changes of the effort or of the authorized clients
+//! have a third allowance, of four a minute. Knows nothing about descriptors; takes the time as an
+//! argument, so that a test can drive it.
 
 use std::time::{Duration, Instant};
 
@@ -9,14 +10,14 @@ use rustbalance_types::timers::shortened;
 
 use crate::limits;
 
-/// Rounds that may begin without waiting; they come back one after another.
+/// A token bucket. Each round takes one token.
 #[derive(Debug)]
 struct Tokens {
     left: u32,
     max: u32,
-    /// The time in which one comes back.
+    /// The time to regain one token.
     refill: Duration,
-    /// When the last one came.
+    /// When the last token was added.
     refilled: Instant,
 }
 
@@ -36,19 +37,19 @@ impl Tokens {
         }
     }
 
-    /// When there is one.
+    /// Returns when a token is available, `now` at the earliest.
     fn next(&self, now: Instant) -> Instant {
         if self.left > 0 { now } else { (self.refilled + self.refill).max(now) }
     }
 }
 
-/// Whose token a round takes.
+/// The bucket from which a round takes its token.
 #[derive(Clone, Copy, Debug, Default)]
 enum RoundAllowance {
     #[default]
     Changes,
     Losses,
-    /// That of the effort and the authorized clients.
+    /// Changes of the effort or of the authorized clients.
     Access,
 }
 
@@ -56,20 +57,20 @@ enum RoundAllowance {
 #[derive(Debug)]
 pub struct Pacing {
     changes: Tokens,
-    /// For instances and nodes that are gone.
+    /// For lost instances and nodes.
     losses: Tokens,
-    /// For another effort, and other authorized clients.
+    /// For changes of the effort or of the authorized clients.
     access: Tokens,
-    /// When the wanted round may begin, if one is wanted.
+    /// When the requested round may begin, if there is a request.
     due: Option<Instant>,
-    /// Whose token lets it begin then.
+    /// The bucket that pays for the requested round.
     allowance: RoundAllowance,
 }
 
 const DEBOUNCE: Duration = Duration::from_millis(limits::PUBLISH_DEBOUNCE_MS);
 
 impl Pacing {
-    /// Nothing is wanted, and the burst is there to be used.
+    /// Starts with full buckets and no requested round.
     pub fn new(now: Instant) -> Pacing {
         let changes =
             Tokens::new(limits::PUBLISH_ROUNDS_BURST, limits::PUBLISH_ROUND_INTERVAL_SECONDS, now);
@@ -80,7 +81,7 @@ impl Pacing {
         Pacing { changes, losses, access, due: None, allowance: RoundAllowance::Changes }
     }
 
-    /// A round is wanted: it begins after the debounce, or when the next token comes.
+    /// Requests a round. It begins after the debounce, or when the next token is available.
     pub fn want(&mut self, now: Instant) {
         self.refill(now);
         if self.due.is_none() {
@@ -88,19 +89,19 @@ impl Pacing {
         }
     }
 
-    /// A round is wanted because an instance or a node is lost: it begins after the debounce, or
-    /// when the next token for losses comes.
+    /// Requests a round for a lost instance or node. It begins after the debounce, or when the next
+    /// token for losses is available.
     pub fn want_soon(&mut self, now: Instant) {
         self.want_from(RoundAllowance::Losses, now);
     }
 
-    /// A round is wanted because the effort or the authorized clients have changed: it begins after
-    /// the debounce, or when the next token for these comes.
+    /// Requests a round for a change of the effort or of the authorized clients. It begins after
+    /// the debounce, or when the next token for such changes is available.
     pub(crate) fn want_for_access(&mut self, now: Instant) {
         self.want_from(RoundAllowance::Access, now);
     }
 
-    /// A round is wanted, and takes a token of this allowance unless another one comes earlier.
+    /// Requests a round that takes a token of `allowance`, unless another bucket has one earlier.
     fn want_from(&mut self, allowance: RoundAllowance, now: Instant) {
         self.want(now);
         let soon = self.tokens(allowance).next(now).max(now + DEBOUNCE);
@@ -109,7 +110,6 @@ impl Pacing {
         }
     }
 
-    /// The tokens of an allowance.
     fn tokens(&mut self, allowance: RoundAllowance) -> &mut Tokens {
         match allowance {
             RoundAllowance::Changes => &mut self.changes,
@@ -118,23 +118,23 @@ impl Pacing {
         }
     }
 
-    /// A round is wanted regardless of the rate: it begins after the debounce.
+    /// Requests a round that ignores the rate limit, and begins after the debounce.
     pub fn want_now(&mut self, now: Instant) {
         let soon = now + DEBOUNCE;
         self.due = Some(self.due.map_or(soon, |due| due.min(soon)));
     }
 
-    /// A round is wanted regardless of the rate, and begins at once.
+    /// Requests a round that ignores the rate limit and the debounce.
     pub fn want_at_once(&mut self, now: Instant) {
         self.due = Some(now);
     }
 
-    /// When the wanted round may begin.
+    /// Returns when the requested round may begin.
     pub fn next_round(&self) -> Option<Instant> {
         self.due
     }
 
-    /// Whether the wanted round begins now. It is then no longer wanted.
+    /// Whether the requested round begins now. If so, clears the request and takes a token.
     pub fn take(&mut self, now: Instant) -> bool {
         self.refill(now);
         if self.due.is_none_or(|due| due > now) {
@@ -160,7 +160,7 @@ mod tests {
 
     use super::Pacing;
 
-    /// Want a round all the time for `seconds`; how many begin, and when.
+    /// Requests rounds continuously for `seconds`; returns the second at which each begins.
     fn rounds(pacing: &mut Pacing, start: Instant, seconds: u64) -> Vec<f32> {
         let mut begun = Vec::new();
         for tenth in 0..seconds * 10 {

@@ -1,6 +1,6 @@
-//! The partition probe, which runs while more than half of the cluster does not answer. The other
-//! nodes may publish, so this machine leaves their descriptor alone for as long as the HSDirs show
-//! that clients find a working one.
+//! The partition probe, which runs while this machine is *alone*: more than half of the cluster
+//! does not answer. The other nodes may still publish, so this machine does not replace their
+//! descriptor for as long as the HSDirs show that clients find a working one.
 //!
 //! ```text
 //!   alone --a wait of its own--> ask two HSDirs of each period that clients ask
@@ -12,8 +12,8 @@
 //!     '-- the permit is withheld <--'-----'-- publish one round, above all counters seen
 //! ```
 //!
-//! Two machines that have lost each other so publish in turns, and never against each other. When
-//! they find each other again, one is drawn.
+//! Two machines that cannot reach each other therefore publish in turns, and never compete. When
+//! they reconnect, the cluster chooses one publisher.
 
 use std::time::{Duration, Instant};
 
@@ -35,7 +35,7 @@ use crate::limits;
 use crate::publish::hsdir::Held;
 use crate::service::permit::Reason;
 
-/// The probes of a machine that is alone.
+/// The state of the probes while this machine is alone.
 #[derive(Default)]
 pub(super) struct PartitionProbe {
     number: u64,
@@ -43,17 +43,17 @@ pub(super) struct PartitionProbe {
     due: Option<Instant>,
     /// Answers that the last probe still waits for.
     waiting: usize,
-    /// For each blinded key, whether an HSDir has a descriptor that lives.
+    /// For each HSDir that has answered: the blinded key, and whether its descriptor is recent.
     found: Vec<(HsBlindId, bool)>,
-    /// The points in descriptors that live, without ours, while their relays are asked.
+    /// Other machines' points in the descriptors found, whose relays are to be asked.
     others: Vec<IntroPointDesc>,
-    /// How often they were asked, and when they may be asked again.
+    /// How often the relays of `others` were asked, and when they may be asked again.
     asked: (u32, Option<Instant>),
     /// Probes in a row that no HSDir has answered.
     unanswered: u32,
-    /// When this machine began to publish because there was none.
+    /// When this machine began to publish because clients found no working descriptor.
     publishes_since: Option<Instant>,
-    /// When it last did because the points of all others were gone.
+    /// When this machine last published because the points of all other machines were gone.
     left_out_at: Option<Instant>,
 }
 
@@ -72,7 +72,8 @@ fn between(rng: &mut dyn CryptoRng, [least, most]: [u64; 2]) -> Duration {
     Duration::from_secs(rng.random_range(least..=most))
 }
 
-/// The pause after so many unanswered probes: it doubles, up to the time between two probes.
+/// Returns the pause after `unanswered` probes in a row. It doubles each time, up to the regular
+/// interval between probes.
 fn pause_after(unanswered: u32) -> Duration {
     let doubled = 1_u64.checked_shl(unanswered).unwrap_or(u64::MAX).saturating_sub(1);
     let seconds = doubled.saturating_mul(limits::ISLAND_PROBE_SECONDS);
@@ -80,8 +81,8 @@ fn pause_after(unanswered: u32) -> Duration {
 }
 
 impl Publisher {
-    /// Probe the HSDirs when that is due, and stop publishing once the round is out.
-    pub(super) fn watch_alone(
+    /// Probes the HSDirs if that is due, and stops publishing once the round is uploaded.
+    pub(super) fn poll_partition_probe(
         &mut self,
         view: &NetworkView,
         now: Now,
@@ -90,7 +91,7 @@ impl Publisher {
         let permit = &self.service.publish_right;
         if permit.is_unpublished() {
             let since = *self.partition_probe.publishes_since.get_or_insert(now.instant);
-            if self.is_out(since)
+            if self.is_uploaded(since)
                 || self.partition_probe.next_due().is_some_and(|at| at <= now.instant)
             {
                 permit.note_unpublished(false);
@@ -112,11 +113,12 @@ impl Publisher {
         {
             self.partition_probe.asked = (times + 1, None);
             self.partition_probe.waiting = 1;
-            let (number, points) =
-                (self.partition_probe.number, self.partition_probe.others.clone());
+            let number = self.partition_probe.number;
+            let points = self.partition_probe.others.clone();
             return vec![PublisherAction::Probe(ProbeRequest::Points { number, points })];
         }
-        let (fence, unanswered) = (&self.fence, self.partition_probe.unanswered);
+        let fence = &self.fence;
+        let unanswered = self.partition_probe.unanswered;
         let due = *self.partition_probe.due.get_or_insert_with(|| {
             let rank = fence.as_ref().map_or(0, |fence| fence.rank());
             let wait = [rank, rank + 1].map(|rank| rank * limits::ISLAND_RANK_SECONDS);
@@ -133,10 +135,11 @@ impl Publisher {
         self.partition_probe.asked = (0, None);
         let number = self.partition_probe.number;
         let mut actions = Vec::new();
-        let able = self.periods.live.iter().filter(|live| live.period.keys.credentials.is_ok());
-        for live in able {
-            let Ok(all) = live.period.hsdirs(netdir) else { continue };
-            let asked = all.into_iter().enumerate();
+        let publishable =
+            self.periods.live.iter().filter(|live| live.period.keys.credentials.is_ok());
+        for live in publishable {
+            let Ok(hsdirs) = live.period.hsdirs(netdir) else { continue };
+            let asked = hsdirs.into_iter().enumerate();
             let asked = asked.filter(|(index, _)| RingPosition::of(*index, netdir).asked);
             let asked: Vec<OwnedCircTarget> = asked.map(|(_, hsdir)| hsdir).collect();
             let keys = live.period.keys.read_keys();
@@ -151,17 +154,19 @@ impl Publisher {
         actions
     }
 
-    /// Whether every live period has a round that began then or later, and that all HSDirs have.
-    fn is_out(&self, since: Instant) -> bool {
-        let is_out = |live: &Live| {
+    /// Whether every live period has a round that began at `since` or later, and that all HSDirs
+    /// have accepted.
+    fn is_uploaded(&self, since: Instant) -> bool {
+        let is_uploaded = |live: &Live| {
             let round = live.round.as_ref();
             round.is_some_and(|round: &Round| round.began_at() >= since && round.is_done())
         };
-        let able = self.periods.live.iter().filter(|live| live.period.keys.credentials.is_ok());
-        able.into_iter().all(is_out)
+        let publishable =
+            self.periods.live.iter().filter(|live| live.period.keys.credentials.is_ok());
+        publishable.into_iter().all(is_uploaded)
     }
 
-    /// An HSDir has answered, or the relays of the introduction points have.
+    /// Handles the answer of an HSDir, or of the relays of the introduction points.
     pub(super) fn note_probe_result(&mut self, probe_result: &ProbeResult, now: Now) {
         let (ProbeResult::Hsdir { number, .. } | ProbeResult::Points { number, .. }) = probe_result;
         if *number != self.partition_probe.number
@@ -174,7 +179,7 @@ impl Publisher {
             ProbeResult::Hsdir { key, held, .. } => {
                 self.note_held(*key, held, now);
                 match (self.partition_probe.waiting, self.partition_probe.found.is_empty()) {
-                    // Others may answer.
+                    // No HSDir was reachable: probe again soon, with other HSDirs.
                     (0, true) => {
                         self.partition_probe.unanswered =
                             self.partition_probe.unanswered.saturating_add(1);
@@ -222,16 +227,17 @@ impl Publisher {
         self.partition_probe.found.extend(lives.map(|lives| (key, lives)));
     }
 
-    /// Clients know these points: queue those of other machines for a probe. If this machine has
-    /// recently published because such points were gone, do so only when none of `points` is ours.
+    /// Queues the points of other machines among `points` for a probe. Queues nothing if this
+    /// machine has recently published because such points were gone, and one of `points` is ours.
     fn note_others(&mut self, points: &[IntroPointDesc], now: Instant) {
-        let is_among = |point: &IntroPointDesc, all: &[IntroPointDesc]| {
-            all.iter().any(|other| other.ipt_sid_key() == point.ipt_sid_key())
+        let is_among = |point: &IntroPointDesc, list: &[IntroPointDesc]| {
+            list.iter().any(|other| other.ipt_sid_key() == point.ipt_sid_key())
         };
-        // Of all nodes that are heard.
+        // Includes the points of all nodes that this machine still reaches.
         let instance_points = self.service.instance_points();
-        let is_ours =
-            |point: &IntroPointDesc| instance_points.iter().any(|one| is_among(point, &one.points));
+        let is_ours = |point: &IntroPointDesc| {
+            instance_points.iter().any(|entry| is_among(point, &entry.points))
+        };
         let pause = Duration::from_secs(limits::ISLAND_LEFT_OUT_SECONDS);
         let is_recent = self.partition_probe.left_out_at.is_some_and(|at| now - at < pause);
         if is_recent && points.iter().any(is_ours) {

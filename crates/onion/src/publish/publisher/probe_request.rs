@@ -7,21 +7,21 @@ use tor_netdoc::doc::hsdesc::IntroPointDesc;
 use crate::descriptor::period::ReadKeys;
 use crate::publish::hsdir::Held;
 
-/// Which relays are asked, and what, for the probe with this number.
+/// One request of a partition probe. `number` identifies the probe.
 #[expect(clippy::large_enum_variant, reason = "a few are made in a minute")]
 pub(super) enum ProbeRequest {
-    /// An HSDir: what clients get from it.
+    /// Download the descriptor that clients get from an HSDir.
     Hsdir {
         number: u64,
         hsdir: OwnedCircTarget,
-        /// The keys to ask with, and to read the answer.
+        /// The keys to request and to decrypt the descriptor.
         keys: ReadKeys,
     },
-    /// The relays of introduction points of other machines: whether these are there.
+    /// Ask the relays of other machines' introduction points whether the points still exist.
     Points { number: u64, points: Vec<IntroPointDesc> },
 }
 
-/// The relays' answer to the probe with this number.
+/// The result of a [`ProbeRequest`] with the same `number`.
 pub(super) enum ProbeResult {
     Hsdir {
         number: u64,
@@ -30,7 +30,7 @@ pub(super) enum ProbeResult {
     },
     Points {
         number: u64,
-        /// Whether each of them has said that it has no such point.
+        /// Whether every relay has answered that its point does not exist.
         are_gone: bool,
     },
 }

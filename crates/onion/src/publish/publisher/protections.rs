@@ -1,4 +1,5 @@
-//! The protections that a descriptor states: the service's own, and those of its cluster's nodes.
+//! The protections that a descriptor states (proof of work, client authorization, single onion
+//! mode), from the service's own settings and from the other nodes of its cluster.
 
 use rustbalance_vault::client_keys::ClientKey;
 
@@ -17,7 +18,7 @@ impl Publisher {
     pub(super) fn authorized_clients(&self) -> Option<Vec<ClientKey>> {
         let clients = &self.service.clients;
         match self.service.cluster_terms().is_private {
-            // Until another node has named the clients, no client can read the descriptor.
+            // Until another node has sent the clients' keys, no client can read the descriptor.
             Some(true) => Some(clients.with(|address| address.keys())),
             Some(false) if !self.service.is_private() => None,
             Some(false) | None => clients.published(),
@@ -30,7 +31,7 @@ impl Publisher {
         self.service.cluster_terms().is_single_onion.unwrap_or(own)
     }
 
-    /// Whether descriptors need other protections than at the last call.
+    /// Whether the protections have changed since the last call.
     pub(super) fn take_protections_change(&mut self) -> bool {
         let stated = StatedProtections {
             has_puzzle: self.service.cluster_terms().pow_effort.is_some(),

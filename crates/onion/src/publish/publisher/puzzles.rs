@@ -1,5 +1,5 @@
-//! The publisher's part in proof of work: each period's descriptors name the current seed and
-//! effort, also where only other nodes of the cluster have proof of work.
+//! The publisher's part in proof of work: each period's descriptors list the current seed and
+//! effort, even if only other nodes of the cluster have proof of work.
 
 use super::Publisher;
 use super::now::Now;
@@ -7,12 +7,12 @@ use super::timetable::Urgency;
 use crate::puzzle::Puzzle;
 
 impl Publisher {
-    /// Give each live period its puzzle, and want a round where that has changed.
+    /// Sets the puzzle of each live period, and requests a round if the puzzle has changed.
     pub(super) fn follow_puzzles(&mut self, now: Now) {
         let puzzles = self.own_puzzles(now).unwrap_or_else(|| self.puzzles_of_others(now));
         for (live, puzzle) in self.periods.live.iter_mut().zip(puzzles) {
             let before = std::mem::replace(&mut live.period.keys.puzzle, puzzle);
-            // A period that gets its first puzzle waits for a round already.
+            // A period that gets its first puzzle already has a round requested.
             if let Some((before, puzzle)) = before.zip(puzzle)
                 && before != puzzle
             {
@@ -25,7 +25,8 @@ impl Publisher {
         }
     }
 
-    /// Whether descriptors ask for work. Other points may then be those of a renewal, on any node.
+    /// Whether descriptors suggest an effort above 0. A change of points may then be a flood's
+    /// renewal, on any node.
     pub(super) fn asks_for_work(&self) -> bool {
         let mut puzzles = self.periods.live.iter().filter_map(|live| live.period.keys.puzzle);
         puzzles.any(|puzzle| puzzle.effort > 0)

@@ -1,8 +1,8 @@
 //! An upload that waits for its turn to build a circuit.
 //!
-//! Where circuits are rationed, the wait can outlast the upload's round. The next round then puts
-//! its descriptor for the same HSDir in the upload's place, so that one circuit does for both, and
-//! no HSDir goes to the end of the queue.
+//! While circuits are rate-limited, the wait can outlast the upload's round. The next round then
+//! replaces the waiting upload with its own upload to the same HSDir, so one circuit serves both
+//! rounds, and the HSDir keeps its place in the queue.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -11,15 +11,16 @@ use tor_linkspec::HasRelayIds as _;
 use super::round::DueUpload;
 use crate::publish::notice::{UploadNotice, UploadStep};
 
-/// The end that the waiting task holds.
+/// The waiting task's handle on its upload.
 pub(super) struct QueuedUpload(Arc<Mutex<DueUpload>>);
 
-/// The publisher's ends of all uploads that wait.
+/// The publisher's handles on all waiting uploads.
 #[derive(Default)]
 pub(super) struct QueuedUploads(Vec<Arc<Mutex<DueUpload>>>);
 
 impl QueuedUpload {
-    /// The notice that the upload begins. A replacement has the same HSDir and time period.
+    /// Returns the `Begun` notice. It stays valid for a replacement, which has the same HSDir and
+    /// time period.
     pub(super) fn notice(&self) -> Option<UploadNotice> {
         let upload = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         Some(UploadNotice {
@@ -29,7 +30,7 @@ impl QueuedUpload {
         })
     }
 
-    /// The wait is over: what is to be sent. Call it on the publisher's thread, so that no
+    /// Ends the wait, and returns the upload to send. Call it on the publisher's thread, so that no
     /// replacement is under way.
     pub(super) fn begin(self) -> DueUpload {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()

@@ -1,7 +1,7 @@
 //! One round of a time period: its descriptor, and the uploads to every HSDir.
 //!
-//! Bookkeeping alone: tells which upload is due and records its end; the publisher does the
-//! uploads.
+//! Only bookkeeping: a round returns the uploads that are due and records their results; the
+//! publisher does the uploads.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ pub(super) enum RoundError {
     ClockBehind,
 }
 
-/// Names one upload: which round, which HSDir.
+/// Identifies one upload by its round and the index of its HSDir.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct UploadName {
     round: u64,
@@ -57,23 +57,23 @@ pub(super) struct DueUpload {
     pub(super) name: UploadName,
     pub(super) hsdir: OwnedCircTarget,
     pub(super) text: Arc<str>,
-    /// The keys to ask the HSDir with, and to read its answer.
+    /// The keys to request and to decrypt the HSDir's descriptor.
     pub(super) keys: ReadKeys,
 }
 
 #[derive(Clone, Debug)]
 pub(super) enum UploadEnd {
     Taken,
-    /// The HSDir refused, and would refuse again; it holds this descriptor of the blinded key, if
-    /// any.
+    /// The HSDir refused, and would refuse again. Has the descriptor that the HSDir holds, if any.
     Refused(Option<(HsBlindId, HeldDescriptor)>),
-    /// The descriptor was sent, and no receipt came back; the HSDir holds this one, if any.
+    /// The descriptor was sent, and no response arrived. Has the descriptor that the HSDir holds,
+    /// if any.
     NoReceipt(Option<(HsBlindId, HeldDescriptor)>),
     Failed,
 }
 
 impl UploadEnd {
-    /// What the HSDir was found to hold, if it was asked.
+    /// Returns the descriptor that was found at the HSDir after a failure, if any.
     pub(super) fn held(&self) -> Option<&(HsBlindId, HeldDescriptor)> {
         match self {
             UploadEnd::Refused(held) | UploadEnd::NoReceipt(held) => held.as_ref(),
@@ -82,16 +82,16 @@ impl UploadEnd {
     }
 }
 
-/// What the publisher has to do after an upload.
+/// The publisher's next step after an upload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum FollowUp {
     None,
-    /// The HSDir may hold a higher counter: check it later, and publish again if it is the `first`
-    /// of the round.
+    /// The HSDir may hold a higher counter: check the HSDir later, and publish again if this is the
+    /// `first` refusal of the round.
     HigherCounter {
         /// Whether no other HSDir of the round refused before.
         first: bool,
-        /// The relay, as [`Position`] names it.
+        /// The relay's identity, as in [`Position`].
         relay: String,
     },
 }
@@ -115,7 +115,7 @@ struct UploadTarget {
     hsdir: OwnedCircTarget,
     ids: RelayIds,
     place: RingPosition,
-    /// Which of the documents it gets.
+    /// The index of the document that this HSDir gets.
     variant: usize,
     progress: UploadProgress,
     /// The wait after the next failure.
@@ -157,24 +157,24 @@ impl UploadTarget {
 pub(super) struct Round {
     number: u64,
     period: u64,
-    /// The keys to ask for its documents, and to read them.
+    /// The keys to request and to decrypt the round's documents.
     keys: ReadKeys,
-    /// The counter of all its documents.
+    /// The revision counter of all documents of the round.
     revision: u64,
     variants: Vec<Descriptor>,
     targets: Vec<UploadTarget>,
-    /// The points in its documents, with the numbers of their instances.
+    /// The points in the documents, with the numbers of their instances.
     spread: Spread<IntroPointDesc>,
     published_at: SystemTime,
-    /// The same moment by the monotonic clock.
+    /// `published_at` by the monotonic clock.
     built_at: Instant,
     refused: bool,
     announcing: Announcing,
-    /// Why it was refused last, if it was.
+    /// Why the cluster last refused the announcement, if it did.
     refusal: Option<String>,
 }
 
-/// The document for an HSDir.
+/// Returns the index of the document for the HSDir at `place`.
 fn variant(spread: &Spread<IntroPointDesc>, place: RingPosition) -> usize {
     spread.set_for(usize::from(place.replica), usize::from(place.position))
 }
@@ -183,8 +183,8 @@ fn variant(spread: &Spread<IntroPointDesc>, place: RingPosition) -> usize {
 /// taken for one of the current round.
 static NEXT_ROUND: AtomicU64 = AtomicU64::new(0);
 
-/// The counter for the next descriptor of a period. It is on disk when this returns, unless the
-/// disk takes nothing and this `is_urgent`.
+/// Returns the revision counter for the next descriptor of a period, after writing it to disk. With
+/// `is_urgent`, a failed write is only logged.
 pub(super) fn next_revision(
     period: &Period,
     revisions: &mut Revisions,
@@ -195,15 +195,15 @@ pub(super) fn next_revision(
     if now.wall < SystemTime::UNIX_EPOCH {
         return Err(RoundError::ClockBehind);
     }
-    // A consensus is signed when it begins, so its time is the earliest that can be: a clock that
-    // is behind does not stop us.
+    // The real time is at least the consensus's `valid_after`. Using that as a lower bound lets a
+    // machine with a slow clock publish.
     let at_least = netdir.lifetime().valid_after();
     let credentials = period.keys.credentials.as_ref().map_err(NoCredentials::clone)?;
     let by_time = period.counter_at(now.wall.max(at_least), credentials);
     let by_time = by_time.ok_or(RoundError::ClockBehind)?;
     let revision = revisions.next(period.blinded_id(), by_time, now.seconds());
     match revisions.store() {
-        // After a restart the counter by time is above it, or an HSDir tells of it.
+        // After a restart the time-based counter is higher, or an HSDir reports this counter.
         Err(error) if is_urgent => tracing::warn!("{error}; publishing anyway"),
         stored => stored?,
     }
@@ -279,12 +279,12 @@ impl Round {
         self.keys.blinded
     }
 
-    /// Set how far its announcement is: nothing is uploaded before it is made.
+    /// Sets the progress of the announcement. Nothing is uploaded until it is done.
     pub(super) fn set_announcing(&mut self, announcing: Announcing) {
         self.announcing = announcing;
     }
 
-    /// Upload nothing more of it: another machine has replaced it.
+    /// Stops the round's uploads, because another machine has replaced the round.
     pub(super) fn give_up(&mut self) {
         (self.announcing, self.refusal) = (Announcing::Running, None);
     }
@@ -293,7 +293,8 @@ impl Round {
         self.refusal = Some(why);
     }
 
-    /// Why its announcement is refused, once that lasts longer than it takes to have a new leader.
+    /// Returns why the announcement is refused, once the refusal has lasted longer than a leader
+    /// election.
     pub(super) fn why_refused(&self, now: Instant) -> Option<String> {
         let seconds = now.saturating_duration_since(self.built_at).as_secs();
         let lasts =
@@ -341,20 +342,20 @@ impl Round {
         status.collect()
     }
 
-    /// How many points of how many instances the documents name together.
+    /// Returns the numbers of distinct points and of distinct instances in all documents.
     fn count(&self) -> (usize, usize) {
-        let named = || self.spread.sets.iter().flatten();
-        let points: BTreeSet<_> = named().map(|(_, point)| point_name(point)).collect();
-        let instances: BTreeSet<usize> = named().map(|(instance, _)| *instance).collect();
+        let listed = || self.spread.sets.iter().flatten();
+        let points: BTreeSet<_> = listed().map(|(_, point)| point_name(point)).collect();
+        let instances: BTreeSet<usize> = listed().map(|(instance, _)| *instance).collect();
         (points.len(), instances.len())
     }
 
-    /// The names of the documents that are about to be uploaded.
+    /// Returns the digests of the round's documents.
     pub(super) fn digests(&self) -> impl Iterator<Item = Digest> {
         self.variants.iter().map(|document| Digest::of(document.text()))
     }
 
-    /// Every HSDir, to be asked what it holds.
+    /// Returns a verification question for each HSDir.
     pub(super) fn questions(&self) -> Vec<Question> {
         let question = |(hsdir, target): (usize, &UploadTarget)| Question {
             name: UploadName { round: self.number, hsdir },
@@ -368,13 +369,13 @@ impl Round {
         self.targets.iter().enumerate().map(question).collect()
     }
 
-    /// How old its descriptors are, by the wall clock.
+    /// Returns the age of the descriptors, by the wall clock.
     pub(super) fn age(&self, now: SystemTime) -> Duration {
         now.duration_since(self.published_at).unwrap_or_default()
     }
 
-    /// An HSDir has lost a descriptor that it had taken: upload it again, unless a newer round is
-    /// on its way.
+    /// Schedules another upload to an HSDir that has lost the descriptor after accepting it.
+    /// Ignores an upload of another round.
     pub(super) fn note_lost(&mut self, name: UploadName, now: Instant) {
         if let Some(target) = self.target(name)
             && target.progress == UploadProgress::Done
@@ -392,18 +393,18 @@ impl Round {
         self.spread.sets.iter().flatten().map(|(_, point)| point)
     }
 
-    /// The numbers of the instances that have a point in it.
+    /// Returns the instance number of each point in the documents.
     pub(super) fn instances(&self) -> impl Iterator<Item = usize> {
         self.spread.sets.iter().flatten().map(|(instance, _)| *instance)
     }
 
-    /// Whether the HSDirs of `period`, whose round this is, are still those that it uploads to.
+    /// Whether this round of `period` uploads to all of the period's current HSDirs.
     pub(super) fn has_hsdirs(&self, period: &Period, netdir: &Arc<NetDir>) -> bool {
-        let Ok(now) = period.hsdirs(netdir) else { return true };
+        let Ok(current) = period.hsdirs(netdir) else { return true };
         let known = |hsdir: &OwnedCircTarget| {
             self.targets.iter().any(|target| hsdir.same_relay_ids(&target.ids))
         };
-        now.iter().all(known)
+        current.iter().all(known)
     }
 
     /// The next upload that is due; it counts as under way from now on.
@@ -411,7 +412,8 @@ impl Round {
         self.take_due_of(now, |_| true)
     }
 
-    /// The same for the HSDir of an upload, if the upload is of an older round of this period.
+    /// As [`Self::take_due`], but only for the HSDir of `older`, and only if `older` belongs to an
+    /// earlier round of this period.
     pub(super) fn take_successor(&mut self, older: &DueUpload, now: Instant) -> Option<DueUpload> {
         if self.has_upload(older.name) || older.keys.blinded != self.keys.blinded {
             return None;
@@ -427,8 +429,10 @@ impl Round {
         if self.announcing != Announcing::Done {
             return None;
         }
-        let is_due =
-            |one: &UploadTarget| matches!(one.progress, UploadProgress::Waiting(at) if at <= now);
+        let is_due = |target: &UploadTarget| match target.progress {
+            UploadProgress::Waiting(at) => at <= now,
+            UploadProgress::Running | UploadProgress::Done => false,
+        };
         let mut targets = self.targets.iter_mut().enumerate();
         let (hsdir, target) = targets.find(|(_, target)| is_due(target) && is_meant(target))?;
         target.progress = UploadProgress::Running;
@@ -455,7 +459,7 @@ impl Round {
         waiting.min()
     }
 
-    /// Take in the end of an upload; that of an older round is ignored.
+    /// Records the result of an upload. The result of an older round's upload is ignored.
     pub(super) fn note_done(
         &mut self,
         done: UploadDone,
@@ -465,8 +469,8 @@ impl Round {
         let Some(variant) = self.target(done.name).map(|target| target.variant) else {
             return FollowUp::None;
         };
-        // A receipt may be lost, and HSDirs refuse what they already hold: what the HSDir holds
-        // decides.
+        // A response may be lost, and an HSDir refuses a descriptor that it already has. So the
+        // upload also counts as done if the HSDir holds our descriptor.
         let held = done.end.held().map(|(_, held)| held.digest);
         let holds_ours = held.is_some_and(|held| held == Digest::of(self.variants[variant].text()));
         let first = !self.refused;
@@ -499,24 +503,24 @@ impl Round {
         self.refused
     }
 
-    /// Whether some HSDir has failed to take its descriptor so far.
+    /// Whether the last upload to any HSDir has failed.
     pub(super) fn has_failures(&self) -> bool {
-        self.targets.iter().any(|one| one.error.is_some())
+        self.targets.iter().any(|target| target.error.is_some())
     }
 
-    /// Whether more than half of the HSDirs have failed to take it: fewer failures leave it
-    /// published once the other uploads have ended.
+    /// Whether the uploads to more than half of the HSDirs have failed. With fewer failures, the
+    /// descriptor counts as published once the other uploads have ended.
     pub(super) fn has_failed(&self) -> bool {
-        self.targets.iter().filter(|one| one.error.is_some()).count() * 2 > self.targets.len()
+        self.targets.iter().filter(|target| target.error.is_some()).count() * 2 > self.targets.len()
     }
 
-    /// What status shows, where the next round begins at `next`.
+    /// Returns the status, with `next` as the time of the next round.
     pub(super) fn status_until(&self, next: Option<Instant>) -> DescriptorStatus {
         let time = |at: Instant| self.published_at + at.saturating_duration_since(self.built_at);
         DescriptorStatus { replaced_at: next.map(time), ..self.status() }
     }
 
-    /// What status shows, but for the next round.
+    /// Returns the status, without the time of the next round.
     pub(super) fn status(&self) -> DescriptorStatus {
         let (intro_points, instances) = self.count();
         let done = |target: &&UploadTarget| target.progress == UploadProgress::Done;
@@ -524,7 +528,7 @@ impl Round {
             period: self.period,
             revision: self.revision,
             intro_points,
-            size_bytes: self.variants.iter().map(|one| one.text().len()).max().unwrap_or(0),
+            size_bytes: self.variants.iter().map(|variant| variant.text().len()).max().unwrap_or(0),
             hsdirs_ok: self.targets.iter().filter(done).count(),
             hsdirs_total: self.targets.len(),
             published_at: self.published_at,

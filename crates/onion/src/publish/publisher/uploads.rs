@@ -1,5 +1,5 @@
-//! The publisher's part in rounds: builds them, says which uploads are due, and handles how uploads
-//! end.
+//! The publisher's part in rounds: builds them, starts the uploads that are due, and handles the
+//! results.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -46,7 +46,8 @@ impl Publisher {
                 }
                 self.warn_of_size(&round);
                 self.service.note_published_points(round.points());
-                // A removal during the build has left the points that were not published yet.
+                // A client's removal during the build did not retire these points, which were not
+                // published yet.
                 self.service.clients.retire_points_for(readers.as_deref());
                 self.published.record(round.digests(), now.seconds());
                 self.verifier.note_published(now.instant, rng);
@@ -65,9 +66,10 @@ impl Publisher {
         }
     }
 
-    /// Warn where the lines of authorized clients make a descriptor large.
+    /// Warns if the `auth-client` lines make a descriptor too large for some clients.
     fn warn_of_size(&self, round: &Round) {
-        let (bytes, settings) = (round.status().size_bytes, &self.service.settings);
+        let bytes = round.status().size_bytes;
+        let settings = &self.service.settings;
         if bytes > DESCRIPTOR_BYTES_GOOD_MAX && self.service.is_private() {
             tracing::warn!(
                 service = settings.name,
@@ -77,7 +79,8 @@ impl Publisher {
         }
     }
 
-    /// Deal the points and build the documents; with fewer points each, if one is too large.
+    /// Distributes the points over the documents and builds them. If a document is too large,
+    /// retries with fewer points in each.
     fn build_round(
         &mut self,
         index: usize,
@@ -88,7 +91,8 @@ impl Publisher {
         let instance_points = self.service.instance_points();
         let params = netdir.params();
         let offer = self.service.offer(params);
-        // After the points: those that have come up since a removal go with the list after it.
+        // Read the clients after the points, so that a point that came up after a client's removal
+        // is never published for that client.
         let clients = self.authorized_clients();
         let settings = &self.service.settings;
         let number = |value: i32| usize::try_from(value).unwrap_or(1).max(1);
@@ -101,7 +105,8 @@ impl Publisher {
         let period = self.periods.period(index);
         let is_urgent = match &self.fence {
             None => self.periods.runs_out(index, now) || self.is_dead(index),
-            // Another node publishes in place of one whose disk is full, if there is one.
+            // If this node's disk is full, leave publishing to another node, unless the last
+            // announced descriptor is about to expire.
             Some(fence) => {
                 let key = period.blinded_id();
                 self.is_old(key, fence.announced(*key.as_ref()).counter, now)
@@ -132,7 +137,7 @@ impl Publisher {
         }
     }
 
-    /// Whether no point is left that the last descriptor of a period names.
+    /// Whether all points in the last descriptor of the period at `index` are gone.
     fn is_dead(&self, index: usize) -> bool {
         let round = self.periods.live[index].round.as_ref();
         round.is_some_and(|round| self.is_gone(round))
@@ -170,8 +175,8 @@ impl Publisher {
         }
     }
 
-    /// Report the points that clients find, once all HSDirs that clients ask have each period's
-    /// descriptor. Half of them are enough after [`ACCEPTED_BY_ALL_SECONDS_MAX`].
+    /// Reports the points that clients can find, once all HSDirs that clients ask have each
+    /// period's descriptor. Half of the HSDirs are enough after [`ACCEPTED_BY_ALL_SECONDS_MAX`].
     pub(super) fn report_accepted(&self, now: Instant) {
         let status = self.status.borrow();
         let patience = Duration::from_secs(ACCEPTED_BY_ALL_SECONDS_MAX);
@@ -180,10 +185,10 @@ impl Publisher {
             descriptor.is_with_clients() || is_half_enough && descriptor.is_accepted()
         };
         let mut names = Vec::new();
-        let mut able = self.periods.live.iter().filter(|live| live.can_publish());
+        let mut publishable = self.periods.live.iter().filter(|live| live.can_publish());
         if self.obstacle.is_none()
             && !status.by_another
-            && able.all(|live| live.round.is_some())
+            && publishable.all(|live| live.round.is_some())
             && status.descriptors.iter().all(is_accepted)
         {
             let points = self.periods.rounds().flat_map(Round::points);
@@ -194,11 +199,12 @@ impl Publisher {
         self.service.set_accepted_points(names);
     }
 
-    /// An HSDir has not taken a descriptor, and holds this one: the next counter will be higher.
+    /// Records the counter of the descriptor that an HSDir holds instead of ours, so that the next
+    /// counter is higher. Logs it if the descriptor is foreign.
     fn note_conflict(&mut self, key: HsBlindId, held: &HeldDescriptor, now_seconds: u64) {
         let Some(counter) = held.revision else { return };
-        let is_news = self.revisions.note_seen(key, counter, now_seconds);
-        if !is_news || self.published.contains(&held.digest) {
+        let is_new = self.revisions.note_seen(key, counter, now_seconds);
+        if !is_new || self.published.contains(&held.digest) {
             return;
         }
         match counter {

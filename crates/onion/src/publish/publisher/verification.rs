@@ -1,4 +1,4 @@
-//! Whether the HSDirs hold what we published, and whether another publisher uses our key.
+//! Checks whether the HSDirs hold our descriptors, and whether another publisher uses our key.
 //!
 //! ```text
 //!   idle -- time, or the operator --> asking, some HSDirs at a time -- all have answered --> idle
@@ -7,18 +7,19 @@
 //!                      an older one of ours, or none: that HSDir gets the newest again
 //! ```
 //!
-//! An HSDir sees which descriptor is asked for, though not from where. No other service fetches its
-//! own descriptors, so the publisher asks as few HSDirs as necessary ([`Scope`]): all of them when
-//! the operator asks or has configured it, and during an alarm; those that refused a descriptor,
-//! which may hold a higher counter, once, some time later; and every few hours a single one, since
-//! a second publisher uploads to all of them.
+//! An HSDir sees which descriptor is requested, though not from where, and other services never
+//! fetch their own descriptors. So the publisher asks as few HSDirs as necessary ([`Scope`]):
+//! * all HSDirs, on the operator's request, at a configured interval, and during an alarm;
+//! * a *suspect* HSDir, which refused a descriptor and may hold a higher counter, once, later;
+//! * a single HSDir every few hours, which suffices because a second publisher uploads to all.
 //!
-//! While a node of a cluster does not answer, a descriptor that is unknown here may be its own: it
-//! is *unclaimed*, until all answer or [`limits::UNCLAIMED_SECONDS_MAX`] are over.
+//! While a node of the cluster does not answer, an unknown descriptor may be that node's. Such a
+//! descriptor is *unclaimed* until all nodes answer or [`limits::UNCLAIMED_SECONDS_MAX`] have
+//! passed.
 //!
 //! The alarm ends after [`limits::ALARM_CLEAN_CHECKS`] checks of all HSDirs in a row that find no
-//! foreign descriptor. Bookkeeping alone, as [`super::round`]: this module says which HSDirs to ask
-//! and takes in the answers; the publisher asks.
+//! foreign descriptor. Only bookkeeping, like [`super::round`]: this module chooses the HSDirs and
+//! records their answers; the publisher sends the requests.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -39,7 +40,7 @@ use crate::publish::hsdir::{Held, HeldDescriptor};
 use crate::publish::published::Published;
 use crate::status::{HeldState, HeldStatus, Position, Share, Verification};
 
-/// What the operator is told when another publisher has signed with our key.
+/// The message for the operator when another publisher has signed with our key.
 const ALARM: &str = "another publisher holds this service's key: an HSDir has a descriptor that is \
                      signed with it and that was not published here. Where tor, OnionBalance or \
                      another RustBalance publishes the same address, stop it; where none does, the \
@@ -51,21 +52,21 @@ pub(super) struct Question {
     pub(super) period: u64,
     pub(super) hsdir: OwnedCircTarget,
     pub(super) position: Position,
-    /// The keys to ask the HSDir with, and to read its answer.
+    /// The keys to request and to decrypt the HSDir's descriptor.
     pub(super) keys: ReadKeys,
-    /// The counter that the HSDir should hold; a higher one of ours is good as well.
+    /// The counter that the HSDir should hold. A descriptor of ours with a higher counter is fine.
     pub(super) revision: u64,
     pub(super) has_taken: bool,
 }
 
-/// What an HSDir has answered to a [`Question`].
+/// An HSDir's answer to a [`Question`].
 pub(super) struct HsdirAnswer {
     check: u64,
     question: usize,
     held: Held,
 }
 
-/// What the publisher has to do after an answer.
+/// The publisher's next step after an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Remedy {
     /// The HSDir has lost our descriptor: upload it again.
@@ -85,20 +86,20 @@ pub(super) enum Scope {
 struct Check {
     number: u64,
     scope: Scope,
-    /// The number of the operator's latest request that it answers.
+    /// The number of the latest operator request that this check answers.
     answers: u64,
     questions: Vec<Question>,
-    /// How many were asked.
+    /// How many of `questions` were sent.
     asked: usize,
     found: Vec<Option<HeldStatus>>,
 }
 
 pub(super) struct Verifier {
-    /// Time between two checks of all; `None`: only when the operator asks.
+    /// Time between two checks of all HSDirs; `None`: only when the operator asks.
     interval: Option<Duration>,
     /// Time between two theft checks, of a single HSDir; `None`: never.
     theft_interval: Option<Duration>,
-    /// When the next check of all is due.
+    /// When the next check of all HSDirs is due.
     next: Option<Instant>,
     next_theft: Option<Instant>,
     /// The time that was left until `next_theft` when another node began to publish.
@@ -107,17 +108,17 @@ pub(super) struct Verifier {
     suspects: BTreeMap<(u64, String), Instant>,
     /// Checks so far, of any scope.
     number: u64,
-    /// Checks of all so far.
-    of_all: u64,
+    /// Checks of all HSDirs so far.
+    full_checks: u64,
     /// Checks of some HSDirs so far, and when the last one ended.
     partial_checks: (u64, Option<String>),
     check: Option<Check>,
-    /// The result of the last check of all.
+    /// The result of the last check of all HSDirs.
     last: Option<Verification>,
-    /// Checks of all in a row without a foreign descriptor, during an alarm.
+    /// `Some` during an alarm: the consecutive checks of all HSDirs without a foreign descriptor.
     alarm: Option<u32>,
     foreign_total: u64,
-    /// Whether each other node of the cluster is heard.
+    /// Whether all other nodes of the cluster answer.
     hears_all: bool,
     /// Since when HSDirs have held descriptors that a silent node may have published.
     unclaimed: Option<Instant>,
@@ -126,7 +127,8 @@ pub(super) struct Verifier {
 }
 
 impl Verifier {
-    /// Check all HSDirs, and one of them, at these intervals.
+    /// Creates a verifier that checks all HSDirs every `interval`, and a single HSDir every
+    /// `theft_interval`.
     pub(super) fn new(interval: Option<Duration>, theft_interval: Option<Duration>) -> Verifier {
         Verifier {
             interval,
@@ -136,7 +138,7 @@ impl Verifier {
             theft_after: None,
             suspects: BTreeMap::new(),
             number: 0,
-            of_all: 0,
+            full_checks: 0,
             partial_checks: (0, None),
             check: None,
             last: None,
@@ -148,7 +150,7 @@ impl Verifier {
         }
     }
 
-    /// Whether each other node of the cluster is heard, for the answers that come from now on.
+    /// Sets whether all other nodes of the cluster answer. Applies to later answers of HSDirs.
     pub(super) fn note_others(&mut self, hears_all: bool) {
         self.hears_all = hears_all;
         if hears_all {
@@ -156,7 +158,7 @@ impl Verifier {
         }
     }
 
-    /// Descriptors are published: draw the times of the first checks.
+    /// Schedules the first checks, at random times, once descriptors are published.
     pub(super) fn note_published(&mut self, now: Instant, rng: &mut dyn CryptoRng) {
         if self.next.is_none() {
             self.next = self.next_time(now, rng);
@@ -167,7 +169,7 @@ impl Verifier {
         }
     }
 
-    /// An HSDir refused a descriptor, perhaps because it holds a higher counter.
+    /// Schedules a check of an HSDir that refused a descriptor, and may hold a higher counter.
     pub(super) fn note_suspect(
         &mut self,
         period: u64,
@@ -197,7 +199,7 @@ impl Verifier {
         match () {
             () if wanted > answered || is_past(self.next) => Some(Scope::All),
             () if is_past(self.suspects.values().min().copied()) => Some(Scope::SuspectHsDirs),
-            // An alarm replaces these checks by frequent checks of all.
+            // During an alarm, frequent checks of all HSDirs replace the theft checks.
             () if self.alarm.is_none() && is_past(self.next_theft) => Some(Scope::One),
             () => None,
         }
@@ -234,13 +236,15 @@ impl Verifier {
         }
         self.number += 1;
         let found = questions.iter().map(|_| None).collect();
-        let (number, answers) = (self.number, wanted);
+        let number = self.number;
+        let answers = wanted;
         self.check = Some(Check { number, scope, answers, questions, asked: 0, found });
         self.finish_if_answered(now, rng);
     }
 
-    /// The suspect HSDirs that are to be asked now. One that has not taken the newest descriptor
-    /// yet is asked later; one that is not responsible any more is dropped.
+    /// Returns the questions for the suspect HSDirs that are due. A suspect that has not accepted
+    /// the newest descriptor yet is asked later; a suspect that is no longer responsible is
+    /// dropped.
     fn take_suspects(
         &mut self,
         questions: Vec<Question>,
@@ -261,9 +265,9 @@ impl Verifier {
         asked
     }
 
-    /// Another process publishes: end all checks, whose results would mean nothing. If the permit
-    /// `comes_back`, as in a cluster, the wait for the next theft check resumes then: HSDirs see as
-    /// many checks as from a single machine.
+    /// Ends all checks, whose results mean nothing while another process publishes. `comes_back`
+    /// means that the permit may return, as in a cluster. The wait for the next theft check then
+    /// resumes where it stopped, so HSDirs see as many checks as from a single machine.
     pub(super) fn give_up(&mut self, now: Instant, comes_back: bool) {
         if comes_back && let Some(at) = self.next_theft {
             self.theft_after = Some(at.saturating_duration_since(now));
@@ -273,7 +277,8 @@ impl Verifier {
         self.suspects.clear();
     }
 
-    /// The next HSDir to ask, and a function that turns what it holds into the answer.
+    /// Returns the next question, and a function that converts the HSDir's response into the
+    /// answer.
     pub(super) fn take_question(
         &mut self,
     ) -> Option<(Question, impl FnOnce(Held) -> HsdirAnswer + use<>)> {
@@ -288,7 +293,7 @@ impl Verifier {
         self.check.as_ref().is_some_and(|check| check.asked < check.questions.len())
     }
 
-    /// Take in an answer. `owner` returns the instance of a point that is published now.
+    /// Records an answer. `owner` returns the instance of a point that is published now.
     pub(super) fn note(
         &mut self,
         answer: HsdirAnswer,
@@ -352,7 +357,7 @@ impl Verifier {
         self.poll_soon(now, rng);
     }
 
-    /// The next check of all comes soon, to see how many HSDirs are affected.
+    /// Brings the next check of all HSDirs forward, to find out how many are affected.
     fn poll_soon(&mut self, now: Instant, rng: &mut dyn CryptoRng) {
         let soon = self.next_time(now, rng);
         self.next = self.next.map_or(soon, |next| soon.map(|soon| soon.min(next)));
@@ -367,9 +372,9 @@ impl Verifier {
             self.partial_checks = (self.partial_checks.0 + 1, Some(checked_at));
             return;
         }
-        self.of_all += 1;
+        self.full_checks += 1;
         let done = Verification {
-            number: self.of_all,
+            number: self.full_checks,
             answers: check.answers,
             checked_at,
             hsdirs: check.found.into_iter().flatten().collect(),
@@ -392,8 +397,8 @@ impl Verifier {
         self.last = Some(done);
     }
 
-    /// When the next check of all comes: at a random time around the interval, sooner during an
-    /// alarm.
+    /// Returns the time of the next check of all HSDirs: at random around the interval, and sooner
+    /// during an alarm.
     fn next_time(&self, now: Instant, rng: &mut dyn CryptoRng) -> Option<Instant> {
         let alarmed = Duration::from_secs(limits::ALARM_CHECK_SECONDS);
         let interval = match self.alarm.is_some() || self.unclaimed.is_some() {
@@ -419,7 +424,7 @@ impl Verifier {
         self.last.as_ref()
     }
 
-    /// Why another publisher seems to have our key, during an alarm.
+    /// Returns the message for the operator during an alarm.
     pub(super) fn alarm(&self) -> Option<String> {
         self.alarm.map(|_| ALARM.to_owned())
     }
@@ -429,13 +434,13 @@ impl Verifier {
     }
 }
 
-/// When a new suspect is asked.
+/// Returns a random time at which to ask a new suspect HSDir.
 fn suspect_time(now: Instant, rng: &mut dyn CryptoRng) -> Instant {
     let bounds = limits::SUSPECT_POLL_SECONDS_MIN..=limits::SUSPECT_POLL_SECONDS_MAX;
     now + Duration::from_secs(rng.random_range(bounds))
 }
 
-/// Compare what an HSDir holds with what we published.
+/// Compares an HSDir's descriptor with the descriptors that we published.
 fn judge(
     question: &Question,
     held: Held,

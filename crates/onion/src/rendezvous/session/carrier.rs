@@ -23,7 +23,7 @@ use tor_proto::stream::{
 #[derive(Clone)]
 pub(super) enum ClientCircuit {
     Native(Arc<NativeCircuit>),
-    /// On arti, with what counts it as open on its link.
+    /// A circuit on arti, with the guard that counts it as open on its link.
     Arti(Arc<(ServiceOnionServiceDataTunnel, CountedCircuit)>),
 }
 
@@ -32,7 +32,7 @@ pub(super) enum BegunStreams {
     Arti(BoxStream<'static, WireStream>),
 }
 
-/// A stream that waits for an answer.
+/// A stream whose BEGIN is not answered yet.
 pub(super) enum BegunStream {
     Native(NativeStream),
     Arti(Box<WireStream>),
@@ -46,7 +46,7 @@ pub(super) enum AcceptedStream {
 pub(super) trait StreamBytes: AsyncRead + AsyncWrite + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Unpin> StreamBytes for S {}
 
-/// Refuses streams over the limit, inside the reactor of a circuit of arti's.
+/// Refuses streams over the limit. Runs inside the reactor of an arti circuit.
 pub(super) struct StreamLimit {
     pub(super) streams_max: u32,
 }
@@ -73,7 +73,8 @@ impl ClientCircuit {
         }
     }
 
-    /// Returns how far the cells for the client have come. arti does not tell.
+    /// Returns the progress of the cells sent to the client. arti does not report it, so its
+    /// circuits return the default.
     pub(super) fn delivery(&self) -> Delivery {
         match self {
             ClientCircuit::Native(circuit) => circuit.delivery(),

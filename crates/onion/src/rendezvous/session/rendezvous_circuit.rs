@@ -1,5 +1,5 @@
-//! How a client's circuit is made: the handshake in its INTRODUCE2, a circuit to its rendezvous
-//! point, the client added as the last hop, and RENDEZVOUS1, which tells the client.
+//! Sets up a client's circuit: builds a circuit to the rendezvous point, adds the client as the
+//! last hop with the keys of its INTRODUCE2 handshake, and sends RENDEZVOUS1.
 //!
 //! ```text
 //!   ClientHandshake::receive (the point's core)
@@ -48,8 +48,9 @@ fn capabilities(congestion_control: bool) -> Protocols {
     }
 }
 
-/// The consensus's parameters, with C tor's default where the public network sets none and arti's
-/// differs: in slow start C tor doubles its window in a round trip, and arti adds half.
+/// Returns the consensus's parameters, with C tor's default for slow start in place of arti's. The
+/// public network sets no value; by default C tor doubles its window in a round trip, and arti adds
+/// half.
 fn as_c_tor(params: &NetParameters) -> NetParameters {
     /// `cc_cwnd_inc_pct_ss` by default in arti, and in C tor (`CWND_INC_PCT_SS_DFLT`).
     const SLOW_START_PERCENT: (i32, i32) = (50, 100);
@@ -66,7 +67,7 @@ fn as_c_tor(params: &NetParameters) -> NetParameters {
 pub(crate) enum MeetingError {
     #[error(transparent)]
     Native(#[from] NativeError),
-    /// On arti, or before either engine was asked.
+    /// An error of arti's engine, or from before either engine was called.
     #[error(transparent)]
     Circuit(#[from] CircuitError),
     /// Another node has sent a handshake of the wrong size.
@@ -75,7 +76,7 @@ pub(crate) enum MeetingError {
 }
 
 impl MeetingError {
-    /// Whether no circuit was asked for, because too many wait or are being built.
+    /// Whether the circuit was throttled, because too many circuits wait or are being built.
     pub(crate) fn is_braked(&self) -> bool {
         match self {
             MeetingError::Circuit(error) => error.is_braked(),
@@ -83,7 +84,7 @@ impl MeetingError {
         }
     }
 
-    /// Whether the rendezvous point has seen nothing of the attempt.
+    /// Whether the attempt failed before it reached the rendezvous point.
     pub(crate) fn is_before_point(&self) -> bool {
         match self {
             MeetingError::Native(error) => error.is_of_stem(),
@@ -100,17 +101,18 @@ pub(crate) enum RendezvousCircuit {
     Arti(Box<ArtiCircuit>),
 }
 
-/// A circuit of arti's to a rendezvous point.
+/// An arti circuit to a rendezvous point.
 pub(crate) struct ArtiCircuit {
     tunnel: ServiceOnionServiceDataTunnel,
     /// The consensus's parameters for the virtual hop.
     params: CircParameters,
-    /// Counts the circuit.
+    /// Counts the circuit as open on its link.
     open: CountedCircuit,
 }
 
 impl RendezvousCircuit {
-    /// Build a circuit to `target`, once; the caller has waited for its turn.
+    /// Builds a circuit to `target`, without retries. The caller has waited for the guards' rate
+    /// limit.
     ///
     /// # Errors
     /// [`MeetingError`].
@@ -138,12 +140,11 @@ impl RendezvousCircuit {
         target: &VerbatimLinkSpecCircTarget<OwnedCircTarget>,
     ) -> Option<Result<RendezvousCircuit, MeetingError>> {
         let built = native::of_pool(pool)?.direct_circuit_to(netdir, target).await?;
-        Some(
-            built.map(|one| RendezvousCircuit::Native(one, Arc::clone(netdir))).map_err(Into::into),
-        )
+        let built = built.map(|circuit| RendezvousCircuit::Native(circuit, Arc::clone(netdir)));
+        Some(built.map_err(Into::into))
     }
 
-    /// Make the client the last hop, accept its streams, and tell the client.
+    /// Adds the client as the last hop, allows its streams, and sends RENDEZVOUS1.
     ///
     /// # Errors
     /// [`MeetingError`]; the circuit is closed then.
@@ -159,16 +160,17 @@ impl RendezvousCircuit {
         let (tunnel, begun) = match self {
             RendezvousCircuit::Native(circuit, netdir) => {
                 let keys = keys.first_chunk().ok_or(MeetingError::Handshake)?;
-                let (cookie, params) = (cookie.into(), as_c_tor(netdir.params()));
+                let cookie = cookie.into();
+                let params = as_c_tor(netdir.params());
                 circuit.meet((&cookie, answer, keys), &params, congestion_control, streams_max)?;
                 let circuit = Arc::new(circuit);
                 (ClientCircuit::Native(Arc::clone(&circuit)), BegunStreams::Native(circuit))
             }
-            // Boxed: the task lives on with the session.
+            // Boxed, to keep this large future out of the caller's future.
             RendezvousCircuit::Arti(circuit) => {
-                let met =
+                let joining =
                     circuit.meet(HopKeys(keys), answer, congestion_control, cookie, streams_max);
-                Box::pin(met).await?
+                Box::pin(joining).await?
             }
         };
         let streams_max = streams_max as usize;

@@ -1,8 +1,8 @@
-//! The one owner of an address's clients in a process.
+//! The single owner of an address's authorized clients in a process.
 //!
-//! Every form of the service publishes for these clients, whatever its own settings say, and every
-//! change goes through [`AddressClients::change`], which has the points and circuits of all forms
-//! follow. A form is dropped from the list when it has ended.
+//! Every form of the service (the service under one configuration) publishes for these clients,
+//! regardless of its own settings. Every change goes through [`AddressClients::change`], which
+//! updates the points and circuits of all forms. A form is dropped from `forms` when it has ended.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,18 +20,18 @@ use crate::limits::{CLIENTS_MAX, OTHERS_CLIENTS_SECONDS};
 /// The clients of an address, and the forms that serve it.
 #[derive(Debug)]
 pub(crate) struct AddressClients {
-    /// The name of the newest form.
+    /// The service's name in the newest form.
     service_name: String,
     /// Where the `*.auth` files are; `None` for a public service.
     directory: Option<PathBuf>,
-    /// Where the book's file is, once it was read. Until then no client is authorized.
+    /// The directory of the list's file, once that was read. Until then no client is authorized.
     state_dir: Option<PathBuf>,
-    /// For a public service: the clients that other nodes have for it.
+    /// The client list. For a public service, it has the clients that other nodes authorize.
     book: ClientBook,
-    /// For a public service: when another node last named clients.
+    /// For a public service: when another node last sent its clients.
     others_heard_at: Option<Instant>,
     forms: Vec<Weak<ServiceForm>>,
-    /// How often a client, or the public, was shut out.
+    /// How often access was revoked, by removing clients or by making the service private.
     revocations: u64,
 }
 
@@ -54,8 +54,8 @@ impl AddressClients {
         self.forms.push(form);
     }
 
-    /// Use the name and the directory of `settings`, and read the clients. If they cannot be read,
-    /// a new directory authorizes nobody.
+    /// Applies the name and the directory of `settings`, and reads the clients. If a new directory
+    /// cannot be read, no client is authorized.
     pub(super) fn configure(
         &mut self,
         settings: &ServiceSettings,
@@ -77,7 +77,7 @@ impl AddressClients {
         self.directory.is_some()
     }
 
-    /// The keys in the book, however long ago another node has named them.
+    /// Returns the keys in the list, regardless of when another node last sent them.
     pub(crate) fn keys(&self) -> Vec<ClientKey> {
         self.book.clients().map(|(_, key)| key).collect()
     }
@@ -87,8 +87,9 @@ impl AddressClients {
         Some(self.book.clients().map(|(name, key)| (name.clone(), key)).collect())
     }
 
-    /// The keys that descriptors are built for; `None` for everybody. A node without
-    /// `[service.clients]` uses the other nodes' clients, since it publishes their points too.
+    /// Returns the keys that descriptors are encrypted for; `None` for public descriptors. A node
+    /// without `[service.clients]` uses the other nodes' clients, since it publishes their points
+    /// too.
     pub(super) fn published(&self) -> Option<Vec<ClientKey>> {
         let is_recent = |at: Instant| at.elapsed() < Duration::from_secs(OTHERS_CLIENTS_SECONDS);
         let is_private = self.directory.is_some() || self.others_heard_at.is_some_and(is_recent);
@@ -110,7 +111,8 @@ impl AddressClients {
         self.edit(|book| {
             let found = book.clients().find(|(other, _)| *other == name);
             let (_, key) = found.ok_or(ClientsError::Unknown)?;
-            // A copy of its file under another name would keep it in.
+            // Remove every name with this key, or a copy of the client's file would keep its
+            // access.
             let same = book.clients().filter(|(_, other)| *other == key);
             for name in same.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
                 book.set(&name, None, disconnects);
@@ -123,7 +125,8 @@ impl AddressClients {
         self.directory.as_ref().map(|_| self.book.entries.clone())
     }
 
-    /// Merge another node's entries. A public service fails when that changes its descriptors.
+    /// Merges another node's entries. For a public service, the entries are applied too, but the
+    /// result is [`ClientsError::Off`] if they change the descriptors.
     pub(crate) fn merge(&mut self, theirs: &ClientEntries) -> Result<(), ClientsError> {
         if self.directory.is_some() {
             return self.edit(|book| {
@@ -152,8 +155,9 @@ impl AddressClients {
         })
     }
 
-    /// Follow the new process of an upgrade. That process owns the files, so none is written. A
-    /// public service stays private until the next reload, also if the upgrade fails.
+    /// Applies the clients of the new process of an upgrade. That process owns the files, so none
+    /// is written. A public service becomes private until the next reload, even if the upgrade
+    /// fails.
     pub(crate) fn follow_update(&mut self, update: &ClientsUpdate) {
         self.change(|address| {
             if address.directory.is_none() {
@@ -162,16 +166,17 @@ impl AddressClients {
             }
             address.merge_in_memory(&update.entries);
         });
-        // With another name and directory, the new process has no entry for a client that it lacks.
+        // If the service's name and directory have changed, the new process sends no removal for a
+        // client that it lacks.
         let is_theirs = |key| update.entries.values().any(|entry| entry.key == Some(key));
         if !self.book.clients().all(|(_, key)| is_theirs(key)) {
             self.forms().for_each(|form| form.revoke(false));
         }
     }
 
-    /// Follow the book's file, which another process owns.
+    /// Merges the list's file, which another process owns.
     pub(crate) fn follow_file(&mut self) -> Result<(), ClientsError> {
-        let Some((_, path)) = self.places() else { return Ok(()) };
+        let Some((_, path)) = self.paths() else { return Ok(()) };
         if let Some(stored) = ClientBook::load(&path)? {
             self.change(|address| address.merge_in_memory(&stored.entries));
         }
@@ -182,13 +187,14 @@ impl AddressClients {
         self.forms.iter().filter_map(Weak::upgrade)
     }
 
-    /// The directory and the book's file, for a private service that was read.
-    fn places(&self) -> Option<(PathBuf, PathBuf)> {
+    /// Returns the client directory and the list's file; `None` if the service is public or its
+    /// clients were not read yet.
+    fn paths(&self) -> Option<(PathBuf, PathBuf)> {
         let path = ClientBook::path(self.state_dir.as_ref()?, &self.service_name);
         Some((self.directory.clone()?, path))
     }
 
-    /// Run `work`, and have the descriptors, points and circuits of all forms follow its result.
+    /// Runs `work`, and updates the descriptors, points and circuits of all forms to match.
     fn change<T>(&mut self, work: impl FnOnce(&mut AddressClients) -> T) -> T {
         let was_public = self.directory.is_none();
         let readers = self.published();
@@ -206,8 +212,9 @@ impl AddressClients {
         let Some(now) = now else { return result };
         let gone: Vec<_> = before.clients().filter(|(_, key)| !now.contains(key)).collect();
         if has_turned_private || readers.is_none() || !gone.is_empty() {
-            let asks = |name: &String| self.book.entries.get(name).is_some_and(|it| it.disconnects);
-            // A circuit of the public service would open new streams for as long as it likes.
+            let asks =
+                |name: &String| self.book.entries.get(name).is_some_and(|entry| entry.disconnects);
+            // A circuit from the time when the service was public could open streams indefinitely.
             let disconnects = has_turned_private || gone.iter().any(|(name, _)| asks(name));
             self.forms().for_each(|form| form.revoke(disconnects));
             self.revocations += 1;
@@ -222,12 +229,12 @@ impl AddressClients {
         result
     }
 
-    /// Change the book of a private service, and store it.
+    /// Changes the client list of a private service, and stores it.
     fn edit(
         &mut self,
         edit: impl FnOnce(&mut ClientBook) -> Result<(), ClientsError>,
     ) -> Result<(), ClientsError> {
-        let (_, path) = self.places().ok_or(ClientsError::Off)?;
+        let (_, path) = self.paths().ok_or(ClientsError::Off)?;
         let mut book = self.book.clone();
         edit(&mut book)?;
         book.trim();
@@ -237,7 +244,7 @@ impl AddressClients {
         self.change(|address| address.store(book))
     }
 
-    /// The clients of another directory have nothing to do with those in memory.
+    /// Sets the directory. A different directory discards the clients in memory.
     fn set_directory(&mut self, directory: Option<PathBuf>) {
         if self.directory != directory {
             self.directory = directory;
@@ -251,15 +258,15 @@ impl AddressClients {
         self.book.trim();
     }
 
-    /// Read the book's file, which another process may have written, and the directory.
+    /// Reads the list's file, which another process may have written, and the directory.
     fn load(&mut self, state_dir: &Path) -> Result<(), ClientsError> {
         self.state_dir = Some(state_dir.to_owned());
-        let Some((directory, path)) = self.places() else { return Ok(()) };
+        let Some((directory, path)) = self.paths() else { return Ok(()) };
         let stored = ClientBook::load(&path)?;
         let mut book = stored.clone().unwrap_or_default();
         book.check_directory(&directory)?;
         book.follow(read_directory(&directory)?, stored.is_none());
-        // A change that could not be written holds.
+        // Keep changes that are only in memory because they could not be written.
         book.merge(&self.book.entries);
         book.trim();
         if stored.as_ref() == Some(&book) && book == self.book {
@@ -268,10 +275,10 @@ impl AddressClients {
         self.store(book)
     }
 
-    /// Use `book`, and write it. A change that cannot be written holds until the process ends: a
-    /// full disk must not keep a client in.
+    /// Applies `book` and writes it. If the write fails, the change stays in effect until the
+    /// process ends: a full disk must not prevent a revocation.
     fn store(&mut self, book: ClientBook) -> Result<(), ClientsError> {
-        let (directory, path) = self.places().ok_or(ClientsError::Off)?;
+        let (directory, path) = self.paths().ok_or(ClientsError::Off)?;
         let before = std::mem::replace(&mut self.book, book);
         self.book.write_files(&directory, &before.entries);
         let text = serde_json::to_vec_pretty(&self.book).map_err(io::Error::from);

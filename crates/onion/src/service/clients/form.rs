@@ -1,4 +1,6 @@
-//! One form's handle on the clients of its address, and the part that a revocation acts on.
+//! A form's handle on the authorized clients of its address, and the points and circuits that a
+//! revocation acts on. A *form* is the service under one configuration; a reload can create a new
+//! form.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -31,7 +33,7 @@ pub(super) struct ServiceForm {
     pub(super) dispatcher: Arc<Dispatcher>,
     /// Whether the clients have changed since the publisher last asked.
     has_changed: AtomicBool,
-    /// When the graces end after which all circuits close: the first that is pending, and the last.
+    /// The ends of the first and the last pending grace period, after which all circuits close.
     disconnect_after: Mutex<Option<(Instant, Instant)>>,
 }
 
@@ -40,7 +42,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl ServiceClients {
-    /// The first form of an address. No client is authorized until the book is read.
+    /// Creates the first form of an address. No client is authorized until the client list is read.
     pub(crate) fn new(settings: &ServiceSettings, dispatcher: Arc<Dispatcher>) -> ServiceClients {
         let has_changed = AtomicBool::new(false);
         let form =
@@ -67,18 +69,19 @@ impl ServiceClients {
         *lock(&self.address) = address;
         self.with(|address| {
             let read = address.configure(settings, state_dir);
-            // Afterwards: a new form has served nobody whom these settings shut out.
+            // Added after `configure`, whose revocations must not affect the new form: it has not
+            // served any of the revoked clients.
             address.add_form(&self.form);
             read
         })
     }
 
-    /// Whether the clients have changed since the last call. For the publisher alone.
+    /// Whether the clients have changed since the last call. Only the publisher may call this.
     pub(crate) fn take_change(&self) -> bool {
         self.form.has_changed.swap(false, Ordering::Relaxed)
     }
 
-    /// The keys that descriptors are built for; `None` for everybody.
+    /// Returns the keys that descriptors are encrypted for; `None` for public descriptors.
     pub(crate) fn published(&self) -> Option<Vec<ClientKey>> {
         self.with(|address| address.published())
     }
@@ -99,8 +102,9 @@ impl ServiceClients {
         }
     }
 
-    /// Close all circuits if that is due; returns whether it was. It is due half a grace late, so
-    /// that few rendezvous are cut while they are being built.
+    /// Closes all circuits if a disconnect is due, and returns whether it was. A disconnect is due
+    /// half a grace period after the grace period ends, so that few rendezvous are cut while they
+    /// are being built.
     pub(crate) fn disconnect_if_due(&self, now: Instant) -> bool {
         let mut pending = lock(&self.form.disconnect_after);
         let is_due = |grace_ends: Instant| grace_ends + GRACE / 2 <= now;
@@ -114,14 +118,14 @@ impl ServiceClients {
 }
 
 impl ServiceForm {
-    /// Have the publisher build descriptors for the present clients.
+    /// Makes the publisher build descriptors for the current clients.
     pub(super) fn republish(&self) {
         self.has_changed.store(true, Ordering::Relaxed);
         self.dispatcher.table.wake_publisher();
         self.dispatcher.table.form_points().wake_writer();
     }
 
-    /// Retire the published points; if it `disconnects`, close all circuits after their grace.
+    /// Retires the published points. With `disconnects`, all circuits close after the grace period.
     pub(super) fn revoke(&self, disconnects: bool) {
         let end = Instant::now() + GRACE;
         if disconnects {

@@ -8,15 +8,16 @@ use tor_proto::client::circuit::handshake::hs_ntor::{HsNtorClientState, HsNtorSe
 
 use crate::intro_point::PointKeys;
 
-/// A client that has the point from a descriptor of the period with this subcredential.
+/// Returns the handshake state of a client that found `point` in a descriptor of the period with
+/// this subcredential.
 pub(super) fn client(point: &PointKeys, subcredential: Subcredential) -> HsNtorClientState {
     let key = point.ntor.public().clone();
     let service = HsNtorServiceInfo::new(key, point.session_id(), subcredential);
     HsNtorClientState::new(&mut rand::rng(), service)
 }
 
-/// The body of the INTRODUCE2 with which the point's relay passes on what this client sends (its
-/// INTRODUCE1; rend-spec-v3, section 3.2.1).
+/// Returns the body of the INTRODUCE2 that the point's relay forwards for this client. It equals
+/// the client's INTRODUCE1 (rend-spec-v3, section 3.2.1).
 pub(super) fn passed_on(
     client: &HsNtorClientState,
     point: &PointKeys,
@@ -33,7 +34,7 @@ pub(super) fn passed_on(
     encoded(client.client_send_intro(&header, plaintext).expect("a point's key has no small order"))
 }
 
-/// A message with this body, if it can be parsed.
+/// Parses the body of an INTRODUCE2; `None` if it is malformed.
 pub(crate) fn parsed(body: &[u8]) -> Option<Introduce2> {
     Introduce2::decode_from_reader(&mut Reader::from_slice(body)).ok()
 }
