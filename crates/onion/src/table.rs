@@ -64,17 +64,20 @@ pub struct InstanceTable {
     local_percent: AtomicU8,
     /// Whether the instances on this machine are selected for the descriptors.
     is_selected_here: AtomicBool,
-    /// When the points close that were retired last. Written by the control core.
+    /// When the most recently retired points close. Written by the control core.
     grace_ends: watch::Sender<Instant>,
     /// Wakes the publisher when the points or the share of an instance change.
     points_changed: Notify,
-    /// Wakes point slots when an external instance has other points, perhaps at their relay.
+    /// Wakes point slots when an external instance's points change: a new point may use a slot's
+    /// relay.
     externals_changed: Notify,
-    /// Wakes point slots that wait to retry when an introduction point has come up.
+    /// Notified when an introduction point is established; wakes the point slots that wait to
+    /// retry.
     point_up: Notify,
-    /// Points that this process has established, also at the same relay again.
+    /// How often this process has established a point, including again at the same relay.
     established_total: AtomicU64,
-    /// Changed once, before any core runs the form, if the address has an older form.
+    /// This service's handle on the points of its address. Replaced once, before any core runs the
+    /// service, if an older form (version) of the service has the same address.
     pub(crate) form_points: Mutex<FormPoints>,
     unpublished: UnpublishedKeys,
     accepted: AcceptedPoints,
@@ -100,7 +103,7 @@ impl InstanceTable {
             externals: RwLock::new((first_external..).zip(externals).map(external).collect()),
             first_external,
             points_per_instance: usize::from(settings.intro_points_per_instance),
-            holder_limit: holders_max.map(|most| HolderLimit::new(&settings.name, most)),
+            holder_limit: holders_max.map(|max| HolderLimit::new(&settings.name, max)),
             points_max: usize::from(settings.intro_points_max),
             local_percent: AtomicU8::new(100),
             is_selected_here: AtomicBool::new(true),
@@ -130,12 +133,14 @@ impl InstanceTable {
         Some(Arc::clone(&locals[at]))
     }
 
-    /// The service's state of this instance, unless the instance is gone.
+    /// Returns this service's state for the instance `entry`, or `None` if the instance was
+    /// removed.
     pub fn local_instance_of(&self, entry: &Arc<InstanceEntry>) -> Option<Arc<LocalInstance>> {
         self.local_instances().iter().find(|local| Arc::ptr_eq(&local.entry, entry)).cloned()
     }
 
-    /// Make these the local instances; new ones get this role. The caller holds the owner's lock.
+    /// Make `entries` the local instances; new instances get `role`. The caller holds the lock of
+    /// [`crate::Instances`].
     pub(crate) fn follow(&self, entries: &[Arc<InstanceEntry>], role: Role) {
         let before = self.local_instances();
         let local = |entry: &Arc<InstanceEntry>| {
@@ -143,11 +148,11 @@ impl InstanceTable {
             let role = Some(role).filter(|_| self.holder_limit.is_none());
             kept.cloned().unwrap_or_else(|| LocalInstance::new(entry, role))
         };
-        let now: Arc<[Arc<LocalInstance>]> = entries.iter().map(local).collect();
-        *self.locals.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&now);
+        let current: Arc<[Arc<LocalInstance>]> = entries.iter().map(local).collect();
+        *self.locals.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&current);
         self.choose_holders(role);
         let is_gone =
-            |local: &&Arc<LocalInstance>| !now.iter().any(|other| Arc::ptr_eq(other, local));
+            |local: &&Arc<LocalInstance>| !current.iter().any(|other| Arc::ptr_eq(other, local));
         for gone in before.iter().filter(is_gone) {
             gone.set_alive(false);
             gone.circuits.end();
@@ -155,7 +160,7 @@ impl InstanceTable {
         }
     }
 
-    /// Returns this form's handle on the points of its address.
+    /// Returns this service's handle on the points of its address.
     pub(crate) fn form_points(&self) -> FormPoints {
         self.form_points.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -165,45 +170,48 @@ impl InstanceTable {
         self.points_changed.notify_one();
     }
 
-    /// What the publisher merges: every instance with its points, by number. A draining instance is
-    /// chosen only if there is no other. Of a node that is left out, no instance is listed.
+    /// Returns the publisher's input: every instance with its points, sorted by number. The
+    /// publisher uses a draining instance only if no other exists. If the cluster leaves this node
+    /// out, only other nodes are listed.
     pub(crate) fn instance_points(&self) -> Vec<InstancePoints<IntroPointDesc>> {
-        let own = if self.is_named_here() { self.local_percent() } else { 0 };
+        let local_percent = if self.is_named_here() { self.local_percent() } else { 0 };
         let entry = |instance, points, weight: u16, percent: u8| {
             let share = u32::from(weight) * u32::from(percent);
             InstancePoints { instance, points, share }
         };
         let local = |local: &Arc<LocalInstance>| {
             let has_share = local.has_share();
-            entry(local.number(), local.points(), 1, if has_share { own } else { 0 })
+            entry(local.number(), local.points(), 1, if has_share { local_percent } else { 0 })
         };
         let external = |external: &Arc<ExternalInstance>| {
-            let here = if external.config.engine == Engine::Ctor { own } else { 100 };
+            let percent_max =
+                if external.config.engine == Engine::Ctor { local_percent } else { 100 };
             let has_share = !external.leaves() && external.is_named();
-            let percent = if has_share { external.percent().min(here) } else { 0 };
+            let percent = if has_share { external.percent().min(percent_max) } else { 0 };
             entry(external.number, external.points(), external.config.weight, percent)
         };
         let is_listed = !self.cluster_terms().is_left_out;
         let mut instance_points: Vec<InstancePoints<IntroPointDesc>> =
             self.local_instances().iter().filter(|_| is_listed).map(local).collect();
         let externals = self.external_instances();
-        let listed = externals.iter().filter(|it| is_listed || it.config.engine == Engine::Node);
+        let listed =
+            externals.iter().filter(|external| is_listed || external.config.engine == Engine::Node);
         instance_points.extend(listed.map(external));
-        instance_points.sort_by_key(|one| one.instance);
+        instance_points.sort_by_key(|entry| entry.instance);
         instance_points
     }
 
     /// Replace the points of an instance, and wake the publisher if the instance is published. An
     /// instance that leaves or is closed has no points to publish.
     pub(crate) fn set_points(&self, local: &LocalInstance, mut points: Vec<IntroPointDesc>) {
-        // Locked first: the control core sets the role, and then forgets the points.
-        let mut now = local.points.lock().unwrap_or_else(PoisonError::into_inner);
+        // Lock before reading the role: the control core sets the role, and then clears the points.
+        let mut current = local.points.lock().unwrap_or_else(PoisonError::into_inner);
         if local.entry.stage() >= Stage::Leaves || local.role() == Role::Closed {
             points.clear();
         }
-        let changes = !now.is_empty() || !points.is_empty();
-        *now = Arc::new(points);
-        drop(now);
+        let changes = !current.is_empty() || !points.is_empty();
+        *current = Arc::new(points);
+        drop(current);
         if !changes {
             return;
         }
@@ -227,8 +235,9 @@ impl InstanceTable {
         self.local_percent.load(Ordering::Relaxed)
     }
 
-    /// Set why the others take over an in-process instance's share of the points, if they do;
-    /// returns whether that has changed. On the control core alone.
+    /// Set the reason why other instances take over an in-process instance's share of the points,
+    /// or clear it. Returns whether the share was given up or taken back. Only the control core
+    /// calls this.
     pub fn set_given_up(&self, local: &LocalInstance, why: Option<&'static str>) -> bool {
         let mut given_up = local.given_up.lock().unwrap_or_else(PoisonError::into_inner);
         let changed = given_up.is_some() != why.is_some();
@@ -240,24 +249,24 @@ impl InstanceTable {
         changed
     }
 
-    /// What the descriptor may offer for all points, by these parameters of the network. In-process
-    /// instances do congestion control with the consensus's value.
+    /// Returns the features that the descriptor may offer for all points, given the network's
+    /// parameters. In-process instances do congestion control with the consensus's value.
     pub(crate) fn offer(&self, params: &NetParameters) -> Offer {
         let increment = sendme_increment(params);
         let supports = |external: &Arc<ExternalInstance>| {
-            let now = external.now();
-            let offered = now.congestion_control.map(NonZeroU8::get);
+            let report = external.now();
+            let offered = report.congestion_control.map(NonZeroU8::get);
             // Another node offers the same increment as this one, or none.
             let is_alike = offered == Some(increment) || external.config.engine == Engine::Node;
-            now.points.is_empty() || (offered.is_some() && is_alike)
+            report.points.is_empty() || (offered.is_some() && is_alike)
         };
         Offer {
             congestion_control: self.external_instances().iter().all(supports).then_some(increment),
         }
     }
 
-    /// Wait until some points or shares have changed since the last call. For the control core
-    /// alone.
+    /// Wait until points or shares have changed since the last call. Only the control core calls
+    /// this.
     pub(crate) async fn points_changed(&self) {
         self.points_changed.notified().await;
     }
@@ -267,7 +276,7 @@ impl InstanceTable {
         self.end_back_offs();
     }
 
-    /// The network is back: slots that wait after failures go on.
+    /// Wake the point slots that are in back-off after failures, because the network works again.
     pub(crate) fn end_back_offs(&self) {
         self.point_up.notify_waiters();
     }
@@ -281,8 +290,8 @@ impl InstanceTable {
         self.point_up.notified().await;
     }
 
-    /// A data core has ended: its instances get no more work, and their points leave the
-    /// descriptor.
+    /// Record that a data core has ended: its instances get no more work, and their points leave
+    /// the descriptor.
     pub fn note_core_down(&self, core: u16) {
         for local in self.local_instances().iter().filter(|local| local.entry.core == core) {
             local.set_alive(false);
@@ -327,16 +336,16 @@ impl InstanceTable {
         self.has_points_at(&self.local_instances())
     }
 
-    /// As [`Self::has_points_everywhere`], for these local instances only.
+    /// Like [`Self::has_points_everywhere`], but of the local instances checks only `locals`.
     fn has_points_at(&self, locals: &[Arc<LocalInstance>]) -> bool {
         let waited_for = |external: &Arc<ExternalInstance>| {
-            let now = external.now();
-            now.points.is_empty() && now.state != ExternalState::Failed
+            let report = external.now();
+            report.points.is_empty() && report.state != ExternalState::Failed
         };
-        let has_some = |local: &Arc<LocalInstance>| {
+        let is_ready = |local: &Arc<LocalInstance>| {
             local.is_draining() || local.role() == Role::Closed || !local.points().is_empty()
         };
-        locals.iter().all(has_some)
+        locals.iter().all(is_ready)
             && !self.external_instances().iter().any(waited_for)
             && self.has_points()
     }
@@ -347,12 +356,13 @@ impl InstanceTable {
             || self.external_instances().iter().any(|external| !external.points().is_empty())
     }
 
-    /// The terms that were set last.
+    /// Returns the cluster's current requirements for the descriptors.
     pub fn cluster_terms(&self) -> ClusterTerms {
         *self.cluster_terms.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Set the terms, before the points of the nodes that they are for. For the control core alone.
+    /// Set the cluster's requirements. Only the control core calls this, before it sets the points
+    /// of the nodes concerned.
     pub fn set_cluster_terms(&self, terms: ClusterTerms) {
         let mut current = self.cluster_terms.lock().unwrap_or_else(PoisonError::into_inner);
         if std::mem::replace(&mut *current, terms) != terms {
@@ -360,20 +370,20 @@ impl InstanceTable {
         }
     }
 
-    /// Relays at which the service had an introduction point since midnight (UTC), or since this
-    /// process was started: also those of other nodes, and points that were never published.
+    /// Counts the relays at which the service has had an introduction point since midnight (UTC) or
+    /// the start of this process, including other nodes' points and unpublished points.
     pub fn relays_today(&self) -> usize {
         self.note_relays(SystemTime::now())
     }
 
-    /// Record the relays of the current points; returns the number of relays of this day.
+    /// Record the relays of the current points; returns the number of relays used today.
     fn note_relays(&self, now: SystemTime) -> usize {
         let instance_points = self.instance_points();
         let points = instance_points.iter().flat_map(|instance| instance.points.iter());
         self.relays.note(points.filter_map(relay_of).collect(), now)
     }
 
-    /// The instances that keep introduction points, or stand by with some.
+    /// Returns the instances that keep introduction points, published or on standby.
     #[doc(hidden)]
     pub fn point_holders(&self) -> Vec<Arc<LocalInstance>> {
         let mut locals = self.local_instances().to_vec();
@@ -381,7 +391,8 @@ impl InstanceTable {
         locals
     }
 
-    /// Choose holders until there are enough; they get `role`. The caller holds the owner's lock.
+    /// Choose instances to keep introduction points until there are enough; they get `role`. The
+    /// caller holds the lock of [`crate::Instances`].
     pub(crate) fn choose_holders(&self, role: Role) {
         if let Some(limit) = self.holder_limit {
             limit.choose(&self.local_instances(), role);

@@ -6,9 +6,9 @@
 //! | [`roulette`] | which nodes are published: [`roulette::Scheduler::decide`] makes the draw |
 //! | [`turbo`] | which instance is added, drained or removed next |
 //!
-//! Each takes time and randomness as arguments, so a test drives it with a list of events. The
-//! crate `components` runs Hydra and Turbo, and a cluster's leader runs Roulette. `cluster::draw`
-//! is a different draw: that of the one member that uploads descriptors.
+//! Each state machine takes time and randomness as arguments, so a test drives it with a list of
+//! events. The crate `components` runs Hydra and Turbo, and a cluster's leader runs Roulette.
+//! `cluster::draw` is unrelated: it chooses the one member that uploads descriptors.
 
 pub mod hydra;
 pub mod limits;

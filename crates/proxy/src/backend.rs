@@ -1,4 +1,4 @@
-//! One backend: how to connect to it, whether it is fit for streams, and its counters.
+//! One backend: how to connect to it, whether it can take streams, and its counters.
 //!
 //! ```text
 //!   health check:  up --fall bad ones--> down --rise good ones--> up
@@ -7,6 +7,9 @@
 //!                  aside, as all of its port --> aside for 1 s at most
 //!   operator:      ready | draining (no new stream) | maintenance (no check either)
 //! ```
+//!
+//! *Aside* means in back-off: streams skip the backend, except as a last resort ("out of turn").
+//! `fall` and `rise` are the numbers of failed and passed checks that change the state.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
@@ -33,10 +36,10 @@ fn now_ms() -> u64 {
 pub(crate) enum ConnectError {
     #[error("no answer in time")]
     Timeout,
-    /// This process has no descriptor left.
+    /// This process has no file descriptor left.
     #[error("no descriptor left: {0}")]
     Exhausted(#[source] io::Error),
-    /// The backend, or the system, said no.
+    /// The backend or the kernel refused the connection.
     #[error("refused: {0}")]
     Refused(#[source] io::Error),
 }
@@ -49,27 +52,28 @@ pub(crate) struct Backend {
     /// Connections that are open or being made.
     open: AtomicU64,
     failed_total: AtomicU64,
-    /// Refused streams in a row. Of concurrent streams only the first counts, and last resorts do
-    /// not.
+    /// Consecutive refused streams. Of concurrent streams only the first counts, and streams that
+    /// use the backend as a last resort do not count.
     failed_in_a_row: AtomicU32,
-    /// The end of its back-off ("aside"), in [`now_ms`]: until then no stream tries it.
-    aside_until_ms: AtomicU64,
-    /// Whether health checks say that it is down.
+    /// The end of the back-off, in [`now_ms`]: until then no stream tries the backend.
+    back_off_until_ms: AtomicU64,
+    /// Whether health checks have marked the backend down.
     checked_down: AtomicBool,
-    /// When it came up again, in [`now_ms`]; 0 while it never was down.
+    /// When the backend last recovered, in [`now_ms`]; 0 if it was never down.
     up_since_ms: AtomicU64,
-    /// What the operator wants, a [`BackendCommand`].
+    /// The operator's last [`BackendCommand`].
     command: AtomicU8,
-    /// What the last health check found wrong; empty when it was good.
+    /// The last health check's result, "ok" or the error; `None` without a check.
     check: Mutex<Option<String>>,
 }
 
-/// A connection's place at a backend, until this is dropped.
+/// A connection slot at a backend; dropping it frees the slot.
 pub(crate) struct BackendPlace {
     pub(crate) backend: Arc<Backend>,
-    /// The streams that wait for such a place.
+    /// The streams that wait for a slot.
     queue: Arc<Queue>,
-    /// Set when this stream is the trial after a back-off: until then the others skip the backend.
+    /// Set if this stream is the trial, the first after a back-off: the time until which other
+    /// streams skip the backend.
     trial: Option<u64>,
 }
 
@@ -77,7 +81,7 @@ impl Drop for BackendPlace {
     fn drop(&mut self) {
         if let Some(until) = self.trial {
             // The stream ended before the backend had answered: the next stream may try.
-            self.backend.end_wait(until);
+            self.backend.end_back_off(until);
         }
         self.backend.open.fetch_sub(1, Ordering::AcqRel);
         self.queue.note_free();
@@ -85,7 +89,7 @@ impl Drop for BackendPlace {
 }
 
 impl BackendPlace {
-    /// Connect in this way, within this time, for a stream of this circuit to this port.
+    /// Connect to the backend within `timeout`, for a stream of `circuit` to the virtual `port`.
     pub(crate) async fn connect(
         &mut self,
         way: Way,
@@ -102,9 +106,9 @@ impl BackendPlace {
         };
         match &connected {
             Ok(_) => self.backend.note_fit(),
-            // Our own lack of descriptors says nothing about the backend.
+            // A local lack of descriptors is not the backend's fault.
             Err(ConnectError::Exhausted(_)) => {}
-            // Nor does a name without an address: the backend is up as soon as one is found.
+            // Nor is an unresolved host name: the backend is up as soon as the name resolves.
             Err(_) if self.backend.path.is_unknown() => {}
             Err(_) => self.backend.note_refused(self.trial.take().is_some()),
         }
@@ -118,7 +122,7 @@ impl BackendPlace {
 }
 
 impl Backend {
-    /// A backend of which nothing is known yet.
+    /// Creates a backend that counts as up.
     pub(crate) fn new(address: BackendAddress, reach: &Reach, apart: Apart) -> Backend {
         let path = Path::new(&address, reach, apart);
         Backend {
@@ -127,7 +131,7 @@ impl Backend {
             open: AtomicU64::new(0),
             failed_total: AtomicU64::new(0),
             failed_in_a_row: AtomicU32::new(0),
-            aside_until_ms: AtomicU64::new(0),
+            back_off_until_ms: AtomicU64::new(0),
             checked_down: AtomicBool::new(false),
             up_since_ms: AtomicU64::new(0),
             command: AtomicU8::new(BackendCommand::Ready as u8),
@@ -160,39 +164,40 @@ impl Backend {
         self.command.store(command as u8, Ordering::Relaxed);
     }
 
-    /// Whether streams may be given to it, as far as is known.
+    /// Whether the backend is believed to accept streams.
     pub(crate) fn is_up(&self) -> bool {
         !self.checked_down.load(Ordering::Relaxed)
             && !self.path.is_unknown()
-            && self.aside_until_ms.load(Ordering::Relaxed) <= now_ms()
+            && self.back_off_until_ms.load(Ordering::Relaxed) <= now_ms()
     }
 
-    /// Whether a backend that has come up takes this stream: its share grows with time.
+    /// Slow start: decides at random whether a recovered backend takes this stream, with a
+    /// probability that grows over `slow_start`.
     pub(crate) fn takes_share(&self, slow_start: Duration) -> bool {
         let up_since = self.up_since_ms.load(Ordering::Relaxed);
-        let whole = slow_start.as_millis() as u64;
-        if up_since == 0 || whole == 0 {
+        let slow_start_ms = slow_start.as_millis() as u64;
+        if up_since == 0 || slow_start_ms == 0 {
             return true;
         }
-        let percent = now_ms().saturating_sub(up_since).saturating_mul(100) / whole;
+        let percent = now_ms().saturating_sub(up_since).saturating_mul(100) / slow_start_ms;
         let percent = percent.max(limits::BACKEND_SLOW_START_PERCENT_MIN);
         percent >= 100 || rand::rng().random_range(0..100) < percent
     }
 
-    /// Take a place, unless it has `connections_max` already, or is aside and another stream is
-    /// trying it. With `last_resort` a backend that is aside is taken as well.
+    /// Take a connection slot. `None` if the backend has `connections_max` connections, or is in
+    /// back-off, or another stream is its trial. `last_resort` ignores back-off and trial.
     pub(crate) fn take_place(
         self: &Arc<Backend>,
         connections_max: Option<u32>,
         queue: &Arc<Queue>,
         last_resort: bool,
     ) -> Option<BackendPlace> {
-        let most = connections_max.map_or(u64::MAX, u64::from);
-        let room = |open: u64| (open < most).then_some(open + 1);
+        let open_max = connections_max.map_or(u64::MAX, u64::from);
+        let room = |open: u64| (open < open_max).then_some(open + 1);
         self.open.fetch_update(Ordering::AcqRel, Ordering::Relaxed, room).ok()?;
         let (backend, queue) = (Arc::clone(self), Arc::clone(queue));
         let mut place = BackendPlace { backend, queue, trial: None };
-        let until = self.aside_until_ms.load(Ordering::Relaxed);
+        let until = self.back_off_until_ms.load(Ordering::Relaxed);
         if until != 0 && !last_resort {
             place.trial = Some(self.claim_trial(until)?);
         }
@@ -203,19 +208,19 @@ impl Backend {
     /// which other streams skip the backend.
     fn claim_trial(&self, until: u64) -> Option<u64> {
         let now = now_ms();
-        let again = now + self.aside_ms();
-        (until <= now && self.replace_wait(until, again)).then_some(again)
+        let new_until = now + self.back_off_ms();
+        (until <= now && self.replace_back_off(until, new_until)).then_some(new_until)
     }
 
     /// Set a new end of the back-off, if the end is still `until`.
-    fn replace_wait(&self, until: u64, again: u64) -> bool {
-        let until_ms = &self.aside_until_ms;
-        until_ms.compare_exchange(until, again, Ordering::Relaxed, Ordering::Relaxed).is_ok()
+    fn replace_back_off(&self, until: u64, new_until: u64) -> bool {
+        let until_ms = &self.back_off_until_ms;
+        until_ms.compare_exchange(until, new_until, Ordering::Relaxed, Ordering::Relaxed).is_ok()
     }
 
-    /// The next stream may try it, unless another core has set another time meanwhile.
-    fn end_wait(&self, until: u64) {
-        self.replace_wait(until, now_ms());
+    /// Let the next stream try the backend, unless another core has changed the back-off meanwhile.
+    fn end_back_off(&self, until: u64) {
+        self.replace_back_off(until, now_ms());
     }
 
     /// Reset the back-off to that of one refusal, because no backend of the port is up. Otherwise
@@ -223,69 +228,69 @@ impl Backend {
     pub(crate) fn shorten_wait(&self) {
         self.failed_in_a_row.fetch_min(1, Ordering::Relaxed);
         let soon = now_ms() + limits::BACKEND_ALL_OUT_MS_MAX;
-        self.aside_until_ms.fetch_min(soon, Ordering::Relaxed);
+        self.back_off_until_ms.fetch_min(soon, Ordering::Relaxed);
     }
 
-    /// The back-off after its refusals in a row.
-    fn aside_ms(&self) -> u64 {
+    /// Returns the length of the back-off, which doubles with each consecutive refusal.
+    fn back_off_ms(&self) -> u64 {
         let doublings = self.failed_in_a_row.load(Ordering::Relaxed).saturating_sub(1).min(16);
         (limits::BACKEND_ASIDE_MS_MIN << doublings).min(limits::BACKEND_ASIDE_MS_MAX)
     }
 
-    /// A stream was refused. Only a trial lengthens the back-off: a concurrent stream or a last
-    /// resort says nothing new.
+    /// Record a refused stream. Only a trial lengthens the back-off: the failure of a concurrent
+    /// stream or of a last resort adds no information.
     fn note_refused(&self, in_trial: bool) {
         if in_trial {
             self.failed_in_a_row.fetch_add(1, Ordering::Relaxed);
-            self.aside_until_ms.store(now_ms() + self.aside_ms(), Ordering::Relaxed);
-        } else if self.replace_wait(0, now_ms() + limits::BACKEND_ASIDE_MS_MIN) {
+            self.back_off_until_ms.store(now_ms() + self.back_off_ms(), Ordering::Relaxed);
+        } else if self.replace_back_off(0, now_ms() + limits::BACKEND_ASIDE_MS_MIN) {
             self.failed_in_a_row.store(1, Ordering::Relaxed);
         }
     }
 
-    /// Whether it has refused the last stream that has tried it.
+    /// Whether the backend refused the last stream that tried it.
     pub(crate) fn has_refused(&self) -> bool {
         self.failed_in_a_row.load(Ordering::Relaxed) != 0
     }
 
-    /// It has accepted a connection, or passed a check: earlier refusals count no more.
+    /// Record an accepted connection or a passed check: clears the refusals and the back-off.
     pub(crate) fn note_fit(&self) {
         // Both are reset: another core may have set only one of them.
         let failed = self.failed_in_a_row.swap(0, Ordering::Relaxed);
-        if self.aside_until_ms.swap(0, Ordering::Relaxed) != 0 || failed != 0 {
+        if self.back_off_until_ms.swap(0, Ordering::Relaxed) != 0 || failed != 0 {
             self.up_since_ms.store(now_ms(), Ordering::Relaxed);
         }
     }
 
     /// Note the result of a health check.
-    pub(crate) fn note_check(&self, found: Result<(), impl std::fmt::Display>) {
-        if found.is_ok() && !self.is_checked_down() {
+    pub(crate) fn note_check(&self, result: Result<(), impl std::fmt::Display>) {
+        if result.is_ok() && !self.is_checked_down() {
             self.note_fit();
         }
-        *self.check.lock().unwrap_or_else(PoisonError::into_inner) = Some(match found {
+        *self.check.lock().unwrap_or_else(PoisonError::into_inner) = Some(match result {
             Ok(()) => "ok".to_owned(),
-            Err(wrong) => wrong.to_string(),
+            Err(error) => error.to_string(),
         });
     }
 
-    /// Nothing is checked any more.
+    /// Clear the results of health checks, because checks are no longer configured.
     pub(crate) fn forget_checks(&self) {
         *self.check.lock().unwrap_or_else(PoisonError::into_inner) = None;
         self.checked_down.store(false, Ordering::Relaxed);
     }
 
-    /// Whether health checks say that it is down.
+    /// Whether health checks have marked the backend down.
     pub(crate) fn is_checked_down(&self) -> bool {
         self.checked_down.load(Ordering::Relaxed)
     }
 
-    /// Health checks have found it up or down.
+    /// Record that health checks have marked the backend up or down.
     pub(crate) fn set_checked(&self, up: bool) {
         self.checked_down.store(!up, Ordering::Relaxed);
         if up {
-            // Earlier refusals count no more.
+            // Clear the refusals and the back-off.
             self.failed_in_a_row.store(0, Ordering::Relaxed);
-            self.aside_until_ms.store(0, Ordering::Relaxed);
+            self.back_off_until_ms.store(0, Ordering::Relaxed);
             self.up_since_ms.store(now_ms(), Ordering::Relaxed);
         }
     }
@@ -338,12 +343,12 @@ mod tests {
         Arc::new(Backend::new(address, &Reach::default(), Apart::from_all_others()))
     }
 
-    /// A stream's place there.
+    /// Takes a connection slot.
     fn place(backend: &Arc<Backend>, last_resort: bool) -> Option<BackendPlace> {
         backend.take_place(None, &Arc::new(Queue::default()), last_resort)
     }
 
-    /// Try to connect, in vain.
+    /// Tries to connect, and expects a failure.
     async fn fail(place: &mut BackendPlace) {
         let circuit = CircuitId { instance: 0, serial: 1 };
         place.connect(Way::Ring, Duration::from_secs(60), circuit, 80).await.expect_err("nothing");
@@ -359,26 +364,26 @@ mod tests {
             fail(place).await;
         }
         assert!(!backend.is_up());
-        assert_eq!(backend.aside_ms(), BACKEND_ASIDE_MS_MIN);
+        assert_eq!(backend.back_off_ms(), BACKEND_ASIDE_MS_MIN);
         for _ in 0..16 {
             fail(&mut place(&backend, true).expect("a place out of turn")).await;
         }
-        assert_eq!(backend.aside_ms(), BACKEND_ASIDE_MS_MIN);
+        assert_eq!(backend.back_off_ms(), BACKEND_ASIDE_MS_MIN);
         assert_eq!(backend.status(80).failed_total, 32);
     }
 
     #[tokio::test]
     async fn a_trial_that_fails_doubles_the_wait_and_one_that_ends_early_is_handed_on() {
         let backend = dead();
-        fail(&mut place(&backend, false).expect("it is up")).await;
-        let its_turn = || backend.aside_until_ms.store(1, std::sync::atomic::Ordering::Relaxed);
+        fail(&mut place(&backend, false).expect("a new backend is up")).await;
+        let its_turn = || backend.back_off_until_ms.store(1, std::sync::atomic::Ordering::Relaxed);
         its_turn();
         fail(&mut place(&backend, false).expect("the trial")).await;
-        assert_eq!(backend.aside_ms(), 2 * BACKEND_ASIDE_MS_MIN);
+        assert_eq!(backend.back_off_ms(), 2 * BACKEND_ASIDE_MS_MIN);
         its_turn();
         let trial = place(&backend, false).expect("the trial");
         assert!(!backend.is_up() && place(&backend, false).is_none());
-        // Its client goes before the backend has answered.
+        // The trial's client leaves before the backend has answered.
         drop(trial);
         assert!(backend.is_up() && place(&backend, false).is_some());
         assert_eq!(backend.open_now(), 0);

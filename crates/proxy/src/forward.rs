@@ -6,20 +6,21 @@
 //! ```
 //!
 //! A direction begins with copies and switches to splice(2) when it fills several buffers in a row
-//! ([`limits::SPLICE_AFTER_FULL_BUFFERS`]); when fewer bytes come it goes back. The core lends
-//! buffers and pipes, and a stream holds them only while bytes are in them: an idle pair holds
-//! neither.
+//! ([`limits::SPLICE_AFTER_FULL_BUFFERS`]); it returns to copies when fewer bytes arrive. The core
+//! lends buffers and pipes, and a stream holds them only while they contain bytes: an idle stream
+//! holds neither.
 //!
-//! **Ends.** Each direction ends by itself (`shutdown(SHUT_WR)` is passed on). Once one has, the
-//! other one may be without bytes for `half_close` at most. A side that breaks off ends both
-//! directions, and so do a timeout and a limit. Bytes that were not delivered by then are lost, and
-//! a side whose peer has not ended is reset, so that half an answer, or half an upload, does not
-//! look like a whole one.
+//! **Closing.** Each direction ends independently (`shutdown(SHUT_WR)` is passed on). After one
+//! direction has ended, the other may be idle for at most `half_close`. A socket error, a timeout
+//! or an exceeded limit ends both directions. Undelivered bytes are then lost, and a socket whose
+//! incoming direction is still open is reset, so that a truncated answer or upload does not look
+//! complete.
 //!
-//! **Idle** is a stream of which neither socket takes or gives bytes. A whole answer may be in the
-//! kernel's send buffer while the client reads slowly: when the time is over, that buffer is
-//! checked ([`KernelSocket::unsent`]). If it holds bytes, the stream gets one more time of the same
-//! length, and another one after each in which the bytes became fewer: a reset would discard them.
+//! **Idle timeout.** A stream is idle while neither socket accepts or delivers bytes. A whole
+//! answer may be in the kernel's send buffer while the client reads slowly, and a reset would
+//! discard it. So when the timeout expires, that buffer is checked ([`KernelSocket::unsent`]). If
+//! the buffer holds bytes, the timeout restarts, and it restarts again as long as the buffer
+//! shrinks.
 
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -43,22 +44,22 @@ enum Side {
     Sink,
 }
 
-/// Where a direction stands.
+/// The state of one direction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ForwardPhase {
     Open,
-    /// The source is done.
+    /// The source has sent its last byte.
     Closed,
 }
 
 /// One direction.
 struct ForwardDirection {
     phase: ForwardPhase,
-    /// What was received and is not sent yet; never empty.
+    /// Bytes that were received and not sent yet; never empty.
     held: Option<Buffer>,
     /// A pipe with bytes in it, or about to be filled.
     pipe: Option<LentPipe>,
-    /// Buffers that were full, in a row.
+    /// How many consecutive receives filled their buffer.
     full: u8,
     never_splice: bool,
     /// Whether the sink has taken bytes since the timer was last updated.
@@ -72,8 +73,8 @@ impl ForwardDirection {
         ForwardDirection { phase, held, pipe: None, full: 0, never_splice: false, wrote: false }
     }
 
-    /// Make what progress can be made; ready when the source is done and the sink was told. The
-    /// `last` of the two directions does not tell the sink: the connection closes right after.
+    /// Forward bytes; ready when the source has ended and the sink was shut down. The `last` of the
+    /// two directions skips the shutdown, because the connection closes right after.
     fn poll(
         &mut self,
         cx: &mut Context<'_>,
@@ -103,7 +104,7 @@ impl ForwardDirection {
                     Ok(sent) => {
                         lent.holds = lent.holds.saturating_sub(sent);
                         if lent.holds == 0 && self.full < limits::SPLICE_AFTER_FULL_BUFFERS {
-                            // Few bytes come now: another stream may use the pipe.
+                            // The volume has dropped: release the pipe for other streams.
                             self.pipe = None;
                         }
                     }
@@ -119,7 +120,7 @@ impl ForwardDirection {
             match taken {
                 Some(0) => {
                     if !last {
-                        // The failure of a sink that is gone is noticed when the sink is read.
+                        // An error is ignored here, and noticed when the sink is read.
                         let _ = sink.shutdown_write();
                     }
                     self.phase = ForwardPhase::Closed;
@@ -128,7 +129,7 @@ impl ForwardDirection {
                 None => {}
             }
         }
-        // There is more: let other streams of this core have their turn first.
+        // More bytes are ready: yield to the other streams of this core first.
         cx.waker().wake_by_ref();
         Poll::Pending
     }
@@ -149,7 +150,8 @@ impl ForwardDirection {
         Poll::Ready(Ok(length))
     }
 
-    /// Move received bytes into a pipe. `None` when that cannot be done: the caller receives then.
+    /// Splice received bytes into a pipe. `None` if splicing is not possible: the caller then
+    /// copies.
     fn poll_splice_in(
         &mut self,
         cx: &mut Context<'_>,
@@ -161,7 +163,7 @@ impl ForwardDirection {
         let Some(spliced) =
             self.pipe.as_ref().and_then(LentPipe::pipe).map(|pipe| source.poll_splice_in(cx, pipe))
         else {
-            // All pipes are lent: the next try is after as many more full buffers.
+            // No pipe is free: try again after the next run of full buffers.
             self.full = 0;
             return Poll::Ready(Ok(None));
         };
@@ -173,7 +175,8 @@ impl ForwardDirection {
                 }
             }
             Poll::Ready(Err(error)) if error.raw_os_error() == Some(libc::EINVAL) => {
-                (self.pipe, self.never_splice) = (None, true);
+                self.pipe = None;
+                self.never_splice = true;
                 return Poll::Ready(Ok(None));
             }
             _ => {}
@@ -194,17 +197,17 @@ struct Forward {
     /// To the client.
     outward: ForwardDirection,
     meter: Meter,
-    /// How long it may be without bytes.
+    /// The idle timeouts.
     patience: Patience,
-    /// Whether one side has ended.
-    half: bool,
-    /// Set where there is a limit to the time without bytes.
+    /// Whether one direction has ended.
+    is_half_closed: bool,
+    /// The idle timer; `None` without an idle timeout.
     idle: Option<Idle>,
-    /// Unsent bytes of the client's and the backend's socket when the time was last over; `None`
-    /// once bytes were moved after that.
+    /// Unsent bytes of the client's and the backend's socket when the timeout last expired; `None`
+    /// if bytes were forwarded since.
     unsent: Option<[usize; 2]>,
-    /// Whether the circuit is to be closed: it has gone over a limit.
-    closes: bool,
+    /// Whether to close the circuit, because it has exceeded a limit.
+    closes_circuit: bool,
 }
 
 /// Carry bytes both ways until both sides are done. The backend gets `preface` first.
@@ -223,13 +226,13 @@ pub(crate) async fn forward(
         outward: ForwardDirection::new(None),
         meter,
         patience,
-        half: false,
+        is_half_closed: false,
         idle: patience.idle.map(Idle::new),
         unsent: None,
-        closes: false,
+        closes_circuit: false,
     };
     let outcome = std::future::poll_fn(|cx| forward.poll(cx)).await;
-    // Half an answer shall not look like a whole one, nor half an upload.
+    // Reset the sockets, so that a truncated answer or upload does not look complete.
     if outcome != StreamOutcome::Done {
         for (direction, sink) in
             [(&forward.outward, &forward.client), (&forward.inward, &forward.backend)]
@@ -240,19 +243,20 @@ pub(crate) async fn forward(
             }
         }
     }
-    if forward.closes {
+    if forward.closes_circuit {
         circuit.close();
     }
     outcome
 }
 
 impl Forward {
-    /// Make what progress can be made; ready when the stream is over.
+    /// Forward bytes in both directions; ready when the stream has ended.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<StreamOutcome> {
-        let (mut from_client, mut to_client) = (0, 0);
+        let mut from_client = 0;
+        let mut to_client = 0;
         let last = self.outward.phase == ForwardPhase::Closed;
         let inward = self.inward.poll(cx, &self.client, &self.backend, &mut from_client, last);
-        // The backend may have answered and gone: its answer is read to its end.
+        // Even if the backend has closed its socket, its answer is read to the end.
         let last = self.inward.phase == ForwardPhase::Closed;
         let outward = self.outward.poll(cx, &self.backend, &self.client, &mut to_client, last);
         let within = match (from_client, to_client) {
@@ -264,7 +268,7 @@ impl Forward {
             }
         };
         if let Err(GateRefusal { close }) = within {
-            self.closes = close;
+            self.closes_circuit = close;
             return Poll::Ready(StreamOutcome::OverLimit);
         }
         match (inward, outward) {
@@ -275,25 +279,27 @@ impl Forward {
                 return Poll::Ready(StreamOutcome::BackendDied);
             }
             (Poll::Ready(_), Poll::Ready(Ok(()))) => return Poll::Ready(StreamOutcome::Done),
-            // The backend takes nothing any more, and may still answer.
+            // The backend accepts no more bytes, but may still answer.
             (Poll::Ready(Err(Side::Sink)), Poll::Pending) => {
                 self.inward =
                     ForwardDirection { phase: ForwardPhase::Closed, ..ForwardDirection::new(None) };
             }
             _ => {}
         }
-        // Both flags are read: one direction's says nothing about the other.
-        let wrote = [&mut self.inward, &mut self.outward].map(|one| std::mem::take(&mut one.wrote));
+        // Clear both flags; a short-circuiting `||` would leave one set.
+        let wrote = [&mut self.inward, &mut self.outward]
+            .map(|direction| std::mem::take(&mut direction.wrote));
         self.poll_timer(cx, from_client + to_client > 0 || wrote.contains(&true))
     }
 
-    /// Ready when there were no bytes for too long.
+    /// Ready when the stream has been idle for too long.
     fn poll_timer(&mut self, cx: &mut Context<'_>, moved: bool) -> Poll<StreamOutcome> {
-        let half =
+        let is_half_closed =
             (self.inward.phase, self.outward.phase) != (ForwardPhase::Open, ForwardPhase::Open);
-        if half && !self.half {
-            // The time of a half-closed stream begins here.
-            (self.half, self.idle) = (true, Some(Idle::new(self.patience.half_close)));
+        if is_half_closed && !self.is_half_closed {
+            // The half-close timeout starts here.
+            self.is_half_closed = true;
+            self.idle = Some(Idle::new(self.patience.half_close));
             self.unsent = None;
         }
         let Some(idle) = &mut self.idle else { return Poll::Pending };
@@ -313,7 +319,8 @@ impl Forward {
     }
 }
 
-/// Whether a peer may have taken bytes since the last check; at the first, whether any are unsent.
+/// Whether a send buffer has shrunk since the last check; at the first check, whether any bytes are
+/// unsent.
 fn may_have_shrunk(before: Option<[usize; 2]>, now: [usize; 2]) -> bool {
     match before {
         Some(before) => before.iter().zip(now).any(|(before, now)| now < *before),

@@ -1,7 +1,7 @@
-//! Entries of the fuzz targets for PROXY headers and for backends' answers to health checks.
+//! Entry points of the fuzz targets for PROXY headers and for backends' answers to health checks.
 //!
-//! Called by `fuzz/` and by the tests that replay its corpora. Each entry panics when an invariant
-//! is broken, and returns whether the input was accepted. No entry opens a socket or a file.
+//! Called by `fuzz/` and by the tests that replay its corpora. Each function panics when an
+//! invariant is broken, and returns whether the input was accepted. None opens a socket or a file.
 
 use crate::config::ProxyProtocol;
 use crate::health::answer::{AnswerError, ResponseReader};
@@ -9,7 +9,7 @@ use crate::limits::{CHECK_HEAD_BYTES_MAX, PROXY_HEADER_BYTES_MAX};
 use crate::proxy_protocol::header;
 use crate::proxy_protocol::read::{Extent, extent, parse};
 
-/// The beginning of a connection to a listener that expects a PROXY header.
+/// Parses `data` as the first bytes of a connection to a listener that expects a PROXY header.
 pub fn proxy_header(data: &[u8]) -> bool {
     let found = extent(data);
     let end = match found {
@@ -26,22 +26,22 @@ pub fn proxy_header(data: &[u8]) -> bool {
     assert!(end <= data.len() && end <= PROXY_HEADER_BYTES_MAX);
     assert_eq!(extent(&data[..end]), found, "the bytes behind a header count");
     assert!((0..end).all(|cut| extent(&data[..cut]) == Ok(Extent::Partial)));
-    let said = match parse(&data[..end]) {
-        Ok(said) => said,
+    let facts = match parse(&data[..end]) {
+        Ok(facts) => facts,
         Err(error) => {
             assert!(!error.to_string().contains(char::is_control), "{error:?}");
             return false;
         }
     };
-    if let (Some(circuit), Some(port)) = (said.circuit, said.port) {
+    if let (Some(circuit), Some(port)) = (facts.circuit, facts.port) {
         for version in [ProxyProtocol::V1, ProxyProtocol::V2] {
-            assert_eq!(parse(&header(version, circuit, port)).as_ref(), Ok(&said));
+            assert_eq!(parse(&header(version, circuit, port)).as_ref(), Ok(&facts));
         }
     }
     true
 }
 
-/// A backend's answer to an HTTP health check.
+/// Parses `data` as a backend's answer to an HTTP health check.
 pub fn health_answer(data: &[u8]) -> bool {
     let whole = verdict([data]);
     assert_eq!(verdict(data.chunks(1 + data.len() % 7)), whole, "the split changes the verdict");
@@ -51,7 +51,7 @@ pub fn health_answer(data: &[u8]) -> bool {
             let digits = status.to_string();
             assert!(data.windows(3).any(|window| window == digits.as_bytes()));
         }
-        // An answer that repeats itself for ever gets a verdict within the bound.
+        // An endlessly repeated answer must be accepted or refused within `CHECK_HEAD_BYTES_MAX`.
         Ok(None) if !data.is_empty() => {
             let repeated = std::iter::repeat_n(data, CHECK_HEAD_BYTES_MAX / data.len() + 1);
             assert_ne!(verdict(repeated), Ok(None));
@@ -62,7 +62,8 @@ pub fn health_answer(data: &[u8]) -> bool {
     matches!(whole, Ok(Some(_)))
 }
 
-/// The first verdict on an answer that arrives in these pieces.
+/// Returns the status code or the error for an answer that arrives in these pieces; `None` if the
+/// answer is incomplete.
 fn verdict<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Result<Option<u16>, AnswerError> {
     let mut reader = ResponseReader::default();
     pieces.into_iter().find_map(|piece| reader.take(piece).transpose()).transpose()
@@ -111,8 +112,8 @@ mod tests {
             for version in [ProxyProtocol::V1, ProxyProtocol::V2] {
                 let written = header(version, circuit, port);
                 assert_eq!(extent(&written), Ok(Extent::Whole(written.len())));
-                let said = parse(&written).expect("it was just written");
-                assert_eq!((said.circuit, said.port), (Some(circuit), Some(port)));
+                let facts = parse(&written).expect("a written header parses");
+                assert_eq!((facts.circuit, facts.port), (Some(circuit), Some(port)));
             }
         }
     }

@@ -31,7 +31,7 @@ use crate::limits;
 /// Dropping it ends the stream. Tor has no half-close: a shutdown ends both directions.
 #[derive(Debug)]
 pub struct HandlerStream {
-    /// Its end of the pipe.
+    /// The handler's end of the pipe.
     pipe: DuplexStream,
     circuit: CircuitId,
     /// The port that the client asked for.
@@ -43,7 +43,7 @@ pub struct HandlerStream {
 type ServiceName = Arc<RwLock<Arc<str>>>;
 
 impl HandlerStream {
-    /// The client's circuit: streams with the same one come from the same client.
+    /// The client's circuit: streams with the same circuit come from the same client.
     pub fn circuit_id(&self) -> CircuitId {
         self.circuit
     }
@@ -101,7 +101,7 @@ impl Inbox {
     }
 }
 
-/// The side of a handler that streams are given to.
+/// The sending side of a handler's inbox.
 #[derive(Clone, Debug)]
 pub(crate) struct Handler {
     inbox: mpsc::Sender<HandlerStream>,
@@ -114,11 +114,11 @@ impl Handler {
     /// # Errors
     /// `WouldBlock` when the inbox is full, `ConnectionRefused` when it was dropped.
     pub(crate) fn connect(&self, circuit: CircuitId, port: u16) -> io::Result<DuplexStream> {
-        let (near, far) = tokio::io::duplex(limits::HANDLER_PIPE_BYTES);
+        let (proxy_end, handler_end) = tokio::io::duplex(limits::HANDLER_PIPE_BYTES);
         let service = Arc::clone(&self.service.read().unwrap_or_else(PoisonError::into_inner));
-        let stream = HandlerStream { pipe: far, circuit, virtual_port: port, service };
+        let stream = HandlerStream { pipe: handler_end, circuit, virtual_port: port, service };
         match self.inbox.try_send(stream) {
-            Ok(()) => Ok(near),
+            Ok(()) => Ok(proxy_end),
             Err(mpsc::error::TrySendError::Full(_)) => Err(io::ErrorKind::WouldBlock.into()),
             Err(mpsc::error::TrySendError::Closed(_)) => {
                 Err(io::ErrorKind::ConnectionRefused.into())
@@ -127,9 +127,9 @@ impl Handler {
     }
 }
 
-/// The backends inside an embedding program, by name. Give them to `Launch::handlers`.
+/// The backends inside an embedding program, by name. Pass this to `Launch::handlers`.
 ///
-/// A port refers to one with `PortBuilder::handler`, or as `handler:NAME` in a file.
+/// A port refers to a handler with `PortBuilder::handler`, or as `handler:NAME` in a file.
 ///
 /// ```no_run
 /// # async fn serve() {
@@ -148,8 +148,8 @@ pub struct Handlers {
 }
 
 impl Handlers {
-    /// Add a handler, or replace the one of this name. Its inbox holds up to `waiting_max` streams;
-    /// 0 counts as 1.
+    /// Add a handler, replacing any handler of this name. Its inbox holds up to `waiting_max`
+    /// streams; 0 counts as 1.
     pub fn add(&mut self, name: &str, waiting_max: usize) -> Inbox {
         let (sender, receiver) = mpsc::channel(waiting_max.max(1));
         self.inboxes.insert(name.to_owned(), sender);

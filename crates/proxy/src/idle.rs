@@ -1,4 +1,4 @@
-//! Says when a stream has been without bytes for too long.
+//! The idle timeout of a stream.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -8,32 +8,32 @@ use rustbalance_runtime::{self as runtime, Sleep, time};
 
 /// The idle timer of one stream.
 pub(crate) struct Idle {
-    /// How long it may be.
-    longest: Duration,
-    /// When bytes were moved last.
+    /// The longest allowed time without bytes.
+    timeout: Duration,
+    /// When bytes were last transferred.
     last: Instant,
-    /// When to check. It is not moved with each byte: when it fires, the time without bytes is
-    /// computed.
+    /// Fires at the next check. For speed it is not reset at each transfer; the idle time is
+    /// computed when it fires.
     timer: Sleep,
 }
 
 impl Idle {
-    /// Counts the time without bytes from now on.
-    pub(crate) fn new(longest: Duration) -> Idle {
+    /// Starts the timer.
+    pub(crate) fn new(timeout: Duration) -> Idle {
         let last = time::now();
-        Idle { longest, last, timer: runtime::sleep_until(last + longest) }
+        Idle { timeout, last, timer: runtime::sleep_until(last + timeout) }
     }
 
-    /// Bytes were moved.
+    /// Record that bytes were transferred.
     pub(crate) fn note(&mut self) {
         self.last = time::now();
     }
 
-    /// Ready when there were none for too long.
+    /// Ready when no bytes were transferred within the timeout.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         loop {
             ready!(Pin::new(&mut self.timer).poll(cx));
-            let until = self.last + self.longest;
+            let until = self.last + self.timeout;
             if time::now() >= until {
                 return Poll::Ready(());
             }
@@ -42,12 +42,12 @@ impl Idle {
     }
 }
 
-/// How long a stream may be without bytes.
+/// The idle timeouts of a stream.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Patience {
-    /// While both sides may send; `None` for ever.
+    /// The timeout while both sides may send; `None` for no timeout.
     pub(crate) idle: Option<Duration>,
-    /// Once one side has ended.
+    /// The timeout after one side has ended.
     pub(crate) half_close: Duration,
 }
 
@@ -64,29 +64,29 @@ mod tests {
     #[test]
     fn it_ends_even_when_the_batch_began_before_the_timer_was_due() {
         on_ring(|| async {
-            let longest = Duration::from_millis(5);
+            let timeout = Duration::from_millis(5);
             let begun = time::now();
-            let mut idle = Idle::new(longest);
-            spin_until(begun + 2 * longest);
+            let mut idle = Idle::new(timeout);
+            spin_until(begun + 2 * timeout);
             poll_fn(|cx| idle.poll(cx)).await;
-            assert!(begun.elapsed() >= 2 * longest);
+            assert!(begun.elapsed() >= 2 * timeout);
         });
     }
 
     #[test]
     fn bytes_put_it_off() {
         on_ring(|| async {
-            let longest = Duration::from_millis(20);
-            let mut idle = Idle::new(longest);
+            let timeout = Duration::from_millis(20);
+            let mut idle = Idle::new(timeout);
             let begun = Instant::now();
             for _ in 0..5 {
-                rustbalance_runtime::sleep(longest / 2).await;
+                rustbalance_runtime::sleep(timeout / 2).await;
                 idle.note();
             }
             let quiet = time::now();
-            assert!(quiet >= begun + 5 * (longest / 2));
+            assert!(quiet >= begun + 5 * (timeout / 2));
             poll_fn(|cx| idle.poll(cx)).await;
-            assert!(Instant::now() >= quiet + longest);
+            assert!(Instant::now() >= quiet + timeout);
         });
     }
 }

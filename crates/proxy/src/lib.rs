@@ -15,7 +15,7 @@
 //! All cores share a service's proxy; each stream is served on the core that carries its circuit.
 //! The proxy knows nothing about onions, and the path of a byte takes no lock.
 //!
-//! **Reasons of an END** before the stream is open, and what a C tor client makes of them (its
+//! **END reasons** for a stream that is not open yet, and how a C tor client reports them (see its
 //! `stream_end_reason_to_socks5_response`; it never retries a stream to an onion service):
 //!
 //! | situation | reason | the client's application sees |
@@ -24,14 +24,14 @@
 //! | every backend refused | CONNECTREFUSED | connection refused |
 //! | the last backend tried was silent | TIMEOUT | TTL expired |
 //! | no descriptor, port or memory left here | RESOURCELIMIT | general failure |
-//! | every backend has all connections it may, for too long | RESOURCELIMIT | general failure |
+//! | every backend is at its connection limit for too long | RESOURCELIMIT | general failure |
 //!
 //! A circuit that asks for a port that is not served is closed, unless `allow_unknown_ports` is
-//! set: a scan of ports then costs a circuit for each port. C tor
-//! (`HiddenServiceAllowUnknownPorts 0`) and arti do the same, and clients see the same: the
-//! circuit's DESTROY, with reason NONE.
+//! set: a port scan then costs a circuit for each port. C tor (`HiddenServiceAllowUnknownPorts 0`)
+//! and arti do the same, and clients see the same DESTROY, with reason NONE.
 //!
-//! EXITPOLICY would be "not allowed by ruleset", and at INTERNAL clients give up the circuit.
+//! Two reasons are avoided: clients report EXITPOLICY as "not allowed by ruleset", and abandon the
+//! circuit after INTERNAL.
 
 mod backend;
 pub mod buffers;
@@ -86,17 +86,17 @@ use crate::buffers::Buffer;
 /// The proxy of one service: its ports, their backends, and the limits of its circuits.
 #[derive(Debug)]
 pub struct Plane {
-    /// In the order of the configuration. Read once for a stream, which keeps that version.
+    /// In the order of the configuration. A stream reads the list once, and keeps that version.
     ports: RwLock<Arc<[Port]>>,
-    /// How backends are reached that are not sockets.
+    /// The means to connect to backends that are not sockets: handlers and onion services.
     reach: Reach,
-    /// Only streams of this proxy share circuits to other onion services with each other.
+    /// Isolates this proxy's circuits to onion backends from those of other proxies.
     apart: Apart,
     /// The limits and verdicts of circuits.
     gates: Arc<Gates>,
-    /// Tells the task that checks backends that they have changed, or that the proxy is gone.
+    /// Notifies the health-check task when the backends change or the proxy is dropped.
     changed: watch::Sender<()>,
-    /// Whether a task checks them.
+    /// Whether a health-check task runs.
     watched: AtomicBool,
 }
 
@@ -108,31 +108,31 @@ impl Plane {
 
     /// A proxy for these ports, whose backends may also be handlers and onion services.
     pub fn with_reach(ports: Vec<PortConfig>, reach: Reach) -> Arc<Plane> {
-        let (gates, changed) = (Gates::new(CircuitLimits::default()), watch::Sender::default());
+        let gates = Gates::new(CircuitLimits::default());
+        let changed = watch::Sender::default();
         let watched = AtomicBool::new(false);
-        let (ports_now, apart) = (RwLock::default(), Apart::from_all_others());
-        let proxy = Plane { ports: ports_now, reach, apart, gates, changed, watched };
+        let apart = Apart::from_all_others();
+        let proxy = Plane { ports: RwLock::default(), reach, apart, gates, changed, watched };
         proxy.set_ports(ports);
         Arc::new(proxy)
     }
 
-    /// Serve these ports from now on. Streams that are open go on with the backends that they have;
-    /// a backend that stays keeps its counters, and a port that stays keeps C tor's form of the
-    /// PROXY line.
+    /// Replace the served ports. Open streams keep their backends. A backend that stays keeps its
+    /// counters, and a port that stays keeps using C tor's format of the PROXY line, if it did.
     pub fn set_ports(&self, ports: Vec<PortConfig>) {
         let before = self.ports();
         let kept = before.iter().filter(|port| port.has_tor_line);
         self.set_ports_and_tor_lines(ports, &kept.map(|port| port.config.virtual_first).collect());
     }
 
-    /// As [`Plane::set_ports`]. The ports that begin at one of `tor_line_ports` write version 1 of
-    /// the PROXY header as C tor does.
+    /// Like [`Plane::set_ports`]. The port ranges whose first port is in `tor_line_ports` write
+    /// version 1 of the PROXY header as C tor does.
     #[doc(hidden)]
     pub fn set_ports_and_tor_lines(&self, ports: Vec<PortConfig>, tor_line_ports: &BTreeSet<u16>) {
-        let mut place = self.ports.write().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.ports.write().unwrap_or_else(PoisonError::into_inner);
         let port = |config: PortConfig| {
             let same: Vec<&Port> =
-                place.iter().filter(|old| old.serves(config.virtual_first)).collect();
+                current.iter().filter(|old| old.serves(config.virtual_first)).collect();
             let queue = same.first().map_or_else(Arc::default, |old| Arc::clone(&old.queue));
             let backend = |address: &BackendAddress| {
                 let mut known = same.iter().flat_map(|old| &old.backends);
@@ -145,32 +145,32 @@ impl Plane {
             Port::new(config, has_tor_line, queue, backend)
         };
         let ports: Arc<[Port]> = ports.into_iter().map(port).collect();
-        *place = ports;
+        *current = ports;
         self.changed.send_replace(());
     }
 
-    /// Give handlers this name as that of the service, from the next stream on.
+    /// Set the service name that handlers see, from the next stream on.
     #[doc(hidden)]
     pub fn rename_service(&self, name: &str) {
         self.reach.handlers.rename_service(name);
     }
 
-    /// Apply `command` to the backends with this address, at this port or at every one. Returns how
-    /// many backends that are. The command outlasts a reload.
+    /// Apply `command` to the backends with this address, at `port` or, if `None`, at every port.
+    /// Returns the number of matching backends. The command outlasts a reload.
     pub fn set_order(&self, address: &str, port: Option<u16>, command: BackendCommand) -> usize {
         let ports = self.ports();
-        let meant = ports.iter().filter(|one| port.is_none_or(|port| one.serves(port)));
-        let backends = meant.flat_map(|port| &port.backends).map(|one| &one.backend);
-        let of_address = |one: &&Arc<Backend>| one.address().to_string() == address;
-        backends.filter(of_address).map(|one| one.set_command(command)).count()
+        let matching = ports.iter().filter(|range| port.is_none_or(|port| range.serves(port)));
+        let backends = matching.flat_map(|port| &port.backends).map(|entry| &entry.backend);
+        let of_address = |backend: &&Arc<Backend>| backend.address().to_string() == address;
+        backends.filter(of_address).map(|backend| backend.set_command(command)).count()
     }
 
-    /// These limits hold for every client circuit from its next stream on.
+    /// Set the limits of every client circuit; they apply from the circuit's next stream on.
     pub fn set_circuit_limits(&self, limits: CircuitLimits) {
         self.gates.set_limits(limits);
     }
 
-    /// The limits that hold for every client circuit.
+    /// Returns the limits of every client circuit.
     pub fn circuit_limits(&self) -> CircuitLimits {
         (*self.gates.limits()).clone()
     }
@@ -178,16 +178,16 @@ impl Plane {
     /// The virtual ports that are served: the first and the last of each range.
     pub fn virtual_ports(&self) -> Vec<(u16, u16)> {
         let ports = self.ports();
-        ports.iter().map(|one| (one.config.virtual_first, one.config.virtual_last)).collect()
+        ports.iter().map(|port| (port.config.virtual_first, port.config.virtual_last)).collect()
     }
 
-    /// Set the verdict on a client's circuit for this time: it holds from its next stream on.
-    /// `false` when all remembered circuits are banned ones, so that there is no room.
+    /// Set the verdict on a client's circuit for `lifetime`; it applies from the circuit's next
+    /// stream on. Returns `false` if the table of circuits is full of banned circuits.
     pub fn set_verdict(&self, circuit: CircuitId, verdict: Verdict, lifetime: Duration) -> bool {
         self.gates.set_verdict(circuit, verdict, lifetime)
     }
 
-    /// A client's circuit has closed: what was remembered of it is dropped, its verdict included.
+    /// Drop the state of a client's circuit that has closed, including its verdict.
     pub fn circuit_closed(&self, circuit: CircuitId) {
         self.gates.forget(circuit);
     }
@@ -197,7 +197,7 @@ impl Plane {
         self.gates.closes_circuits()
     }
 
-    /// What the status shows of limits and verdicts.
+    /// Returns the status of limits and verdicts.
     pub fn circuits(&self) -> CircuitsStatus {
         self.gates.status()
     }
@@ -206,7 +206,7 @@ impl Plane {
         Arc::clone(&self.ports.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Serve one stream to its end, on the calling core, and say how it ended.
+    /// Serve one stream to its end, on the calling core, and return how it ended.
     ///
     /// Backends are tried one after another until one accepts, for
     /// [`limits::BACKEND_ATTEMPTS_SECONDS_MAX`] at most; only then is the stream accepted. The
@@ -220,7 +220,7 @@ impl Plane {
         self.serve_by::<Relayed, _>(incoming, counters, instance).await
     }
 
-    /// Find the stream's port, apply its circuit's limits, and serve it as `J` joins.
+    /// Find the stream's port, apply its circuit's limits, and join it with a backend through `J`.
     async fn serve_by<J: Join<I::Stream>, I: IncomingStream>(
         &self,
         incoming: I,
@@ -261,7 +261,8 @@ impl Plane {
         counters: &Arc<InstanceCounters>,
         pass: Pass,
     ) -> StreamOutcome {
-        let (circuit, virtual_port) = (incoming.circuit_id(), incoming.virtual_port());
+        let circuit = incoming.circuit_id();
+        let virtual_port = incoming.virtual_port();
         let until = time::now() + Duration::from_secs(limits::BACKEND_ATTEMPTS_SECONDS_MAX);
         let mut reason = EndReason::ConnectRefused;
         let (mut tried, mut waiting) = (Set::default(), None::<Waiting>);
@@ -271,9 +272,9 @@ impl Plane {
             };
             let left = until.saturating_duration_since(time::now());
             let lane = port.lane(self.gates.verdict(circuit));
-            // The circuit's verdict has changed: the stream waits in another lane from now on.
-            waiting = waiting.filter(|one| one.is_in(lane));
-            // A free place belongs to the streams that came before.
+            // If the circuit's verdict has changed, the stream leaves its old lane of the queue.
+            waiting = waiting.filter(|entry| entry.is_in(lane));
+            // A new stream must not take a free slot from the streams that already wait.
             let newcomer = waiting.is_none() && tried.is_empty();
             let chosen = match newcomer && port.queue.is_for_others(lane) {
                 true => Choice::Full,
@@ -293,8 +294,8 @@ impl Plane {
                             };
                             let held = StreamHold { _place: place, _open: counters.open_stream() };
                             let meter = Meter { counters: Arc::clone(counters), pass };
-                            let bytes = (preface, meter, patience);
-                            return J::join(client, connection, bytes, held).await;
+                            let setup = (preface, meter, patience);
+                            return J::join(client, connection, setup, held).await;
                         }
                         Err(error) => {
                             let backend = place.backend.address();
@@ -317,7 +318,8 @@ impl Plane {
                         return refuse(incoming, EndReason::ResourceLimit, counters).await;
                     }
                     // Backends that refused this stream are in back-off by now, or have recovered.
-                    // Without trying them again it would hold up the streams behind it.
+                    // The stream must try them again, or it would block the streams queued behind
+                    // it.
                     (ports, tried) = (self.ports(), Set::default());
                 }
                 Choice::Take(..) | Choice::None => return refuse(incoming, reason, counters).await,
@@ -325,38 +327,39 @@ impl Plane {
         }
     }
 
-    /// What status shows of the backends.
+    /// Returns the status of every backend.
     pub fn status(&self) -> Vec<BackendStatus> {
         self.ports().iter().flat_map(Port::status).collect()
     }
 }
 
-/// What a stream holds for as long as it is open.
+/// The guards that a stream holds while it is open.
 struct StreamHold {
-    /// A place at its backend.
+    /// The connection slot at the backend.
     _place: BackendPlace,
-    /// Counts it as open.
+    /// Counts the stream as open.
     _open: OpenGuard,
 }
 
-/// What precedes a client's bytes, where they are counted, and how long a stream may be idle.
+/// The bytes that the backend gets first (the PROXY header), the byte counter, and the idle
+/// timeouts.
 type StreamSetup = (Option<Buffer>, Meter, Patience);
 
-/// How a client that was accepted is joined with its backend.
+/// A method of joining an accepted client with its backend.
 trait Join<C: ClientStream>: Send + 'static {
-    /// What kind of connection the backend shall have.
+    /// The kind of backend connection that this method needs.
     const WAY: Way;
 
     /// Carry bytes both ways until both sides are done.
     fn join(
         client: C,
         connection: net::Stream,
-        bytes: StreamSetup,
+        setup: StreamSetup,
         held: StreamHold,
     ) -> impl Future<Output = StreamOutcome> + Send;
 }
 
-/// The client's bytes are in user space: a stream of a Tor circuit.
+/// Joins a client whose bytes are in user space: a stream of a Tor circuit.
 struct Relayed;
 
 impl<C: ClientStream> Join<C> for Relayed {
@@ -373,7 +376,7 @@ impl<C: ClientStream> Join<C> for Relayed {
     }
 }
 
-/// The END reason that a client gets when this was the last attempt.
+/// Returns the END reason for a client whose last connection attempt failed with `error`.
 fn reason_of(error: &ConnectError) -> EndReason {
     match error {
         ConnectError::Timeout => EndReason::Timeout,
@@ -382,8 +385,8 @@ fn reason_of(error: &ConnectError) -> EndReason {
     }
 }
 
-/// A circuit has gone over a limit, is banned, or asks for a port that is not served: end the
-/// stream, or close the circuit.
+/// End the stream, or close its circuit, because the circuit has exceeded a limit, is banned, or
+/// asks for a port that is not served.
 async fn turn_away(
     incoming: impl IncomingStream,
     refused: GateRefusal,
@@ -405,7 +408,7 @@ async fn refuse(
     counters: &InstanceCounters,
 ) -> StreamOutcome {
     counters.note_stream_refused();
-    // A circuit that has closed meanwhile has ended the stream as well.
+    // An error means that the circuit has closed, which has ended the stream too.
     let _ = incoming.reject(reason).await;
     StreamOutcome::Refused(reason)
 }

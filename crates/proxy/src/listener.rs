@@ -1,4 +1,4 @@
-//! Listeners: clients that come over a socket and not through an instance of this process. C tor
+//! Listeners accept clients over a socket instead of through an instance of this process. C tor
 //! daemons (`HiddenServicePort 80 unix:/run/listener.sock`) or another balancer connect to them.
 //!
 //! ```text
@@ -10,11 +10,11 @@
 //!
 //! The kernel spreads connections over the sockets of a TCP address by a hash, which is even only
 //! in the long run. The connections of a unix socket, or of a socket that was passed to this
-//! process ([`crate::passed`]), go to the core that accepts first. [`handoff`] evens out
-//! both.
+//! process ([`crate::passed`]), go to the core that accepts first. [`handoff`] evens out the load
+//! in both cases.
 //!
-//! A connection that is refused is reset: C tor then tells its client that the stream broke. An
-//! orderly end would look like an empty answer.
+//! A refused connection is reset, so that C tor reports a broken stream to its client. An orderly
+//! close would look like an empty answer.
 
 mod client;
 pub mod handoff;
@@ -50,20 +50,20 @@ use crate::proxy_protocol::read::{self, Extent, HeaderError, HeaderFacts};
 use crate::status::ListenStatus;
 use crate::{Plane, limits};
 
-/// How a listener finds the proxy of its service, which changes with a reload; `None` when a new
-/// client has to be refused.
+/// Looks up the proxy of a service by name; a reload may replace the proxy. Returns `None` if new
+/// clients have to be refused.
 pub type FindPlane = dyn Fn(&str) -> Option<Arc<Plane>> + Send + Sync;
 
 /// One `[[listen]]`, for all cores.
 pub struct ClientListener {
     config: ListenConfig,
-    /// Its number among listeners.
+    /// The listener's index in the configuration.
     number: u16,
-    /// Its number among instances, for the ids of circuits.
+    /// The instance number that the listener uses in circuit IDs.
     instance: u16,
     /// Reserves the address: a bound TCP socket that does not listen, or the listening unix socket,
     /// or the listening socket that was passed to this process.
-    place: Socket,
+    reservation: Socket,
     /// Whether the socket was passed; other processes then share it.
     passed: bool,
     /// Finds the service's proxy.
@@ -72,15 +72,15 @@ pub struct ClientListener {
     close: Option<Arc<CloseCircuit>>,
     counters: Arc<InstanceCounters>,
     accepted_total: AtomicU64,
-    /// PROXY headers that were wrong, or did not come in time.
+    /// PROXY headers that were invalid or late.
     headers_refused_total: AtomicU64,
-    /// Warnings of connections that could not be taken, and of sockets that could not be opened.
+    /// Rate limits for two log messages: a failed accept, and a socket that could not be opened.
     repeats: [Repeats; 2],
-    /// Numbers of connections that name no circuit.
+    /// The next circuit number for a connection whose header has none.
     next_serial: AtomicU32,
-    /// Set when no more connections shall be taken.
+    /// Set when the listener must stop accepting.
     ended: watch::Sender<bool>,
-    /// The socket's file, where it has one. If another process has replaced the file, it stays.
+    /// The file of a unix socket. It is not removed if another process has replaced it.
     file: Option<SocketFile>,
 }
 
@@ -98,8 +98,8 @@ pub struct ListenerError {
     source: io::Error,
 }
 
-/// A listener that has its address and that clients cannot reach yet. Dropping it leaves the
-/// socket that was there before as it was.
+/// A listener that is bound to its address, but that clients cannot reach yet. Dropping it leaves
+/// any earlier socket at that address untouched.
 #[derive(Debug)]
 pub struct Prepared(ClientListener);
 
@@ -110,17 +110,17 @@ impl Prepared {
         Prepared(ClientListener { close, ..self.0 })
     }
 
-    /// Let clients connect; where another process has the unix socket, take its place.
+    /// Let clients connect. Replaces another process's unix socket at the same path.
     ///
     /// # Errors
-    /// What `rename(2)` says of the socket's file.
+    /// The error of `rename(2)` on the socket's file.
     pub fn take_place(self) -> Result<Arc<ClientListener>, ListenerError> {
         let Prepared(mut listener) = self;
-        if let (Some(beside), BackendAddress::Unix(path)) =
+        if let (Some(temporary), BackendAddress::Unix(path)) =
             (listener.file.take(), &listener.config.address)
         {
             let address = listener.config.address.to_string();
-            let moved = beside.move_to(path);
+            let moved = temporary.move_to(path);
             listener.file = Some(moved.map_err(|source| ListenerError { address, source })?);
         }
         Ok(Arc::new(listener))
@@ -128,11 +128,11 @@ impl Prepared {
 }
 
 impl ClientListener {
-    /// Take the address, or the socket that was passed for it. `number` is that of the listener in
-    /// the configuration.
+    /// Bind the address, or use the socket that was passed for it. `number` is the listener's index
+    /// in the configuration.
     ///
     /// # Errors
-    /// When the address is not this machine's, or another program has it.
+    /// When the address is not this machine's, or another program uses it.
     pub fn prepare(
         config: ListenConfig,
         number: u16,
@@ -142,10 +142,10 @@ impl ClientListener {
         let failed = |source| ListenerError { address: config.address.to_string(), source };
         let passed = passed.at(&config.address).map_err(failed)?;
         let is_passed = passed.is_some();
-        let place = match (passed, &config.address) {
+        let reservation = match (passed, &config.address) {
             (Some(socket), _) => Ok((socket, None)),
             (None, BackendAddress::Unix(path)) => listen_unix(path, config.backlog, occupied)
-                .map(|(socket, beside)| (socket, Some(beside))),
+                .map(|(socket, file)| (socket, Some(file))),
             (None, BackendAddress::Tcp(address)) => {
                 let free = match occupied {
                     Occupied::Refuse => is_free(*address),
@@ -155,12 +155,12 @@ impl ClientListener {
             }
             (None, _) => Err(io::ErrorKind::Unsupported.into()),
         };
-        let (place, file) = place.map_err(failed)?;
+        let (reservation, file) = reservation.map_err(failed)?;
         Ok(Prepared(ClientListener {
             config,
             number,
             instance: limits::LISTEN_INSTANCE_FIRST.saturating_add(number),
-            place,
+            reservation,
             passed: is_passed,
             find,
             close: None,
@@ -174,12 +174,12 @@ impl ClientListener {
         }))
     }
 
-    /// Whether a listener can be opened there while no other process has the address. This opens
-    /// nothing, so that no client can connect meanwhile, and it does not connect either: that would
-    /// start the service of a socket unit.
+    /// Check that the listener's address is usable and free. This does not listen, so no client can
+    /// connect meanwhile. Nor does it connect, which would start the service of a systemd socket
+    /// unit.
     ///
     /// # Errors
-    /// What [`ClientListener::prepare`] would say, as far as that is known without opening.
+    /// The errors of [`ClientListener::prepare`] that can be detected without listening.
     pub fn check(config: &ListenConfig, passed: &PassedSockets) -> Result<(), ListenerError> {
         let failed = |source| ListenerError { address: config.address.to_string(), source };
         if passed.at(&config.address).map_err(failed)?.is_some() {
@@ -196,44 +196,45 @@ impl ClientListener {
         free.map_err(failed)
     }
 
-    /// Its number among listeners.
+    /// Returns the listener's index in the configuration.
     pub fn number(&self) -> u16 {
         self.number
     }
 
-    /// Close a client's circuit; `None` if it is none of this listener's, or cannot be closed.
+    /// Close a client's circuit; `None` if the circuit belongs to another listener, or cannot be
+    /// closed.
     pub fn close_circuit(&self, circuit: CircuitId) -> Option<oneshot::Receiver<bool>> {
         let close = self.close.as_ref().filter(|_| circuit.instance == self.instance)?;
         Some(close(circuit.serial))
     }
 
-    /// Whether clients find it: the file of a unix socket may be gone.
+    /// Whether clients can reach the listener; `false` if the file of its unix socket is gone.
     pub fn is_in_place(&self) -> bool {
         self.file.as_ref().is_none_or(SocketFile::is_there)
     }
 
-    /// What was configured.
+    /// Returns the listener's configuration.
     pub fn config(&self) -> &ListenConfig {
         &self.config
     }
 
-    /// Take no more connections. Those that the kernel has accepted, and open ones, are served.
+    /// Stop accepting. Connections that are already accepted or open are still served.
     pub fn end(&self) {
         self.ended.send_replace(true);
         if let Some(file) = &self.file {
             file.remove();
-            // A client that still connects to it is refused, and does not wait in its queue.
-            let _ = self.place.shutdown(std::net::Shutdown::Both);
+            // Refuse clients that still connect, instead of leaving them in the backlog.
+            let _ = self.reservation.shutdown(std::net::Shutdown::Both);
         }
     }
 
-    /// Take connections on the calling data core, until [`ClientListener::end`].
+    /// Accept connections on the calling data core, until [`ClientListener::end`].
     pub async fn run(self: Arc<ClientListener>, handoff: Arc<Handoff>, core: usize) {
         let mut ended = self.ended.subscribe();
-        let taking = async {
+        let accepting = async {
             loop {
                 match self.open_socket() {
-                    Ok(socket) => self.take(&socket, &handoff, core).await,
+                    Ok(socket) => self.accept_loop(&socket, &handoff, core).await,
                     Err(error) => {
                         let (address, [_, repeats]) = (&self.config.address, &self.repeats);
                         if let Some(more) = repeats.say() {
@@ -252,31 +253,30 @@ impl ClientListener {
             }
         };
         tokio::select! {
-            () = taking => {}
-            // Ends the retries of a socket that cannot be opened; an open one watches `ended`
+            () = accepting => {}
+            // Stops the retries of a socket that cannot be opened; `accept_loop` watches `ended`
             // itself.
             _ = ended.wait_for(|ended| *ended) => {}
         }
     }
 
-    /// This core's listening socket.
+    /// Opens this core's listening socket.
     fn open_socket(&self) -> io::Result<ring::Listener> {
         let socket = match &self.config.address {
             BackendAddress::Tcp(address) if !self.passed => {
                 let socket = bind_tcp(*address)?;
-                // Connections inherit it from the listening socket: the relay collects what it
-                // writes.
+                // Accepted connections inherit `TCP_NODELAY`. The proxy batches its writes itself.
                 socket.set_tcp_nodelay(true)?;
                 socket.listen(i32::try_from(self.config.backlog).unwrap_or(i32::MAX))?;
                 socket
             }
-            _ => self.place.try_clone()?,
+            _ => self.reservation.try_clone()?,
         };
         ring::Listener::of_watched(OwnedFd::from(socket))
     }
 
     /// Accept connections on this core's socket, until the socket fails or the listener ends.
-    async fn take(
+    async fn accept_loop(
         self: &Arc<ClientListener>,
         socket: &ring::Listener,
         handoff: &Arc<Handoff>,
@@ -314,7 +314,7 @@ impl ClientListener {
         let arrival = AcceptedConnection { fd, listener: Arc::clone(self) };
         let arrival = match handoff.other_than(core) {
             None => arrival,
-            Some(other) => match handoff.give(other, arrival) {
+            Some(target) => match handoff.give(target, arrival) {
                 Ok(()) => return self.counters.note_handed_off(),
                 Err(arrival) => {
                     self.counters.note_queue_full();
@@ -331,10 +331,10 @@ impl ClientListener {
         let Ok(socket) = KernelSocket::adopt(fd) else { return };
         let facts = match self.read_facts(&socket).await {
             Ok(facts) => facts,
-            Err(wrong) => {
+            Err(error) => {
                 self.headers_refused_total.fetch_add(1, Ordering::Relaxed);
                 let address = &self.config.address;
-                tracing::debug!(listen = %address, "no PROXY header: {wrong}");
+                tracing::debug!(listen = %address, "no PROXY header: {error}");
                 return reset(&socket);
             }
         };
@@ -344,7 +344,8 @@ impl ClientListener {
         };
         let serial = facts.circuit.map(|circuit| circuit.serial);
         let serial = serial.unwrap_or_else(|| self.next_serial.fetch_add(1, Ordering::Relaxed));
-        // The instance is the listener's, not the header's: ids of two listeners never meet.
+        // Use the listener's instance number, not the header's, so that the IDs of two listeners
+        // never collide.
         let circuit = CircuitId { instance: self.instance, serial };
         let virtual_port = self.config.virtual_port.or(facts.port).unwrap_or(0);
         let close = facts.circuit.and(self.close.clone()).map(|close| (close, serial));
@@ -352,20 +353,20 @@ impl ClientListener {
         let party =
             facts.circuit.map_or(Party::Listener(self.instance), |_| Party::Circuit(circuit));
         let incoming = ListenerStream { client, circuit, party, virtual_port };
-        // What became of the stream is in the counters.
+        // The counters record the outcome.
         let _ = proxy.serve_socket(incoming, &self.counters, self.instance).await;
     }
 
-    /// What the PROXY header of a connection says, where one is configured.
+    /// Reads the connection's PROXY header, if the listener is configured to expect one.
     async fn read_facts(&self, socket: &KernelSocket) -> Result<HeaderFacts, NoHeader> {
         if !self.config.proxy_protocol {
             return Ok(HeaderFacts::default());
         }
-        let patience = Duration::from_secs(limits::PROXY_HEADER_SECONDS);
-        runtime::timeout(patience, read_header(socket)).await.unwrap_or(Err(NoHeader::Late))
+        let timeout = Duration::from_secs(limits::PROXY_HEADER_SECONDS);
+        runtime::timeout(timeout, read_header(socket)).await.unwrap_or(Err(NoHeader::Late))
     }
 
-    /// What status shows.
+    /// Returns the listener's status.
     pub fn status(&self) -> ListenStatus {
         let counters = &self.counters;
         ListenStatus {
@@ -390,17 +391,17 @@ impl ClientListener {
 enum NoHeader {
     #[error("it did not come in time")]
     Late,
-    /// The connection ends within it.
+    /// The connection ended within the header.
     #[error("it ends too early")]
     Partial,
     #[error(transparent)]
     Socket(#[from] io::Error),
-    /// It is no PROXY header, or a wrong one.
+    /// The bytes are not a valid PROXY header.
     #[error(transparent)]
     Header(#[from] HeaderError),
 }
 
-/// Take the PROXY header off a connection, and no other bytes. The buffer exists only while the
+/// Read the PROXY header from a connection, and no further bytes. The buffer exists only while the
 /// socket is read: thousands of connections may wait for their headers.
 async fn read_header(socket: &KernelSocket) -> Result<HeaderFacts, NoHeader> {
     let peek = |cx: &mut Context<'_>| {

@@ -6,22 +6,22 @@ use rustbalance_types::counters::InstanceCounters;
 
 use crate::gate::{GateRefusal, Pass};
 
-/// Where the bytes of a stream are counted.
+/// The byte counters of one stream.
 pub(crate) struct Meter {
-    /// The counters of its instance or listener.
+    /// The counters of the stream's instance or listener.
     pub(crate) counters: Arc<InstanceCounters>,
-    /// Its circuit.
+    /// Counts the bytes against the limits of the stream's circuit.
     pub(crate) pass: Pass,
 }
 
 impl Meter {
-    /// Bytes came from the client.
+    /// Count bytes from the client; fails if the circuit exceeds a limit.
     pub(crate) fn add_in(&self, bytes: usize) -> Result<(), GateRefusal> {
         self.counters.add_bytes_in(bytes);
         self.pass.note(bytes)
     }
 
-    /// Bytes went to the client.
+    /// Count bytes to the client; fails if the circuit exceeds a limit.
     pub(crate) fn add_out(&self, bytes: usize) -> Result<(), GateRefusal> {
         self.counters.add_bytes_out(bytes);
         self.pass.note(bytes)

@@ -1,19 +1,19 @@
 //! One virtual port: its backends, and the order in which they are chosen.
 //!
-//! A stream goes through four groups in this order, and gets a backend of the first group that has
-//! one that the stream has not tried yet:
+//! A stream gets a backend from the first of these groups that has a backend which the stream has
+//! not tried yet:
 //!
 //! 1. backends that are up
 //! 2. backup backends that are up
-//! 3. backends that refused lately: a try is better than refusing the client. Where there are only
-//!    such backends, none of them is left alone for more than a second, so that those that come
-//!    back share the load again
-//! 4. backup backends that refused lately
+//! 3. backends that refused recently: trying is better than refusing the client. If all backends
+//!    are in this group, their back-off is cut to one second, so that recovered backends share the
+//!    load again
+//! 4. backup backends that refused recently
 //!
-//! All of them are of the lane of the stream's circuit, see [`crate::gate`].
+//! Only backends in the lane of the stream's circuit are considered; see [`crate::gate`].
 //!
-//! A backend that is down by its health checks, or that the operator has taken out, is in no group.
-//! When all backends of a group have as many connections as they may, the stream waits.
+//! A backend that health checks have marked down, or that the operator has disabled, is in no
+//! group. When all backends of a group are at their connection limit, the stream waits.
 
 use std::sync::Arc;
 
@@ -52,21 +52,21 @@ pub(crate) struct Port {
     /// The backends, in order; none for the built-in page.
     pub(crate) backends: Vec<PortBackend>,
     selector: Selector,
-    /// Streams that wait for one of them.
+    /// Streams that wait for a free backend.
     pub(crate) queue: Arc<Queue>,
 }
 
-/// What a stream gets.
+/// The result of choosing a backend for a stream.
 pub(crate) enum Choice {
-    /// This backend, by its index, and a place there.
+    /// The backend's index, and a connection slot at that backend.
     Take(usize, BackendPlace),
-    /// None now: all have as many connections as they may.
+    /// All backends are at their connection limit.
     Full,
     None,
 }
 
 impl Port {
-    /// A port whose backends come from `backend`.
+    /// Creates a port; `backend` returns the shared state of the backend at an address.
     pub(crate) fn new(
         config: PortConfig,
         has_tor_line: bool,
@@ -77,17 +77,17 @@ impl Port {
             PortTarget::Backends(backends) => backends,
             PortTarget::Hello => &[],
         };
-        let port_backend = |one: &BackendConfig| PortBackend {
-            backend: backend(&one.address),
-            backup: one.backup,
-            connections_max: one.connections_max,
-            lane: one.lane,
+        let port_backend = |entry: &BackendConfig| PortBackend {
+            backend: backend(&entry.address),
+            backup: entry.backup,
+            connections_max: entry.connections_max,
+            lane: entry.lane,
         };
         let backends: Vec<PortBackend> = configs.iter().map(port_backend).collect();
         if config.check.is_none() {
-            backends.iter().for_each(|one| one.backend.forget_checks());
+            backends.iter().for_each(|entry| entry.backend.forget_checks());
         }
-        let selector = Selector::new(config.balance, configs.iter().map(|one| one.weight));
+        let selector = Selector::new(config.balance, configs.iter().map(|entry| entry.weight));
         Port { config, has_tor_line, backends, selector, queue }
     }
 
@@ -97,18 +97,18 @@ impl Port {
 
     /// Whether there is a backend for circuits with this verdict.
     pub(crate) fn has_lane(&self, lane: Verdict) -> bool {
-        self.backends.iter().any(|one| one.lane == lane)
+        self.backends.iter().any(|entry| entry.lane == lane)
     }
 
     /// The lane of a circuit with this verdict.
-    pub(crate) fn lane(&self, said: Verdict) -> Verdict {
-        match said {
+    pub(crate) fn lane(&self, verdict: Verdict) -> Verdict {
+        match verdict {
             Verdict::Preferred if !self.has_lane(Verdict::Preferred) => Verdict::Normal,
-            said => said,
+            verdict => verdict,
         }
     }
 
-    /// A backend of this lane for a stream of this circuit that has `tried` some already.
+    /// Chooses a backend of `lane` for a stream of `circuit`, skipping the backends in `tried`.
     pub(crate) fn choose(&self, circuit: CircuitId, lane: Verdict, tried: &Set) -> Choice {
         let usable = Set::of(self.backends.len(), |index| {
             let backend = &self.backends[index].backend;
@@ -116,20 +116,22 @@ impl Port {
                 && backend.command() == BackendCommand::Ready
                 && !backend.is_checked_down()
         });
-        let fit = usable.without(tried);
+        let untried = usable.without(tried);
         for (backup, last_resort) in [(false, false), (true, false), (false, true), (true, true)] {
             if last_resort && !backup {
                 self.shorten_waits(&usable);
             }
             let group = Set::of(self.backends.len(), |index| {
-                let one = &self.backends[index];
-                fit.has(index) && one.backup == backup && (last_resort || one.backend.is_up())
+                let entry = &self.backends[index];
+                untried.has(index)
+                    && entry.backup == backup
+                    && (last_resort || entry.backend.is_up())
             });
             if group.is_empty() {
                 continue;
             }
             match self.choose_from(group, circuit, last_resort) {
-                // Other streams are trying all of this group: the next group may have one.
+                // Every backend of this group is in another stream's trial: try the next group.
                 Choice::None => {}
                 chosen => return chosen,
             }
@@ -137,7 +139,7 @@ impl Port {
         Choice::None
     }
 
-    /// Where none of these backends is up, shorten the time that each is left alone.
+    /// If none of the `usable` backends is up, shorten the back-off of each.
     fn shorten_waits(&self, usable: &Set) {
         let usable = || (0..self.backends.len()).filter(|index| usable.has(*index));
         if !usable().any(|index| self.backends[index].backend.is_up()) {
@@ -145,30 +147,30 @@ impl Port {
         }
     }
 
-    /// A backend of this group.
+    /// Chooses a backend of `group`, preferring backends that slow start does not hold back.
     fn choose_from(&self, mut group: Set, circuit: CircuitId, last_resort: bool) -> Choice {
         let slow_start = self.config.slow_start;
-        let mut eager = Set::of(self.backends.len(), |index| {
+        let mut preferred = Set::of(self.backends.len(), |index| {
             group.has(index) && self.backends[index].backend.takes_share(slow_start)
         });
         let open = |index: usize| self.backends[index].backend.open_now();
         let mut full = false;
         loop {
-            let first = self.selector.pick(&eager, circuit, open);
+            let first = self.selector.pick(&preferred, circuit, open);
             let Some(index) = first.or_else(|| self.selector.pick(&group, circuit, open)) else {
                 return if full { Choice::Full } else { Choice::None };
             };
             let PortBackend { backend, connections_max, .. } = &self.backends[index];
             match backend.take_place(*connections_max, &self.queue, last_resort) {
                 Some(place) => return Choice::Take(index, place),
-                None => full |= connections_max.is_some_and(|most| open(index) >= u64::from(most)),
+                None => full |= connections_max.is_some_and(|max| open(index) >= u64::from(max)),
             }
             group.remove(index);
-            eager.remove(index);
+            preferred.remove(index);
         }
     }
 
-    /// How long its streams may be without bytes.
+    /// Returns the idle timeouts of this port's streams.
     pub(crate) fn patience(&self) -> Patience {
         Patience { idle: self.config.idle_timeout, half_close: self.config.half_close_timeout }
     }
@@ -186,8 +188,8 @@ impl Port {
     }
 
     pub(crate) fn status(&self) -> impl Iterator<Item = BackendStatus> + '_ {
-        self.backends.iter().map(|one| {
-            let mut status = one.backend.status(self.config.virtual_first);
+        self.backends.iter().map(|entry| {
+            let mut status = entry.backend.status(self.config.virtual_first);
             status.queued = self.queue.waiting();
             status.queue_refused_total = self.queue.refused_total();
             status

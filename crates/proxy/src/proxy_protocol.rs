@@ -1,11 +1,12 @@
-//! The PROXY protocol: what a backend is told about a client before the client's first byte.
+//! The PROXY protocol: the header that describes a client to a backend before the client's first
+//! byte.
 //!
 //! A client of an onion service has no address. The header has an address that stands for the
-//! client's circuit, so that a rule for an address (nginx's `limit_conn`, HAProxy's stick tables)
-//! is one for a circuit: `fc00:dead:beef:4dad:0:INSTANCE:HI:LO`, where `HI:LO` are the two halves
-//! of the circuit's number. C tor's `HiddenServiceExportCircuitID haproxy` writes
-//! `fc00:dead:beef:4dad::HI:LO`; here the instance tells the circuits of several instances apart.
-//! Scripts that take C tor's address apart as text need [`tor_line`] instead.
+//! client's circuit, so that a per-address rule (nginx's `limit_conn`, HAProxy's stick tables)
+//! applies per circuit: `fc00:dead:beef:4dad:0:INSTANCE:HI:LO`, where `HI:LO` are the two halves of
+//! the circuit's number. C tor's `HiddenServiceExportCircuitID haproxy` writes
+//! `fc00:dead:beef:4dad::HI:LO`; the added `INSTANCE` distinguishes the circuits of several
+//! instances. Scripts that parse C tor's address as text need [`tor_line`] instead.
 //!
 //! Formats: HAProxy's `doc/proxy-protocol.txt`, sections 2.1 and 2.2.
 
@@ -23,7 +24,7 @@ use crate::config::ProxyProtocol;
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
 /// Version 2, a connection on behalf of a client.
 const V2_PROXY: u8 = 0x21;
-/// Version 2, a connection of our own.
+/// Version 2, a connection that the proxy makes for itself.
 const V2_LOCAL: u8 = 0x20;
 /// TCP over IPv6.
 const TCP6: u8 = 0x21;
@@ -40,7 +41,7 @@ pub(crate) fn header(version: ProxyProtocol, circuit: CircuitId, virtual_port: u
     let mut out = Vec::with_capacity(80);
     match version {
         ProxyProtocol::V1 => {
-            // As C tor writes it, and not as RFC 5952 does. Writing to a vector does not fail.
+            // Formatted like C tor's address, not by RFC 5952. Writing to a vector does not fail.
             let _ = write!(
                 out,
                 "PROXY TCP6 {a:x}:{b:x}:{c:x}:{d:x}:{zero:x}:{instance:x}:{high:x}:{low:x} ::1 \
@@ -77,7 +78,7 @@ pub(crate) fn tor_line(number: u32, virtual_port: u16) -> Vec<u8> {
     out
 }
 
-/// The header of a connection on our own behalf: a health check.
+/// The header for a connection without a client: a health check.
 pub(crate) fn header_of_our_own(version: ProxyProtocol) -> Vec<u8> {
     match version {
         ProxyProtocol::V1 => b"PROXY UNKNOWN\r\n".to_vec(),

@@ -11,26 +11,27 @@
 //! ```
 //!
 //! A direction reads only when it holds no buffer, so a slow reader costs one buffer and stops the
-//! other side; an idle stream holds none. arti's writer collects bytes into cells: the relay
+//! other side; an idle stream holds no buffer. arti's writer collects bytes into cells: the relay
 //! flushes it when the backend has no more bytes ready, not after each write. Between a ring and
-//! the circuit engine, large amounts pass in the buffer of their source and need none of these.
+//! the circuit engine, large amounts pass in their source's buffer and need no buffer of the relay.
 //!
-//! **Half-close.** When the client ends the stream, the backend is told (`shutdown(SHUT_WR)`), and
-//! what the backend still sends is delivered for as long as the client takes it. Tor has no
-//! half-close (an END ends both directions), so a Tor client takes nothing more: the relay reads
-//! and drops the backend's bytes, so that the backend does not see its answer refused. An END may
-//! have come while what the client had sent before is not read yet, and then the first sign of it
-//! is that a write fails: the relay still reads to the end. A backend that takes and delivers
-//! nothing and does not close within `half_close_timeout` is left. When the backend ends first,
-//! everything is flushed to the client and the stream ends, even if the backend would still read.
+//! **Half-close.** When the client ends the stream, the backend gets `shutdown(SHUT_WR)`, and the
+//! backend's further bytes are delivered for as long as the client accepts them. Tor has no
+//! half-close (an END ends both directions), so a Tor client accepts no more bytes. The relay then
+//! reads and drops the backend's bytes, so that the backend does not see its answer refused. An END
+//! may arrive while earlier bytes of the client are still unread. A failed write is then the first
+//! sign of the END, and the relay still reads the client's bytes to the end. A backend that
+//! transfers no bytes and does not close within `half_close_timeout` is disconnected. When the
+//! backend ends first, all bytes are flushed to the client and the stream ends, even if the backend
+//! would still read.
 //!
-//! **A backend that breaks off** (`ECONNRESET`): the bytes that it had sent are delivered, and the
+//! **A backend that resets** (`ECONNRESET`): the bytes that it had sent are delivered, and the
 //! stream is aborted.
 //!
-//! **A stream that is idle for too long**, or goes over a limit, is aborted, and its backend gets a
-//! reset: half an answer, or half an upload, shall not look like a whole one to a reader that reads
-//! until the connection ends. (On arti's circuits every ending has the same END, so there a
-//! client tells half a download from a whole one only by its length.)
+//! **A stream that is idle for too long**, or exceeds a limit, is aborted, and its backend gets a
+//! reset. So a truncated answer or upload does not look complete to a peer that reads until the
+//! connection ends. (On arti's circuits every END has the same reason, so there a client can detect
+//! a truncated download only by its length.)
 
 use std::io;
 use std::pin::Pin;
@@ -50,27 +51,28 @@ use crate::meter::Meter;
 /// How a stream ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamOutcome {
-    /// It was never open.
+    /// The stream was refused before it opened.
     Refused(EndReason),
     /// Both sides are done.
     Done,
-    /// The client, or its circuit, went away.
+    /// The client reset the stream, or its circuit closed.
     ClientGone,
     /// The backend broke the connection.
     BackendDied,
-    /// It was idle for too long.
+    /// The stream was idle for too long.
     Idle,
-    /// The client had ended it, and the backend delivered nothing for too long.
+    /// The client ended the stream, and the backend then neither sent nor closed in time.
     Left,
-    /// Its circuit has carried more bytes a second than it may.
+    /// The stream's circuit exceeded its limit of bytes per second.
     OverLimit,
-    /// It is open, and goes on as a task of its own.
+    /// The stream is open, and continues in a task of its own.
     Forwarded,
 }
 
 /// The reading half of a connection to a backend.
 pub(crate) trait BackendRead: TokioRead + Unpin {
-    /// Its socket, if that is on a ring: bytes go between it and the client without a copy.
+    /// Returns the socket if it is on a ring, where bytes pass to and from the client without a
+    /// copy.
     fn on_ring(&self) -> Option<&ring::Socket> {
         None
     }
@@ -86,7 +88,7 @@ impl BackendRead for net::ReadHalf {
 enum FailedSide {
     Client,
     Backend,
-    /// None: the circuit has gone over a limit.
+    /// Neither side: the circuit has exceeded a limit.
     Limit(GateRefusal),
 }
 
@@ -96,13 +98,13 @@ impl From<GateRefusal> for FailedSide {
     }
 }
 
-/// Where a direction stands.
+/// The state of one direction.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
     Open,
-    /// The source is done; the sink is being told.
+    /// The source has ended; the sink is being shut down.
     Closing,
-    /// The source broke off; what it had sent is being flushed.
+    /// The source failed; the bytes that it had sent are being flushed.
     Broken,
     /// Nothing more to do.
     Closed,
@@ -111,25 +113,26 @@ enum Phase {
 /// One direction.
 struct Direction {
     phase: Phase,
-    /// What was read and is not written yet; never empty.
+    /// Bytes that were read and not written yet; never empty.
     held: Option<Buffer>,
-    /// The sink takes no more: bytes that still come are dropped, so that the source's end is seen.
-    deaf: bool,
+    /// Whether the sink accepts no more bytes. The source is still read to its end, and its bytes
+    /// are dropped.
+    discards: bool,
 }
 
 impl Direction {
     /// A direction that has carried nothing yet.
     fn new() -> Direction {
-        Direction { phase: Phase::Open, held: None, deaf: false }
+        Direction { phase: Phase::Open, held: None, discards: false }
     }
 
-    /// The sink takes no more.
+    /// Record that the sink accepts no more bytes, and drop the held bytes.
     fn give_up(&mut self) {
-        self.deaf = true;
+        self.discards = true;
         self.held = None;
     }
 
-    /// `length` bytes of what is held were written.
+    /// Record that `length` of the held bytes were written.
     fn wrote(&mut self, length: usize) {
         if self.held.as_mut().is_some_and(|held| !held.wrote(length)) {
             self.held = None;
@@ -149,12 +152,12 @@ struct Relay<C, R, W> {
     outward: Direction,
     /// Whether the client's writer holds bytes that were not flushed.
     unflushed: bool,
-    /// How long it may be idle.
+    /// The idle timeouts.
     patience: Patience,
-    /// Once the client has ended the stream, or takes nothing more: until when the backend may take
-    /// and deliver nothing.
+    /// The half-close timer: starts when the client has ended the stream or accepts no more bytes,
+    /// and restarts whenever the backend transfers bytes.
     linger: Option<Sleep>,
-    /// Where an idle stream ends.
+    /// The idle timer; `None` without an idle timeout.
     idle: Option<Idle>,
 }
 
@@ -174,7 +177,7 @@ pub(crate) async fn relay(
     outcome
 }
 
-/// The body of [`relay`]. Returns the backend's halves, which the caller drops to close it.
+/// The body of [`relay`]. Returns the halves of the backend's connection; dropping them closes it.
 pub(crate) async fn run<C, R, W>(
     client: C,
     (backend_read, backend_write): (R, W),
@@ -229,17 +232,18 @@ where
     R: BackendRead,
     W: TokioWrite + Unpin,
 {
-    /// Make what progress can be made; ready when the stream is over.
+    /// Relay bytes in both directions; ready when the stream has ended.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Result<StreamOutcome, FailedSide>> {
-        let is_all_in = match self.poll_inward(cx) {
+        let is_inward_done = match self.poll_inward(cx) {
             Poll::Ready(Err(failure)) => return Poll::Ready(Err(failure)),
             inward => inward.is_ready(),
         };
         match self.poll_outward(cx) {
             Poll::Ready(Err(failure)) => return Poll::Ready(Err(failure)),
-            // When the backend is done, END has gone out, and the client sends no more. Where its
-            // own END was there first, the backend still gets what is to be read before that.
-            Poll::Ready(Ok(())) if is_all_in || !self.outward.deaf => {
+            // The backend has ended, so END was sent and the client sends no more. But if the
+            // client's END arrived first, the backend must still get the bytes that preceded that
+            // END.
+            Poll::Ready(Ok(())) if is_inward_done || !self.outward.discards => {
                 return Poll::Ready(Ok(StreamOutcome::Done));
             }
             _ => {}
@@ -247,10 +251,10 @@ where
         if let Some(linger) = &mut self.linger {
             ready!(Pin::new(linger).poll(cx));
             return Poll::Ready(Ok(match self.inward.phase {
-                // The backend has not taken all.
+                // The backend has not accepted all of the client's bytes.
                 Phase::Open => StreamOutcome::Idle,
-                // A client that takes nothing more loses nothing by that.
-                _ if self.outward.deaf => StreamOutcome::Done,
+                // The client accepts no more bytes, so it loses nothing.
+                _ if self.outward.discards => StreamOutcome::Done,
                 _ => StreamOutcome::Left,
             }));
         }
@@ -266,8 +270,8 @@ where
         }
     }
 
-    /// The backend has taken or delivered bytes: it has as much time again.
-    fn linger_on(&mut self) {
+    /// Restart the half-close timer, because the backend has transferred bytes.
+    fn restart_linger(&mut self) {
         if let Some(linger) = &mut self.linger {
             linger.reset(Instant::now() + self.patience.half_close);
         }
@@ -279,11 +283,12 @@ where
             match self.inward.phase {
                 Phase::Closed | Phase::Broken => return Poll::Ready(Ok(())),
                 Phase::Closing => {
-                    // The time runs from here: a backend that takes nothing delays the shutdown.
+                    // Start the timer before the shutdown, which a backend that does not read
+                    // delays.
                     if self.linger.is_none() {
                         self.linger = Some(runtime::sleep(self.patience.half_close));
                     }
-                    // The failure of a backend that is gone is noticed when the backend is read.
+                    // An error is ignored here, and noticed when the backend is read.
                     let _ = ready!(Pin::new(&mut self.backend_write).poll_shutdown(cx));
                     self.inward.phase = Phase::Closed;
                 }
@@ -291,11 +296,11 @@ where
                     Some(held) => {
                         let write = Pin::new(&mut self.backend_write);
                         match ready!(write.poll_write(cx, held.waiting())) {
-                            // It may have answered before it stopped reading: that is still read.
+                            // The backend has stopped reading. Any answer of it is still read.
                             Ok(0) | Err(_) => self.inward.give_up(),
                             Ok(written) => {
                                 self.inward.wrote(written);
-                                self.linger_on();
+                                self.restart_linger();
                             }
                         }
                     }
@@ -303,21 +308,22 @@ where
                 },
             }
         }
-        // There is more: let other streams of this core have their turn first.
+        // More bytes are ready: yield to the other streams of this core first.
         cx.waker().wake_by_ref();
         Poll::Pending
     }
 
-    /// Give the client's own buffer to the backend's socket, if both allow it; whether they did.
+    /// Pass the client's buffer to the backend's socket without a copy, if both support that.
+    /// Returns whether a buffer was passed.
     fn hand_over_unread(&mut self) -> Result<bool, FailedSide> {
         let socket = self.backend_read.on_ring().filter(|socket| socket.has_room());
-        let Some(socket) = socket.filter(|_| !self.inward.deaf) else { return Ok(false) };
+        let Some(socket) = socket.filter(|_| !self.inward.discards) else { return Ok(false) };
         let Some(unread) = self.client.take_unread() else { return Ok(false) };
-        let all = 0..unread.len();
-        self.meter.add_in(all.len())?;
-        socket.send_parts(unread, &[all]);
+        let whole = 0..unread.len();
+        self.meter.add_in(whole.len())?;
+        socket.send_parts(unread, &[whole]);
         self.note_alive();
-        self.linger_on();
+        self.restart_linger();
         Ok(true)
     }
 
@@ -331,7 +337,7 @@ where
             Ok(length) => {
                 self.meter.add_in(length)?;
                 self.note_alive();
-                if !self.inward.deaf {
+                if !self.inward.discards {
                     self.inward.held = Some(buffer.filled(length));
                 }
             }
@@ -356,7 +362,7 @@ where
                 Phase::Broken => {
                     ready!(self.poll_flush_client(cx));
                     self.outward.phase = Phase::Closed;
-                    // For a client that has ended the stream this makes no difference.
+                    // A client that has already ended the stream needs no abort.
                     if self.linger.is_none() {
                         return Poll::Ready(Err(FailedSide::Backend));
                     }
@@ -383,20 +389,20 @@ where
         let length = room.filled().len();
         match read {
             Ok(()) if length == 0 => self.outward.phase = Phase::Closing,
-            Ok(()) if self.outward.deaf => {}
+            Ok(()) if self.outward.discards => {}
             Ok(()) => self.outward.held = Some(buffer.filled(length)),
             Err(_) => self.outward.phase = Phase::Broken,
         }
         Poll::Ready(())
     }
 
-    /// Write some of what waits for the client; `None` if nothing does.
+    /// Write some of the bytes that wait for the client; `None` if no bytes wait.
     fn write_client(&mut self, cx: &mut Context<'_>) -> Option<Poll<io::Result<usize>>> {
         let client = &mut self.client;
         if let Some(held) = &self.outward.held {
             return Some(Pin::new(client).poll_write(cx, held.waiting()));
         }
-        let socket = self.backend_read.on_ring().filter(|_| !self.outward.deaf)?;
+        let socket = self.backend_read.on_ring().filter(|_| !self.outward.discards)?;
         let shared = socket.share_received(|bytes| client.poll_write_shared(cx, bytes));
         shared.or_else(|| socket.write_received(|bytes| Pin::new(client).poll_write(cx, bytes)))
     }
@@ -409,7 +415,7 @@ where
                 self.note_alive();
                 self.outward.wrote(written);
                 self.unflushed = true;
-                self.linger_on();
+                self.restart_linger();
             }
         }
         Ok(())
@@ -427,8 +433,8 @@ where
         Poll::Ready(())
     }
 
-    /// A write to the client has failed: it has ended the stream, or its circuit is gone. The next
-    /// read tells which, after all that it had sent before.
+    /// Handle a failed write to the client: the client has ended the stream, or its circuit is
+    /// gone. Reading reveals which, after the bytes that the client had sent before.
     fn client_takes_no_more(&mut self) {
         self.unflushed = false;
         self.outward.give_up();

@@ -1,7 +1,8 @@
-//! The results of connections to relays. When no connection is established, arti does not say how
-//! the network failed; this record does.
+//! The results of connections to relays. When no connection is established, arti does not report
+//! how the network failed, so this module counts the failures by kind.
 //!
-//! Every core writes it at each connection; `rustbalance_tor::network` and status read it.
+//! Every core records each of its connections; `rustbalance_tor::network` and status read the
+//! counts.
 
 use std::io;
 use std::sync::{Mutex, PoisonError};
@@ -13,17 +14,17 @@ pub enum ConnectOutcome {
     Connected,
     /// The kernel has no route to the relay.
     NoRoute,
-    /// The relay refused it.
+    /// The relay refused the connection.
     Refused,
-    /// There was no answer.
+    /// The attempt timed out.
     Silent,
-    /// This machine's own rules forbid it.
+    /// This machine's own rules forbid the connection.
     Forbidden,
-    /// Something else.
+    /// Any other error.
     Other,
 }
 
-/// How many of each failure since the last connection that was established.
+/// The number of failures of each kind since the last established connection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Failures {
     /// No route to the relay.
@@ -34,14 +35,14 @@ pub struct Failures {
     pub silent: u64,
     /// Forbidden by this machine.
     pub forbidden: u64,
-    /// Something else.
+    /// Any other error.
     pub other: u64,
 }
 
 /// The counts of connections to relays, on all cores.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Attempts {
-    /// Since the last connection that was established.
+    /// The failures since the last established connection.
     pub failures: Failures,
     /// Connections that were established so far.
     pub connected_total: u64,
@@ -50,7 +51,7 @@ pub struct Attempts {
 }
 
 impl Attempts {
-    /// A connection attempt has ended.
+    /// Count the result of a connection attempt.
     pub fn note(&mut self, outcome: ConnectOutcome) {
         let failures = &mut self.failures;
         let count = match outcome {
@@ -84,7 +85,7 @@ impl Record {
     }
 }
 
-/// The meaning of an error of `connect(2)`.
+/// Classifies an error of `connect(2)`.
 pub(crate) fn outcome(error: &io::Error) -> ConnectOutcome {
     match error.kind() {
         // ENETUNREACH, EHOSTUNREACH, ENETDOWN, and an address that this machine cannot use.

@@ -7,10 +7,11 @@ use crate::{limits, time};
 
 const WINDOW: Duration = Duration::from_millis(limits::BUSY_WINDOW_MS);
 
-/// Set after a busy window. It expires by itself, since a core that sleeps measures nothing.
+/// Set after a window in which the core was busy. The flag expires by itself, because a sleeping
+/// core measures nothing.
 #[derive(Default)]
 pub(crate) struct BusyFlag {
-    /// As [`time::uptime`].
+    /// When the flag expires, in milliseconds of [`time::uptime`].
     until_ms: AtomicU64,
 }
 
@@ -36,12 +37,13 @@ impl IdleTime {
         IdleTime { window_at: now, idle: Duration::ZERO, idle_since: None }
     }
 
-    /// The core has run out of tasks.
+    /// Start an idle period: the core has run out of tasks.
     pub(crate) fn begin(&mut self, now: Instant) {
         self.idle_since = Some(now);
     }
 
-    /// The core begins a batch of tasks. Returns whether a busy window has just ended.
+    /// End the idle period: the core begins a batch of tasks. Returns whether a busy window has
+    /// just ended.
     pub(crate) fn end(&mut self, now: Instant) -> bool {
         self.idle += self.idle_since.take().map_or(Duration::ZERO, |since| now - since);
         let window = now - self.window_at;

@@ -1,11 +1,11 @@
 //! The cores of one process: their ids, how to spawn a task on one of them, and the placement of
 //! links' reactors.
 //!
-//! `rustbalance_node` makes a [`CoreGroup`], which fills as the threads come up. Each thread enters
-//! the group once ([`CoreGroup::enter`]); from then on [`current_core`] finds the
-//! thread's own driver without a lock.
+//! `rustbalance_node` creates an empty [`CoreGroup`]. Each thread enters the group once when it
+//! starts ([`CoreGroup::enter`]); from then on [`current_core`] finds the thread's own driver
+//! without a lock.
 //!
-//! What is below a thread's executor is up to its [`crate::driver`].
+//! A thread's [`crate::driver`] provides the sockets and timers below its executor.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -22,7 +22,7 @@ use crate::link_record::{LinkBytes, LinkIndex};
 use crate::reachable::ReachableAddrs;
 use crate::{ring, time};
 
-/// Which core of a group: 0 is the control core, data core `n` is `n + 1`.
+/// The ID of a core in its group: 0 is the control core, data core `n` is `n + 1`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct CoreId(pub(crate) u16);
 
@@ -55,26 +55,26 @@ impl std::fmt::Display for CoreId {
     }
 }
 
-/// A way to put work on one core from any thread.
+/// A handle for spawning tasks on one core from any thread.
 #[derive(Clone, Debug)]
 pub struct CoreHandle {
     id: CoreId,
     queue: Arc<RunQueue>,
-    /// Its thread, as the kernel numbers it.
+    /// The kernel's ID of the core's thread.
     pub thread: nix::unistd::Pid,
-    /// How late it runs what it is given.
+    /// How long tasks wait before this core runs them.
     pub(crate) lag: Arc<Lag>,
-    /// Whether no new link is to be placed on it, although it runs.
+    /// Whether the core gets no new links, although it runs.
     resting: Arc<AtomicBool>,
 }
 
 impl CoreHandle {
-    /// Which core this handle leads to.
+    /// Returns the core's ID.
     pub fn id(&self) -> CoreId {
         self.id
     }
 
-    /// Tasks that live on that core.
+    /// Returns the number of live tasks on the core.
     pub fn tasks(&self) -> usize {
         self.queue.len()
     }
@@ -88,11 +88,11 @@ impl CoreHandle {
 /// The cores of one running service, and the links that they carry.
 #[derive(Debug, Default)]
 pub struct CoreGroup {
-    /// Data cores in order; each set once, by its own thread, before the Tor stack starts.
+    /// Data cores in order; each is added once, by its own thread, before the Tor stack starts.
     data: RwLock<Vec<CoreHandle>>,
     /// The control core, once it has entered.
     control: RwLock<Option<CoreHandle>>,
-    /// Counts links placed so far: the next one goes to the next data core.
+    /// Links placed so far, for round-robin placement on the data cores.
     links_placed: AtomicUsize,
     /// The core of each link whose connection is being made.
     pub(crate) connecting: Mutex<Vec<CoreId>>,
@@ -100,16 +100,16 @@ pub struct CoreGroup {
     pub(crate) dial_holds: tokio::sync::watch::Sender<()>,
     /// Tor stacks that the cores share: data core `n` belongs to stack `n % stacks`.
     stacks: AtomicUsize,
-    /// Local addresses that links go out from: see [`CoreGroup::set_sources`].
+    /// Source addresses of links: see [`CoreGroup::set_sources`].
     sources: OnceLock<Vec<Ipv4Addr>>,
     /// The addresses at which relays may be dialled; set before any link opens.
     pub(crate) reachable: OnceLock<ReachableAddrs>,
     links: RwLock<Vec<std::sync::Weak<LinkRecord>>>,
     pub(crate) link_index: Arc<LinkIndex>,
     links_closed: Arc<LinkBytes>,
-    /// What is left of links that have ended.
+    /// The guards and failures of links that have closed.
     guards: Arc<GuardHistory>,
-    /// The most that [`CoreGroup::link_bytes`] has returned.
+    /// The highest totals that [`CoreGroup::link_bytes`] has returned.
     links_reported: LinkBytes,
     /// Numbers handed out to links so far.
     link_numbers: AtomicU64,
@@ -121,11 +121,11 @@ pub struct CoreGroup {
 /// How many tasks of one kind were spawned on one core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SpawnCount {
-    /// What kind of task.
+    /// The kind of task.
     pub kind: SpawnKind,
-    /// On which core.
+    /// The core on which the tasks were spawned.
     pub core: CoreId,
-    /// How many so far.
+    /// The number of tasks so far.
     pub total: u64,
 }
 
@@ -139,7 +139,7 @@ pub enum SpawnKind {
 }
 
 thread_local! {
-    /// The core that this thread is, set once by [`CoreGroup::enter`].
+    /// This thread's core and group, set once by [`CoreGroup::enter`].
     static CURRENT: RefCell<Option<(CoreHandle, Arc<CoreGroup>)>> = const { RefCell::new(None) };
 }
 
@@ -165,7 +165,8 @@ impl CoreGroup {
     /// Outside of [`crate::Driver::block_on`].
     pub fn enter(self: &Arc<CoreGroup>, id: CoreId) -> CoreHandle {
         let queue = executor::current_queue().expect("a core has a driver");
-        let (thread, lag) = (nix::unistd::gettid(), Arc::default());
+        let thread = nix::unistd::gettid();
+        let lag = Arc::default();
         let handle = CoreHandle { id, queue, thread, lag, resting: Arc::default() };
         if id == CoreId::CONTROL {
             *self.control.write().unwrap_or_else(PoisonError::into_inner) = Some(handle.clone());
@@ -179,7 +180,7 @@ impl CoreGroup {
         handle
     }
 
-    /// A core has ended: nothing is placed on it until it enters again.
+    /// Remove a core that has ended: nothing is placed on it until it enters again.
     pub fn leave(&self, id: CoreId) {
         if id == CoreId::CONTROL {
             *self.control.write().unwrap_or_else(PoisonError::into_inner) = None;
@@ -188,7 +189,8 @@ impl CoreGroup {
         data.retain(|known| known.id != id);
     }
 
-    /// Set whether a core rests: it then gets no new link, and drives those that it has.
+    /// Set whether a core rests. A resting core gets no new links, but keeps driving its open
+    /// links.
     pub fn set_resting(&self, id: CoreId, resting: bool) {
         if let Some(core) = self.data_cores().iter().find(|core| core.id == id) {
             core.resting.store(resting, Ordering::Relaxed);
@@ -216,13 +218,13 @@ impl CoreGroup {
         self.stacks.store(usize::from(stacks.max(1)), Ordering::Relaxed);
     }
 
-    /// Set the local addresses that links go out from, once and before any link opens. Those of
-    /// stack `n` use address `n` modulo their count; without addresses the kernel chooses.
+    /// Set the source addresses of links, once and before any link opens. Stack `n` uses address
+    /// `n` modulo the number of addresses; without addresses the kernel chooses.
     pub fn set_sources(&self, sources: Vec<Ipv4Addr>) {
         let _ = self.sources.set(sources);
     }
 
-    /// The local address that links of the calling core's stack go out from, where that is set.
+    /// Returns the source address for links of the calling core's stack, if one is set.
     pub(crate) fn source(&self) -> Option<Ipv4Addr> {
         let sources = self.sources.get()?;
         let turn = usize::from(self.stack_of(current_core())).checked_rem(sources.len())?;
@@ -236,9 +238,11 @@ impl CoreGroup {
         u16::try_from(index % stacks).unwrap_or(0)
     }
 
-    /// The data cores of the caller's stack that take new links, in turn.
+    /// Returns the data cores of the caller's stack that take new links; each call rotates the
+    /// order.
     pub(crate) fn cores_for_links(&self) -> Vec<CoreHandle> {
-        let (stack, mut cores) = (self.stack_of(current_core()), self.data_cores());
+        let stack = self.stack_of(current_core());
+        let mut cores = self.data_cores();
         cores.retain(|core| {
             !core.resting.load(Ordering::Relaxed) && self.stack_of(Some(core.id)) == stack
         });
@@ -247,20 +251,20 @@ impl CoreGroup {
         cores
     }
 
-    /// The data core for the next link's reactor: the one that owns the link, or else the data core
-    /// that asks; for the control core, the data cores of its stack in turn. `None` without data
+    /// Chooses the data core for a link's reactor: the link's owner, or else the calling data core;
+    /// for the control core, the data cores of its stack in round-robin order. `None` without data
     /// cores.
     fn place_link(&self, owner: Option<CoreId>) -> Option<CoreHandle> {
-        let here = owner.or_else(current_core);
+        let wanted = owner.or_else(current_core);
         let data = self.data.read().unwrap_or_else(PoisonError::into_inner);
-        let takes = |core: &&CoreHandle| !core.resting.load(Ordering::Relaxed);
-        if let Some(core) = data.iter().filter(takes).find(|core| Some(core.id) == here) {
+        let is_active = |core: &&CoreHandle| !core.resting.load(Ordering::Relaxed);
+        if let Some(core) = data.iter().filter(is_active).find(|core| Some(core.id) == wanted) {
             return Some(core.clone());
         }
-        let stack = self.stack_of(here);
+        let stack = self.stack_of(wanted);
         let of_stack: Vec<&CoreHandle> = data
             .iter()
-            .filter(takes)
+            .filter(is_active)
             .filter(|core| self.stack_of(Some(core.id)) == stack)
             .collect();
         let turn = self.links_placed.fetch_add(1, Ordering::Relaxed);
@@ -299,7 +303,8 @@ impl CoreGroup {
         self.attempts.now()
     }
 
-    /// A connection of the calling core to a relay has this result. `peer`: if it may be a guard.
+    /// Record the result of the calling core's connection to a relay. `peer` is set if the relay
+    /// may be a guard.
     pub(crate) fn note_attempt(&self, peer: Option<std::net::SocketAddr>, outcome: ConnectOutcome) {
         self.attempts.note(outcome);
         if let Some(peer) = peer.filter(|_| outcome != ConnectOutcome::Connected) {
@@ -314,16 +319,16 @@ impl CoreGroup {
         links.iter().filter_map(std::sync::Weak::upgrade).collect()
     }
 
-    /// How many different relays were asked to be the first hop of a circuit that leads further,
-    /// over links that were open in the last 24 hours.
+    /// Counts the distinct relays that were asked to be the first hop of a multi-hop circuit, over
+    /// links that were open in the last 24 hours.
     pub fn guards_last_day(&self) -> usize {
         let open = self.links().into_iter().filter(|link| !link.is_direct);
         let open = open.filter_map(|link| link.first_hop().guard()).collect();
         self.guards.count(open, time::now())
     }
 
-    /// Bytes received and sent on all links so far, those that have closed included. Never fewer
-    /// than at a call before, although a link that closes just now may be missing for a moment.
+    /// Returns the bytes received and sent on all links so far, including closed links. The totals
+    /// never decrease, although a link that is just closing may be missing for a moment.
     pub fn link_bytes(&self) -> (u64, u64) {
         let links = self.links();
         let reported =
@@ -332,10 +337,11 @@ impl CoreGroup {
                 let now = open + closed.load(Ordering::Relaxed);
                 reported.fetch_max(now, Ordering::Relaxed).max(now)
             };
-        let (all, closed) = (&self.links_reported, &self.links_closed);
+        let highest = &self.links_reported;
+        let closed = &self.links_closed;
         (
-            reported(&all.received, &closed.received, |link| &link.bytes_in),
-            reported(&all.sent, &closed.sent, |link| &link.bytes_out),
+            reported(&highest.received, &closed.received, |link| &link.bytes_in),
+            reported(&highest.sent, &closed.sent, |link| &link.bytes_out),
         )
     }
 
@@ -353,14 +359,15 @@ impl CoreGroup {
     }
 }
 
-/// See [`CoreGroup::trim`]; the last core comes first.
+/// Implements [`CoreGroup::trim`], starting with the last core.
 fn trim_each(mut cores: Vec<CoreHandle>, trim: impl Fn() + Clone + Send + 'static) {
     while let Some(core) = cores.pop() {
-        let (others, trim) = (cores.clone(), trim.clone());
+        let remaining = cores.clone();
+        let trim = trim.clone();
         let begun = core.spawn(async move {
             ring::drop_spare();
             trim();
-            trim_each(others, trim);
+            trim_each(remaining, trim);
         });
         if begun {
             return;
@@ -368,7 +375,7 @@ fn trim_each(mut cores: Vec<CoreHandle>, trim: impl Fn() + Clone + Send + 'stati
     }
 }
 
-/// Links of the calling core's process that are open now; none on a thread that is no core.
+/// Returns the open links of the calling core's process; empty on a thread that is not a core.
 pub fn open_links() -> Vec<Arc<LinkRecord>> {
     current_group().map(|group| group.links()).unwrap_or_default()
 }
@@ -386,15 +393,15 @@ pub fn spawn_on(id: CoreId, task: impl Future<Output = ()> + Send + 'static) -> 
 }
 
 /// Run arti's reactor of a link on the link's `owner`, or else on another data core, or else on the
-/// calling one. `false` if that core has ended.
+/// calling core. `false` if that core has ended.
 pub fn spawn_link_reactor(
     owner: Option<CoreId>,
     reactor: impl Future<Output = ()> + Send + 'static,
 ) -> bool {
-    let Some((here, group)) = CURRENT.with_borrow(Clone::clone) else {
+    let Some((current, group)) = CURRENT.with_borrow(Clone::clone) else {
         return executor::try_spawn(reactor);
     };
-    let core = group.place_link(owner).unwrap_or(here);
+    let core = group.place_link(owner).unwrap_or(current);
     group.count_spawn(SpawnKind::Link, core.id);
     core.spawn(reactor)
 }
@@ -404,12 +411,12 @@ pub fn is_serving(number: u16) -> bool {
     data_core_is(number, |core| !core.resting.load(Ordering::Relaxed))
 }
 
-/// Whether this data core has just had little time or memory to spare.
+/// Whether this data core was recently short of CPU time or memory.
 pub fn is_busy(number: u16) -> bool {
     data_core_is(number, |core| core.queue.busy.is_set())
 }
 
-/// Have the calling core count as [busy](is_busy) for a moment.
+/// Mark the calling core as [busy](is_busy) for a moment.
 pub fn note_busy() {
     executor::current_queue().inspect(|queue| queue.busy.set());
 }
@@ -424,7 +431,7 @@ fn data_core_is(number: u16, property: impl FnOnce(&CoreHandle) -> bool) -> bool
     })
 }
 
-/// The calling core has begun a circuit.
+/// Count a circuit that the calling core has started.
 pub fn note_circuit_started() {
     if let (Some(group), Some(core)) = (current_group(), current_core()) {
         group.count_spawn(SpawnKind::Circuit, core);
@@ -437,7 +444,7 @@ pub fn data_core_count() -> usize {
         .map_or(0, |group| group.data.read().unwrap_or_else(PoisonError::into_inner).len())
 }
 
-/// How the last links of this stack, in the calling core's process, have ended.
+/// Returns how the latest links of this stack, in the calling core's process, have ended.
 pub fn link_ends(stack: u16) -> LinkEnds {
     current_group().map(|group| group.guards.ends(stack, |ends| ends.clone())).unwrap_or_default()
 }
@@ -457,8 +464,8 @@ pub fn circuits_started(stack: u16) -> u64 {
     counts.map(|count| count.total).sum()
 }
 
-/// Let the calling core's process dial only the addresses of relays that `allows` accepts; through
-/// `proxy`, if there is one. Call before any link opens: the first call holds.
+/// Let the calling core's process dial only the relay addresses that `allows` accepts, through
+/// `proxy` if one is given. Call this before any link opens; later calls have no effect.
 pub fn restrict_links(
     allows: impl Fn(&SocketAddr) -> bool + Send + Sync + 'static,
     proxy: Option<SocketAddr>,

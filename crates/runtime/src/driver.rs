@@ -1,5 +1,5 @@
-//! What drives a core: on a data core a ring of its own, over io_uring or epoll; on the control
-//! core tokio's `current_thread` runtime.
+//! The driver of a core: on a data core its own ring, over io_uring or epoll; on the control core
+//! tokio's `current_thread` runtime.
 //!
 //! ```text
 //!   data core:     read the clock -> wake due timers -> run a batch of tasks -> one turn of the
@@ -7,9 +7,9 @@
 //!   control core:  the executor is a task of tokio's
 //! ```
 //!
-//! The admin socket and arti's directory code need tokio; nothing that costs much time runs there.
-//! A batch is bounded ([`crate::limits::RUNNER_BATCH_TASKS`]), so that sockets, timers and other
-//! cores are served however busy the tasks are.
+//! The admin socket and arti's directory code need tokio; no expensive work runs on the control
+//! core. A batch is bounded ([`crate::limits::RUNNER_BATCH_TASKS`]), so that sockets, timers and
+//! other cores are served however busy the tasks are.
 
 use std::future::Future;
 use std::io;
@@ -25,7 +25,7 @@ use crate::ring::{self, Ring};
 use crate::timers::{self, Timers};
 use crate::{limits, time};
 
-/// What an operator asks for.
+/// The I/O interface that the operator has configured.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum IoChoice {
     /// io_uring if it can be used here, else epoll.
@@ -37,10 +37,10 @@ pub enum IoChoice {
     Epoll,
 }
 
-/// Decide what drives this many data cores. Logs a warning when it is not the best choice.
+/// Choose the I/O interface for `cores` data cores. Logs the reason for a fallback to epoll.
 ///
 /// # Errors
-/// When io_uring is asked for and not all of them can use it.
+/// When io_uring is required and not all cores can use it.
 pub fn choose(choice: IoChoice, cores: usize) -> Result<Io, ring::ProbeError> {
     match choice {
         IoChoice::Epoll => Ok(Io::Epoll),
@@ -84,15 +84,15 @@ impl Driver {
         let tokio = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .max_blocking_threads(limits::BLOCKING_THREADS_MAX)
-            // For tokio a "task" is a batch of the executor's.
+            // Poll for events after each tokio task, which is a whole batch of our executor.
             .event_interval(1)
             .build()?;
         Ok(Driver { kind: IoKind::Tokio(tokio), spin: Duration::ZERO })
     }
 
-    /// Make a driver for a data core, on the core's own thread. When memory for a ring is short
-    /// this blocks and tries again for a moment: the kernel frees the memory of another ring, a
-    /// probe's or a dead core's, some time after it was closed.
+    /// Make a driver for a data core, on the core's own thread. When memory for a ring is short,
+    /// this blocks and retries for a moment: the kernel frees a closed ring (of a probe or a dead
+    /// core) only after a delay.
     ///
     /// # Errors
     /// When the kernel refuses the descriptors or the memory that the driver needs.
@@ -110,8 +110,8 @@ impl Driver {
         Ok(Driver { kind: IoKind::Ring(Box::new(ring)), spin: Duration::ZERO })
     }
 
-    /// Poll for this long before sleeping: work that comes within that time is served without a
-    /// wake by the kernel, at the price of a core that is busy with nothing. Only on a data core.
+    /// Busy-poll for `spin` before sleeping. Work that arrives in that time needs no wake-up by the
+    /// kernel, at the cost of CPU time. Affects only a data core.
     #[must_use]
     pub fn spinning(self, spin: Duration) -> Driver {
         Driver { spin, ..self }
@@ -121,7 +121,7 @@ impl Driver {
     /// returns; blocking jobs are not waited for.
     ///
     /// # Panics
-    /// When the kernel takes no submissions any more: the core cannot go on.
+    /// When the kernel accepts no more submissions: the core cannot continue.
     pub fn block_on<F: Future>(self, main: F) -> F::Output {
         match self.kind {
             IoKind::Tokio(tokio) => {
@@ -150,14 +150,14 @@ fn new_ring(io: Io) -> io::Result<Ring> {
     Ring::new(io)
 }
 
-/// Wakes the future that the core runs.
-struct Main {
+/// The waker of the core's main future.
+struct MainWaker {
     woken: AtomicBool,
-    /// Rung when another thread wakes it.
+    /// The core's run queue, through which another thread unparks the core.
     queue: Arc<RunQueue>,
 }
 
-impl Wake for Main {
+impl Wake for MainWaker {
     fn wake(self: Arc<Self>) {
         self.wake_by_ref();
     }
@@ -169,13 +169,14 @@ impl Wake for Main {
 }
 
 pub(crate) fn block_on_ring<F: Future>(ring: Ring, spin: Duration, main: F) -> F::Output {
-    let (remote_queue, waker) = (ring.remote_queue(), ring.waker());
+    let remote_queue = ring.remote_queue();
+    let waker = ring.waker();
     // Dropped in the opposite order: tasks first, then timers, then the ring.
     let _ring = ring::install(ring);
     let _timers = Timers::start();
     let executor = Executor::start_with(waker);
     let queue = Arc::clone(executor.queue());
-    let woken = Arc::new(Main { woken: AtomicBool::new(true), queue: Arc::clone(&queue) });
+    let woken = Arc::new(MainWaker { woken: AtomicBool::new(true), queue: Arc::clone(&queue) });
     let waker = Waker::from(Arc::clone(&woken));
     let mut main = std::pin::pin!(main);
     let mut wake = Vec::new();
@@ -227,8 +228,8 @@ pub(crate) fn block_on_ring<F: Future>(ring: Ring, spin: Duration, main: F) -> F
     }
 }
 
-/// Take in completions without sleeping, until there is work (`busy`), the next timer is due, or
-/// `spin` is over. After an error it returns: the turn that follows gets the error again.
+/// Process completions without sleeping, until there is work (`busy`), the next timer is due, or
+/// `spin` has passed. Returns on an error, which the ring's next turn reports again.
 fn spin_for_work(
     spin: Duration,
     next: Option<Duration>,

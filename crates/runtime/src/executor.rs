@@ -8,16 +8,17 @@
 //! ```
 //!
 //! With one Tor stack every cell of half the circuits crosses cores, and arti's channels wake the
-//! other side while they hold a lock. tokio answers each such wake with a write to an eventfd; here
-//! a wake is a push, and a system call only when the core sleeps. A core rings the others at the
-//! end of its batch: one ring stands for all cells of the batch, which then leave in one write.
+//! other side while they hold a lock. tokio writes to an eventfd for each such wake. Here a wake is
+//! a push, plus a system call only if the target core sleeps. A core unparks ("rings") other cores
+//! only at the end of its batch, so one wake-up covers all cells of the batch, which then leave in
+//! one write.
 //!
 //! **Parking.** See [`crate::park`].
 //!
 //! **Fairness.** A batch ends after [`limits::RUNNER_BATCH_TASKS`] tasks, or earlier when tokio's
-//! cooperative budget is used up: then the driver polls for events, and the batch goes on.
+//! cooperative budget is used up. The driver then polls for events before further tasks run.
 //!
-//! **The end.** When a core ends, for any reason, its [`Executor`] is dropped: every task is
+//! **Shutdown.** When a core ends, for any reason, its [`Executor`] is dropped: every task is
 //! dropped at once, on the core's own thread, so that circuits and links close.
 
 use std::cell::RefCell;
@@ -39,19 +40,20 @@ use crate::busy::BusyFlag;
 use crate::limits;
 use crate::park::Parking;
 
-/// What other threads see of a core's executor.
+/// The part of a core's executor that other threads share.
 #[derive(Default)]
 pub(crate) struct RunQueue {
-    /// Tasks that were woken elsewhere. Holds each task at most once, so it is bounded by the
+    /// Tasks that other threads have woken. Holds each task at most once, so it is bounded by the
     /// number of tasks.
     remote: SegQueue<Runnable>,
-    /// Whether the runner sleeps and has to be rung.
+    /// Whether the runner sleeps and has to be unparked.
     parking: Parking,
     /// Whether the core has ended: nothing that is pushed will run.
     ended: AtomicBool,
-    /// Wakes the runner; set when it first runs.
+    /// Wakes the runner; set when the runner first runs.
     runner: OnceLock<Waker>,
-    /// A waker of every task that lives, to end the tasks by; `None` once the core has ended.
+    /// A waker of every live task, for dropping the tasks at shutdown; `None` once the core has
+    /// ended.
     tasks: Mutex<Option<Slab<Waker>>>,
     panics: AtomicU64,
     /// Set by the driver of a data core.
@@ -66,19 +68,19 @@ impl std::fmt::Debug for RunQueue {
 
 struct ThreadRunQueue {
     queue: Arc<RunQueue>,
-    /// Tasks that were woken here.
+    /// Tasks that this thread has woken.
     ready: VecDeque<Runnable>,
-    /// Whether a batch runs: other cores are rung at its end.
+    /// Whether a batch is running; other cores are unparked at its end.
     in_batch: bool,
-    /// The cores to ring then; each once.
-    to_ring: Vec<Arc<RunQueue>>,
+    /// The cores to unpark at the end of the batch, without duplicates.
+    to_unpark: Vec<Arc<RunQueue>>,
 }
 
 impl ThreadRunQueue {
-    /// Ring that core at the end of the batch. `false` when no batch runs.
-    fn ring_later(&mut self, queue: &Arc<RunQueue>) -> bool {
-        if self.in_batch && !self.to_ring.iter().any(|known| Arc::ptr_eq(known, queue)) {
-            self.to_ring.push(Arc::clone(queue));
+    /// Unpark `queue`'s core at the end of the batch. Returns `false` if no batch is running.
+    fn unpark_later(&mut self, queue: &Arc<RunQueue>) -> bool {
+        if self.in_batch && !self.to_unpark.iter().any(|known| Arc::ptr_eq(known, queue)) {
+            self.to_unpark.push(Arc::clone(queue));
         }
         self.in_batch
     }
@@ -89,7 +91,7 @@ thread_local! {
     static LOCAL: RefCell<Option<ThreadRunQueue>> = const { RefCell::new(None) };
 }
 
-/// Takes a task off the list when it ends or is dropped.
+/// Removes a task from its core's task list when the task ends or is dropped.
 struct Listed {
     queue: Arc<RunQueue>,
     number: usize,
@@ -107,8 +109,8 @@ impl Drop for Listed {
 }
 
 pin_project! {
-    /// What runs, and its place on the list. No `async` block: that would have room for the future
-    /// twice, as its capture and as what it awaits.
+    /// A future and its entry in the task list. An `async` block would store the future twice: as a
+    /// capture, and while awaiting it.
     struct Task<F> {
         #[pin]
         future: F,
@@ -156,8 +158,9 @@ impl RunQueue {
     fn schedule(self: &Arc<Self>, runnable: Runnable) {
         let mut runnable = Some(runnable);
         let mut pushed = false;
-        // A thread that is ending has no locals any more: then it is no core either.
-        let later = LOCAL.try_with(|local| {
+        // `try_with` fails on an exiting thread, which is then treated like any thread that is not
+        // a core.
+        let is_deferred = LOCAL.try_with(|local| {
             let Some(local) = &mut *local.borrow_mut() else { return false };
             if Arc::ptr_eq(&local.queue, self) {
                 local.ready.extend(runnable.take());
@@ -168,13 +171,13 @@ impl RunQueue {
                 self.remote.push(runnable);
                 pushed = true;
             }
-            local.ring_later(self)
+            local.unpark_later(self)
         });
         if let Some(runnable) = runnable {
             self.remote.push(runnable);
             pushed = true;
         }
-        if !matches!(later, Ok(true)) {
+        if !matches!(is_deferred, Ok(true)) {
             self.ring();
         }
         if pushed {
@@ -182,8 +185,9 @@ impl RunQueue {
         }
     }
 
-    /// Drop tasks that came after the core's last check. The pushing thread calls this after the
-    /// push, and the core sets `ended` before its last check: one of the two sees the task.
+    /// Drop tasks that were pushed after the core's last check. The pushing thread calls this after
+    /// the push, and the core sets `ended` before its last check, so at least one of them sees the
+    /// task.
     fn clear_if_ended(&self) {
         fence(Ordering::SeqCst);
         if self.ended.load(Ordering::Relaxed) {
@@ -206,14 +210,14 @@ impl RunQueue {
     }
 }
 
-/// The next task of this thread: woken here, or elsewhere.
+/// Returns the next ready task: from the local queue, or else from the remote queue.
 fn next_ready(queue: &RunQueue) -> Option<Runnable> {
     let local = LOCAL.with_borrow_mut(|local| local.as_mut()?.ready.pop_front());
     local.or_else(|| queue.remote.pop())
 }
 
-/// Append the tasks that were woken elsewhere to those that were woken here. Without this, tasks
-/// that wake each other here would keep the others from running.
+/// Append the remote queue to the local queue. Otherwise local tasks that wake each other would
+/// starve the remotely woken tasks.
 fn take_remote(queue: &RunQueue) {
     LOCAL.with_borrow_mut(|local| {
         let Some(local) = local else { return };
@@ -243,7 +247,7 @@ impl Future for Runner {
     }
 }
 
-/// Run a batch of tasks. Says whether none is ready any more.
+/// Run a batch of tasks. Returns `true` if no ready task is left.
 pub(crate) fn tick(queue: &RunQueue) -> bool {
     queue.parking.wake_up();
     take_remote(queue);
@@ -253,21 +257,23 @@ pub(crate) fn tick(queue: &RunQueue) -> bool {
     idle
 }
 
-/// From now on a thread that gives this core work rings it. `false` when there is work already.
+/// Mark the core as parked, so that a thread that gives it work wakes it. Returns `false` if work
+/// is already queued.
 pub(crate) fn park(queue: &RunQueue) -> bool {
     queue.parking.fall_asleep();
     queue.remote.is_empty()
 }
 
-/// From now on no thread has to ring.
+/// Mark the core as awake, so that other threads need not wake it.
 pub(crate) fn unpark(queue: &RunQueue) {
     queue.parking.wake_up();
 }
 
-/// Tasks that panicked, on any core: a client may be able to cause panics again and again.
+/// Rate-limits the log message about panicked tasks, on all cores: a client may be able to cause
+/// panics repeatedly.
 static PANICS: Repeats = Repeats::new();
 
-/// Run tasks until the batch is full or none is ready; `true` when none is.
+/// Run tasks until the batch is full or no task is ready; returns `true` in the latter case.
 fn run_batch(queue: &RunQueue) -> bool {
     for _ in 0..limits::RUNNER_BATCH_TASKS {
         let Some(runnable) = next_ready(queue) else { return true };
@@ -284,7 +290,7 @@ fn run_batch(queue: &RunQueue) -> bool {
     false
 }
 
-/// From now on other cores are rung at the end of the batch.
+/// Defer the unparking of other cores until [`end_batch`].
 fn begin_batch() {
     LOCAL.with_borrow_mut(|local| {
         if let Some(local) = local {
@@ -293,42 +299,42 @@ fn begin_batch() {
     });
 }
 
-/// Ring the cores to which the batch has given work.
+/// Unpark the cores to which the batch has given work.
 fn end_batch() {
-    let to_ring = LOCAL.with_borrow_mut(|local| {
+    let to_unpark = LOCAL.with_borrow_mut(|local| {
         let local = local.as_mut()?;
         local.in_batch = false;
-        Some(std::mem::take(&mut local.to_ring))
+        Some(std::mem::take(&mut local.to_unpark))
     });
-    let Some(mut to_ring) = to_ring else { return };
-    if to_ring.is_empty() {
+    let Some(mut to_unpark) = to_unpark else { return };
+    if to_unpark.is_empty() {
         return;
     }
-    for queue in to_ring.drain(..) {
+    for queue in to_unpark.drain(..) {
         queue.ring();
     }
     LOCAL.with_borrow_mut(|local| {
-        // The vector's memory is used again; it is still empty, for no batch runs.
+        // Reuse the vector's memory. The field is still empty, because no batch is running.
         if let Some(local) = local {
-            local.to_ring = to_ring;
+            local.to_unpark = to_unpark;
         }
     });
 }
 
-/// The executor of the calling thread, for as long as this lives.
+/// The executor of the calling thread; dropping it drops all tasks.
 pub(crate) struct Executor {
     queue: Arc<RunQueue>,
 }
 
 impl Executor {
-    /// Make this thread run tasks, whenever its driver runs. Call inside of tokio.
+    /// Start an executor that runs as a tokio task. Call this inside a tokio runtime.
     pub(crate) fn start() -> Executor {
         let executor = Executor::start_idle();
         drop(tokio::spawn(Runner(Arc::clone(&executor.queue))));
         executor
     }
 
-    /// Make this thread run tasks, whenever it calls [`tick`]; `waker` wakes it when it is parked.
+    /// Start an executor that runs whenever this thread calls [`tick`]; `waker` unparks the thread.
     pub(crate) fn start_with(waker: Waker) -> Executor {
         let executor = Executor::start_idle();
         executor.queue.runner.get_or_init(|| waker);
@@ -342,7 +348,7 @@ impl Executor {
             queue: Arc::clone(&queue),
             ready: VecDeque::new(),
             in_batch: false,
-            to_ring: Vec::new(),
+            to_unpark: Vec::new(),
         };
         LOCAL.with_borrow_mut(|place| *place = Some(local));
         Executor { queue }
@@ -363,11 +369,11 @@ pub(crate) fn has_remote(queue: &RunQueue) -> bool {
 
 impl Drop for Executor {
     fn drop(&mut self) {
-        // What is scheduled from here on goes to the remote queue, where nothing runs it.
+        // Tasks that are scheduled from here on go to the remote queue, and never run.
         let local = LOCAL.with_borrow_mut(Option::take);
         let tasks = self.queue.tasks().take();
-        // Each task that waits is woken, which puts it into the queue, and is dropped from there. A
-        // dropped task may wake others, which are then in the queue as well.
+        // Waking a waiting task puts it into the remote queue, where it is dropped below. A dropped
+        // task may wake other tasks, which are queued and dropped too.
         for (_, waker) in tasks.into_iter().flatten() {
             waker.wake();
         }
@@ -382,23 +388,24 @@ pub(crate) fn current_queue() -> Option<Arc<RunQueue>> {
     LOCAL.with_borrow(|local| local.as_ref().map(|local| Arc::clone(&local.queue)))
 }
 
-/// Run `future` on the calling thread's executor. `false` if there is none, or it has ended.
+/// Run `future` on the calling thread's executor. `false` if the thread has no executor, or the
+/// executor has ended.
 pub fn try_spawn(future: impl Future<Output = ()> + Send + 'static) -> bool {
     current_queue().is_some_and(|queue| queue.spawn(future))
 }
 
-/// Run `future` on the calling thread: on its core's executor, or, on a thread that is no core, on
-/// the tokio runtime that the caller is in.
+/// Run `future` on the calling core's executor or, on a thread that is not a core, on the current
+/// tokio runtime.
 ///
 /// # Panics
-/// On a thread that is neither.
+/// On a thread that is neither a core nor inside a tokio runtime.
 pub fn spawn(future: impl Future<Output = ()> + Send + 'static) {
     match current_queue() {
-        // A core that is ending drops the task, as it drops all others.
+        // A core that is shutting down drops this task like all its tasks.
         Some(queue) => {
             queue.spawn(future);
         }
-        // As above, after its executor has ended: there may be no tokio runtime here.
+        // This core's executor has ended, and the thread may have no tokio runtime: drop the task.
         None if crate::core::current_core().is_some() => {}
         None => drop(tokio::spawn(future)),
     }

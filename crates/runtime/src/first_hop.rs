@@ -1,4 +1,4 @@
-//! What the relay of a link has done as the first hop of circuits, and which relays were guards.
+//! The behaviour of a link's relay as the first hop of circuits, and which relays were guards.
 //!
 //! `rustbalance_link` writes a [`FirstHop`] from the cells that pass;
 //! `rustbalance_tor` and status read it.
@@ -18,19 +18,19 @@ pub type RelayIdentity = [u8; 32];
 pub struct FirstHop {
     /// The relay, once arti has accepted its certificates.
     pub relay: Option<RelayIdentity>,
-    /// Whether it was asked for a circuit of several hops; a directory request has one hop.
+    /// Whether the relay was asked for a multi-hop circuit.
     pub is_guard: bool,
-    /// Whether it was asked for a circuit of one hop, which a directory request takes.
+    /// Whether the relay was asked for a one-hop circuit, as for a directory request.
     pub is_cache: bool,
-    /// When it last made a circuit that leads further.
+    /// When the relay last created the first hop of a multi-hop circuit.
     pub created_at: Option<Instant>,
-    /// When it last answered a CREATE with DESTROY.
+    /// When the relay last answered a CREATE with DESTROY.
     pub refused_at: Option<Instant>,
-    /// When the oldest CREATE left that has no answer yet.
+    /// When the oldest unanswered CREATE was sent.
     pub asked_at: Option<Instant>,
-    /// When a CREATE that was late was last answered or given up.
+    /// When a late CREATE was last answered or abandoned.
     pub late_at: Option<Instant>,
-    /// When the first CREATE left after the last byte from the relay.
+    /// When the first CREATE was sent after the last byte from the relay.
     pub silent_since: Option<Instant>,
 }
 
@@ -40,7 +40,7 @@ impl FirstHop {
         self.relay.filter(|_| self.is_guard)
     }
 
-    /// Whether the relay has sent nothing since a CREATE of [`limits::GUARD_ANSWER_MS_MAX`] ago.
+    /// Whether the relay has sent nothing for [`limits::GUARD_ANSWER_MS_MAX`] after a CREATE.
     pub fn is_silent(&self, now: Instant) -> bool {
         is_older(self.silent_since, Duration::from_millis(limits::GUARD_ANSWER_MS_MAX), now)
     }
@@ -50,7 +50,8 @@ impl FirstHop {
         is_older(self.asked_at, Duration::from_millis(limits::CREATE_LATE_MS), now)
     }
 
-    /// Whether the relay is in use as a guard, and makes the circuits that it is asked for.
+    /// Whether the relay has recently created a multi-hop circuit, and has not recently refused a
+    /// circuit.
     pub fn makes_circuits(&self, now: Instant) -> bool {
         is_within(self.created_at, Duration::from_secs(limits::REFUSED_SLOW_SECONDS), now)
             && !is_within(self.refused_at, Duration::from_millis(limits::REFUSED_WINDOW_MS), now)
@@ -62,7 +63,8 @@ impl FirstHop {
 pub struct LinkEnds {
     /// When a link to a guard last closed.
     pub(crate) closed_at: Option<Instant>,
-    /// The addresses at which no link could be opened lately, each with the last time.
+    /// The addresses at which a link recently failed to open, each with the time of the last
+    /// failure.
     failed: BTreeMap<SocketAddr, Instant>,
 }
 
@@ -78,12 +80,13 @@ impl LinkEnds {
         is_within(self.closed_at, Duration::from_millis(limits::GUARD_VERDICT_MS_MAX), at)
     }
 
-    /// Whether arti's verdicts on guards are wrong now: a guard has just refused a circuit on one
-    /// of the `open` links, left one unanswered or lost its link, and no guard was found to be
-    /// down.
+    /// Whether the failures that arti now attributes to guards should be undone. That is the case
+    /// if a guard has just refused a circuit on one of the `open` links, left a circuit unanswered
+    /// or lost its link, and no guard was found to be down.
     ///
-    /// arti tries all addresses of a relay side by side. One that has failed says nothing if the
-    /// relay of an open link `has_address`: IPv6 fails on many machines.
+    /// arti tries all addresses of a relay in parallel, and IPv6 fails on many machines. So a
+    /// failed address is ignored if it belongs to the relay of an open link, according to
+    /// `has_address`.
     pub fn excuse_guards(
         &self,
         open: &[FirstHop],
@@ -111,12 +114,12 @@ fn is_older(at: Option<Instant>, span: Duration, now: Instant) -> bool {
     at.is_some() && !is_within(at, span, now)
 }
 
-/// What is left of the links that have ended.
+/// The guards and failures of links that have closed.
 #[derive(Debug, Default)]
 pub(crate) struct GuardHistory {
     /// The guards of the last day, each with the last time at which it had a link.
     guards: Mutex<BTreeMap<RelayIdentity, Instant>>,
-    /// By stack.
+    /// How the latest links have ended, by stack.
     ends: Mutex<BTreeMap<u16, LinkEnds>>,
 }
 
@@ -134,7 +137,7 @@ impl GuardHistory {
         guards
     }
 
-    /// A link to this guard has closed.
+    /// Record that a link to this guard has closed.
     pub(crate) fn note_closed(&self, guard: RelayIdentity, now: Instant) {
         let mut guards = self.counted(now);
         if guards.len() < limits::GUARDS_COUNTED_MAX || guards.contains_key(&guard) {
@@ -142,7 +145,7 @@ impl GuardHistory {
         }
     }
 
-    /// How many different relays were guards, with those of the `open` links.
+    /// Counts the distinct guards of the last day, including the guards of the `open` links.
     pub(crate) fn count(&self, mut open: Vec<RelayIdentity>, now: Instant) -> usize {
         open.extend(self.counted(now).keys());
         open.sort_unstable();
@@ -213,9 +216,9 @@ mod tests {
         let [own, other] = ["[2001:db8::1]:443", "[2001:db8::2]:443"].map(|text| text.parse());
         let has_address = |relay: &[u8; 32], address| *relay == [1; 32] && Ok(address) == own;
         let mut ends = LinkEnds::default();
-        ends.note_failed(own.clone().expect("it is an address"), now);
+        ends.note_failed(own.clone().expect("a valid address"), now);
         assert!(ends.excuse_guards(&open, has_address, now));
-        ends.note_failed(other.expect("it is an address"), now);
+        ends.note_failed(other.expect("a valid address"), now);
         assert!(!ends.excuse_guards(&open, has_address, now));
     }
 

@@ -1,12 +1,12 @@
-//! How late a core runs what it is given.
+//! Measures each core's lag: how long a spawned task waits before it runs.
 //!
 //! ```text
 //!   control core, every second --> an empty task for each core --> it runs --> how long it waited
 //! ```
 //!
-//! A core that has much to do, whose CPU other processes use, or that hangs, shows here. The price
-//! is one empty task a second for each core. That task, the control core and status share a lock,
-//! which nothing else takes.
+//! The lag reveals a core that is overloaded, that shares its CPU with other processes, or that
+//! hangs. The cost is one empty task a second for each core. Only that task, the control core and
+//! status take the record's lock.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,7 +19,8 @@ use crate::core::{CoreGroup, CoreHandle};
 use crate::limits;
 
 impl CoreHandle {
-    /// Give the core an empty task, and note how long it waits. Does nothing while one waits.
+    /// Spawn an empty task on the core, and record how long the task waits. Does nothing while an
+    /// earlier probe still waits.
     fn probe(&self) {
         let now = Instant::now();
         if self.lag.waiting().is_some() {
@@ -27,19 +28,19 @@ impl CoreHandle {
         }
         *self.lag.waiting() = Some(now);
         let lag = Arc::clone(&self.lag);
-        // A core that has ended runs nothing, and is in no group any more.
+        // A failed spawn is ignored: the core has ended and left its group.
         self.spawn(async move {
             *lag.waiting() = None;
             lag.waits.note(now.elapsed());
         });
     }
 
-    /// How long the core let its empty tasks wait.
+    /// Returns the histogram of the probes' waiting times.
     pub fn waits(&self) -> Durations {
         self.lag.waits.read()
     }
 
-    /// How long an empty task has waited for the core, if one does now.
+    /// Returns how long the pending probe has waited; zero if no probe is pending.
     pub fn waiting(&self) -> Duration {
         self.lag.waiting().map_or(Duration::ZERO, |since| since.elapsed())
     }
@@ -50,9 +51,9 @@ impl CoreHandle {
     }
 }
 
-/// The clock that counts the CPU time of a thread of this process, as pthread_getcpuclockid(3)
-/// makes it: the thread's number with its bits inverted, and below it `CPUCLOCK_PERTHREAD_MASK` and
-/// `CPUCLOCK_SCHED` of Linux.
+/// Returns the CPU-time clock of a thread of this process, encoded as by pthread_getcpuclockid(3):
+/// the inverted thread ID in the high bits, and Linux's `CPUCLOCK_PERTHREAD_MASK` and
+/// `CPUCLOCK_SCHED` in the low bits.
 fn clock_of(thread: Pid) -> ClockId {
     ClockId::from_raw((!thread.as_raw() << 3) | 0b110)
 }
@@ -83,16 +84,16 @@ mod tests {
             let group = group.clone();
             std::thread::spawn(move || {
                 Driver::new().expect("a driver can be made").block_on(async {
-                    entered.send(group.enter(CoreId::data(0))).expect("it waits");
+                    entered.send(group.enter(CoreId::data(0))).expect("the test receives");
                     let _ = ends.await;
                 });
             })
         };
-        let handle = has_entered.recv().expect("it enters");
+        let handle = has_entered.recv().expect("the core starts");
         let (begin, begins) = sync_channel::<()>(0);
         let work = Duration::from_millis(30);
         handle.spawn(async move {
-            begins.recv().expect("it is told");
+            begins.recv().expect("the test sends");
             let begun = Instant::now();
             while begun.elapsed() < work {
                 std::hint::spin_loop();
@@ -104,17 +105,17 @@ mod tests {
         while handle.waiting() == Duration::ZERO {
             std::thread::yield_now();
         }
-        let cpu = handle.cpu_time().expect("the kernel counts it");
-        begin.send(()).expect("it listens");
+        let cpu = handle.cpu_time().expect("the thread lives");
+        begin.send(()).expect("the task receives");
         while handle.waits().count() == 0 {
             std::thread::yield_now();
         }
         let waits = handle.waits();
         assert!(waits.count() == 1 && waits.sum_ms >= 30, "{waits:?}");
         assert_eq!(handle.waiting(), Duration::ZERO);
-        let spent = handle.cpu_time().expect("the kernel counts it") - cpu;
+        let spent = handle.cpu_time().expect("the thread lives") - cpu;
         assert!(spent > Duration::ZERO, "{spent:?}");
-        end.send(()).expect("it waits");
+        end.send(()).expect("the core receives");
         core.join().expect("no panic");
     }
 }

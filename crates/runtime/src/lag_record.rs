@@ -1,15 +1,16 @@
-//! The measured waits of one core. Its handle holds them, and `lag` measures them.
+//! The measured lag of one core. The core's handle holds this record, and the module `lag` writes
+//! it.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use rustbalance_types::histogram::Histogram;
 
-/// The waits of the probes of one core.
+/// How long the probes (empty tasks) of one core waited before they ran.
 #[derive(Debug, Default)]
 pub(crate) struct Lag {
     pub(crate) waits: Histogram,
-    /// When the empty task that still waits was spawned.
+    /// When the pending probe was spawned, if one is pending.
     waiting: Mutex<Option<Instant>>,
 }
 

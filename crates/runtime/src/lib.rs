@@ -1,5 +1,5 @@
-//! What a core runs on: threads pinned to CPUs, an executor and a socket driver for each, and the
-//! bounded queues between them.
+//! The runtime of the cores: threads pinned to CPUs, an executor and a socket driver for each
+//! thread, and the bounded queues between the threads.
 //!
 //! ```text
 //!   control            data-0              data-1
@@ -11,8 +11,8 @@
 //!         '-------------- mailbox ---------------'
 //! ```
 //!
-//! `rustbalance_node` starts the cores. Other crates spawn, sleep and connect through this one, and
-//! only this one knows which driver a core has. It reads no cell: that is `rustbalance_link`.
+//! `rustbalance_node` starts the cores. Other crates spawn, sleep and connect through this crate,
+//! which alone knows a core's driver. Cells are parsed in `rustbalance_link`, not here.
 
 mod attempts;
 pub mod blocking;

@@ -1,5 +1,5 @@
-//! Chooses the core that owns a link. A link costs its core a part of every byte, so the links
-//! to guards lie on different cores.
+//! Chooses the core that owns a link. Every byte of a link costs its core CPU time, so the links to
+//! guards are spread over different cores.
 
 use std::cell::Cell;
 use std::sync::{Arc, PoisonError};
@@ -11,7 +11,7 @@ thread_local! {
     static OPENS_DIRECT: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Run a future whose new links are direct ones (in single onion mode): the calling core owns them.
+/// Run a future whose new links are direct links (single onion mode), which the calling core owns.
 pub async fn as_direct<F: Future>(future: F) -> F::Output {
     let mut future = Box::pin(future);
     std::future::poll_fn(|cx| {
@@ -28,8 +28,8 @@ pub(crate) fn opens_direct() -> bool {
     OPENS_DIRECT.get()
 }
 
-/// The core of a link whose connection is being made. Until it is dropped, it counts as a link of
-/// that core: the links to both guards often open at the same moment.
+/// The core chosen for a link that is still connecting. Until this is dropped, it counts as a link
+/// of that core, because the links to both guards often open at the same moment.
 pub(crate) struct LinkOwner {
     pub(crate) core: CoreHandle,
     group: Arc<CoreGroup>,
@@ -39,19 +39,19 @@ impl LinkOwner {
     /// Chooses the data core of the caller's stack with the fewest links that lead to guards or may
     /// do so. `None` for a direct link, and without data cores.
     ///
-    /// Among equals it is the core that has gone longest without a new link. A guard's link looks
-    /// like a directory cache's until its first circuit of several hops, so two links in a row must
-    /// not share a core.
+    /// A tie goes to the core that has gone longest without a new link. A guard's link looks like a
+    /// directory cache's link until its first multi-hop circuit, so two consecutive links must not
+    /// share a core.
     pub(crate) fn choose() -> Option<LinkOwner> {
         let group = current_group().filter(|_| !opens_direct())?;
         let mut connecting = group.connecting.lock().unwrap_or_else(PoisonError::into_inner);
         let links = group.links();
         let core = group.cores_for_links().into_iter().min_by_key(|core| {
-            let own = links.iter().filter(|link| link.data_core() == core.id().data_index());
-            let hops = own.clone().map(|link| link.first_hop());
+            let core_links = links.iter().filter(|link| link.data_core() == core.id().data_index());
+            let hops = core_links.clone().map(|link| link.first_hop());
             let guards = hops.filter(|hop| hop.is_guard || !hop.is_cache).count();
             let dialling = connecting.iter().filter(|id| **id == core.id()).count();
-            (guards + dialling, own.map(|link| link.number).max())
+            (guards + dialling, core_links.map(|link| link.number).max())
         })?;
         connecting.push(core.id());
         drop(connecting);

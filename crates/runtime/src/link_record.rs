@@ -1,5 +1,5 @@
-//! The record of each open link, and how a link is found by its relay. `rustbalance_link` writes
-//! the records; status, the guards' keeper and the choice of a client's core read them.
+//! The record of each open link, and an index of links by relay. `rustbalance_link` writes the
+//! records; status, guard management and the choice of a client's core read them.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -12,39 +12,39 @@ use crate::core::{CoreId, current_group};
 use crate::first_hop::{FirstHop, GuardHistory, RelayIdentity};
 use crate::time;
 
-/// One link to a relay, as far as the runtime sees it. The link's stream writes it on the core that
-/// drives the link; status reads it.
+/// The runtime's record of one link to a relay. The link's stream writes the record on the core
+/// that drives the link; status reads it.
 #[derive(Debug)]
 pub struct LinkRecord {
-    /// Stands for the relay's address without revealing it: links are numbered as they open.
+    /// Identifies the link without revealing the relay's address: links are numbered as they open.
     pub number: u64,
     /// The relay's address, or that of the `outbound_proxy`. Never shown.
     pub peer: std::net::SocketAddr,
     /// Index of the core that polls the link now (as in [`CoreId`]).
     pub core: AtomicUsize,
-    /// The Tor stack that opened it.
+    /// The Tor stack that opened the link.
     pub stack: u16,
     /// Bytes received from the relay, TLS included.
     pub bytes_in: AtomicU64,
     /// Bytes sent to the relay, TLS included.
     pub bytes_out: AtomicU64,
-    /// Where its bytes are added when it has closed.
+    /// The totals to which the link's bytes are added when it closes.
     pub(crate) closed: Arc<LinkBytes>,
     pub(crate) first_hop: Mutex<FirstHop>,
-    /// Where its relay is noted when it has closed.
+    /// The history in which the link's relay is recorded when the link closes.
     pub(crate) guards: Arc<GuardHistory>,
-    /// How circuit engines reach it: a type of `rustbalance_link`.
+    /// The handle through which circuit engines use the link: a type of `rustbalance_link`.
     pub(crate) shared: OnceLock<Arc<dyn Any + Send + Sync>>,
-    /// Whether it was opened for circuits of one hop, in single onion mode.
+    /// Whether the link was opened for one-hop circuits, in single onion mode.
     pub(crate) is_direct: bool,
-    /// Where it is found by its relay.
+    /// The index that lists the link by its relay.
     pub(crate) index: Arc<LinkIndex>,
 }
 
 /// The open links whose handshake is over.
 #[derive(Debug, Default)]
 pub(crate) struct LinkIndex {
-    /// All of them, by relay and number.
+    /// All these links, by relay and number.
     by_relay: RwLock<BTreeMap<(RelayIdentity, u64), Weak<LinkRecord>>>,
     /// The number and the data core of each link to a guard.
     guard_cores: RwLock<Vec<(u64, u16)>>,
@@ -55,7 +55,8 @@ impl Drop for LinkRecord {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         self.closed.received.fetch_add(read(&self.bytes_in), Ordering::Relaxed);
         self.closed.sent.fetch_add(read(&self.bytes_out), Ordering::Relaxed);
-        let (first_hop, now) = (self.first_hop(), time::now());
+        let first_hop = self.first_hop();
+        let now = time::now();
         if let Some(relay) = first_hop.relay {
             let mut links = self.index.by_relay.write().unwrap_or_else(PoisonError::into_inner);
             links.remove(&(relay, self.number));
@@ -66,7 +67,7 @@ impl Drop for LinkRecord {
             self.guards.note_closed(guard, now);
             self.guards.ends(self.stack, |ends| ends.closed_at = Some(now));
         } else if first_hop.relay.is_none() && !self.is_direct {
-            // Its handshake has failed.
+            // The link's handshake has failed.
             self.guards.ends(self.stack, |ends| ends.note_failed(self.peer, now));
         }
     }
@@ -86,37 +87,37 @@ impl LinkRecord {
         CoreId(index).data_index()
     }
 
-    /// Whether it was opened for circuits of one hop, in single onion mode.
+    /// Whether the link was opened for one-hop circuits, in single onion mode.
     #[doc(hidden)]
     pub fn is_direct(&self) -> bool {
         self.is_direct
     }
 
-    /// Whether the other link leads to the same relay. Behind a proxy that is known only after both
-    /// handshakes.
+    /// Whether `other` leads to the same relay. Behind a proxy the result is reliable only after
+    /// both handshakes.
     pub fn has_relay_of(&self, other: &LinkRecord) -> bool {
         match (self.first_hop().relay, other.first_hop().relay) {
-            (Some(one), Some(other)) => one == other,
+            (Some(relay), Some(other_relay)) => relay == other_relay,
             _ => self.peer == other.peer,
         }
     }
 
-    /// What its relay has done as a first hop so far.
+    /// Returns the relay's behaviour as a first hop so far.
     pub fn first_hop(&self) -> FirstHop {
         *self.first_hop.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Note how circuit engines reach a link.
+/// Store the handle through which circuit engines use a link.
 pub fn set_shared(record: &LinkRecord, link: Arc<dyn Any + Send + Sync>) {
     let _ = record.shared.set(link);
 }
 
-/// Update a link's [`FirstHop`]. The link is listed once its relay is known.
+/// Update a link's [`FirstHop`]. The link enters the index once its relay is known.
 pub fn set_first_hop(record: &Arc<LinkRecord>, first_hop: FirstHop) {
-    let mut known = record.first_hop.lock().unwrap_or_else(PoisonError::into_inner);
-    let before = std::mem::replace(&mut *known, first_hop);
-    drop(known);
+    let mut current = record.first_hop.lock().unwrap_or_else(PoisonError::into_inner);
+    let before = std::mem::replace(&mut *current, first_hop);
+    drop(current);
     if let (None, Some(relay)) = (before.relay, first_hop.relay) {
         let mut links = record.index.by_relay.write().unwrap_or_else(PoisonError::into_inner);
         links.insert((relay, record.number), Arc::downgrade(record));
@@ -127,7 +128,7 @@ pub fn set_first_hop(record: &Arc<LinkRecord>, first_hop: FirstHop) {
     }
 }
 
-/// Returns what [`set_shared`] has noted for a stack's links to this relay, the newest first.
+/// Returns the handles (see [`set_shared`]) of a stack's links to this relay, the newest first.
 pub fn shared_links<T: Any + Send + Sync>(
     stack: u16,
     relay: &RelayIdentity,
@@ -136,7 +137,7 @@ pub fn shared_links<T: Any + Send + Sync>(
     links.filter_map(|link| shared_link(&link))
 }
 
-/// Returns what [`set_shared`] has noted for a link.
+/// Returns a link's handle (see [`set_shared`]).
 pub fn shared_link<T: Any + Send + Sync>(record: &LinkRecord) -> Option<Arc<T>> {
     Arc::clone(record.shared.get()?).downcast().ok()
 }
@@ -146,7 +147,7 @@ pub fn link_core(relay: &RelayIdentity) -> Option<u16> {
     links_to(relay).first()?.data_core()
 }
 
-/// Draws one of the links to guards, and returns the data core that owns it.
+/// Returns the data core that owns a randomly chosen link to a guard.
 pub fn random_guard_core() -> Option<u16> {
     let group = current_group()?;
     let cores = group.link_index.guard_cores.read().unwrap_or_else(PoisonError::into_inner);

@@ -1,9 +1,9 @@
 //! The socket of a link to a relay.
 //!
-//! It counts its bytes for status, and leads only to allowed addresses ([`crate::reachable`]). It
-//! lies on the ring of the data core that owns the link, or on tokio where there is no such core.
-//! `rustbalance_link` reads and writes it as a stream for the handshakes, and then exchanges whole
-//! vectors with it.
+//! The socket counts its bytes for status, and connects only to allowed addresses
+//! ([`crate::reachable`]). It runs on the ring of the data core that owns the link, or on tokio if
+//! no data core does. `rustbalance_link` reads and writes it as a stream for the handshakes, and
+//! afterwards passes whole vectors.
 
 mod attempt;
 mod handover;
@@ -42,21 +42,21 @@ enum LinkSocket {
 /// A TCP connection to a relay, polled on one core at a time.
 pub struct LinkStream {
     socket: LinkSocket,
-    /// What status shows of this link. `None` on a thread that is no core (tests).
+    /// The link's record for status. `None` on a thread that is not a core (tests).
     record: Option<Arc<LinkRecord>>,
     /// Whether the peer is a proxy that has not been asked for a relay yet.
     awaits_proxy_request: bool,
 }
 
-/// Whether links can go out from an address.
+/// Check that `source` can be the source address of links.
 ///
 /// # Errors
-/// What `bind(2)` says: `EADDRNOTAVAIL` for an address that this machine does not have.
+/// The error of `bind(2)`: `EADDRNOTAVAIL` for an address that this machine does not have.
 pub fn check_source(source: Ipv4Addr) -> io::Result<()> {
     std::net::UdpSocket::bind((source, 0)).map(drop)
 }
 
-/// A socket for a link to `peer`, which goes out from `source` if there is one.
+/// Creates a socket for a link to `peer`, bound to `source` if one is given.
 fn unconnected(peer: SocketAddr, source: Option<Ipv4Addr>) -> io::Result<socket2::Socket> {
     let domain = socket2::Domain::for_address(peer);
     let socket = socket2::Socket::new(domain, socket2::Type::STREAM, None)?;
@@ -64,7 +64,7 @@ fn unconnected(peer: SocketAddr, source: Option<Ipv4Addr>) -> io::Result<socket2
         if !peer.is_ipv4() {
             return Err(io::ErrorKind::AddrNotAvailable.into());
         }
-        // The port is chosen when the peer is known (ip(7)): one port can then serve many peers.
+        // Choose the port only at `connect(2)` (see ip(7)), so that one port can serve many peers.
         setsockopt(&socket, IpBindAddressNoPort, &true)?;
         socket.bind(&SocketAddr::from((source, 0)).into())?;
     }
@@ -75,14 +75,15 @@ impl LinkStream {
     /// Connect to a relay's OR port, from the address of the calling core's stack where one is set.
     ///
     /// # Errors
-    /// What `bind(2)` and `connect(2)` say; `EADDRNOTAVAIL` for a relay's IPv6 address where links
-    /// go out from IPv4 addresses; `PermissionDenied` for one that `reachable_addrs` excludes.
+    /// The errors of `bind(2)` and `connect(2)`; `EADDRNOTAVAIL` for a relay's IPv6 address if
+    /// links have an IPv4 source address; `PermissionDenied` for an address that `reachable_addrs`
+    /// excludes.
     #[doc(hidden)]
     pub async fn connect(peer: SocketAddr) -> io::Result<LinkStream> {
         let group = current_group();
         let reachable = group.as_ref().and_then(|group| group.reachable.get());
         let is_proxy = reachable.is_some_and(|reachable| reachable.is_proxy(peer));
-        // An address that is not dialled is no failed attempt.
+        // Check first: an excluded address does not count as a failed attempt.
         reachable.filter(|_| !is_proxy).map_or(Ok(()), |reachable| reachable.check(peer))?;
         if let Some(group) = group.as_ref().filter(|_| !opens_direct()) {
             group.dial_holds.closed().await;
@@ -128,8 +129,8 @@ impl LinkStream {
         // Cells are batched above this layer; flushed bytes shall leave at once.
         options.set_tcp_nodelay(true)?;
         options.set_tcp_notsent_lowat(limits::LINK_UNSENT_BYTES_MAX)?;
-        // A link to a guard that has lost its network fails when arti gives the guard up. The
-        // kernel would keep it for a quarter of an hour, and arti would try it again and again.
+        // Make a link that has lost its network fail when arti gives up on the guard. Otherwise the
+        // kernel would keep the link for a quarter of an hour, and arti would keep trying it.
         options.set_tcp_user_timeout(Some(Duration::from_millis(limits::GUARD_ANSWER_MS_MAX)))?;
         Ok(LinkStream {
             socket,
@@ -138,13 +139,13 @@ impl LinkStream {
         })
     }
 
-    /// Returns what status shows of the link.
+    /// Returns the link's record for status.
     #[doc(hidden)]
     pub fn record(&self) -> Option<Arc<LinkRecord>> {
         self.record.clone()
     }
 
-    /// Take the next bytes that have come; none when the relay is done.
+    /// Take the next received bytes; an empty vector means that the relay has closed the link.
     #[doc(hidden)]
     pub fn poll_take(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<Vec<u8>>> {
         if let LinkSocket::Ring(socket) = &self.socket {
@@ -158,8 +159,8 @@ impl LinkStream {
         Poll::Ready(Ok(piece))
     }
 
-    /// Send these parts of a vector. Unless the link [has room](Self::has_room) afterwards, the
-    /// caller [waits for it](Self::poll_room).
+    /// Send these parts of a vector. If the link has no [room](Self::has_room) afterwards, the
+    /// caller must [wait for room](Self::poll_room).
     #[doc(hidden)]
     pub fn send_parts(&mut self, vector: Vec<u8>, parts: &[Range<usize>]) {
         self.sent(parts.iter().map(Range::len).sum());
@@ -283,7 +284,8 @@ impl AsyncWrite for LinkStream {
     }
 }
 
-// `LinkStream::open` sets TCP_NOTSENT_LOWAT, whatever the consensus tells arti about KIST.
+// No methods: `LinkStream::open` sets TCP_NOTSENT_LOWAT, regardless of the consensus's KIST
+// parameters.
 impl StreamOps for LinkStream {}
 
 #[cfg(test)]
@@ -306,7 +308,7 @@ mod tests {
             let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
             socket2::SockRef::from(&listener).set_recv_buffer_size(16 * 1024).expect("an option");
             let address = listener.local_addr().expect("the listener is bound");
-            let mut link = LinkStream::connect(address).await.expect("the listener takes it");
+            let mut link = LinkStream::connect(address).await.expect("the listener is open");
             let (mut relay, _) = listener.accept().expect("the link has connected");
             let (chunk, mut taken) = ([7; 16 * 1024], 0);
             while let Ok(written) = timeout(Duration::from_millis(300), link.write(&chunk)).await {

@@ -5,21 +5,21 @@
 //!                                        '-- full: the item comes back, the sender counts it
 //! ```
 //!
-//! Used for rendezvous handed to another core, and for commands. A push never blocks, and the queue
-//! never grows; the sender decides what to do when it is full.
+//! Used for rendezvous requests that are handed to another core, and for commands. A push never
+//! blocks, and the queue never grows; the sender decides what to do when the queue is full.
 
 use std::sync::Arc;
 
 use crossbeam_queue::ArrayQueue;
 use tokio::sync::Notify;
 
-/// The queue was full: here is the item again.
+/// The error of a push into a full queue; contains the item.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Full<T>(pub T);
 
 #[derive(Debug)]
 struct SharedQueue<T> {
-    /// Boxed, so that an empty queue is small: each service has one on every core.
+    /// Items are boxed, so that an empty queue is small: each service has a queue on every core.
     queue: ArrayQueue<Box<T>>,
     /// Holds one permit while there may be an item that the receiver has not seen.
     ready: Notify,

@@ -1,8 +1,8 @@
 //! The addresses at which relays may be dialled (`[arti.path_rules] reachable_addrs`).
 //!
-//! arti takes a relay for a guard if one of its addresses is allowed, and then dials all of them.
-//! So [`crate::link_stream`] checks each address: before the socket opens, or, behind an
-//! `outbound_proxy`, before the request to the proxy leaves.
+//! arti accepts a relay as a guard if one of its addresses is allowed, and then dials all its
+//! addresses. So [`crate::link_stream`] checks each address: before the socket opens, or, behind an
+//! `outbound_proxy`, before the request to the proxy is sent.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -25,7 +25,7 @@ impl ReachableAddrs {
         self.proxy == Some(peer)
     }
 
-    /// Refuse an address of a relay that is not allowed.
+    /// Fails if this address of a relay is not allowed.
     pub(crate) fn check(&self, relay: SocketAddr) -> io::Result<()> {
         // The kernel reaches an IPv4-mapped address over IPv4.
         match (self.allows)(&SocketAddr::new(relay.ip().to_canonical(), relay.port())) {
@@ -39,7 +39,8 @@ impl ReachableAddrs {
 }
 
 /// Returns the address that a message to a proxy asks for: a CONNECT of SOCKS4, SOCKS5 (RFC 1928)
-/// or HTTP. `None` for the other messages of these handshakes. arti writes each message at once.
+/// or HTTP. `None` for the other messages of these handshakes. arti writes each message in one
+/// call.
 pub(crate) fn requested_address(message: &[u8]) -> Option<SocketAddr> {
     let port = |bytes: &[u8]| bytes.try_into().ok().map(u16::from_be_bytes);
     match message {

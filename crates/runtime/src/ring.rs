@@ -1,6 +1,6 @@
-//! The driver of a data core: begins operations and takes in their completions. An io_uring does
-//! the operations ([`uring`]); without one this thread does them itself, once epoll(7) says that
-//! they will not wait ([`readiness`]).
+//! The driver of a data core: starts operations and processes their completions. An io_uring
+//! performs the operations ([`uring`]). Without io_uring this thread performs them itself, once
+//! epoll(7) reports that they will not block ([`readiness`]).
 //!
 //! ```text
 //!   sockets, on other threads --> [RemoteQueue] ---.
@@ -9,22 +9,22 @@
 //!        '------------ wakers ----------------------'  '----- completions ------'
 //! ```
 //!
-//! Only the core's own thread uses the ring (`SINGLE_ISSUER`). The kernel does its part when that
-//! thread enters it and asks for completions (`DEFER_TASKRUN`), so that no task is interrupted. One
-//! `io_uring_enter(2)` submits all operations of a batch of tasks, waits if there is nothing else
-//! to do, and brings all completions.
+//! Only the core's own thread uses the ring (`SINGLE_ISSUER`). The kernel runs completion work only
+//! when that thread asks for completions (`DEFER_TASKRUN`), so that no task is interrupted. In one
+//! *turn*, a single `io_uring_enter(2)` submits all operations of a batch of tasks, waits if there
+//! is nothing else to do, and collects all completions.
 //!
-//! Each kind of socket has three files: its shared state, above that its operations, and above the
-//! ring its handle. Only a handle calls the ring, through [`RemoteQueue`].
+//! Each kind of socket has three layers in separate files: its shared state, its operations, and
+//! its handle. Only a handle calls the ring, through [`RemoteQueue`].
 //!
 //! **Ownership.** Memory and descriptors that the kernel uses belong to an operation in a slot
-//! ([`slots`]). A future that is dropped has its operation cancelled, and does not wait for that.
+//! ([`slots`]). Dropping a future cancels its operation, without waiting for the cancellation.
 //!
-//! **The end**, in this order: tasks are dropped, which cancels what they had begun; sends that are
-//! under way get [`crate::limits::RING_END_SENDS_MS`]; all other operations are cancelled;
-//! completions are awaited until none is in flight, for at most [`crate::limits::RING_END_MS`]; the
-//! ring is closed; its memory is freed. An operation that is still in flight then keeps its memory
-//! for good: a leak, which is logged, but no kernel that writes into freed memory.
+//! **Shutdown**, in this order: tasks are dropped, which cancels their operations; sends in flight
+//! get [`crate::limits::RING_END_SENDS_MS`]; all other operations are cancelled; completions are
+//! awaited until no operation is in flight, for at most [`crate::limits::RING_END_MS`]; the ring is
+//! closed; its memory is freed. The memory of an operation that is still in flight is leaked, with
+//! a warning, so that the kernel never writes into freed memory.
 
 #![expect(unsafe_code, reason = "the kernel borrows memory for as long as an operation runs")]
 
@@ -93,11 +93,11 @@ use self::watch::Watch;
 pub use self::watched::{Interest, Watched};
 use crate::limits;
 
-/// What carries out the operations.
+/// The mechanism that performs the operations.
 enum Poller {
-    /// The kernel.
+    /// The kernel, through io_uring.
     Uring(Uring),
-    /// This thread.
+    /// This thread, with epoll.
     Readiness(Readiness),
 }
 
@@ -109,11 +109,13 @@ pub(crate) struct Ring {
     /// Sockets that have something to send.
     dirty: Vec<Arc<ConnectedSocket>>,
     buffers: BufferPools,
-    /// Sockets without a handle that may still send, and until when; oldest first.
+    /// Sockets whose handle was dropped and that may still send, each with its deadline; oldest
+    /// first.
     lingering: VecDeque<(Instant, Weak<ConnectedSocket>)>,
-    /// Completions that were taken out of the queue. The vector is kept for its memory.
-    seen: Vec<(u64, Completion)>,
-    /// Cancellations that completions have asked for. Kept for its memory, as the next two.
+    /// Completions that were taken out of the queue. This vector and the next three are fields only
+    /// so that their memory is reused.
+    completions: Vec<(u64, Completion)>,
+    /// Cancellations that completions have asked for.
     cancel: Vec<OpKey>,
     /// Receives that found no buffer.
     starved: Vec<RemoteOperation>,
@@ -128,7 +130,7 @@ impl Ring {
     /// A ring for the calling thread.
     ///
     /// # Errors
-    /// What `io_uring_setup(2)` and `io_uring_register(2)` say, or `epoll_create1(2)`.
+    /// The error of `io_uring_setup(2)`, `io_uring_register(2)` or `epoll_create1(2)`.
     pub(crate) fn new(io: Io) -> io::Result<Ring> {
         let long = PoolSize { count: limits::RING_BUFFERS, bytes: limits::RING_BUFFER_BYTES };
         let short =
@@ -157,7 +159,7 @@ impl Ring {
             dirty: Vec::new(),
             buffers,
             lingering: VecDeque::new(),
-            seen: Vec::new(),
+            completions: Vec::new(),
             cancel: Vec::new(),
             starved: Vec::new(),
             later: Vec::new(),
@@ -173,12 +175,13 @@ impl Ring {
         Arc::clone(&self.remote_queue)
     }
 
-    /// What wakes its thread.
+    /// Returns a waker that wakes the ring's thread.
     pub(crate) fn waker(&self) -> Waker {
         Waker::from(Arc::clone(&self.remote_queue.bell))
     }
 
-    /// Begin an operation, which may need its key. `None` begins nothing.
+    /// Start the operation that `operation` builds from its key; does nothing if that returns
+    /// `None`.
     fn start(&mut self, operation: impl FnOnce(OpKey) -> Option<Op>) {
         let key = self.slots.reserve();
         let Some(operation) = operation(key) else { return self.slots.free(key) };
@@ -200,7 +203,7 @@ impl Ring {
         }
     }
 
-    /// Cancel an operation. It ends with a completion of its own.
+    /// Cancel an operation. The operation still gets a final completion.
     fn cancel(&mut self, key: OpKey) {
         match &mut self.poller {
             Poller::Uring(uring) => uring.cancel(key),
@@ -218,11 +221,11 @@ impl Ring {
     }
 
     fn run_remote(&mut self, operation: RemoteOperation) {
-        let ends = matches!(
+        let runs_after_end = matches!(
             operation,
             RemoteOperation::Send(_) | RemoteOperation::Close(_) | RemoteOperation::Cancel(_)
         );
-        if !ends && self.remote_queue.has_ended() {
+        if !runs_after_end && self.remote_queue.has_ended() {
             return;
         }
         match operation {
@@ -239,7 +242,7 @@ impl Ring {
                 if let Some(key) = receiving {
                     self.cancel(key);
                 }
-                // The written bytes still go out, as they would from the kernel's own queue.
+                // Written bytes are still sent, as after `close(2)` on an ordinary socket.
                 let until = Instant::now() + Duration::from_millis(limits::SOCKET_LINGER_MS);
                 self.lingering.push_back((until, Arc::downgrade(&socket)));
             }
@@ -256,11 +259,11 @@ impl Ring {
         }
     }
 
-    /// Submit the operations that were begun, wait for a completion for at most `wait_max` (not at
-    /// all if `None`), and take in the completions. Wakers of tasks to wake are put into `wake`.
+    /// Submit the started operations, wait for a completion for at most `wait_max` (not at all if
+    /// `None`), and process the completions. Appends the wakers of ready tasks to `wake`.
     ///
     /// # Errors
-    /// When the kernel does not take submissions any more.
+    /// When the kernel accepts no more submissions.
     pub(crate) fn turn(
         &mut self,
         wait_max: Option<Duration>,
@@ -272,16 +275,17 @@ impl Ring {
         self.start_sends();
         let wait_max = self.end_lingering(wait_max);
         #[cfg(test)]
-        let wait_max = wait_max.filter(|_| self.faults.as_ref().is_none_or(|one| !one.waits()));
+        let wait_max =
+            wait_max.filter(|_| self.faults.as_ref().is_none_or(|faults| !faults.waits()));
         match &mut self.poller {
             Poller::Uring(_) => self.turn_uring(wait_max, wake)?,
             Poller::Readiness(readiness) => {
                 let wait_max = wait_max.filter(|_| wake.is_empty());
                 let buffers = &mut self.buffers.long;
-                readiness.turn(wait_max, &self.slots, buffers, &mut self.seen)?;
+                readiness.turn(wait_max, &self.slots, buffers, &mut self.completions)?;
             }
         }
-        self.take_in(wake);
+        self.process_completions(wake);
         Ok(())
     }
 
@@ -293,12 +297,12 @@ impl Ring {
             let left = uring.waiting();
             uring.enter(None)?;
             // Make room in the completion queue, or the kernel would take no more entries.
-            self.take_in(wake);
+            self.process_completions(wake);
             if self.waiting() >= left {
                 break;
             }
         }
-        // The tasks found above shall not wait for further completions.
+        // Do not sleep while tasks are ready to be woken, or entries are not submitted.
         let wait_max = wait_max.filter(|_| wake.is_empty() && self.waiting() == 0);
         match &mut self.poller {
             Poller::Uring(uring) => uring.enter(wait_max),
@@ -322,7 +326,8 @@ impl Ring {
         self.dirty = dirty;
     }
 
-    /// Cancel the sends of sockets whose time is over; gives how long the ring may wait.
+    /// Cancel the sends of lingering sockets that are past their deadline. Returns `wait_max`,
+    /// shortened to the next deadline.
     fn end_lingering(&mut self, wait_max: Option<Duration>) -> Option<Duration> {
         while let Some((until, socket)) = self.lingering.front() {
             let left = until.saturating_duration_since(Instant::now());
@@ -344,21 +349,21 @@ impl Ring {
         wait_max
     }
 
-    fn take_in(&mut self, wake: &mut Vec<Waker>) {
-        let mut seen = std::mem::take(&mut self.seen);
+    fn process_completions(&mut self, wake: &mut Vec<Waker>) {
+        let mut completions = std::mem::take(&mut self.completions);
         let ended = self.remote_queue.has_ended();
         if let Poller::Uring(uring) = &mut self.poller {
-            uring.completions(&mut seen);
+            uring.completions(&mut completions);
         }
         #[cfg(test)]
         if let Some(faults) = &mut self.faults {
-            faults.add_to(&mut seen, &self.slots, &mut self.cancel);
+            faults.add_to(&mut completions, &self.slots, &mut self.cancel);
         }
-        for (user_data, completion) in seen.drain(..) {
+        for (user_data, completion) in completions.drain(..) {
             if user_data == OpKey::NONE {
                 continue;
             }
-            // A completion of an operation that has ended carries nothing of ours.
+            // Ignore a completion of an operation that has ended: it refers to no resource of ours.
             let Some((key, operation)) = self.slots.take(user_data) else { continue };
             let mut tick = Tick {
                 buffers: &mut self.buffers,
@@ -377,25 +382,26 @@ impl Ring {
                 }
             }
         }
-        self.seen = seen;
+        self.completions = completions;
         self.buffers.publish();
         while let Some(key) = self.cancel.pop() {
             self.cancel(key);
         }
-        // Sockets that found no buffer come before those that had one: where there are more sockets
-        // than buffers, each has its turn.
+        // Sockets that found no buffer go first, so that each socket is served even if there are
+        // more sockets than buffers.
         let mut starved = std::mem::take(&mut self.starved);
         let mut later = std::mem::take(&mut self.later);
         starved.drain(..).chain(later.drain(..)).for_each(|operation| self.run_remote(operation));
-        (self.starved, self.later) = (starved, later);
+        self.starved = starved;
+        self.later = later;
     }
 
-    /// Operations in flight, apart from the bell's.
+    /// Returns the number of operations in flight, excluding the poll of the wake-up eventfd.
     fn in_flight(&self) -> usize {
         self.slots.len().saturating_sub(1)
     }
 
-    /// Take turns until `done`, which is called before each turn, or for at most this long.
+    /// Turn the ring until `done`, which is called before each turn, or for at most `milliseconds`.
     fn turn_until(&mut self, milliseconds: u64, done: impl Fn(&mut Ring) -> bool) {
         let deadline = Instant::now() + Duration::from_millis(milliseconds);
         let mut wake = Vec::new();
@@ -415,7 +421,7 @@ impl Drop for Ring {
         });
         self.remote_queue.ended.store(true, Ordering::Release);
         self.turn_until(limits::RING_END_MS, |ring| {
-            // In each turn: an operation may have been submitted again because it had just ended.
+            // Cancel in every turn: an operation that has just completed may have been resubmitted.
             ring.cancel_all();
             ring.slots.len() == 0
         });
@@ -428,6 +434,7 @@ impl Drop for Ring {
             self.buffers.keep();
             let _ = ManuallyDrop::new(std::mem::take(&mut self.slots));
         }
-        // The fields are dropped in order: the kernel knows the buffers until the poller is gone.
+        // The fields are dropped in order: the kernel may use the buffers until the poller is
+        // closed.
     }
 }

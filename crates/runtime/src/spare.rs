@@ -1,4 +1,4 @@
-//! Vectors and buffers that a core keeps for later use: each costs an allocation.
+//! Vectors and buffers that a core keeps for reuse, to save allocations.
 
 use std::cell::RefCell;
 use std::thread::LocalKey;
@@ -7,33 +7,33 @@ use std::thread::LocalKey;
 #[derive(Debug)]
 pub struct Spare<T: 'static> {
     kept: RefCell<Vec<T>>,
-    most: usize,
+    items_max: usize,
 }
 
 impl<T> Spare<T> {
-    /// None yet, and never more than `most`.
-    pub const fn new(most: usize) -> Spare<T> {
-        Spare { kept: RefCell::new(Vec::new()), most }
+    /// Creates an empty store for at most `items_max` items.
+    pub const fn new(items_max: usize) -> Spare<T> {
+        Spare { kept: RefCell::new(Vec::new()), items_max }
     }
 
-    /// Take one, if there is one. A thread that is ending has none any more.
-    pub fn take(here: &'static LocalKey<Spare<T>>) -> Option<T> {
-        here.try_with(|spare| spare.kept.borrow_mut().pop()).ok().flatten()
+    /// Take a spare item. `None` if there is none, or the thread is exiting.
+    pub fn take(key: &'static LocalKey<Spare<T>>) -> Option<T> {
+        key.try_with(|spare| spare.kept.borrow_mut().pop()).ok().flatten()
     }
 
-    /// Give one back: it is kept unless `most` are kept already.
-    pub fn give_back(here: &'static LocalKey<Spare<T>>, one: T) {
-        // A thread that is ending keeps nothing.
-        let _ = here.try_with(|spare| {
+    /// Keep an item for reuse, unless the store is full.
+    pub fn give_back(key: &'static LocalKey<Spare<T>>, item: T) {
+        // An exiting thread drops the item.
+        let _ = key.try_with(|spare| {
             let mut kept = spare.kept.borrow_mut();
-            if kept.len() < spare.most {
-                kept.push(one);
+            if kept.len() < spare.items_max {
+                kept.push(item);
             }
         });
     }
 
-    /// Drop them all.
-    pub fn drop_all(here: &'static LocalKey<Spare<T>>) {
-        drop(here.try_with(|spare| spare.kept.take()));
+    /// Drop all spare items.
+    pub fn drop_all(key: &'static LocalKey<Spare<T>>) {
+        drop(key.try_with(|spare| spare.kept.take()));
     }
 }

@@ -1,4 +1,4 @@
-//! Sleeping and deadlines, on the driver that the calling core has.
+//! Sleeping and deadlines, on the calling core's driver.
 //!
 //! Every crate calls these functions and not a runtime's own, so that the same code runs on a data
 //! core's ring, on the control core, and in a test.
@@ -14,28 +14,29 @@ use pin_project_lite::pin_project;
 use crate::timers::{self, Timer};
 
 thread_local! {
-    /// The clock as this data core has last read it.
+    /// The cached time: this data core's last reading of the clock.
     static NOW: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// The time at which the calling core's batch began: arti asks several times for each cell. On a
-/// thread that is no data core, the clock's time. Never ahead of the clock, and behind it by at
-/// most one batch of tasks, which is little beside any round trip through Tor.
+/// Returns the time at which the calling core's batch began; cached, because arti asks several
+/// times for each cell. On a thread that is not a data core, reads the clock. The result is never
+/// ahead of the clock, and lags by at most one batch of tasks, which is small compared with any
+/// round trip through Tor.
 pub fn now() -> Instant {
     NOW.get().unwrap_or_else(Instant::now)
 }
 
-/// [`now`] as a number that fits an atomic: the time since the first call.
+/// Returns [`now`] as the time since the first call, which fits an atomic integer.
 pub fn uptime() -> Duration {
     static BEGUN: LazyLock<Instant> = LazyLock::new(Instant::now);
     now().saturating_duration_since(*BEGUN)
 }
 
-/// The clock of a data core, for as long as this lives.
+/// The cached clock of a data core; dropping it ends the caching.
 pub(crate) struct Clock(());
 
 impl Clock {
-    /// From now on [`now`] does not read the clock on this thread.
+    /// Start caching: from now on [`now`] does not read the clock on this thread.
     pub(crate) fn start() -> Clock {
         let clock = Clock(());
         clock.read();
@@ -55,8 +56,8 @@ impl Drop for Clock {
     }
 }
 
-/// A future that is ready at a time, and on a data core not before [`now`] has reached that time.
-/// It may be polled and dropped on another core than the one that made it.
+/// A future that is ready at a deadline; on a data core, not before [`now`] has reached the
+/// deadline. It may be polled and dropped on any core.
 #[derive(Debug)]
 pub struct Sleep(TimerKind);
 
@@ -67,7 +68,7 @@ enum TimerKind {
     Over,
 }
 
-/// The time was over before the future was ready.
+/// The timeout expired before the future was ready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the time is over")]
 pub struct Elapsed;
@@ -93,7 +94,7 @@ pub fn no_sleep() -> Sleep {
 }
 
 impl Sleep {
-    /// Be ready at another time.
+    /// Move the deadline to `at`.
     pub fn reset(&mut self, at: Instant) {
         match &mut self.0 {
             TimerKind::Core(timer) => timer.reset(at),
@@ -110,7 +111,7 @@ impl Future for Sleep {
         if let TimerKind::Core(timer) = &self.0
             && !timers::are_here()
         {
-            // It was moved to a core without timers of ours.
+            // The sleep was moved to a thread without our timers: use tokio's.
             let at = timer.at();
             self.0 = TimerKind::Tokio(Box::pin(tokio::time::sleep_until(at.into())));
         }
@@ -125,14 +126,14 @@ impl Future for Sleep {
 /// Wait for `future`, for at most `duration`.
 ///
 /// # Errors
-/// [`Elapsed`] when the time is over before; the future is dropped then.
+/// [`Elapsed`] if `duration` passes first; the future is then dropped.
 pub fn timeout<F: Future>(duration: Duration, future: F) -> Timeout<F> {
     Timeout { future, sleep: sleep(duration) }
 }
 
 pin_project! {
-    /// See [`timeout`]. No `async fn`: that would have room for the future twice, as its argument
-    /// and as what it awaits.
+    /// The future of [`timeout`]. An `async fn` would store the inner future twice: as an argument,
+    /// and while awaiting it.
     #[derive(Debug)]
     pub struct Timeout<F> {
         #[pin]

@@ -1,7 +1,7 @@
-//! Stops what arti builds in advance while another process has links to the same guards: spare
-//! circuits of every pool, and circuits that measure arti's timeouts.
+//! Suspends the circuits that arti builds in advance while another process has links to the same
+//! guards: spare circuits of every pool, and circuits that measure arti's timeouts.
 //!
-//! Existing spare circuits stay: each one that is used saves the guard a CREATE.
+//! Existing spare circuits stay: using one saves the guard a CREATE.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
@@ -9,28 +9,29 @@ use tor_rtcompat::scheduler::TaskHandle;
 
 use crate::turns::GuardShare;
 
-/// The schedules of the pools of a stack, by pool; a pool that is gone has none.
+/// The task schedules of each pool of a stack; the reference to a dropped pool is dead.
 type PoolSchedules = Vec<Weak<Vec<TaskHandle>>>;
 
 /// Suspends and resumes the schedules by which arti builds circuits in advance.
 #[derive(Debug)]
 pub(crate) struct AdvanceBuilds {
-    /// Schedules of the circuit manager. Kept for their `Drop` as well, which ends its tasks.
+    /// Schedules of the circuit manager. Also kept because dropping them ends the manager's tasks.
     manager: Vec<TaskHandle>,
-    /// The share in force, and the pools that it applies to.
+    /// How the guards are shared with another process (`None` if they are not), and the pools'
+    /// schedules.
     state: Mutex<(Option<GuardShare>, PoolSchedules)>,
 }
 
 /// Suspend schedules, or resume them.
 fn set_suspended(schedules: &[TaskHandle], is_suspended: bool) {
     for schedule in schedules {
-        // A schedule that has ended cannot be suspended: ignored.
+        // Ignore the error of a schedule that has ended.
         let _ = if is_suspended { schedule.suspend() } else { schedule.resume() };
     }
 }
 
 impl AdvanceBuilds {
-    /// With the schedules of the circuit manager, whose tasks were not polled yet.
+    /// Takes the schedules of the circuit manager, whose tasks must not have been polled yet.
     pub(crate) fn new(manager: Vec<TaskHandle>, share: Option<GuardShare>) -> AdvanceBuilds {
         if share.is_some() {
             set_suspended(&manager, true);
@@ -38,7 +39,7 @@ impl AdvanceBuilds {
         AdvanceBuilds { manager, state: Mutex::new((share, Vec::new())) }
     }
 
-    /// Add a pool, whose tasks were not polled yet.
+    /// Add the schedules of a pool, whose tasks must not have been polled yet.
     pub(crate) fn add(&self, schedules: &Arc<Vec<TaskHandle>>) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let (share, pools) = &mut *state;
@@ -49,7 +50,8 @@ impl AdvanceBuilds {
         pools.push(Arc::downgrade(schedules));
     }
 
-    /// Set the share; returns whether it has changed.
+    /// Set how the guards are shared; builds are suspended unless `share` is `None`. Returns
+    /// whether the value has changed.
     pub(crate) fn set(&self, share: Option<GuardShare>) -> bool {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let before = std::mem::replace(&mut state.0, share);

@@ -1,11 +1,11 @@
 //! The circuits that `rustbalance_onion` asks for and that carry no client's streams:
 //!
 //! * [`CircuitPool::build_point_circuit`]: the circuit of an introduction point; once established,
-//!   it passes on what comes through it;
+//!   it passes on the messages that it receives;
 //! * [`CircuitPool::introduce`]: INTRODUCE1 to a point of another instance;
 //! * [`CircuitPool::ask_hsdir`]: one directory request.
 //!
-//! Callers see no type of tor-proto's but the source of an error ([`RequestError::Closed`]).
+//! The only tor-proto type that callers see is the source of an error ([`RequestError::Closed`]).
 //! Dropping a returned circuit closes it. Client circuits, which carry the bytes, are built by
 //! `rustbalance_onion::rendezvous`, mostly on [`crate::engine`].
 
@@ -37,13 +37,13 @@ pub enum CircuitError {
     /// The consensus's parameters are invalid for circuits.
     #[error("the consensus's circuit parameters are not usable")]
     Parameters,
-    /// It could not be built.
+    /// The circuit could not be built.
     #[error("cannot build the circuit: {0}")]
     Launch(#[source] Box<CircuitLaunchError>),
-    /// It was built and then failed.
+    /// The circuit was built and then failed.
     #[error("cannot {action}: {error}")]
     Failed {
-        /// What was done.
+        /// The action that failed.
         action: &'static str,
         /// arti's error.
         #[source]
@@ -55,9 +55,9 @@ pub enum CircuitError {
     /// A message could not be encoded.
     #[error("cannot encode {message}: {problem}")]
     Encode {
-        /// Its name.
+        /// The message's name.
         message: &'static str,
-        /// arti's own words.
+        /// arti's description of the error.
         problem: String,
     },
     /// The relay did not answer in time.
@@ -75,12 +75,12 @@ impl From<CircuitLaunchError> for CircuitError {
 }
 
 impl CircuitError {
-    /// Turns an error of arti's after this action into a [`CircuitError`].
+    /// Returns a function that wraps arti's error from `action` in a [`CircuitError`].
     pub fn after(action: &'static str) -> impl FnOnce(tor_circmgr::Error) -> CircuitError {
         move |error| CircuitError::Failed { action, error: Box::new(error) }
     }
 
-    /// Whether the cause is local: nothing was asked of the relay.
+    /// Whether the cause is local or at the guard, so that the target relay was never contacted.
     pub fn is_ours(&self) -> bool {
         let has_ended_at_guard = self.lacks_guard() || self.is_refused();
         has_ended_at_guard || self.is_braked() || matches!(self, CircuitError::Directory(_))
@@ -96,7 +96,7 @@ impl CircuitError {
         )
     }
 
-    /// Whether no circuit was asked for, because too many requests wait.
+    /// Whether the request was throttled, because too many requests wait.
     pub fn is_braked(&self) -> bool {
         matches!(self, CircuitError::Launch(error) if matches!(**error, CircuitLaunchError::Braked))
     }

@@ -1,7 +1,8 @@
-//! The points that clients find at the HSDirs. A defence against floods closes no point before
-//! HSDirs have descriptors without it.
+//! The introduction points that clients find at the HSDirs. A defence against floods closes a point
+//! only after HSDirs have descriptors without that point.
 //!
-//! The publisher reports its own descriptors, and the cluster those of the node that publishes.
+//! The local publisher reports the points of its descriptors; the cluster reports the points that
+//! another node has published.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -10,8 +11,8 @@ use tor_netdoc::doc::hsdesc::IntroPointDesc;
 use super::{InstanceTable, LocalInstance};
 use crate::descriptor::short_name;
 
-/// The short names of the points in the latest descriptors, once HSDirs have taken those. A list is
-/// empty during an upload, and while its node does not publish. For the control core alone.
+/// The short names of the points in the latest descriptors that HSDirs have accepted. A list is
+/// empty during an upload, and while its node does not publish. Only the control core uses this.
 #[derive(Debug, Default)]
 pub(super) struct AcceptedPoints(Mutex<AcceptedLists>);
 
@@ -32,13 +33,13 @@ impl InstanceTable {
         self.accepted.lock().own = names;
     }
 
-    /// Returns the list of this process's publisher, for the other nodes.
+    /// Returns the accepted points of this process's publisher, for reporting to the other nodes.
     #[doc(hidden)]
     pub fn accepted_points(&self) -> Vec<u32> {
         self.accepted.lock().own.clone()
     }
 
-    /// Set the list that the other nodes report.
+    /// Set the accepted points that the other nodes report.
     #[doc(hidden)]
     pub fn set_accepted_points_of_peers(&self, names: Vec<u32>) {
         self.accepted.lock().of_peers = names;
@@ -56,12 +57,14 @@ impl InstanceTable {
         self.have_hsdirs_replaced(&short_names(&local.points()))
     }
 
-    /// Whether HSDirs have descriptors without the points of these `names`. A list without any
-    /// point of a node that has a share is too old to tell.
+    /// Whether HSDirs have descriptors without the points in `names`. If this node has a share and
+    /// the lists contain none of its current points, the lists are outdated and the result is
+    /// `false`.
     pub(crate) fn have_hsdirs_replaced(&self, names: &[u32]) -> bool {
         let mut shares = self.instance_points();
-        shares.retain(|own| own.share > 0 && self.local_instance(own.instance).is_some());
-        let current: Vec<u32> = shares.iter().flat_map(|own| short_names(&own.points)).collect();
+        shares.retain(|local| local.share > 0 && self.local_instance(local.instance).is_some());
+        let current: Vec<u32> =
+            shares.iter().flat_map(|local| short_names(&local.points)).collect();
         let is_accepted = self.is_accepted();
         let lists = self.accepted.lock();
         let is_listed = |name: &u32| lists.own.contains(name) || lists.of_peers.contains(name);

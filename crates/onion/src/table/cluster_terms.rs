@@ -1,19 +1,19 @@
-//! What the other nodes of a cluster require of this process's descriptors.
+//! The requirements that the other nodes of a cluster place on this process's descriptors.
 
 /// The protections that descriptors get beyond this node's own settings. The default adds none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClusterTerms {
     /// Whether only the points of other nodes are published, since this node lacks a protection.
     pub is_left_out: bool,
-    /// The effort of the puzzle, where only other nodes have proof of work.
+    /// The proof-of-work effort to publish, if only other nodes have proof of work.
     pub pow_effort: Option<u32>,
-    /// Whether any node has authorization, if that is known.
+    /// Whether any node requires client authorization; `None` if unknown.
     pub is_private: Option<bool>,
-    /// The mode of the nodes whose points are published, if that is known.
+    /// Whether the nodes whose points are published are in single onion mode; `None` if unknown.
     pub is_single_onion: Option<bool>,
 }
 
 impl ClusterTerms {
-    /// Whether this build can write a puzzle into a descriptor.
+    /// Whether this build can write proof-of-work parameters into a descriptor.
     pub const WRITES_PUZZLES: bool = cfg!(feature = "pow");
 }

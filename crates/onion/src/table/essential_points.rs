@@ -1,8 +1,8 @@
 //! The points that a service needs first: as many as one descriptor holds.
 //!
-//! Any instance serves the clients that another one hands to it, so these points are enough for all
-//! cores. It matters where circuits are rationed: in an upgrade a point takes 1.4 s, and 127
-//! instances have 381.
+//! Every instance serves the clients that other instances hand to it, so these points are enough
+//! for all cores. This matters while circuit builds are rate-limited: in an upgrade a point takes
+//! 1.4 s, and 127 instances have 381 points.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use rustbalance_types::role::Role;
 use super::{InstanceTable, LocalInstance};
 
 impl InstanceTable {
-    /// The local instances that shall have points, the published ones first.
+    /// Returns the local instances that should have points, published instances first.
     fn instances_by_need(&self) -> Vec<Arc<LocalInstance>> {
         let mut locals = self.local_instances().to_vec();
         locals.retain(|local| !local.is_draining() && local.role() != Role::Closed);
@@ -19,15 +19,15 @@ impl InstanceTable {
         locals
     }
 
-    /// Whether the point in this slot is essential: the first point of each instance is, then
-    /// the second of each, and so on.
+    /// Whether the point in this slot is essential. Points are counted up to one descriptor's
+    /// maximum: the first point of each instance, then the second of each, and so on.
     pub(crate) fn is_essential(&self, local: &LocalInstance, slot: usize) -> bool {
         let locals = self.instances_by_need();
         let rank = locals.iter().position(|other| other.number() == local.number());
         rank.is_some_and(|rank| slot * locals.len() + rank < self.points_max)
     }
 
-    /// As [`Self::has_points_everywhere`], without the instances that have no essential point.
+    /// Like [`Self::has_points_everywhere`], but ignores the instances without an essential point.
     pub fn has_essential_points(&self) -> bool {
         let mut locals = self.instances_by_need();
         locals.truncate(self.points_max);

@@ -15,58 +15,58 @@ use crate::status::{Engine, ExternalState};
 pub struct ExternalConfig {
     /// The instance's engine: `Ctor`, `Remote` or `Node`.
     pub engine: Engine,
-    /// Its name in status and log; contains no address.
+    /// The name in status and log; contains no address.
     pub label: String,
-    /// Its own onion address, for status; never in the log.
+    /// The instance's own onion address, for status; never logged.
     pub address: Option<String>,
-    /// Its weight beside the other instances, from 1 on; in-process instances have 1.
+    /// The weight relative to the other instances, at least 1; in-process instances have 1.
     pub weight: u16,
 }
 
 /// One instance that is not in this process.
 #[derive(Debug)]
 pub struct ExternalInstance {
-    /// Its number, which no other instance of the service has.
+    /// The instance's number, unique within the service.
     pub number: usize,
     /// The instance's settings.
     pub config: ExternalConfig,
-    /// Whether the others take over its share, because it is about to end.
+    /// Whether the instance is about to end, so that other instances take over its share.
     leaves: AtomicBool,
-    /// How much of its share it gets, in percent: less while it is unhealthy.
+    /// The percentage of its share that the instance gets: lower while it is unhealthy.
     percent: AtomicU8,
-    /// Whether it is selected for the descriptors. Another node may stand by.
+    /// Whether the instance is selected for the descriptors; `false` for a node on standby.
     is_selected: AtomicBool,
-    now: Mutex<ExternalReport>,
+    report: Mutex<ExternalReport>,
 }
 
 /// The last report about an external instance.
 #[derive(Clone, Debug, Default)]
 pub struct ExternalReport {
-    /// Its state.
+    /// The instance's state.
     pub state: ExternalState,
-    /// Why it does not serve.
+    /// Why the instance does not serve.
     pub reason: Option<String>,
     /// The points that may be published.
     pub points: Arc<Vec<IntroPointDesc>>,
-    /// `cc_sendme_inc` of the congestion control that it offers its clients, if it does. One
-    /// descriptor makes one offer for every point in it.
+    /// `cc_sendme_inc` of the congestion control that the instance offers its clients, if any. A
+    /// descriptor makes one offer for all its points.
     pub congestion_control: Option<NonZeroU8>,
-    /// When its points were last reported.
+    /// When the points were last reported.
     pub received_at: Option<SystemTime>,
-    /// When they last changed.
+    /// When the points last changed.
     pub changed_at: Option<SystemTime>,
 }
 
 impl ExternalInstance {
-    /// An instance of which nothing was reported yet.
+    /// Creates an instance without a report.
     pub fn new(number: usize, config: ExternalConfig) -> ExternalInstance {
         let leaves = AtomicBool::new(false);
         let percent = AtomicU8::new(100);
         let is_selected = AtomicBool::new(true);
-        ExternalInstance { number, config, leaves, percent, is_selected, now: Mutex::default() }
+        ExternalInstance { number, config, leaves, percent, is_selected, report: Mutex::default() }
     }
 
-    /// Whether the others take over its share, because it is about to end.
+    /// Whether the instance is about to end, so that other instances take over its share.
     pub fn leaves(&self) -> bool {
         self.leaves.load(Ordering::Relaxed)
     }
@@ -76,27 +76,27 @@ impl ExternalInstance {
         self.leaves.swap(leaves, Ordering::Relaxed) != leaves
     }
 
-    /// Whether it is selected for the descriptors.
+    /// Whether the instance is selected for the descriptors.
     pub fn is_named(&self) -> bool {
         self.is_selected.load(Ordering::Relaxed)
     }
 
     /// Returns whether the value has changed.
-    pub(crate) fn set_named(&self, named: bool) -> bool {
-        self.is_selected.swap(named, Ordering::Relaxed) != named
+    pub(crate) fn set_named(&self, is_selected: bool) -> bool {
+        self.is_selected.swap(is_selected, Ordering::Relaxed) != is_selected
     }
 
-    /// Its last report.
+    /// Returns the last report.
     pub fn now(&self) -> ExternalReport {
-        self.now.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.report.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// The points that may be published.
     pub fn points(&self) -> Arc<Vec<IntroPointDesc>> {
-        Arc::clone(&self.now.lock().unwrap_or_else(PoisonError::into_inner).points)
+        Arc::clone(&self.report.lock().unwrap_or_else(PoisonError::into_inner).points)
     }
 
-    /// How much of its share it gets, in percent.
+    /// Returns the percentage of its share that the instance gets.
     pub fn percent(&self) -> u8 {
         self.percent.load(Ordering::Relaxed)
     }
@@ -107,49 +107,49 @@ impl ExternalInstance {
         self.percent.swap(percent, Ordering::Relaxed) != percent
     }
 
-    /// These points were reported now, with what their descriptor offers; returns whether anything
-    /// has changed.
+    /// Record newly reported points, and the congestion control that their descriptor offers.
+    /// Returns whether either has changed.
     pub(crate) fn set_points(
         &self,
         points: Vec<IntroPointDesc>,
         congestion_control: Option<NonZeroU8>,
     ) -> bool {
-        let mut now = self.now.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut report = self.report.lock().unwrap_or_else(PoisonError::into_inner);
         let time = SystemTime::now();
-        now.received_at = Some(time);
+        report.received_at = Some(time);
         if !points.is_empty() {
-            (now.state, now.reason) = (ExternalState::Serving, None);
+            (report.state, report.reason) = (ExternalState::Serving, None);
         }
-        let changed = !same_points(&now.points, &points);
+        let changed = !same_points(&report.points, &points);
         if changed {
-            now.changed_at = Some(time);
-            now.points = Arc::new(points);
+            report.changed_at = Some(time);
+            report.points = Arc::new(points);
         }
-        let offered = std::mem::replace(&mut now.congestion_control, congestion_control);
+        let offered = std::mem::replace(&mut report.congestion_control, congestion_control);
         changed || offered != congestion_control
     }
 
-    /// Sets a state in which it does not serve, and why. A failed instance has no points; returns
-    /// whether it had some.
+    /// Set a state in which the instance does not serve, and the reason. A failed instance loses
+    /// its points; returns whether points were removed.
     pub(crate) fn set_state(&self, state: ExternalState, reason: Option<String>) -> bool {
-        let mut now = self.now.lock().unwrap_or_else(PoisonError::into_inner);
-        (now.state, now.reason) = (state, reason);
-        let gone = state == ExternalState::Failed && !now.points.is_empty();
-        if gone {
-            now.changed_at = Some(SystemTime::now());
-            now.points = Arc::default();
+        let mut report = self.report.lock().unwrap_or_else(PoisonError::into_inner);
+        (report.state, report.reason) = (state, reason);
+        let loses_points = state == ExternalState::Failed && !report.points.is_empty();
+        if loses_points {
+            report.changed_at = Some(SystemTime::now());
+            report.points = Arc::default();
         }
-        gone
+        loses_points
     }
 }
 
 /// Whether two lists have the same points, in any order.
-fn same_points(before: &[IntroPointDesc], now: &[IntroPointDesc]) -> bool {
+fn same_points(before: &[IntroPointDesc], after: &[IntroPointDesc]) -> bool {
     let is_in = |point: &IntroPointDesc, list: &[IntroPointDesc]| {
         list.iter().any(|other| {
             other.ipt_sid_key() == point.ipt_sid_key()
                 && other.svc_ntor_key() == point.svc_ntor_key()
         })
     };
-    before.len() == now.len() && before.iter().all(|point| is_in(point, now))
+    before.len() == after.len() && before.iter().all(|point| is_in(point, after))
 }

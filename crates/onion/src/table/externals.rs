@@ -11,18 +11,18 @@ use crate::descriptor::{at_same_relay, point_name};
 use crate::limits;
 use crate::status::{Engine, ExternalState};
 
-/// What the instances on one machine serve.
+/// The introduction points of this machine's instances, as reported to other nodes.
 #[derive(Clone, Debug, Default)]
 pub struct OwnPoints {
     /// How many instances have points.
     pub instances: u16,
-    /// How much of their share they get, in percent.
+    /// The percentage of their share that these instances get.
     pub percent: u8,
-    /// Whether all of them do congestion control, with the consensus's `cc_sendme_inc`.
+    /// Whether all these instances do congestion control, with the consensus's `cc_sendme_inc`.
     pub congestion_control: bool,
-    /// Whether too many of their points are still being set up for this machine to be drawn.
+    /// Whether too many points are still being set up for Roulette to draw this machine.
     pub lacks_points: bool,
-    /// Their points.
+    /// The points of these instances.
     pub points: Vec<IntroPointDesc>,
 }
 
@@ -36,57 +36,61 @@ impl InstanceTable {
     /// the first external number on.
     pub fn add_external(&self, config: ExternalConfig) -> Arc<ExternalInstance> {
         let mut externals = self.externals.write().unwrap_or_else(PoisonError::into_inner);
-        let is_free = |number: &usize| externals.iter().all(|one| one.number != *number);
+        let is_free = |number: &usize| externals.iter().all(|external| external.number != *number);
         // There are more numbers than external instances.
         let number = (self.first_external..).find(is_free).unwrap_or(usize::MAX);
         let external = Arc::new(ExternalInstance::new(number, config));
-        let mut all = externals.to_vec();
-        all.push(Arc::clone(&external));
-        all.sort_by_key(|one| one.number);
-        *externals = all.into();
+        let mut list = externals.to_vec();
+        list.push(Arc::clone(&external));
+        list.sort_by_key(|external| external.number);
+        *externals = list.into();
         external
     }
 
-    /// What the instances on this machine serve, for the publisher on another one.
+    /// Returns the points of this machine's instances, for the publisher on another machine.
     pub fn own_points(&self) -> OwnPoints {
         let locals = self.local_instances();
         let has_points = |local: &&Arc<LocalInstance>| !local.points().is_empty();
         let has_share = locals.iter().filter(has_points).any(|local| local.has_share());
-        // Without a published instance, clients find the standbys.
+        // If no published instance has points, clients get the standbys' points.
         let serves = |local: &&Arc<LocalInstance>| match has_share {
             true => local.has_share(),
             false => !local.is_draining() && local.given_up().is_none(),
         };
         let locals = locals.iter().filter(serves).map(|local| local.points());
         let externals = self.external_instances();
-        let daemons = externals.iter().filter(|one| one.config.engine == Engine::Ctor);
-        let daemons: Vec<_> = daemons.filter(|one| !one.leaves() && one.percent() > 0).collect();
-        let mut all: Vec<_> = locals.chain(daemons.iter().map(|one| one.points())).collect();
-        let each = self.points_per_instance;
-        let up: usize = all.iter().map(|points| points.len().min(each)).sum();
-        let lacks_points = 100 * up < all.len() * each * limits::ROULETTE_POINTS_PERCENT_MIN;
-        all.retain(|points| !points.is_empty());
-        // Another node is about to publish them.
+        let daemons = externals.iter().filter(|daemon| daemon.config.engine == Engine::Ctor);
+        let daemons: Vec<_> =
+            daemons.filter(|daemon| !daemon.leaves() && daemon.percent() > 0).collect();
+        let mut lists: Vec<_> =
+            locals.chain(daemons.iter().map(|daemon| daemon.points())).collect();
+        let per_instance = self.points_per_instance;
+        let up: usize = lists.iter().map(|points| points.len().min(per_instance)).sum();
+        let lacks_points =
+            100 * up < lists.len() * per_instance * limits::ROULETTE_POINTS_PERCENT_MIN;
+        lists.retain(|points| !points.is_empty());
+        // Another node is about to publish these points.
         if self.is_found_here() {
-            self.note_published_points(all.iter().flat_map(|points| points.iter()));
+            self.note_published_points(lists.iter().flat_map(|points| points.iter()));
         }
         OwnPoints {
-            instances: u16::try_from(all.len()).unwrap_or(u16::MAX),
+            instances: u16::try_from(lists.len()).unwrap_or(u16::MAX),
             percent: self.local_percent(),
-            congestion_control: daemons.iter().all(|one| {
-                let now = one.now();
-                now.points.is_empty() || now.congestion_control.is_some()
+            congestion_control: daemons.iter().all(|daemon| {
+                let report = daemon.now();
+                report.points.is_empty() || report.congestion_control.is_some()
             }),
             lacks_points,
-            // One of each instance first: the last ones may be left out.
-            points: (0..all.iter().map(|points| points.len()).max().unwrap_or(0))
-                .flat_map(|at| all.iter().filter_map(move |points| points.get(at).cloned()))
+            // Interleave the instances, because the end of the list may be cut off.
+            points: (0..lists.iter().map(|points| points.len()).max().unwrap_or(0))
+                .flat_map(|at| lists.iter().filter_map(move |points| points.get(at).cloned()))
                 .collect(),
         }
     }
 
-    /// Wait until `point` must leave its relay to an external instance's point. Between two nodes
-    /// the point with the greater key leaves; other programs do not know our points, so ours does.
+    /// Wait until an external instance has a point at `point`'s relay, and `point` must move.
+    /// Between two nodes the point with the greater key moves. Other programs do not know our
+    /// points, so against them our point always moves.
     pub(crate) async fn gives_way(&self, point: &IntroPointDesc) {
         let precedes = |external: &Arc<ExternalInstance>| {
             let is_node = external.config.engine == Engine::Node;
@@ -95,7 +99,7 @@ impl InstanceTable {
             })
         };
         loop {
-            // Made first, so that no change is missed.
+            // Created before the check, so that no change is missed.
             let changed = self.externals_changed.notified();
             if self.external_instances().iter().any(precedes) {
                 return;
@@ -107,13 +111,14 @@ impl InstanceTable {
     /// Remove an instance that is not in this process: its points leave the descriptor.
     pub fn remove_external(&self, external: &Arc<ExternalInstance>) {
         let mut externals = self.externals.write().unwrap_or_else(PoisonError::into_inner);
-        *externals = externals.iter().filter(|one| !Arc::ptr_eq(one, external)).cloned().collect();
+        *externals =
+            externals.iter().filter(|listed| !Arc::ptr_eq(listed, external)).cloned().collect();
         drop(externals);
         self.note_external(external);
     }
 
-    /// Set whether an external instance is about to end, so that the others take over its share.
-    /// Its points stay until there are others in their place.
+    /// Set whether an external instance is about to end, so that other instances take over its
+    /// share. Its points stay until other points replace them.
     pub fn set_external_leaves(&self, external: &ExternalInstance, leaves: bool) {
         if external.set_leaves(leaves) {
             self.note_external(external);

@@ -1,7 +1,8 @@
-//! The instances that keep a service's introduction points: all, or as many as `intro_instances`.
+//! The *holders*: the instances that keep a service's introduction points. All instances are
+//! holders, unless `intro_instances` limits their number.
 //!
 //! Any other instance has the role `Closed`, and serves the clients that the holders hand to it. An
-//! instance stays a holder until it is gone; one that drains gets a successor.
+//! instance stays a holder until it is removed; a holder that drains gets a successor.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,8 +17,8 @@ use super::LocalInstance;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HolderLimit {
     instances: usize,
-    /// The place of the first choice. It spreads the services over the cores, and is the same in
-    /// the next process.
+    /// The index of the first instance to choose, a hash of the service's name. This spreads the
+    /// services over the cores, and gives the same choice in the next process.
     first: usize,
 }
 
@@ -28,7 +29,7 @@ impl HolderLimit {
         HolderLimit { instances: instances.into(), first }
     }
 
-    /// Make holders of `locals` until there are enough; they get `role`.
+    /// Make instances of `locals` holders until there are enough; the new holders get `role`.
     pub(super) fn choose(self, locals: &[Arc<LocalInstance>], role: Role) {
         let mut serving = locals.to_vec();
         serving.retain(|local| !local.is_draining());
@@ -60,7 +61,8 @@ mod tests {
     /// The numbers of the instances that shall have points.
     fn published(service: &Service) -> Vec<u16> {
         let locals = service.local_instances();
-        let published = locals.iter().filter(|it| it.role() == Role::Named && !it.is_draining());
+        let published =
+            locals.iter().filter(|local| local.role() == Role::Named && !local.is_draining());
         published.map(|local| local.entry.number).collect()
     }
 

@@ -23,19 +23,20 @@ pub struct LocalInstance {
     pub counters: Arc<InstanceCounters>,
     /// Rendezvous requests that this instance is to serve. Every core pushes; its own core pops.
     pub(crate) rendezvous: Mailbox<RendezvousRequest>,
-    /// Public halves of the points that are up.
+    /// The public keys and relays of the established points.
     pub(super) points: Mutex<Arc<Vec<IntroPointDesc>>>,
     /// Whether the instance runs; if not, it gets no work.
     alive: AtomicBool,
     /// Whether the instance has points that are not closed yet. Written by its core.
     keeps_points: AtomicBool,
-    /// Whether it is among the instances that keep points. Set once, by the owner of the list.
+    /// Whether the instance is chosen to keep points. Set once, by [`crate::Instances`].
     pub(super) is_point_holder: AtomicBool,
     /// Whether introductions are dropped unread. Written by the control core.
     pub(crate) drops_introductions: AtomicBool,
-    /// Why the others take over its share of the points, if they do. For the control core.
+    /// Why other instances take over this instance's share of the points, if they do. Used by the
+    /// control core.
     pub(super) given_up: Mutex<Option<&'static str>>,
-    /// Whether descriptors publish its points. Written by the control core.
+    /// Whether descriptors list the instance's points. Written by the control core.
     pub(super) role: watch::Sender<Role>,
     pub(crate) circuits: OpenCircuits,
 }
@@ -63,25 +64,25 @@ impl LocalInstance {
         usize::from(self.entry.number)
     }
 
-    /// Whether the instance is draining: the others take over its share, its clients go on until
-    /// they end.
+    /// Whether the instance is draining: other instances take over its share, and its clients are
+    /// served until they end.
     pub fn is_draining(&self) -> bool {
         self.entry.stage() >= Stage::Drains
     }
 
-    /// Whether it is among the instances that keep the service's points; see `intro_instances`.
+    /// Whether the instance is chosen to keep the service's points; see `intro_instances`.
     #[doc(hidden)]
     pub fn is_point_holder(&self) -> bool {
         self.is_point_holder.load(Ordering::Relaxed)
     }
 
-    /// Whether it has its share of the points in a descriptor.
+    /// Whether the instance gets its share of the points in a descriptor.
     pub fn has_share(&self) -> bool {
         !self.is_draining() && self.given_up().is_none() && self.role() == Role::Named
     }
 
-    /// Work of this core, as a number to compare: circuits that are open, being built or waiting,
-    /// plus open streams, because streams cause the bytes.
+    /// Returns the load, for comparing instances: circuits that are open, being built or waiting,
+    /// plus open streams, which cause the traffic.
     pub(crate) fn load(&self) -> u64 {
         self.counters.rendezvous_open() + self.counters.streams_open() + self.waiting()
     }
@@ -91,7 +92,8 @@ impl LocalInstance {
         self.rendezvous.len()
     }
 
-    /// Whether a stream is open or not delivered, or an accepted client has not begun one yet.
+    /// Whether a stream is open or has undelivered bytes, or an accepted client has not opened a
+    /// stream yet.
     pub(crate) fn is_busy(&self) -> bool {
         self.waiting() + self.counters.rendezvous_young() + self.counters.streams_open() > 0
             || self.circuits.is_delivering(std::time::Duration::ZERO)
@@ -115,7 +117,7 @@ impl LocalInstance {
         self.is_alive() && self.keeps_points.load(Ordering::Relaxed)
     }
 
-    /// Called by the instance's core alone.
+    /// Only the instance's core calls this.
     pub(crate) fn set_keeps_points(&self, keeps: bool) {
         self.keeps_points.store(keeps, Ordering::Relaxed);
     }
@@ -130,14 +132,14 @@ impl LocalInstance {
         *self.role.borrow()
     }
 
-    /// Wait until the role asks for closed points (`close`), or for open ones.
+    /// Wait until the role is `Closed` (if `close`), or any other role (if not).
     pub(crate) async fn is_to_close(&self, close: bool) {
         let wanted = |role: &Role| (*role == Role::Closed) == close;
         // `self` holds the sender, so the wait cannot fail.
         let _ = self.role.subscribe().wait_for(wanted).await;
     }
 
-    /// Whether it has no client: no circuit, none that waits, and no stream.
+    /// Whether the instance has no client: no circuit, no waiting request, and no stream.
     pub fn is_empty(&self) -> bool {
         self.circuits_now() == 0 && self.counters.streams_open() == 0
     }
@@ -152,7 +154,7 @@ impl LocalInstance {
         self.alive.load(Ordering::Relaxed)
     }
 
-    /// Why the others take over its share of the points, if they do.
+    /// Why other instances take over this instance's share of the points, if they do.
     pub fn given_up(&self) -> Option<&'static str> {
         *self.given_up.lock().unwrap_or_else(PoisonError::into_inner)
     }

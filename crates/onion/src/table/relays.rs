@@ -1,4 +1,4 @@
-//! Relays that have seen circuits of a service: those of its introduction points.
+//! Counts the relays at which a service has had introduction points during the current day.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -15,25 +15,27 @@ pub(super) struct DailyRelays(Mutex<Day>);
 struct Day {
     /// Days since 1970 (UTC).
     number: u64,
+    /// The relays that have had points on this day.
     seen: BTreeSet<RelayIds>,
     /// The relays that had points at the last update.
-    now: BTreeSet<RelayIds>,
+    current: BTreeSet<RelayIds>,
 }
 
 impl DailyRelays {
-    /// Record the relays that have points `now`; returns the number of relays of this day.
+    /// Record that the `present` relays have points at `now`; returns the number of relays used on
+    /// that day.
     pub(super) fn note(&self, present: BTreeSet<RelayIds>, now: SystemTime) -> usize {
         let since = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let number = since.as_secs() / (24 * 3600);
         let mut day = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if std::mem::replace(&mut day.number, number) != number {
-            // They had points until now.
-            day.seen = std::mem::take(&mut day.now);
+            // A new day starts with the relays that had points at midnight.
+            day.seen = std::mem::take(&mut day.current);
         }
         if day.seen.len() < limits::INTRODUCTION_RELAYS_MAX {
             day.seen.extend(present.iter().cloned());
         }
-        day.now = present;
+        day.current = present;
         day.seen.len()
     }
 }
@@ -51,11 +53,11 @@ mod tests {
     #[test]
     fn a_relay_counts_once_a_day_and_on_the_next_day_if_a_point_is_still_there() {
         let netdir = construct_netdir().unwrap_if_sufficient();
-        let netdir = netdir.unwrap_or_else(|_| panic!("it has all it needs"));
+        let netdir = netdir.unwrap_or_else(|_| panic!("the test network is complete"));
         let relays: Vec<_> = netdir.relays().take(4).collect();
         let points = |at: &[usize]| {
             let relay = |at: &usize| OwnedCircTarget::from_circ_target(&relays[*at]);
-            let point = |at| describe(&relay(at), &PointKeys::generate()).expect("it is a relay");
+            let point = |at| describe(&relay(at), &PointKeys::generate()).expect("a valid relay");
             at.iter().map(point).collect()
         };
         let service = service(2);

@@ -18,14 +18,15 @@ use crate::status::Engine;
 pub(super) struct UnpublishedKeys(Mutex<Vec<Weak<PointKeys>>>);
 
 impl InstanceTable {
-    /// Whether an instance's points are published. A standby's are, if no other has points.
+    /// Whether an instance's points are published. A standby's points are published if no instance
+    /// with a share has points.
     pub(super) fn is_published(&self, local: &LocalInstance) -> bool {
         local.role() == Role::Named && self.is_named_here() || !self.has_published_points()
     }
 
     /// Whether an instance with a share has points.
     fn has_published_points(&self) -> bool {
-        self.instance_points().iter().any(|one| one.share > 0 && !one.points.is_empty())
+        self.instance_points().iter().any(|entry| entry.share > 0 && !entry.points.is_empty())
     }
 
     /// An external instance has changed: wake the publisher, if its points are published.
@@ -53,18 +54,19 @@ impl InstanceTable {
     }
 
     /// Select the instances on this machine for the descriptors, or have them stand by.
-    pub fn set_named_here(&self, named: bool) {
-        if self.is_selected_here.swap(named, Ordering::Relaxed) != named {
+    pub fn set_named_here(&self, is_selected: bool) {
+        if self.is_selected_here.swap(is_selected, Ordering::Relaxed) != is_selected {
             self.points_changed.notify_one();
         }
     }
 
-    /// Whether an external instance is selected. A C tor daemon is only if this machine is.
+    /// Whether an external instance is selected. A C tor daemon also needs this machine to be
+    /// selected.
     pub fn names_external(&self, external: &ExternalInstance) -> bool {
         external.is_named() && (self.is_named_here() || external.config.engine != Engine::Ctor)
     }
 
-    /// Whether the machine of the instance with this number is selected; `false` if it is gone.
+    /// Whether the machine that runs `instance` is selected; `false` if the instance was removed.
     pub fn names_machine_of(&self, instance: usize) -> bool {
         match self.external_instances().iter().find(|external| external.number == instance) {
             Some(external) => self.names_external(external),
@@ -83,26 +85,26 @@ impl InstanceTable {
         !self.is_named_here() && now < *self.grace_ends.borrow()
     }
 
-    /// Whether the grace of the last retired points has ended between these times.
+    /// Whether the grace period of the most recently retired points ends between `from` and `to`.
     pub(crate) fn has_grace_ended_in(&self, from: Instant, to: Instant) -> bool {
         (from..=to).contains(&*self.grace_ends.borrow())
     }
 
-    /// Changes at each later call of [`Self::retire_points`].
+    /// Returns a receiver that is notified at each later call of [`Self::retire_points`].
     #[cfg(test)]
     pub(crate) fn retirements(&self) -> tokio::sync::watch::Receiver<Instant> {
         self.grace_ends.subscribe()
     }
 
     /// Select an external instance for the descriptors, or have it stand by.
-    pub fn set_external_named(&self, external: &ExternalInstance, named: bool) {
-        if external.set_named(named) {
+    pub fn set_external_named(&self, external: &ExternalInstance, is_selected: bool) {
+        if external.set_named(is_selected) {
             self.points_changed.notify_one();
         }
     }
 
-    /// Give instances new roles, all at once: the next descriptor has all changes or none. For the
-    /// control core alone.
+    /// Give instances new roles atomically: the next descriptor has all changes or none. Only the
+    /// control core calls this.
     pub fn set_roles(&self, roles: &[(Arc<LocalInstance>, Role)]) {
         for (local, role) in roles {
             self.form_points().follow_role(local.entry.number, *role);
@@ -114,9 +116,9 @@ impl InstanceTable {
         if roles.iter().any(|(_, role)| *role == Role::Replaced) {
             *self.swapped_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
         }
-        let is_news =
+        let is_change =
             |(_, role): &(Arc<LocalInstance>, Role)| matches!(role, Role::Named | Role::Replaced);
-        if roles.iter().any(is_news) && self.is_found_here() {
+        if roles.iter().any(is_change) && self.is_found_here() {
             self.points_changed.notify_one();
         }
     }
@@ -130,7 +132,8 @@ impl InstanceTable {
     pub(crate) fn note_unpublished_point(&self, keys: &Arc<PointKeys>) {
         if !keys.is_published() {
             let mut unpublished = self.unpublished.0.lock().unwrap_or_else(PoisonError::into_inner);
-            unpublished.retain(|one| one.strong_count() > 0 && !one.ptr_eq(&Arc::downgrade(keys)));
+            unpublished
+                .retain(|weak| weak.strong_count() > 0 && !weak.ptr_eq(&Arc::downgrade(keys)));
             unpublished.push(Arc::downgrade(keys));
         }
     }
@@ -140,8 +143,8 @@ impl InstanceTable {
         points: impl Iterator<Item = &'a IntroPointDesc> + Clone,
     ) {
         let mut unpublished = self.unpublished.0.lock().unwrap_or_else(PoisonError::into_inner);
-        unpublished.retain(|one| {
-            let Some(keys) = one.upgrade() else { return false };
+        unpublished.retain(|weak| {
+            let Some(keys) = weak.upgrade() else { return false };
             let name = keys.session_id();
             if points.clone().any(|point| *point.ipt_sid_key() == name) {
                 keys.set_published();
@@ -169,28 +172,29 @@ mod tests {
     fn the_publisher_hears_of_what_clients_find_and_of_nothing_else() {
         let service = service(3);
         let locals = service.local_instances();
-        let is_told = || service.points_changed().now_or_never().is_some();
-        let shares = || service.instance_points().iter().map(|one| one.share).collect::<Vec<_>>();
+        let is_woken = || service.points_changed().now_or_never().is_some();
+        let shares =
+            || service.instance_points().iter().map(|entry| entry.share).collect::<Vec<_>>();
         service.set_roles(&[(Arc::clone(&locals[2]), Role::Standby)]);
         service.set_points(&locals[2], vec![point(2)]);
-        assert!(is_told(), "there is no other point");
+        assert!(is_woken(), "there is no other point");
         service.set_points(&locals[0], vec![point(0)]);
         service.set_points(&locals[1], vec![point(1)]);
-        assert!(is_told());
+        assert!(is_woken());
         assert_eq!(shares(), [100, 100, 0]);
         service.set_points(&locals[2], vec![point(3)]);
-        assert!(service.set_given_up(&locals[2], Some("why")) && !is_told());
-        assert!(service.set_given_up(&locals[2], None) && !is_told());
+        assert!(service.set_given_up(&locals[2], Some("why")) && !is_woken());
+        assert!(service.set_given_up(&locals[2], None) && !is_woken());
 
         let swap =
             [(Arc::clone(&locals[2]), Role::Named), (Arc::clone(&locals[0]), Role::Replaced)];
         service.set_roles(&swap);
-        assert!(is_told());
+        assert!(is_woken());
         assert_eq!(shares(), [0, 100, 100]);
         assert_eq!(locals[0].points().len(), 1, "clients with an older descriptor come to it");
         service.set_roles(&[(Arc::clone(&locals[0]), Role::Closed)]);
         service.set_points(&locals[0], vec![point(0)]);
-        assert!(locals[0].points().is_empty() && !is_told());
+        assert!(locals[0].points().is_empty() && !is_woken());
         assert!(service.has_points_everywhere());
     }
 
@@ -207,15 +211,15 @@ mod tests {
     #[test]
     fn a_point_is_unpublished_until_a_descriptor_is_about_to_list_it() {
         let netdir = construct_netdir().unwrap_if_sufficient();
-        let netdir = netdir.unwrap_or_else(|_| panic!("it has all it needs"));
-        let relay = netdir.relays().next().expect("it has relays");
+        let netdir = netdir.unwrap_or_else(|_| panic!("the test network is complete"));
+        let relay = netdir.relays().next().expect("the test network has relays");
         let relay = OwnedCircTarget::from_circ_target(&relay);
         let (service, keys) = (service(1), [PointKeys::generate(), PointKeys::generate()]);
         keys.iter().for_each(|keys| service.note_unpublished_point(keys));
         let listed = describe(&relay, &keys[1]).expect("a relay has an address");
         service.note_published_points([&listed].into_iter());
         assert_eq!([keys[0].is_published(), keys[1].is_published()], [false, true]);
-        // One that comes back with its keys stays published.
+        // A point that is established again with the same keys stays published.
         service.note_unpublished_point(&keys[1]);
         assert!(keys[1].is_published());
     }

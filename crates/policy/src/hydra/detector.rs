@@ -1,17 +1,18 @@
 //! Detects a flood: an instance gets far more introductions than usual, *and* they do harm. Many
-//! clients alone are no flood, and a fault without many introductions is for `components::health`.
+//! clients alone are not a flood, and `components::health` handles faults without many
+//! introductions.
 
 use std::time::{Duration, Instant};
 
 use crate::hydra::Hydra;
 use crate::limits;
 
-/// What an instance has counted for one service so far.
+/// An instance's cumulative counters for one service.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Introductions that came. Without those that failed for a fault of ours.
+    /// Introductions received, except those that failed through a local fault.
     pub introductions: u64,
-    /// Of these, those that did not decrypt, and replays.
+    /// Introductions that did not decrypt or were replays; a subset of `introductions`.
     pub useless: u64,
     /// Rendezvous that were built.
     pub rendezvous: u64,
@@ -19,11 +20,12 @@ pub struct Counts {
     pub failed: u64,
     /// Introductions that were dropped because a queue was full, or had held them for 30 s.
     pub dropped: u64,
-    /// Those that wait now.
+    /// Introductions that are queued now.
     pub waiting: u64,
     /// CPU time of the instance's core.
     pub busy: Duration,
-    /// The effort of proof of work that this process asks for. Its queue keeps the others short.
+    /// The proof-of-work effort that this process asks for. The proof-of-work queue keeps the other
+    /// queues short.
     pub pow_effort: u32,
 }
 
@@ -39,15 +41,16 @@ pub struct Detector {
     last: Option<FloodSample>,
     /// The usual rate, in introductions per second.
     baseline: f64,
-    /// The sample since which the rate has been high, short pauses aside; and when it was last
-    /// high.
+    /// The sample at which the rate became high, ignoring short pauses, and the last time at which
+    /// the rate was high.
     high: Option<(FloodSample, Instant)>,
-    /// How long the rate has been high, less a part of the pauses, so that an intermittent flood
-    /// counts. At most [`Hydra::hold`].
-    lasted: Duration,
+    /// How long the rate has been high, minus a fraction of the pauses, so that an intermittent
+    /// flood counts. At most [`Hydra::hold`].
+    high_for: Duration,
     /// The first sample of the window in which harm is measured.
     harm: Option<FloodSample>,
-    quiet: Option<Instant>,
+    /// Since when no harm was measured.
+    harmless_since: Option<Instant>,
     flooded: bool,
 }
 
@@ -58,9 +61,9 @@ impl Detector {
             last: None,
             baseline,
             high: None,
-            lasted: Duration::ZERO,
+            high_for: Duration::ZERO,
             harm: None,
-            quiet: None,
+            harmless_since: None,
             flooded: false,
         }
     }
@@ -75,7 +78,7 @@ impl Detector {
         self.flooded
     }
 
-    /// The instance replaces one with this baseline.
+    /// Raise the baseline to that of the instance which this instance replaces.
     pub fn expect(&mut self, baseline: f64) {
         self.baseline = self.baseline.max(baseline);
     }
@@ -98,21 +101,21 @@ impl Detector {
         let usual = self.baseline.max(f64::from(rules.rate_floor));
         if rate > usual * f64::from(rules.rate_factor) {
             self.high.get_or_insert((last, now)).1 = now;
-            self.lasted = (self.lasted + since_last).min(rules.hold);
+            self.high_for = (self.high_for + since_last).min(rules.hold);
         } else {
             let is_short = |at| now.saturating_duration_since(at) < rules.hold / 2;
             self.high = self.high.filter(|(_, at)| is_short(*at));
-            // The configuration may have changed.
-            let lasted = self.lasted.min(rules.hold);
-            self.lasted = lasted.saturating_sub(since_last / limits::HYDRA_PAUSES_PART);
+            // `hold` may have become shorter in a reload.
+            let high_for = self.high_for.min(rules.hold);
+            self.high_for = high_for.saturating_sub(since_last / limits::HYDRA_PAUSES_PART);
         }
         let harmed = self.is_harmed(sample, last, rules) || self.begins_with_harm(sample, rules);
-        self.flooded |= harmed && self.lasted >= rules.hold;
-        // What comes without harm is no flood, however much it is.
+        self.flooded |= harmed && self.high_for >= rules.hold;
+        // Traffic that does no harm is not a flood, whatever its rate.
         if harmed {
-            self.quiet = None;
+            self.harmless_since = None;
         } else {
-            let since = *self.quiet.get_or_insert(now);
+            let since = *self.harmless_since.get_or_insert(now);
             let healed = Duration::from_secs(limits::HYDRA_HEALED_SECONDS);
             self.flooded &= now.saturating_duration_since(since) < healed;
         }
@@ -123,12 +126,12 @@ impl Detector {
     }
 
     /// Whether a rise of the rate that has just begun consists of useless or dropped introductions.
-    /// A longer window would dilute them with earlier traffic.
+    /// A longer window would dilute these with earlier traffic.
     fn begins_with_harm(&self, now: FloodSample, rules: &Hydra) -> bool {
         self.high.as_ref().is_some_and(|(since, _)| {
             let window = now.at.saturating_duration_since(since.at);
-            // Other harm needs a longer window: an empty queue grows with any client, and
-            // rendezvous fail when a guard has died and all clients return at once.
+            // Ignore `failed` and `waiting`, which need a longer window: any client makes an empty
+            // queue grow, and rendezvous fail when a guard has died and all clients return at once.
             let from = Counts { failed: u64::MAX, waiting: u64::MAX, ..since.counts };
             (rules.hold..2 * rules.hold).contains(&window)
                 && has_harmed(&from, &now.counts, window, rules)
@@ -149,27 +152,29 @@ impl Detector {
 
 /// Whether the introductions between two samples have done harm.
 fn has_harmed(from: &Counts, to: &Counts, window: Duration, rules: &Hydra) -> bool {
-    let more = |of: fn(&Counts) -> u64| of(to).saturating_sub(of(from));
-    let is_much = |part: u64, all: u64| {
-        part > 0 && part.saturating_mul(100) >= all.saturating_mul(u64::from(rules.harm_percent))
+    let delta = |counter: fn(&Counts) -> u64| counter(to).saturating_sub(counter(from));
+    let is_harmful = |part: u64, total: u64| {
+        part > 0 && part.saturating_mul(100) >= total.saturating_mul(u64::from(rules.harm_percent))
     };
-    let introductions = more(|one| one.introductions);
+    let introductions = delta(|counts| counts.introductions);
     // Without a floor, a single useless introduction could be 100 %.
-    let few = u64::from(rules.rate_floor) * rules.hold.as_secs();
-    let useless = introductions >= few && is_much(more(|one| one.useless), introductions);
-    let failed = more(|one| one.failed);
-    let tried = failed + more(|one| one.rendezvous);
-    // A clock that is set may count any time.
+    let floor = u64::from(rules.rate_floor) * rules.hold.as_secs();
+    let useless =
+        introductions >= floor && is_harmful(delta(|counts| counts.useless), introductions);
+    let failed = delta(|counts| counts.failed);
+    let tried = failed + delta(|counts| counts.rendezvous);
+    // Saturating: after the clock was set, the counted time may have any value.
     let busy = to.busy.saturating_sub(from.busy).saturating_mul(100);
     let busy = busy >= window.saturating_mul(rules.busy_percent.into());
-    // What comes in a quarter of a second may wait at any time.
+    // The queue counts as growing only if it gained more than a quarter of a second's
+    // introductions.
     let growth = u128::from(to.waiting.saturating_sub(from.waiting));
     let grows = growth * window.as_millis() > u128::from(introductions) * 250;
     // Every core builds rendezvous for this instance's clients, so all cores share failures.
-    let fails = tried >= u64::from(rules.rendezvous_floor) && is_much(failed, tried);
-    let is_dropping = more(|one| one.dropped) > 0;
-    let is_dear = introductions >= few && to.pow_effort > 0;
-    useless || introductions >= few && fails || is_dropping || is_dear || busy && grows
+    let fails = tried >= u64::from(rules.rendezvous_floor) && is_harmful(failed, tried);
+    let is_dropping = delta(|counts| counts.dropped) > 0;
+    let asks_for_pow = introductions >= floor && to.pow_effort > 0;
+    useless || introductions >= floor && fails || is_dropping || asks_for_pow || busy && grows
 }
 
 #[cfg(test)]

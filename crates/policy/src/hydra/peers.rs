@@ -1,4 +1,4 @@
-//! What a process knows of the other nodes of its cluster that serve the same address.
+//! A process's view of the other nodes of its cluster that serve the same address.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -9,31 +9,31 @@ use crate::limits::{
 
 /// One service's view of its peers. Empty where there is no other node.
 #[derive(Debug, Default)]
-pub struct PeerState(Mutex<Known>);
+pub struct PeerState(Mutex<PeerFacts>);
 
 /// Whether a cluster publishes this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum NodeTurn {
-    /// Clients may find its points without a cluster's decision: it is no member, or hears no
-    /// published node.
+    /// Clients may find the node's points without a cluster's decision: the node is not a member,
+    /// or has no contact with a published node.
     #[default]
     Found,
-    /// The cluster has selected it.
+    /// The cluster has selected the node for the descriptors.
     Named,
-    /// It stands by, or waits for its turn of Roulette.
+    /// The node is on standby, or waits for its Roulette epoch.
     Waits {
-        /// Whether `[cluster.hydra]` answers floods by itself.
+        /// Whether `[cluster.hydra]` responds to floods automatically.
         is_auto: bool,
     },
-    /// A swap has replaced it.
+    /// A swap has replaced the node.
     Replaced {
-        /// As for a node that waits.
+        /// Whether `[cluster.hydra]` responds to floods automatically.
         is_auto: bool,
     },
 }
 
 impl NodeTurn {
-    /// Whether clients may find its points.
+    /// Whether clients may find this node's points.
     pub fn is_found(self) -> bool {
         matches!(self, NodeTurn::Found | NodeTurn::Named)
     }
@@ -50,14 +50,17 @@ impl NodeTurn {
 }
 
 #[derive(Debug, Default)]
-struct Known {
-    /// Introductions a second that are usual for an instance there, and since when.
+struct PeerFacts {
+    /// The peers' highest baseline, in introductions per second and instance, and when it was
+    /// recorded.
     usual: Option<(u32, Instant)>,
-    /// The log index of the last announced round, and when it was new, if this process saw that.
+    /// The Raft log index of the last announced round, and the time of the announcement if this
+    /// process observed it.
     round: Option<(u64, Option<Instant>)>,
-    /// Whether HSDirs have descriptors without this node, and it was not selected since.
+    /// Whether HSDirs have descriptors without this node, and the node was not selected since.
     has_left: bool,
-    /// The log index of the selection in this node's own descriptors at the HSDirs.
+    /// The Raft log index of the selection that this node's own descriptors at the HSDirs were
+    /// built from.
     accepted: Option<u64>,
     /// Whether all other nodes report the points that HSDirs have accepted from them.
     has_receipts: bool,
@@ -68,50 +71,50 @@ struct Known {
 }
 
 impl PeerState {
-    fn lock(&self) -> MutexGuard<'_, Known> {
+    fn lock(&self) -> MutexGuard<'_, PeerFacts> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Record a peer's baseline per instance. A node that replaces a peer gets the peer's traffic
-    /// at once, which is no flood: so the highest baseline is kept for a while after that peer has
-    /// died.
+    /// at once, which is not a flood. So the highest baseline is kept for a while after that peer
+    /// has died.
     pub fn note_usual(&self, usual: u32, now: Instant) {
-        let mut known = self.lock();
+        let mut facts = self.lock();
         let longest = Duration::from_secs(HYDRA_PEER_BASELINE_SECONDS);
-        let holds = |(most, at): &(u32, Instant)| {
-            usual < *most && now.saturating_duration_since(*at) < longest
+        let holds = |(highest, at): &(u32, Instant)| {
+            usual < *highest && now.saturating_duration_since(*at) < longest
         };
-        if !known.usual.as_ref().is_some_and(holds) {
-            known.usual = Some((usual.min(HYDRA_RATE_FLOOR_MAX), now));
+        if !facts.usual.as_ref().is_some_and(holds) {
+            facts.usual = Some((usual.min(HYDRA_RATE_FLOOR_MAX), now));
         }
     }
 
     /// Record the log index of the service's last round of descriptors.
     pub fn note_round(&self, index: u64, now: Instant) {
-        let mut known = self.lock();
-        match known.round {
+        let mut facts = self.lock();
+        match facts.round {
             Some((last, _)) if last == index => {}
-            // The first poll, or a new log, shows old rounds.
-            Some((last, _)) if last < index => known.round = Some((index, Some(now))),
-            _ => known.round = Some((index, None)),
+            // At the first poll, or with a new log, the round is old and its time is unknown.
+            Some((last, _)) if last < index => facts.round = Some((index, Some(now))),
+            _ => facts.round = Some((index, None)),
         }
     }
 
-    /// The peers' highest recent baseline; `None` if no peer was heard.
+    /// Returns the peers' highest recent baseline; `None` if no peer has reported a baseline.
     pub fn usual(&self) -> Option<u32> {
         self.lock().usual.map(|(usual, _)| usual)
     }
 
     /// Record the cluster's decision for this node.
     pub fn note_turn(&self, turn: NodeTurn, now: Instant) {
-        let mut known = self.lock();
-        if !std::mem::replace(&mut known.turn, turn).is_replaced() && turn.is_replaced() {
-            known.replaced_at = Some(now);
+        let mut facts = self.lock();
+        if !std::mem::replace(&mut facts.turn, turn).is_replaced() && turn.is_replaced() {
+            facts.replaced_at = Some(now);
         }
     }
 
-    /// Whether a swap has replaced this node so lately that its points may close at any moment. If
-    /// they are open for longer, HSDirs take no descriptors, and the points are of use as they are.
+    /// Whether a swap has replaced this node so recently that its points may close at any moment.
+    /// Points stay open for longer only if HSDirs accept no descriptors, and are then still useful.
     pub fn is_just_replaced(&self, now: Instant) -> bool {
         let since = self.lock().replaced_at.map(|at| now.saturating_duration_since(at));
         since.is_some_and(|since| since.as_secs() < HYDRA_FRESH_POINTS_SECONDS_MAX)
@@ -124,11 +127,12 @@ impl PeerState {
 
     /// Record which selection HSDirs have accepted, and whether it omits this node.
     pub fn note_hsdirs(&self, accepted: Option<u64>, has_left: bool) {
-        let mut known = self.lock();
-        (known.accepted, known.has_left) = (accepted, has_left);
+        let mut facts = self.lock();
+        (facts.accepted, facts.has_left) = (accepted, has_left);
     }
 
-    /// The log index of the selection in this node's own descriptors at the HSDirs.
+    /// Returns the Raft log index of the selection that this node's own descriptors at the HSDirs
+    /// were built from.
     pub fn accepted(&self) -> Option<u64> {
         self.lock().accepted
     }
@@ -138,7 +142,7 @@ impl PeerState {
         self.lock().has_left
     }
 
-    /// Record whether all other nodes report their accepted points, as no earlier release does.
+    /// Record whether all other nodes report their accepted points; earlier releases do not.
     pub fn note_receipts(&self, has_receipts: bool) {
         self.lock().has_receipts = has_receipts;
     }
@@ -148,7 +152,7 @@ impl PeerState {
         self.lock().has_receipts
     }
 
-    /// When a round of descriptors was announced last.
+    /// When the last round of descriptors was announced.
     pub fn announced_at(&self) -> Option<Instant> {
         self.lock().round.and_then(|(_, at)| at)
     }
@@ -195,7 +199,7 @@ mod tests {
     fn a_round_counts_from_the_moment_at_which_it_was_new() {
         let (peer_state, begun) = (PeerState::default(), Instant::now());
         let at = |seconds| begun + Duration::from_secs(seconds);
-        // It was there when this process came.
+        // Round 7 was announced before this process started.
         for (second, index, announced) in [
             (1, 7, None),
             (2, 7, None),

@@ -1,6 +1,6 @@
 //! Decides which instances are published, and when a standby replaces one.
 //!
-//! One change at a time: while an instance leaves the descriptors, no other one is asked to.
+//! One change at a time: while an instance leaves the descriptors, no other instance is replaced.
 
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
@@ -15,43 +15,43 @@ use crate::limits;
 /// One in-process instance of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SeenLocalInstance {
-    /// Its number.
+    /// The instance's number.
     pub number: usize,
-    /// Whether it is published, a standby, or leaving.
+    /// Whether the instance is published, a standby, or leaving.
     pub role: Role,
     /// Introduction points that are up.
     pub points: usize,
-    /// Whether it has points that are not closed yet.
+    /// Whether the instance has points that are not closed yet.
     pub keeps_points: bool,
-    /// Whether it is flooded.
+    /// Whether the instance is flooded.
     pub flooded: bool,
-    /// How many HSDirs have descriptors without it.
+    /// How many HSDirs have descriptors without the instance.
     pub left: Left,
     /// Whether another machine publishes the descriptors.
     pub is_published_by_another: bool,
-    /// When another machine has announced descriptors last.
+    /// When another machine last announced descriptors.
     pub announced_at: Option<Instant>,
 }
 
 /// How many of the HSDirs that clients ask have a descriptor without an instance, in each period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Left {
-    /// None, for some period.
+    /// No HSDir, in at least one period.
     Not,
-    /// Another machine publishes, and may be of a release that does not tell.
+    /// Another machine publishes, and its release may not report uploads.
     Unknown,
     /// One or more.
     Some,
-    /// Half of them, or more.
+    /// At least half of the HSDirs.
     Half,
-    /// All of them.
+    /// All HSDirs.
     All,
 }
 
 impl Left {
-    /// What is enough to close the points of an instance that was replaced `waited` seconds ago.
-    /// An HSDir with the old descriptor sends clients to closed points, so an instance that
-    /// `has_time` first waits for all HSDirs.
+    /// Returns how many HSDirs must have new descriptors before an instance that was replaced
+    /// `waited` seconds ago closes its points. An HSDir with the old descriptor sends clients to
+    /// closed points, so an instance that `has_time` first waits for all HSDirs.
     fn enough(waited: u64, has_time: bool) -> Left {
         let for_all = if has_time { limits::HYDRA_ALL_UPLOADS_SECONDS_MAX } else { 0 };
         let for_half = for_all + limits::HYDRA_UPLOADS_SECONDS_MAX;
@@ -71,18 +71,18 @@ pub enum Refused {
     Unknown,
     /// The instance is not published.
     NotNamed,
-    /// Another one is being replaced.
+    /// Another instance is being replaced.
     Swapping,
     /// No standby is ready.
     NoStandby,
-    /// Every other one is flooded as well.
+    /// All other instances are flooded as well.
     All,
     /// The limit of swaps is reached.
     Exhausted,
 }
 
 impl Refused {
-    /// In words for the operator.
+    /// Returns the message for the operator.
     pub fn text(self) -> &'static str {
         match self {
             Refused::Unknown => "there is no such instance in this process",
@@ -97,23 +97,23 @@ impl Refused {
 
 /// An instance that was replaced.
 #[derive(Clone, Copy, Debug)]
-struct Gone {
+struct Withdrawn {
     number: usize,
-    /// Its replacement; `None` if it left as a surplus.
+    /// The instance that replaces it; `None` if it was withdrawn without a replacement.
     successor: Option<usize>,
-    /// Whether its whole node has left the descriptors.
+    /// Whether the instance's whole node has left the descriptors.
     with_node: bool,
     since: Instant,
 }
 
-/// Roles that change now.
+/// Instance numbers, each with the instance's new role.
 pub type RoleChanges = Vec<(usize, Role)>;
 
 /// The swaps of one service.
 #[derive(Debug)]
 pub struct Swaps {
-    /// Instances that were replaced and are no standby yet.
-    gone: Vec<Gone>,
+    /// Instances that were replaced and have not become standbys yet.
+    withdrawn: Vec<Withdrawn>,
     allowance: Allowance,
     /// The time of the first poll.
     begun: Option<Instant>,
@@ -126,7 +126,7 @@ impl Default for Swaps {
     fn default() -> Swaps {
         let apart = Duration::from_secs(limits::HYDRA_SWAP_SECONDS);
         let allowance = Allowance::new(limits::HYDRA_SWAPS_BURST, apart);
-        Swaps { gone: Vec::new(), allowance, begun: None, total: 0, was_published: false }
+        Swaps { withdrawn: Vec::new(), allowance, begun: None, total: 0, was_published: false }
     }
 }
 
@@ -136,7 +136,7 @@ impl Swaps {
         self.total
     }
 
-    /// The roles that change now, and the service's state.
+    /// Returns the role changes to apply now, and the service's state.
     pub fn look(
         &mut self,
         (seen, turn): (&[SeenLocalInstance], NodeTurn),
@@ -158,14 +158,14 @@ impl Swaps {
         if !is_found && changes.is_empty() {
             return (self.close_unpublished(seen, turn, rules, now), HydraState::Calm);
         }
-        let mut flooded = seen.iter().filter(|one| one.role == Role::Named && one.flooded);
+        let mut flooded = seen.iter().filter(|local| local.role == Role::Named && local.flooded);
         let Some(flooded) = flooded.next().filter(|_| changes.is_empty()) else {
             return (changes, HydraState::Calm);
         };
         if rules.mode != HydraMode::Auto {
             return (changes, HydraState::Attack);
         }
-        if is_everywhere(seen) {
+        if are_all_flooded(seen) {
             return (changes, HydraState::All);
         }
         match self.swap(flooded.number, seen, rules, now) {
@@ -175,7 +175,7 @@ impl Swaps {
         }
     }
 
-    /// Have a standby take the place of an instance.
+    /// Replace instance `number` with a standby.
     pub fn swap(
         &mut self,
         number: usize,
@@ -187,11 +187,16 @@ impl Swaps {
         let since = self.since(now);
         self.allowance.note(since);
         self.total += 1;
-        self.gone.push(Gone { number, successor: Some(successor), with_node: false, since: now });
+        self.withdrawn.push(Withdrawn {
+            number,
+            successor: Some(successor),
+            with_node: false,
+            since: now,
+        });
         Ok(vec![(successor, Role::Named), (number, Role::Replaced)])
     }
 
-    /// The standby that could take the place of an instance.
+    /// Returns the number of a standby that could replace instance `number`.
     pub fn check(
         &mut self,
         number: usize,
@@ -199,16 +204,18 @@ impl Swaps {
         rules: &Hydra,
         now: Instant,
     ) -> Result<usize, Refused> {
-        let one = seen.iter().find(|one| one.number == number).ok_or(Refused::Unknown)?;
+        let local = seen.iter().find(|local| local.number == number).ok_or(Refused::Unknown)?;
         if is_swapping(seen) {
             return Err(Refused::Swapping);
         }
-        if one.role != Role::Named {
+        if local.role != Role::Named {
             return Err(Refused::NotNamed);
         }
-        // Never fewer points than before.
-        let is_ready = |other: &&SeenLocalInstance| {
-            other.role == Role::Standby && !other.flooded && other.points >= one.points.max(1)
+        // The standby must have at least as many points as the instance.
+        let is_ready = |standby: &&SeenLocalInstance| {
+            standby.role == Role::Standby
+                && !standby.flooded
+                && standby.points >= local.points.max(1)
         };
         let successor = seen.iter().find(is_ready).ok_or(Refused::NoStandby)?;
         let since = self.since(now);
@@ -222,8 +229,8 @@ impl Swaps {
         now.saturating_duration_since(*self.begun.get_or_insert(now))
     }
 
-    /// On an unpublished node: close all published points after a swap of nodes, and flooded ones
-    /// in automatic mode.
+    /// On an unpublished node: close the points of all published instances after a swap of nodes,
+    /// and those of flooded instances in automatic mode.
     fn close_unpublished(
         &mut self,
         seen: &[SeenLocalInstance],
@@ -231,48 +238,52 @@ impl Swaps {
         rules: &Hydra,
         now: Instant,
     ) -> RoleChanges {
-        let all = turn.is_replaced() && std::mem::take(&mut self.was_published);
+        let closes_all = turn.is_replaced() && std::mem::take(&mut self.was_published);
         let is_auto = rules.mode == HydraMode::Auto || turn.closes_flooded();
-        let closes =
-            |one: &&SeenLocalInstance| one.role == Role::Named && (all || is_auto && one.flooded);
-        self.replace(seen.iter().filter(closes).map(|one| one.number).collect(), true, now)
+        let closes = |local: &&SeenLocalInstance| {
+            local.role == Role::Named && (closes_all || is_auto && local.flooded)
+        };
+        self.replace(seen.iter().filter(closes).map(|local| local.number).collect(), true, now)
     }
 
     /// Advance the replaced instances to their next roles.
     fn advance(&mut self, seen: &[SeenLocalInstance], turn: NodeTurn, now: Instant) -> RoleChanges {
-        let find = |number: usize| seen.iter().find(|one| one.number == number);
-        let is_away = |one: &SeenLocalInstance| matches!(one.role, Role::Replaced | Role::Closed);
-        self.gone.retain(|gone| find(gone.number).is_some_and(is_away));
-        // A flooded instance, or this whole node, can only be replaced when this swap is over.
-        let is_flooded = |one: &SeenLocalInstance| one.flooded && one.role != Role::Closed;
+        let find = |number: usize| seen.iter().find(|local| local.number == number);
+        let is_away =
+            |local: &SeenLocalInstance| matches!(local.role, Role::Replaced | Role::Closed);
+        self.withdrawn.retain(|withdrawn| find(withdrawn.number).is_some_and(is_away));
+        // Hurry during a flood: a flooded instance, or this whole node, can only be replaced after
+        // this swap.
+        let is_flooded = |local: &SeenLocalInstance| local.flooded && local.role != Role::Closed;
         let is_calm = turn.is_found() && !seen.iter().any(is_flooded);
         let mut changes = RoleChanges::new();
-        for gone in &mut self.gone {
-            let Some(one) = find(gone.number) else { continue };
-            let waited = now.saturating_duration_since(gone.since).as_secs();
+        for withdrawn in &mut self.withdrawn {
+            let Some(local) = find(withdrawn.number) else { continue };
+            let waited = now.saturating_duration_since(withdrawn.since).as_secs();
             // Another machine reports only that half of the HSDirs have the descriptors.
-            let has_time = is_calm && !one.is_published_by_another;
+            let has_time = is_calm && !local.is_published_by_another;
             let enough = Left::enough(waited, has_time);
-            let has_successor = gone
+            let has_successor = withdrawn
                 .successor
-                .is_none_or(|successor| find(successor).is_some_and(|one| one.points > 0));
-            let is_back = gone.with_node && turn.is_found();
-            let left = match one.left {
+                .is_none_or(|successor| find(successor).is_some_and(|local| local.points > 0));
+            let is_back = withdrawn.with_node && turn.is_found();
+            let left = match local.left {
                 // Without a flood there is time to wait for the publisher's report.
-                Left::Unknown if turn.is_replaced() && !one.flooded => Left::Not,
-                // That machine was told of the change within a second.
-                Left::Unknown if one.announced_at > Some(gone.since) => Left::Some,
+                Left::Unknown if turn.is_replaced() && !local.flooded => Left::Not,
+                // The publishing machine learns of a change within a second, so a later
+                // announcement includes the change.
+                Left::Unknown if local.announced_at > Some(withdrawn.since) => Left::Some,
                 left => left,
             };
-            match one.role {
+            match local.role {
                 // The successor has died, and clients still find this instance.
                 Role::Replaced if !has_successor || is_back => {
                     self.was_published |= is_back;
-                    changes.push((gone.number, Role::Named));
+                    changes.push((withdrawn.number, Role::Named));
                 }
-                Role::Replaced if left >= enough => changes.push((gone.number, Role::Closed)),
-                Role::Closed if !one.keeps_points && !one.flooded => {
-                    changes.push((gone.number, Role::Standby));
+                Role::Replaced if left >= enough => changes.push((withdrawn.number, Role::Closed)),
+                Role::Closed if !local.keeps_points && !local.flooded => {
+                    changes.push((withdrawn.number, Role::Standby));
                 }
                 _ => {}
             }
@@ -288,18 +299,18 @@ impl Swaps {
         now: Instant,
     ) -> RoleChanges {
         let mut published: Vec<&SeenLocalInstance> =
-            seen.iter().filter(|one| one.role == Role::Named).collect();
+            seen.iter().filter(|local| local.role == Role::Named).collect();
         let surplus = published.len().saturating_sub(wanted(seen, rules));
-        // Instances that are of least use to clients go first.
-        published.sort_by_key(|one| (one.points > 0, !one.flooded, Reverse(one.number)));
-        self.replace(published.iter().take(surplus).map(|one| one.number).collect(), false, now)
+        // Withdraw first the instances that are least useful to clients.
+        published.sort_by_key(|local| (local.points > 0, !local.flooded, Reverse(local.number)));
+        self.replace(published.iter().take(surplus).map(|local| local.number).collect(), false, now)
     }
 
     /// Withdraw these instances from the descriptors, without successors.
     fn replace(&mut self, surplus: Vec<usize>, with_node: bool, now: Instant) -> RoleChanges {
-        let gone =
-            |number: &usize| Gone { number: *number, successor: None, with_node, since: now };
-        self.gone.extend(surplus.iter().map(gone));
+        let withdrawn =
+            |number: &usize| Withdrawn { number: *number, successor: None, with_node, since: now };
+        self.withdrawn.extend(surplus.iter().map(withdrawn));
         surplus.into_iter().map(|number| (number, Role::Replaced)).collect()
     }
 }
@@ -313,30 +324,31 @@ fn wanted(seen: &[SeenLocalInstance], rules: &Hydra) -> usize {
     seen.len() - standby
 }
 
-/// Publish missing instances: standbys, or any instance if no other is left.
+/// If too few instances are published, publish standbys, or replaced and closed instances if no
+/// others are left.
 fn publish_more(seen: &[SeenLocalInstance], is_found: bool, rules: &Hydra) -> RoleChanges {
-    let count = |role: Role| seen.iter().filter(|one| one.role == role).count();
+    let count = |role: Role| seen.iter().filter(|local| local.role == role).count();
     let published = count(Role::Named);
-    let is_able = |one: &&SeenLocalInstance| match one.role {
+    let is_candidate = |local: &&SeenLocalInstance| match local.role {
         Role::Named => false,
         Role::Standby => true,
         Role::Replaced | Role::Closed => is_found && published + count(Role::Standby) == 0,
     };
-    let mut able: Vec<&SeenLocalInstance> = seen.iter().filter(is_able).collect();
-    able.sort_by_key(|one| (one.points == 0, one.number));
+    let mut candidates: Vec<&SeenLocalInstance> = seen.iter().filter(is_candidate).collect();
+    candidates.sort_by_key(|local| (local.points == 0, local.number));
     let missing = wanted(seen, rules).saturating_sub(published);
-    able.iter().take(missing).map(|one| (one.number, Role::Named)).collect()
+    candidates.iter().take(missing).map(|local| (local.number, Role::Named)).collect()
 }
 
 /// Whether an instance is leaving the descriptors.
 fn is_swapping(seen: &[SeenLocalInstance]) -> bool {
-    seen.iter().any(|one| one.role == Role::Replaced)
+    seen.iter().any(|local| local.role == Role::Replaced)
 }
 
 /// Whether there are several instances that clients find, and all of them are flooded.
-fn is_everywhere(seen: &[SeenLocalInstance]) -> bool {
-    let mut published = seen.iter().filter(|one| one.role == Role::Named);
-    published.clone().count() > 1 && published.all(|one| one.flooded)
+fn are_all_flooded(seen: &[SeenLocalInstance]) -> bool {
+    let mut published = seen.iter().filter(|local| local.role == Role::Named);
+    published.clone().count() > 1 && published.all(|local| local.flooded)
 }
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! Whether a node keeps its introduction points after its turn of Roulette, and how long they still
-//! answer if it does not.
+//! Decides whether a node keeps its introduction points after its turn in Roulette, and otherwise
+//! how long the old points still answer (the grace period).
 //!
 //! ```text
 //!         others are drawn           HSDirs have accepted that
@@ -17,9 +17,9 @@ use crate::roulette::{Level, Rules, Selection};
 pub enum Visibility {
     /// The node is selected.
     Named,
-    /// The node is not selected, but HSDirs may still have descriptors with it.
+    /// The node is not selected, but HSDirs may still have descriptors with its points.
     Leaving,
-    /// HSDirs have accepted descriptors without it.
+    /// HSDirs have accepted descriptors without the node's points.
     Left,
 }
 
@@ -27,28 +27,28 @@ pub enum Visibility {
 #[derive(Clone, Debug)]
 pub struct Grace {
     rules: Rules,
-    /// `reuse_points`
+    /// The setting `reuse_points`.
     reuses: bool,
-    /// `grace_s`
+    /// The setting `grace_s`.
     configured: Option<Duration>,
     /// Whether this node was published since its points were last retired.
     was_published: bool,
 }
 
 impl Grace {
-    /// As `[cluster.roulette]` says.
+    /// Creates the state from the settings of `[cluster.roulette]`.
     pub fn new(rules: Rules, reuses: bool, configured: Option<Duration>) -> Grace {
         Grace { rules, reuses, configured, was_published: false }
     }
 
-    /// The node has inherited points that were published: its turn may have ended meanwhile.
+    /// Record that the node has inherited published points; its turn may have ended meanwhile.
     #[doc(hidden)]
     pub fn note_published(&mut self) {
         self.was_published = true;
     }
 
-    /// How long this node's points still answer, if they are to be retired now: once after a turn,
-    /// in a cluster of so many `members`.
+    /// Returns the grace period if this node's points are to be retired now, which happens once
+    /// after each turn. `members` is the size of the cluster.
     pub fn look(
         &mut self,
         visibility: Visibility,
@@ -76,7 +76,7 @@ mod tests {
     use super::Visibility::{Leaving, Left, Named};
     use super::*;
 
-    /// Of a cluster that draws three nodes.
+    /// Returns the state for a cluster that draws three nodes.
     fn grace(level: Level, epoch_s: u64, reuse_points: bool, grace_s: Option<u64>) -> Grace {
         let epoch = Duration::from_secs(epoch_s);
         let grace = grace_s.map(Duration::from_secs);

@@ -14,8 +14,8 @@ use super::{HandlerStream, Inbox};
 /// A route can extract the client's circuit as `ConnectInfo<OnionPeer>`, if the router is served
 /// with `into_make_service_with_connect_info::<OnionPeer>()`; [`OnionOrigin`] has the service too.
 ///
-/// Once the service has ended no more streams come, and the server waits: give it `Running::ended`
-/// as its graceful shutdown.
+/// After the service has ended, the server waits for streams for ever: pass `Running::ended` as its
+/// graceful shutdown signal.
 #[derive(Debug)]
 pub struct OnionListener(Inbox);
 
@@ -39,7 +39,7 @@ impl Listener for OnionListener {
         }
     }
 
-    /// There is no address on this side.
+    /// Always fails: an inbox has no local address.
     fn local_addr(&self) -> io::Result<CircuitId> {
         Err(io::ErrorKind::Unsupported.into())
     }

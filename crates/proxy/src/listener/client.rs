@@ -21,17 +21,17 @@ use crate::reach::Way;
 use crate::stream::StreamOutcome;
 use crate::{Join, Plane, StreamHold, StreamSetup, forward, stream};
 
-/// Have a connection end with a reset when it is dropped.
+/// Make the connection end with a reset when it is dropped.
 pub(super) fn reset(socket: &KernelSocket) {
-    // A unix socket has no reset: its peer sees an end.
+    // A unix socket has no reset: its peer sees end of file.
     let _ = SockRef::from(socket).set_linger(Some(Duration::ZERO));
 }
 
-/// A connection that waits for an answer.
+/// A connection that the proxy has not accepted or rejected yet.
 pub(super) struct ListenerStream {
     pub(super) client: ListenerClient,
     pub(super) circuit: CircuitId,
-    /// Its party in a queue.
+    /// The group with which the stream takes turns in a port's queue.
     pub(super) party: Party,
     pub(super) virtual_port: u16,
 }
@@ -68,13 +68,13 @@ impl IncomingStream for ListenerStream {
 
 pub(super) struct ListenerClient {
     pub(super) socket: KernelSocket,
-    /// Counts it as a stream of its core.
+    /// Counts the connection as a stream of its core.
     pub(super) live: StreamGuard,
     pub(super) circuit: Circuit,
 }
 
 impl ListenerClient {
-    /// Its connection, what counts it, and its circuit.
+    /// Returns the socket, the guard that counts the stream, and the circuit.
     pub(super) fn into_parts(self) -> (KernelSocket, StreamGuard, Circuit) {
         (self.socket, self.live, self.circuit)
     }
@@ -120,7 +120,7 @@ impl AsyncWrite for ListenerClient {
 }
 
 impl Plane {
-    /// As [`Plane::serve`], for a client at a listener of the calling data core.
+    /// Like [`Plane::serve`], for a client at a listener of the calling data core.
     pub(super) async fn serve_socket(
         self: Arc<Plane>,
         incoming: ListenerStream,
@@ -131,8 +131,8 @@ impl Plane {
     }
 }
 
-/// The client is a kernel socket. The stream continues in a new task, so that an idle stream does
-/// not hold the memory that choosing its backend took.
+/// Joins a client that is a kernel socket. The stream continues in a new task, so that an idle
+/// stream does not keep the memory that was needed to choose its backend.
 struct Forwarded;
 
 impl Join<ListenerClient> for Forwarded {
@@ -154,7 +154,7 @@ impl Join<ListenerClient> for Forwarded {
         let (client, live, circuit) = client.into_parts();
         runtime::spawn(async move {
             let _held = (held, live);
-            // What became of the stream is in the counters.
+            // The counters record the outcome.
             let _ = forward::forward(client, &circuit, backend, preface, meter, patience).await;
         });
         StreamOutcome::Forwarded

@@ -1,9 +1,10 @@
-//! Which core serves a connection, and the queues by which it gets there.
+//! Chooses the core that serves a listener's connection, and passes the connection to that core.
 //!
-//! A connection is handed over before its first byte is read, as a descriptor: the core that
-//! accepted it keeps nothing of it. It goes to the core with the fewest streams, if that core has
-//! clearly fewer. Of many cores two are drawn and the one with fewer streams is taken (power of two
-//! choices). When that core's queue is full, the accepting core serves the connection.
+//! A connection is handed over as a file descriptor, before its first byte is read, so the
+//! accepting core keeps no state. The connection goes to the core with the fewest streams, if that
+//! core has clearly fewer than the accepting core. With many cores, only two random cores are
+//! compared (power of two choices). When the chosen core's queue is full, the accepting core serves
+//! the connection.
 
 use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -15,10 +16,10 @@ use rustbalance_runtime::{self as runtime, Full, Mailbox};
 use super::ClientListener;
 use crate::limits;
 
-/// With up to this many cores all are compared.
+/// With up to this many cores, all cores are compared.
 const COMPARE_ALL_CORES_MAX: usize = 8;
-/// A core gets a stream if it has fewer than the accepting core, by more than one in this many.
-const MARGIN_ONE_OF: u64 = 16;
+/// A core gets a stream only if the accepting core has more streams, by over 1/16.
+const MARGIN_DIVISOR: u64 = 16;
 
 /// A connection that has been accepted.
 pub struct AcceptedConnection {
@@ -27,47 +28,47 @@ pub struct AcceptedConnection {
 }
 
 impl AcceptedConnection {
-    /// Serve it to its end, on the calling core.
+    /// Serve the connection to its end, on the calling core.
     pub(crate) async fn serve(self, live: StreamGuard) {
         self.listener.serve(self.fd, live).await;
     }
 }
 
-/// One core's part.
+/// The queue and the stream counts of one core.
 #[derive(Debug)]
 #[repr(align(128))]
-struct Lane {
-    /// Connections that were handed to it.
+struct CoreSlot {
+    /// Connections that were handed to this core.
     arrivals: Mailbox<(AcceptedConnection, StreamGuard)>,
-    /// Streams that it serves, those that were handed to it included.
+    /// Streams that this core serves, including the connections in `arrivals`.
     live: AtomicU64,
     /// The streams that began before [`Handoff::begin_drain`].
     early: AtomicU64,
-    /// Whether it runs.
+    /// Whether this core takes connections.
     up: AtomicBool,
 }
 
-/// All cores.
+/// The queues and stream counts of all cores.
 #[derive(Debug)]
 pub struct Handoff {
-    /// One for each core that there may be, made when the core first runs.
-    lanes: Box<[OnceLock<Arc<Lane>>]>,
+    /// A slot for each possible core, created when the core first runs.
+    slots: Box<[OnceLock<Arc<CoreSlot>>]>,
     /// One more than the highest number of a core that ever ran.
-    reach: AtomicUsize,
+    slots_used: AtomicUsize,
     is_draining: AtomicBool,
 }
 
-/// A stream that a core serves, until this is dropped.
+/// Counts a stream for its core, until it is dropped.
 #[derive(Debug)]
 pub struct StreamGuard {
-    lane: Arc<Lane>,
+    slot: Arc<CoreSlot>,
     is_early: bool,
 }
 
 impl Drop for StreamGuard {
     fn drop(&mut self) {
-        self.lane.live.fetch_sub(1, Ordering::Relaxed);
-        self.lane.early.fetch_sub(self.is_early.into(), Ordering::Relaxed);
+        self.slot.live.fetch_sub(1, Ordering::Relaxed);
+        self.slot.early.fetch_sub(self.is_early.into(), Ordering::Relaxed);
     }
 }
 
@@ -78,16 +79,20 @@ impl std::fmt::Debug for AcceptedConnection {
 }
 
 impl Handoff {
-    /// For at most so many data cores, none of which runs yet.
+    /// Creates the state for at most `cores` data cores, none of which runs yet.
     pub fn new(cores: usize) -> Arc<Handoff> {
-        let lanes = (0..cores).map(|_| OnceLock::new()).collect();
-        Arc::new(Handoff { lanes, reach: AtomicUsize::new(0), is_draining: AtomicBool::new(false) })
+        let slots = (0..cores).map(|_| OnceLock::new()).collect();
+        Arc::new(Handoff {
+            slots,
+            slots_used: AtomicUsize::new(0),
+            is_draining: AtomicBool::new(false),
+        })
     }
 
-    fn lane(&self, core: usize) -> &Arc<Lane> {
-        self.lanes[core].get_or_init(|| {
-            self.reach.fetch_max(core + 1, Ordering::Relaxed);
-            Arc::new(Lane {
+    fn slot(&self, core: usize) -> &Arc<CoreSlot> {
+        self.slots[core].get_or_init(|| {
+            self.slots_used.fetch_max(core + 1, Ordering::Relaxed);
+            Arc::new(CoreSlot {
                 arrivals: Mailbox::new(limits::HANDOFF_WAITING_MAX),
                 live: AtomicU64::new(0),
                 early: AtomicU64::new(0),
@@ -96,37 +101,37 @@ impl Handoff {
         })
     }
 
-    /// A core takes connections from others, or takes none any more.
+    /// Set whether a core takes connections from other cores.
     pub fn set_up(&self, core: usize, up: bool) {
-        self.lane(core).up.store(up, Ordering::Relaxed);
+        self.slot(core).up.store(up, Ordering::Relaxed);
     }
 
-    /// Whether a core takes connections from others.
+    /// Whether a core takes connections from other cores.
     pub(crate) fn is_up(&self, core: usize) -> bool {
-        self.lanes[core].get().is_some_and(|lane| lane.up.load(Ordering::Relaxed))
+        self.slots[core].get().is_some_and(|slot| slot.up.load(Ordering::Relaxed))
     }
 
-    /// A stream is served by this core until the guard is dropped.
+    /// Count a stream for this core until the guard is dropped.
     #[must_use]
     pub fn count(&self, core: usize) -> StreamGuard {
-        let lane = Arc::clone(self.lane(core));
-        lane.live.fetch_add(1, Ordering::Relaxed);
+        let slot = Arc::clone(self.slot(core));
+        slot.live.fetch_add(1, Ordering::Relaxed);
         let is_early = !self.is_draining.load(Ordering::Relaxed);
-        lane.early.fetch_add(is_early.into(), Ordering::Relaxed);
-        StreamGuard { lane, is_early }
+        slot.early.fetch_add(is_early.into(), Ordering::Relaxed);
+        StreamGuard { slot, is_early }
     }
 
-    /// Streams that a core serves.
+    /// Returns the number of streams that a core serves.
     pub fn live(&self, core: usize) -> u64 {
-        self.lanes[core].get().map_or(0, |lane| lane.live.load(Ordering::Relaxed))
+        self.slots[core].get().map_or(0, |slot| slot.live.load(Ordering::Relaxed))
     }
 
     /// Whether any core serves a stream.
     pub fn is_busy(&self) -> bool {
-        (0..self.lanes.len()).any(|core| self.live(core) > 0)
+        (0..self.slots.len()).any(|core| self.live(core) > 0)
     }
 
-    /// Tell the streams that are open now from those that begin later.
+    /// Start a drain: streams that begin from now on do not count as early.
     #[doc(hidden)]
     pub fn begin_drain(&self) {
         self.is_draining.store(true, Ordering::Relaxed);
@@ -135,56 +140,56 @@ impl Handoff {
     /// Whether any core serves a stream from before [`Handoff::begin_drain`].
     #[doc(hidden)]
     pub fn has_early_streams(&self) -> bool {
-        self.lanes
+        self.slots
             .iter()
             .filter_map(OnceLock::get)
-            .any(|lane| lane.early.load(Ordering::Relaxed) > 0)
+            .any(|slot| slot.early.load(Ordering::Relaxed) > 0)
     }
 
     /// Serve the connections that are handed to this core, for as long as the future is polled.
     pub async fn run(self: Arc<Handoff>, core: usize) {
         loop {
-            let (arrival, live) = self.lane(core).arrivals.recv().await;
+            let (arrival, live) = self.slot(core).arrivals.recv().await;
             runtime::spawn(arrival.serve(live));
         }
     }
 
-    /// The core that should serve the next stream instead of this one. A core that is not up hands
-    /// every stream over.
+    /// Returns the core that should serve the next stream instead of `core`, if any. A core that is
+    /// not up hands every stream over.
     pub(crate) fn other_than(&self, core: usize) -> Option<usize> {
         let own = self.live(core);
-        let reach = self.reach.load(Ordering::Relaxed);
+        let slots_used = self.slots_used.load(Ordering::Relaxed);
         let up = |other: &usize| *other != core && self.is_up(*other);
-        let least = || (0..reach).filter(up).min_by_key(|other| self.live(*other));
+        let least = || (0..slots_used).filter(up).min_by_key(|other| self.live(*other));
         if !self.is_up(core) {
             return least();
         }
-        if own == 0 || reach < 2 {
+        if own == 0 || slots_used < 2 {
             return None;
         }
-        let best = if reach <= COMPARE_ALL_CORES_MAX {
+        let best = if slots_used <= COMPARE_ALL_CORES_MAX {
             least()
         } else {
-            let draw = || rand::rng().random_range(0..reach);
+            let draw = || rand::rng().random_range(0..slots_used);
             [draw(), draw()].into_iter().filter(up).min_by_key(|other| self.live(*other))
         };
         best.filter(|best| {
             let other = self.live(*best);
-            own > other + other / MARGIN_ONE_OF
+            own > other + other / MARGIN_DIVISOR
         })
     }
 
     /// Give a connection to this core.
     ///
     /// # Errors
-    /// The connection, when its queue is full.
+    /// Returns the connection if that core's queue is full.
     pub(crate) fn give(
         &self,
         core: usize,
         arrival: AcceptedConnection,
     ) -> Result<(), AcceptedConnection> {
         let live = self.count(core);
-        self.lane(core).arrivals.push((arrival, live)).map_err(|Full((arrival, _))| arrival)
+        self.slot(core).arrivals.push((arrival, live)).map_err(|Full((arrival, _))| arrival)
     }
 }
 

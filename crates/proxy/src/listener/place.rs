@@ -1,4 +1,4 @@
-//! The address of a listener, TCP or a unix socket's path, and whether a process has it already.
+//! Binds the address of a listener, TCP or a unix socket's path, and checks whether it is in use.
 
 use std::io;
 use std::net::SocketAddr;
@@ -8,13 +8,13 @@ use nix::unistd::AccessFlags;
 use rustbalance_types::socket_file::{self, SocketFile};
 use socket2::{Domain, SockAddr, Socket, Type};
 
-/// A TCP socket at an address that all cores share.
+/// Binds a TCP socket with `SO_REUSEPORT`, so that all cores can share the address.
 pub(super) fn bind_tcp(address: SocketAddr) -> io::Result<Socket> {
     bind_to(address, true)
 }
 
-/// Whether the address is free. Without `SO_REUSEPORT`: with it, two processes of one user would
-/// share the connections, and neither would know. Earlier connections in TIME_WAIT do not count.
+/// Fails if the address is in use. Binds without `SO_REUSEPORT`, with which two processes of one
+/// user would share the connections unnoticed. Earlier connections in TIME_WAIT do not count.
 pub(super) fn is_free(address: SocketAddr) -> io::Result<()> {
     match bind_to(address, false) {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => Err(io::Error::new(
@@ -26,7 +26,7 @@ pub(super) fn is_free(address: SocketAddr) -> io::Result<()> {
     }
 }
 
-/// A TCP socket at this address; `shared`: other sockets may have the address too.
+/// Binds a TCP socket. If `shared`, other sockets may bind the address too.
 fn bind_to(address: SocketAddr, shared: bool) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     socket.set_reuse_address(true)?;
@@ -38,27 +38,25 @@ fn bind_to(address: SocketAddr, shared: bool) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// A listening unix socket that only this user may connect to, beside its final path. A file there
-/// on which no process listens is replaced; one on which a process listens only with
-/// [`Occupied::Replace`].
+/// Creates a listening unix socket that only this user may connect to, at a temporary path next to
+/// `path`. Fails if a process listens at `path`, unless `occupied` is [`Occupied::Replace`].
 pub(super) fn listen_unix(
     path: &Path,
     backlog: u32,
     occupied: Occupied,
 ) -> io::Result<(Socket, SocketFile)> {
     unix_place(path, |path| Ok(occupied == Occupied::Refuse && socket_file::is_in_use(path)?))?;
-    // Made beside it and renamed: a client that connects meanwhile finds the old or the new one.
-    let mut beside = path.as_os_str().to_owned();
-    beside.push(format!(".{}", std::process::id()));
-    let beside = PathBuf::from(beside);
-    let _ = std::fs::remove_file(&beside);
-    let (socket, beside) = SocketFile::bind(&beside)?;
+    // The caller renames the socket to `path`, so a client finds either the old socket or the new.
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(format!(".{}", std::process::id()));
+    let temporary = PathBuf::from(temporary);
+    let _ = std::fs::remove_file(&temporary);
+    let (socket, temporary) = SocketFile::bind(&temporary)?;
     socket.listen(i32::try_from(backlog).unwrap_or(i32::MAX))?;
-    Ok((socket, beside))
+    Ok((socket, temporary))
 }
 
-/// Whether a unix socket may have this path. `is_taken` says whether a process that is to keep the
-/// path listens on the socket that is there.
+/// Fails if `path` is a file that is not a socket, or a socket for which `is_taken` returns `true`.
 pub(super) fn unix_place(
     path: &Path,
     is_taken: impl FnOnce(&Path) -> io::Result<bool>,
@@ -70,18 +68,19 @@ pub(super) fn unix_place(
     }
 }
 
-/// Whether a file can be made there.
+/// Fails if this user cannot create a file at `path`.
 pub(super) fn can_be_made(path: &Path) -> io::Result<()> {
     let directory = path.parent().unwrap_or(Path::new("/"));
-    let may = AccessFlags::W_OK | AccessFlags::X_OK;
-    Ok(nix::unistd::access(directory, may)?)
+    let access = AccessFlags::W_OK | AccessFlags::X_OK;
+    Ok(nix::unistd::access(directory, access)?)
 }
 
-/// What to do when a process already listens on the address.
+/// The action when a process already listens on the address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Occupied {
     /// Leave the address to that process, and fail.
     Refuse,
-    /// Take its place; that process closes its socket. Both share a TCP address until then.
+    /// Take the address over; that process then closes its socket. Until then both share a TCP
+    /// address.
     Replace,
 }

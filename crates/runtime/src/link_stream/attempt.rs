@@ -7,12 +7,13 @@ use std::sync::Arc;
 use crate::attempts::{ConnectOutcome, outcome};
 use crate::core::CoreGroup;
 
-/// A connection that is being made. Dropping it before its end counts as no answer.
+/// A connection attempt: the group that counts it, and the peer if that may be a guard. Dropping
+/// the attempt before [`Attempt::end`] counts as no answer.
 pub(super) struct Attempt(Option<Arc<CoreGroup>>, Option<SocketAddr>);
 
 impl Attempt {
     pub(super) fn begin(group: Option<Arc<CoreGroup>>, peer: SocketAddr) -> Attempt {
-        // A client has chosen the relay of a direct link: its failure says nothing about guards.
+        // A client chooses the relay of a direct link, so its failure is no evidence about guards.
         Attempt(group, Some(peer).filter(|_| !crate::link_owner::opens_direct()))
     }
 
@@ -27,8 +28,8 @@ impl Attempt {
 impl Drop for Attempt {
     fn drop(&mut self) {
         if let Some(group) = self.0.take() {
-            // A relay has several addresses: it may have answered at another one. The next
-            // connection that is established clears the count.
+            // The relay may have answered at another of its addresses. The next established
+            // connection clears the count.
             group.note_attempt(self.1, ConnectOutcome::Silent);
         }
     }

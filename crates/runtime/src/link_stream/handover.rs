@@ -1,5 +1,5 @@
-//! A link's socket in an upgrade. While the other process has the TCP socket, a unix socket to that
-//! process stands in its place. `rustbalance_link::handover` has the steps.
+//! A link's socket in an upgrade. While the other process owns the TCP socket, a unix socket to
+//! that process replaces it. `rustbalance_link::handover` describes the steps.
 
 use std::io;
 use std::net::{Shutdown, SocketAddr};
@@ -13,17 +13,17 @@ use super::{LinkSocket, LinkStream, unconnected};
 use crate::core::current_group;
 use crate::ring::{self, Socket};
 
-/// While one exists, the process's connections to guards wait: the other process may dial them.
+/// While a hold exists, this process opens no connection to a guard, so that the other process can.
 pub struct DialHold(#[expect(dead_code, reason = "kept for its Drop")] watch::Receiver<()>);
 
 impl DialHold {
-    /// Returns a hold on the calling core's process; `None` on a thread that is no core.
+    /// Returns a hold on the calling core's process; `None` on a thread that is not a core.
     pub fn new() -> Option<DialHold> {
         current_group().map(|group| DialHold(group.dial_holds.subscribe()))
     }
 }
 
-/// Whether the calling core's process is opening a link that may be a guard's.
+/// Whether the calling core's process is opening a link that may lead to a guard.
 pub fn is_dialling() -> bool {
     let Some(group) = current_group() else { return false };
     let connects = !group.connecting.lock().unwrap_or_else(PoisonError::into_inner).is_empty();
@@ -32,7 +32,8 @@ pub fn is_dialling() -> bool {
 
 #[doc(hidden)]
 impl LinkStream {
-    /// A link of the calling data core to `peer`, whose cells go over `socket` to another process.
+    /// Creates a link of the calling data core to `peer`, whose cells pass through another process
+    /// over `socket`.
     pub fn inherit(socket: OwnedFd, peer: SocketAddr, is_direct: bool) -> io::Result<LinkStream> {
         Ok(LinkStream {
             socket: LinkSocket::Ring(Socket::adopt(socket)?),
@@ -41,7 +42,8 @@ impl LinkStream {
         })
     }
 
-    /// A stream that is never connected, for arti when it dials a link that is open already.
+    /// Creates a stream that is never connected, for arti when it dials a link that is already
+    /// open.
     pub fn placeholder(peer: SocketAddr) -> io::Result<LinkStream> {
         let socket = unconnected(peer, None)?;
         socket.set_nonblocking(true)?;

@@ -29,9 +29,11 @@ impl Accept {
         self.listener.fd.as_raw_fd()
     }
 
-    /// Take one connection. `accept4(2)` has no flag that keeps it from waiting.
+    /// Accept one connection without blocking (epoll only). `accept4(2)` has no flag for that, so
+    /// the socket is made non-blocking.
     pub(super) fn attempt(&self) -> OpAttempt {
-        // At each accept: another process with the listener, as in an upgrade, may change its mode.
+        // Repeated at each accept: another process that shares the listener, as in an upgrade, may
+        // change the mode.
         if let Err(error) = SockRef::from(&self.listener.fd).set_nonblocking(true) {
             return OpAttempt::Ended(Err(error.raw_os_error().unwrap_or(libc::EIO)));
         }
@@ -41,14 +43,14 @@ impl Accept {
         }
     }
 
-    /// A client has connected, or accepting has failed.
+    /// Handle a completion: a client has connected, or accepting has failed.
     pub(super) fn complete(self, completion: Completion, tick: &mut Tick<'_>) -> Next<Accept> {
         let mut state = self.listener.state();
         match completion.result {
             Ok(number) => {
-                // SAFETY: the kernel has just made this descriptor for us; no other code knows it.
+                // SAFETY: the kernel has just created this descriptor for us; no other code has it.
                 let fd = unsafe { OwnedFd::from_raw_fd(number as i32) };
-                // A connection that was accepted while the operation was cancelled is closed here.
+                // If the listener was dropped meanwhile, the connection is closed here.
                 if !state.closed {
                     state.waiting.push_back(Ok(fd));
                 }
@@ -66,8 +68,9 @@ impl Accept {
             drop(state);
             return Next::Wait(self);
         }
-        (state.key, state.stopping) = (None, false);
-        // After an error (no descriptor left, for example) the next poll begins again.
+        state.key = None;
+        state.stopping = false;
+        // After an error (no descriptor left, for example) only the next poll restarts accepting.
         let again = !state.closed && !full && completion.result.is_ok();
         drop(state);
         if again {

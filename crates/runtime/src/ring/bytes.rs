@@ -6,11 +6,11 @@
 //!                 '---------- spare pieces of the core <---'
 //! ```
 //!
-//! A socket that carries much is filled with hundreds of kilobytes and read empty, over and over.
-//! One vector would grow from nothing each time: each step is a copy, and pages that the kernel has
-//! to clear. A piece is as large as what the kernel receives at once, and never moves; each core
-//! keeps a few for its sockets. Few bytes get a small piece, and an idle socket holds at most one
-//! small piece.
+//! A busy socket's queue is repeatedly filled with hundreds of kilobytes and drained. A single
+//! vector would regrow each time, and each step would cost a copy and pages that the kernel has to
+//! clear. A piece is as large as one receive, and never moves; each core keeps a few spare pieces
+//! for its sockets. A few bytes get a small piece, and an idle socket holds at most one small
+//! piece.
 
 use std::collections::VecDeque;
 
@@ -24,18 +24,19 @@ const PIECE_BYTES: usize = limits::RING_BUFFER_BYTES;
 
 const SMALLEST_BYTES: usize = 64;
 
-/// Room for pieces that an idle socket keeps.
+/// The capacity, in pieces, that an idle socket's queue keeps.
 const PIECES_KEPT: usize = 4;
 
-/// Bytes in the order in which they came.
+/// Received bytes, in order.
 #[derive(Debug, Default)]
 pub(super) struct ByteQueue {
     /// The rest of a piece to which the reader may keep references. It comes before `pieces`.
     shared: Option<Bytes>,
-    /// The other bytes. One piece may be empty: a small one that an idle socket keeps.
+    /// The other bytes. The only piece that may be empty is the small piece of an idle socket.
     pieces: VecDeque<Vec<u8>>,
     /// How many bytes of the first piece were read.
     start: usize,
+    /// The number of unread bytes.
     left: usize,
 }
 
@@ -47,16 +48,16 @@ impl ByteQueue {
                 self.add_piece(bytes.len());
                 continue;
             }
-            let (now, later) = bytes.split_at(room.min(bytes.len()));
+            let (head, tail) = bytes.split_at(room.min(bytes.len()));
             if let Some(last) = self.pieces.back_mut() {
-                copy::append(last, now);
+                copy::append(last, head);
             }
-            self.left += now.len();
-            bytes = later;
+            self.left += head.len();
+            bytes = tail;
         }
     }
 
-    /// Take a piece that the kernel has received into. The queue has to be empty.
+    /// Append a piece that the kernel has received into. The queue has to be empty.
     pub(super) fn push(&mut self, piece: Vec<u8>) {
         debug_assert_eq!(self.left, 0);
         self.left = piece.len();
@@ -73,23 +74,23 @@ impl ByteQueue {
         self.pieces.push_back(piece);
     }
 
-    /// Copy as many as fit to `wanted`.
+    /// Move as many bytes as fit into `wanted`; returns their number.
     pub(super) fn read(&mut self, wanted: &mut [u8]) -> usize {
-        let mut given = 0;
-        while let now @ 1.. = copy::fill(&mut wanted[given..], self.first()) {
-            self.consume(now);
-            given += now;
+        let mut total = 0;
+        while let copied @ 1.. = copy::fill(&mut wanted[total..], self.first()) {
+            self.consume(copied);
+            total += copied;
         }
-        given
+        total
     }
 
-    /// What is left of the first piece: empty only if the queue is.
+    /// Returns the unread bytes of the first piece: empty only if the queue is empty.
     pub(super) fn first(&self) -> &[u8] {
         let own = || self.pieces.front().map_or(&[][..], |first| &first[self.start..]);
         self.shared.as_deref().unwrap_or_else(own)
     }
 
-    /// [`Self::first`] for a reader that keeps references; `None` if the piece is a small one.
+    /// Like [`Self::first`], for a reader that keeps references; `None` if the piece is small.
     pub(super) fn share_first(&mut self) -> Option<&Bytes> {
         if self.shared.is_none() && self.first().len() > limits::SOCKET_BYTES_KEPT {
             let mut shared = pool::share(self.pieces.pop_front()?);
@@ -99,7 +100,7 @@ impl ByteQueue {
         self.shared.as_ref()
     }
 
-    /// Remove [`Self::first`]: the piece itself, unless it was shared or read in part.
+    /// Remove and return [`Self::first`]. Copies only if the piece was shared or partly read.
     pub(super) fn take_first(&mut self) -> Vec<u8> {
         if self.shared.is_some() || self.start > 0 {
             let rest = self.first().to_vec();
@@ -111,7 +112,7 @@ impl ByteQueue {
         piece
     }
 
-    /// Remove so many bytes of [`Self::first`].
+    /// Remove `length` bytes of [`Self::first`].
     pub(super) fn consume(&mut self, length: usize) {
         self.left -= length;
         if let Some(shared) = &mut self.shared {
@@ -125,11 +126,11 @@ impl ByteQueue {
         }
     }
 
-    /// The first piece has nothing left to read.
+    /// Release the first piece, which was read completely.
     fn first_was_read(&mut self) {
         self.start = 0;
         match self.pieces.front_mut() {
-            // An idle socket shall hold only little memory.
+            // An idle socket keeps its last piece only if that piece is small.
             Some(last) if self.left == 0 && last.capacity() <= limits::SOCKET_BYTES_KEPT => {
                 last.clear();
             }
@@ -154,7 +155,7 @@ mod tests {
     use super::{ByteQueue, PIECE_BYTES};
     use crate::limits;
 
-    /// Room that it holds.
+    /// Returns the capacity of all pieces.
     fn room(bytes: &ByteQueue) -> usize {
         bytes.pieces.iter().map(Vec::capacity).sum()
     }
@@ -164,7 +165,7 @@ mod tests {
         (0..length).map(|at| (at % 251) as u8).collect()
     }
 
-    /// Read all of it, so many at a time.
+    /// Reads the whole queue, `at_once` bytes at a time.
     fn read_all(bytes: &mut ByteQueue, at_once: usize) -> Vec<u8> {
         let mut all = Vec::new();
         let mut wanted = vec![0; at_once];

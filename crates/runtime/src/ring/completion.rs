@@ -1,4 +1,4 @@
-//! The result of an operation, and its next step. Every kind of operation uses them.
+//! The result of an operation, and the operation's next step. Shared by all kinds of operation.
 
 use std::io;
 
@@ -18,7 +18,7 @@ pub(super) enum Next<T> {
 pub(super) struct Completion {
     /// The result of the system call: a count or a descriptor, or an error number.
     pub(super) result: Result<u32, i32>,
-    /// Whether the operation goes on.
+    /// Whether more completions of the operation will follow.
     pub(super) more: bool,
     /// The provided buffer that was used.
     pub(super) buffer: Option<u16>,
@@ -46,16 +46,16 @@ impl Completion {
     }
 }
 
-/// The result of trying an operation without waiting, where this thread does it itself.
+/// The result of a non-blocking attempt at an operation, on a ring that runs on epoll.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum OpAttempt {
     WouldWait,
     Ended(Result<u32, i32>),
-    /// The operation has done a part and goes on.
+    /// A multishot operation has produced a result and continues.
     GoesOn {
         /// A count or a descriptor.
         result: u32,
-        /// Whether there was no more to do.
+        /// Whether the descriptor is drained, so that another attempt would block.
         all: bool,
     },
 }
@@ -63,14 +63,14 @@ pub(super) enum OpAttempt {
 impl OpAttempt {
     pub(super) fn failed(error: nix::Error) -> OpAttempt {
         match error {
-            // epoll tells again: the descriptor stays ready.
+            // The descriptor stays ready, so epoll reports it again.
             nix::Error::EAGAIN | nix::Error::EINTR => OpAttempt::WouldWait,
             other => OpAttempt::Ended(Err(other as i32)),
         }
     }
 }
 
-/// The error of a number, as the kernel gave it.
+/// Converts an errno value.
 pub(super) fn error(number: i32) -> io::Error {
     io::Error::from_raw_os_error(number)
 }

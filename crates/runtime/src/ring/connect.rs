@@ -11,12 +11,12 @@ use socket2::{SockAddr, SockRef};
 use super::completion::{Completion, Next, OpAttempt, error};
 use super::slots::OpKey;
 
-/// What a future and its operation share.
+/// The state that a connecting future shares with its operation.
 #[derive(Debug, Default)]
 pub(super) struct ConnectState {
     pub(super) result: Option<io::Result<OwnedFd>>,
     pub(super) waker: Option<Waker>,
-    /// Its operation, while it is in flight.
+    /// The key of the operation, while it is in flight.
     pub(super) key: Option<OpKey>,
     /// Whether the future was dropped.
     pub(super) given_up: bool,
@@ -41,8 +41,8 @@ impl Connect {
         self.fd.as_raw_fd()
     }
 
-    /// Begin, or get the result. The socket stays in non-blocking mode, which does not matter for
-    /// its later use.
+    /// Start connecting (if `first`), or fetch the result. The socket stays in non-blocking mode,
+    /// which does not matter for its later use.
     pub(super) fn attempt(&self, first: bool) -> OpAttempt {
         let socket = SockRef::from(&self.fd);
         let result = match first {
@@ -56,14 +56,14 @@ impl Connect {
         }
     }
 
-    /// Note the key of the operation. `false` when the future was dropped.
+    /// Record the key of the operation. Returns `false` if the future was dropped.
     pub(super) fn starts(&self, key: OpKey) -> bool {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.key = Some(key);
         !state.given_up
     }
 
-    /// The connection is established, or has failed.
+    /// Handle a completion: the connection is established, or has failed.
     pub(super) fn complete(
         self,
         completion: Completion,
@@ -71,7 +71,8 @@ impl Connect {
         has_ring_ended: bool,
     ) -> Next<Connect> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        // A connect that was cancelled midway ends with this error as well.
+        // Retry after `EINTR`, unless a cancellation caused it: a cancelled connect may end with
+        // `EINTR` too.
         if completion.result == Err(libc::EINTR) && !state.given_up && !has_ring_ended {
             drop(state);
             return Next::Again(self);

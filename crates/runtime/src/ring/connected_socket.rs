@@ -15,7 +15,7 @@ use super::outgoing::OutgoingBytes;
 use super::slots::OpKey;
 use crate::limits;
 
-/// Bytes that may wait for a reader.
+/// Returns how many received bytes may wait for a reader.
 pub(super) fn waiting_max() -> usize {
     match overload::is_scarce() {
         true => limits::SOCKET_RECEIVED_BYTES_SHORT,
@@ -25,7 +25,7 @@ pub(super) fn waiting_max() -> usize {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ReceiveEnd {
-    /// The peer has sent all it will send.
+    /// The peer has closed its sending direction.
     Done,
     Failed(i32),
 }
@@ -39,15 +39,16 @@ pub(super) struct SocketState {
     pub(super) asked: bool,
     /// The operation that receives, while there is one.
     pub(super) receiving: Option<OpKey>,
+    /// Whether the receive operation is being cancelled.
     pub(super) stopping: bool,
-    /// Whether further bytes stay in the kernel, for another process.
+    /// Whether receiving has stopped for good, so that another process can read the further bytes.
     pub(super) is_given_up: bool,
-    /// Single receives that are left before the next multishot one.
+    /// Single receives that are left before the socket returns to a multishot receive.
     pub(super) receives_once: u8,
     /// Buffers that the multishot receive has filled, in a row.
     pub(super) full_in_a_row: u8,
-    /// Whether the last receive has filled a long buffer. The next one then waits until the reader
-    /// has read all.
+    /// Whether the last receive filled a long buffer. The next receive then waits until the reader
+    /// has emptied the queue.
     pub(super) is_behind: bool,
     /// When the last receive into a piece began.
     pub(super) piece_at: Option<Instant>,
@@ -61,9 +62,9 @@ pub(super) struct SocketState {
     pub(super) outgoing: Option<Box<OutgoingBytes>>,
     /// The operation that sends, while there is one.
     pub(super) sending: Option<OpKey>,
-    /// Whether the ring knows that there is something to send.
+    /// Whether the ring was already asked to send the outgoing bytes.
     pub(super) dirty: bool,
-    /// Set when nothing more can be sent.
+    /// The errno value, once nothing more can be sent.
     pub(super) send_failed: Option<i32>,
     /// The task that waits for room, or for everything to be sent.
     pub(super) writer: Option<Waker>,
@@ -88,13 +89,14 @@ impl SocketState {
         self.received.len() <= low && self.receiving.is_none() && self.end.is_none()
     }
 
-    /// Whether the caller has to ask the ring for that: once.
+    /// Whether the caller must ask the ring to receive. Returns `true` only once until the ring has
+    /// handled the request.
     pub(super) fn ask_to_receive(&mut self) -> bool {
         self.should_receive() && !std::mem::replace(&mut self.asked, true)
     }
 }
 
-/// A socket, without its handle.
+/// The part of a connected socket that its handle and its operations share.
 #[derive(Debug)]
 pub(super) struct ConnectedSocket {
     /// The descriptor; closed when the handle and the last operation are gone.
@@ -108,7 +110,7 @@ impl ConnectedSocket {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The descriptor, for an operation that keeps this alive.
+    /// Returns the raw descriptor, for an operation that keeps this socket alive.
     pub(super) fn fd(&self) -> RawFd {
         self.fd.as_raw_fd()
     }
@@ -117,7 +119,7 @@ impl ConnectedSocket {
         self.remote_queue.received.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// The reader has taken some bytes, or will take none of them.
+    /// Subtract bytes that were read or discarded from the ring's count of unread bytes.
     pub(super) fn note_read(&self, bytes: usize) {
         if bytes > 0 {
             self.remote_queue.received.fetch_sub(bytes as u64, Ordering::Relaxed);

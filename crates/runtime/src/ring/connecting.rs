@@ -1,5 +1,4 @@
-//! The future of a connection that is being made. It asks the ring to connect, and takes the
-//! socket.
+//! The future of a connection attempt. It asks the ring to connect, and returns the socket.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -14,7 +13,7 @@ use super::connect::{Connect, ConnectState};
 use super::remote::RemoteOperation;
 use super::socket::Socket;
 
-/// A connection that is being made. Dropping it cancels it.
+/// A connection attempt. Dropping the future cancels the attempt.
 #[derive(Debug)]
 struct Connecting {
     remote_queue: Arc<RemoteQueue>,
@@ -66,13 +65,13 @@ impl Drop for Connecting {
 /// Connect over TCP or to a unix socket, on the calling thread's ring.
 ///
 /// # Errors
-/// What `socket(2)` and `connect(2)` say; for a unix socket `EAGAIN` when the listener's queue is
-/// full.
+/// The errors of `socket(2)` and `connect(2)`; for a unix socket `EAGAIN` when the listener's queue
+/// is full.
 pub(crate) async fn connect(remote_queue: Arc<RemoteQueue>, peer: SockAddr) -> io::Result<Socket> {
     let socket = socket2::Socket::new(Domain::from(i32::from(peer.family())), Type::STREAM, None)?;
     if peer.is_unix() {
-        // It succeeds or fails at once. A ring would have a kernel thread wait for room in the
-        // listener's queue, without a limit.
+        // A non-blocking connect to a unix socket succeeds or fails at once. With io_uring a kernel
+        // thread would wait for room in the listener's queue, without a time limit.
         socket.set_nonblocking(true)?;
         socket.connect(&peer)?;
         socket.set_nonblocking(false)?;
@@ -84,7 +83,7 @@ pub(crate) async fn connect(remote_queue: Arc<RemoteQueue>, peer: SockAddr) -> i
 /// Connect an existing socket over TCP, on the calling thread's ring.
 ///
 /// # Errors
-/// What `connect(2)` says.
+/// The errors of `connect(2)`.
 pub(crate) async fn connect_socket(
     remote_queue: Arc<RemoteQueue>,
     socket: socket2::Socket,

@@ -15,24 +15,24 @@ thread_local! {
     pub(super) static RING: RefCell<Option<Ring>> = const { RefCell::new(None) };
 }
 
-/// The ring of the calling thread, for as long as this lives.
+/// A guard that keeps the calling thread's ring installed; dropping it drops the ring.
 pub(crate) struct Installed(());
 
 pub(crate) fn install(ring: Ring) -> Installed {
-    RING.with_borrow_mut(|place| *place = Some(ring));
+    RING.with_borrow_mut(|slot| *slot = Some(ring));
     Installed(())
 }
 
 impl Drop for Installed {
     fn drop(&mut self) {
-        // Taken out first: tasks that its end wakes may look for the thread's ring.
+        // Drop the ring outside the borrow: that wakes tasks, which may access the thread's ring.
         let ring = RING.with_borrow_mut(Option::take);
         drop(ring);
     }
 }
 
-/// [`Ring::turn`] on the thread's ring. The caller wakes the tasks in `wake` after it has marked
-/// the core as awake: the core would ring its own bell otherwise.
+/// Runs [`Ring::turn`] on the thread's ring. The caller must mark the core as awake before it wakes
+/// the tasks in `wake`; otherwise the core would write to its own wake-up eventfd.
 ///
 /// # Errors
 /// `NotConnected` on a thread without a ring; else as [`Ring::turn`].
@@ -60,8 +60,8 @@ pub(super) fn is_readiness() -> bool {
     })
 }
 
-/// Operations in flight on the calling thread's ring, apart from the one that polls the bell; 0
-/// without a ring.
+/// Returns the number of operations in flight on the calling thread's ring, excluding the poll of
+/// the wake-up eventfd; 0 without a ring.
 pub fn in_flight() -> usize {
     RING.with_borrow(|ring| ring.as_ref().map_or(0, Ring::in_flight))
 }
@@ -75,7 +75,7 @@ impl RemoteQueue {
     /// Run the operation at once on the ring's thread; on any other thread, queue it.
     pub(super) fn run(self: &Arc<Self>, operation: RemoteOperation) {
         let mut operation = Some(operation);
-        // The ring is borrowed only while it takes in completions, which calls no task.
+        // The ring is borrowed only while it processes completions, which runs no task.
         let _ = RING.try_with(|ring| {
             let Ok(mut ring) = ring.try_borrow_mut() else { return };
             if let Some(ring) = &mut *ring

@@ -1,10 +1,10 @@
-//! Faults that tests inject: answers that a kernel may give at any time and seldom does.
+//! Faults that tests inject: completions that a kernel may produce at any time, but seldom does.
 //!
-//! An operation may end before the kernel has seen it (`EINTR`, `EAGAIN`, `ENOBUFS`, `ECANCELED`,
-//! `ECONNABORTED`), may be cancelled while it goes on, and completions of operations that have
-//! ended long ago may come once more. Everything is drawn from a seed. Faults that the kernel can
-//! be made to produce are not simulated: short receives come from small buffers, short sends from
-//! small socket buffers, a full submission queue from a ring of few entries.
+//! An operation may fail before the kernel has seen it (`EINTR`, `EAGAIN`, `ENOBUFS`, `ECANCELED`,
+//! `ECONNABORTED`), may be cancelled while in flight, and may get a stale completion long after it
+//! has ended. All choices derive from a seed. Faults that the kernel can be made to produce are not
+//! simulated: short receives come from small buffers, short sends from small socket buffers, a full
+//! submission queue from a ring of few entries.
 
 use std::collections::VecDeque;
 
@@ -15,14 +15,14 @@ use super::completion::Completion;
 use super::op::Op;
 use super::slots::{OpKey, OpSlots};
 
-/// Operations that have ended whose keys are remembered.
+/// How many keys of earlier operations are remembered.
 const ENDED_MAX: usize = 64;
 
 #[derive(Debug)]
 pub(super) struct Faults {
     rng: SmallRng,
-    /// Answers that the kernel never gave.
-    answers: Vec<(u64, Completion)>,
+    /// Injected completions that are not delivered yet.
+    injected: Vec<(u64, Completion)>,
     /// Keys that were in flight at some time, oldest first.
     known: VecDeque<OpKey>,
     pub(super) total: u64,
@@ -31,7 +31,7 @@ pub(super) struct Faults {
 impl Faults {
     pub(super) fn new(seed: u64) -> Faults {
         let rng = SmallRng::seed_from_u64(seed);
-        Faults { rng, answers: Vec::new(), known: VecDeque::new(), total: 0 }
+        Faults { rng, injected: Vec::new(), known: VecDeque::new(), total: 0 }
     }
 
     /// True once in `once_in` calls, on average.
@@ -41,7 +41,7 @@ impl Faults {
         happens
     }
 
-    /// Whether an operation is answered here and not submitted.
+    /// Randomly fail an operation instead of submitting it; returns whether it was failed.
     pub(super) fn instead_of(&mut self, key: OpKey, operation: &Op) -> bool {
         self.known.push_back(key);
         if self.known.len() > ENDED_MAX {
@@ -58,36 +58,38 @@ impl Faults {
             return false;
         }
         let error = errors[self.rng.random_range(0..errors.len())];
-        self.answers.push((key.user_data(), Completion::last(Err(error))));
+        self.injected.push((key.user_data(), Completion::last(Err(error))));
         true
     }
 
-    /// Whether this module has answers to give: the kernel would not end a wait for them.
+    /// Whether injected completions are pending. The ring must not sleep then: the kernel would not
+    /// wake it for these.
     pub(super) fn waits(&self) -> bool {
-        !self.answers.is_empty()
+        !self.injected.is_empty()
     }
 
-    /// Before completions are taken in: add those of this module, and cancel some operation.
+    /// Add the injected completions to the kernel's, and randomly cancel an operation. Called
+    /// before the completions are processed.
     pub(super) fn add_to(
         &mut self,
-        seen: &mut Vec<(u64, Completion)>,
+        completions: &mut Vec<(u64, Completion)>,
         slots: &OpSlots<Op>,
         cancel: &mut Vec<OpKey>,
     ) {
-        seen.append(&mut self.answers);
+        completions.append(&mut self.injected);
         let in_flight: Vec<OpKey> = slots.iter_with_keys().map(|(key, _)| key).collect();
         let ended: Vec<OpKey> =
             self.known.iter().copied().filter(|key| !in_flight.contains(key)).collect();
         if !ended.is_empty() && self.happens(4) {
-            // As if it had a buffer and went on: code that believed it would read rubbish.
+            // The stale completion claims a buffer: code that trusted it would read garbage.
             let late = Completion { result: Ok(1), more: true, buffer: Some(0) };
-            seen.push((ended[self.rng.random_range(0..ended.len())].user_data(), late));
+            completions.push((ended[self.rng.random_range(0..ended.len())].user_data(), late));
         }
-        let goes_on =
+        let is_multishot =
             |operation: &Op| matches!(operation, Op::Receive(_) | Op::Accept(_) | Op::Watch(_));
         let multishot: Vec<OpKey> = slots
             .iter_with_keys()
-            .filter_map(|(key, operation)| goes_on(operation).then_some(key))
+            .filter_map(|(key, operation)| is_multishot(operation).then_some(key))
             .collect();
         if !multishot.is_empty() && self.happens(8) {
             cancel.push(multishot[self.rng.random_range(0..multishot.len())]);

@@ -5,7 +5,7 @@
 pub enum Io {
     /// An io_uring for each core.
     Uring,
-    /// An epoll for each core, and system calls of its own thread.
+    /// An epoll instance for each core; the core's thread makes the system calls itself.
     Epoll,
 }
 

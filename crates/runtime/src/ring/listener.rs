@@ -1,4 +1,4 @@
-//! The handle of a listening socket. It asks the ring to accept, and takes the connections.
+//! The handle of a listening socket. It asks the ring to accept, and returns the connections.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -23,13 +23,13 @@ impl Listener {
     /// Take over a listening socket, on the calling thread's ring.
     ///
     /// # Errors
-    /// `ENOTCONN` on a thread without a ring; what `fcntl(2)` says.
+    /// `ENOTCONN` on a thread without a ring; the errors of `fcntl(2)`.
     pub fn new(fd: OwnedFd) -> io::Result<Listener> {
         Listener::with_flags(fd, SockFlag::SOCK_CLOEXEC)
     }
 
-    /// As [`Listener::new`], for connections that will be watched ([`super::Watched`]) and not
-    /// become sockets of this ring: they are in non-blocking mode.
+    /// Like [`Listener::new`], but accepts connections in non-blocking mode, for use as
+    /// [`super::Watched`] sockets.
     ///
     /// # Errors
     /// As [`Listener::new`].
@@ -39,8 +39,9 @@ impl Listener {
 
     fn with_flags(fd: OwnedFd, flags: SockFlag) -> io::Result<Listener> {
         let remote_queue = super::current_remote_queue().ok_or(io::ErrorKind::NotConnected)?;
-        // All cores that share the socket share its mode: in non-blocking mode an io_uring's accept
-        // would not wait; in blocking mode a core that calls accept4(2) itself would.
+        // All cores that share the socket share its mode. io_uring's accept needs blocking mode in
+        // order to wait; a core on epoll needs non-blocking mode, or accept4(2) would block its
+        // thread.
         if !super::current::is_readiness() {
             socket2::SockRef::from(&fd).set_nonblocking(false)?;
         }

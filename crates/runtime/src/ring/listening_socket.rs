@@ -10,11 +10,11 @@ use nix::sys::socket::SockFlag;
 
 use super::slots::OpKey;
 
-/// A listening socket, without its handle.
+/// The part of a listening socket that its handle and its operation share.
 #[derive(Debug)]
 pub(super) struct ListeningSocket {
     pub(super) fd: OwnedFd,
-    /// The flags of its connections, as for `accept4(2)`.
+    /// The `accept4(2)` flags for accepted connections.
     pub(super) flags: SockFlag,
     pub(super) state: Mutex<AcceptState>,
 }
@@ -28,6 +28,7 @@ pub(super) struct AcceptState {
     pub(super) asked: bool,
     /// The operation, while it is in flight.
     pub(super) key: Option<OpKey>,
+    /// Whether the operation is being cancelled.
     pub(super) stopping: bool,
     /// Whether the listener is gone.
     pub(super) closed: bool,
@@ -38,7 +39,8 @@ impl ListeningSocket {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Note the key of the operation. `false` when there is one already, or none is needed.
+    /// Record the key of a new operation. Returns `false` if an operation is already in flight, or
+    /// the listener is gone.
     pub(super) fn starts(&self, key: OpKey) -> bool {
         let mut state = self.state();
         state.asked = false;

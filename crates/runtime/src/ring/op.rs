@@ -21,9 +21,9 @@ pub(super) enum Op {
     Connect(Connect),
     Receive(Receive),
     Send(Send),
-    /// Be woken by another thread.
+    /// Wait for a wake-up from another thread.
     Wake(Wake),
-    /// Be told when a socket is ready.
+    /// Report when a socket is ready.
     Watch(Watch),
 }
 
@@ -70,7 +70,7 @@ impl Op {
         }
     }
 
-    /// Whether a ring that ends waits for its regular end.
+    /// Whether a ring that shuts down lets this operation finish before cancelling it.
     pub(super) fn is_worth_waiting_for(&self) -> bool {
         matches!(self, Op::Send(_))
     }

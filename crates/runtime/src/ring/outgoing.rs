@@ -1,7 +1,7 @@
 //! Bytes that a socket has to send: vectors, and the order in which their parts leave.
 //!
 //! A writer either has its bytes copied, or hands its vector over. A link does the latter: its
-//! cells lie in a row, and the headers and tags of their TLS records behind them.
+//! vector holds the cells contiguously, followed by the headers and tags of their TLS records.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -20,9 +20,9 @@ thread_local! {
 #[derive(Debug, Default)]
 pub(super) struct OutgoingBytes {
     vectors: Vec<Vec<u8>>,
-    /// The unsent parts, each with the number of its vector. None is empty.
+    /// The unsent parts, each with the index of its vector. No part is empty.
     parts: VecDeque<(usize, Range<usize>)>,
-    /// Their bytes together.
+    /// The total bytes of the unsent parts.
     length: usize,
 }
 
@@ -31,7 +31,7 @@ pub(super) fn drop_spare() {
 }
 
 impl OutgoingBytes {
-    /// Returns an empty list from the core's spare ones.
+    /// Returns an empty list, reusing one of the core's spare lists if possible.
     pub(super) fn spare() -> Box<OutgoingBytes> {
         Spare::take(&SPARE).unwrap_or_default()
     }
@@ -51,7 +51,8 @@ impl OutgoingBytes {
         self.add_part(start..start + bytes.len());
     }
 
-    /// Append these parts of a vector. Few bytes are copied, so that small writes make one part.
+    /// Append these parts of a vector. A small vector is copied, so that small writes merge into
+    /// one part.
     pub(super) fn adopt(&mut self, vector: Vec<u8>, parts: &[Range<usize>]) {
         if vector.len() < limits::SOCKET_ADOPTED_BYTES_MIN {
             parts.iter().for_each(|part| self.copy(&vector[part.clone()]));
@@ -67,7 +68,7 @@ impl OutgoingBytes {
         parts.map(|(vector, part)| &self.vectors[*vector][part.clone()])
     }
 
-    /// The kernel has taken so many bytes.
+    /// Remove the first `sent` bytes, which the kernel has taken.
     pub(super) fn advance(&mut self, mut sent: usize) {
         self.length -= sent;
         while let Some((_, first)) = self.parts.front_mut() {
@@ -80,7 +81,7 @@ impl OutgoingBytes {
         }
     }
 
-    /// Give all memory back to the core.
+    /// Return all memory to the core's pools.
     pub(super) fn give_back(mut self: Box<Self>) {
         self.advance(self.length);
         self.vectors.drain(..).for_each(pool::give_back);

@@ -1,5 +1,5 @@
 //! Vectors for the bytes of sockets, in sizes that are powers of two. Each core keeps a few of each
-//! size: a new one costs an allocation, and pages that the kernel has to clear.
+//! size, because a new vector costs an allocation, and pages that the kernel has to clear.
 
 use std::cell::RefCell;
 
@@ -26,7 +26,8 @@ pub fn take(length: usize) -> Vec<u8> {
     with_spare(capacity, Vec::pop).flatten().unwrap_or_else(|| Vec::with_capacity(capacity))
 }
 
-/// Lets several readers refer to a vector. The last one gives it back.
+/// Lets several readers refer to a vector. The vector returns to the pool when the last reference
+/// is dropped.
 pub fn share(vector: Vec<u8>) -> Bytes {
     Bytes::from_owner(Pooled(vector))
 }
@@ -35,8 +36,8 @@ pub fn share(vector: Vec<u8>) -> Bytes {
 pub fn give_back(mut vector: Vec<u8>) {
     vector.clear();
     with_spare(vector.capacity(), |spare| {
-        let most = limits::RING_SPARE_BYTES_MAX / vector.capacity();
-        if spare.len() < most.min(limits::RING_SPARE_PIECES_MAX) {
+        let count_max = limits::RING_SPARE_BYTES_MAX / vector.capacity();
+        if spare.len() < count_max.min(limits::RING_SPARE_PIECES_MAX) {
             spare.push(vector);
         }
     });
@@ -46,7 +47,8 @@ pub(super) fn drop_spare() {
     drop(SPARE.try_with(RefCell::take));
 }
 
-/// Calls `with` on the vectors of this capacity, if it is one of the sizes and the thread lives.
+/// Calls `with` on the spare vectors of this capacity. `None` if the pool has no such size, or the
+/// thread is exiting.
 fn with_spare<T>(capacity: usize, with: impl FnOnce(&mut Vec<Vec<u8>>) -> T) -> Option<T> {
     let size =
         (capacity / SMALLEST_BYTES).checked_ilog2().filter(|_| capacity.is_power_of_two())?;

@@ -1,8 +1,8 @@
-//! Whether this kernel, and a sandbox around this process, allow what a [`super::Ring`] needs.
+//! Checks whether this kernel, and any sandbox around this process, support a [`super::Ring`].
 //!
-//! The floor is Linux 6.1 (`DEFER_TASKRUN`). Containers often forbid io_uring altogether (`EPERM`),
-//! and so does `kernel.io_uring_disabled`. The probe relies on no version number: it makes a ring,
-//! receives over a socket pair with it, and drops it.
+//! The minimum is Linux 6.1 (`DEFER_TASKRUN`). Containers often forbid io_uring altogether
+//! (`EPERM`), and so does `kernel.io_uring_disabled`. The probe relies on no version number: it
+//! creates a ring, receives over a socket pair, and drops the ring.
 
 use std::io;
 use std::os::unix::net::UnixStream;
@@ -18,29 +18,29 @@ use crate::{Io, limits};
 /// Why io_uring is not used.
 #[derive(Debug, thiserror::Error)]
 pub enum ProbeError {
-    /// It is forbidden.
+    /// A sandbox or a sysctl forbids io_uring.
     #[error(
         "io_uring is forbidden here (a container's seccomp profile, or kernel.io_uring_disabled)"
     )]
     Forbidden,
-    /// The kernel has no io_uring, or not all of what is needed.
+    /// The kernel has no io_uring, or lacks a needed feature.
     #[error("this kernel's io_uring is missing or too old: Linux 6.1 is needed")]
     TooOld,
     /// Memory or descriptors are short.
     #[error("io_uring does not start: {}", explain(.0))]
     Refused(#[source] io::Error),
-    /// There is memory for some of the rings that are needed.
+    /// Memory suffices for only some of the needed rings.
     #[error("only {made} of {wanted} io_uring rings can be made: {}", explain(.source))]
     TooFew {
-        /// How many could be made at the same time.
+        /// How many rings could be created at the same time.
         made: usize,
-        /// How many are needed: one for each data core.
+        /// How many rings are needed: one for each data core.
         wanted: usize,
-        /// Why the next one could not.
+        /// Why the next ring could not be created.
         #[source]
         source: io::Error,
     },
-    /// It does not do what it should.
+    /// io_uring fails the self-test.
     #[error("io_uring fails its self-test: it receives nothing from a socket pair")]
     Broken,
 }
@@ -49,7 +49,7 @@ impl From<io::Error> for ProbeError {
     fn from(error: io::Error) -> ProbeError {
         match error.raw_os_error() {
             Some(libc::EPERM | libc::EACCES) => ProbeError::Forbidden,
-            // Podman's profile answers as a kernel without io_uring does.
+            // Podman's seccomp profile returns `ENOSYS`, like a kernel without io_uring.
             Some(libc::ENOSYS) if has_seccomp_filter() => ProbeError::Forbidden,
             Some(libc::ENOSYS | libc::EINVAL | libc::EOPNOTSUPP) => ProbeError::TooOld,
             _ => ProbeError::Refused(error),
@@ -62,14 +62,14 @@ fn has_seccomp_filter() -> bool {
     status.lines().any(|line| line.split_whitespace().eq(["Seccomp:", "2"]))
 }
 
-/// How many rings can be made at the same time, besides those that this user's processes hold; and,
-/// if these are fewer than `wanted`, the error of the next one. All are closed afterwards.
+/// Tries to create `wanted` rings at once, in addition to the rings of this user's processes, and
+/// closes them again. Returns how many were created, and the error that stopped it, if any.
 pub fn probe_rings(wanted: usize) -> (usize, Option<io::Error>) {
     on_own_thread(|| make_rings(wanted)).unwrap_or_else(|error| (0, Some(error)))
 }
 
-/// Some time after a ring has closed, the kernel interrupts the thread that made it: a call with a
-/// time limit fails with `EINTR` then. So the caller's thread makes no ring.
+/// Runs `work` on a new thread. Some time after a ring has closed, the kernel interrupts the thread
+/// that created it, so a system call with a timeout on that thread would fail with `EINTR`.
 fn on_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> io::Result<T> {
     std::thread::scope(|scope| {
         let thread =
@@ -79,7 +79,8 @@ fn on_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> io::Result<T> {
 }
 
 fn make_rings(wanted: usize) -> (usize, Option<io::Error>) {
-    let (mut rings, mut tries) = (Vec::new(), limits::RING_TRIES_MAX);
+    let mut rings = Vec::new();
+    let mut tries = limits::RING_TRIES_MAX;
     while rings.len() < wanted {
         match Ring::new(Io::Uring) {
             Ok(ring) => rings.push(ring),
@@ -94,8 +95,8 @@ fn make_rings(wanted: usize) -> (usize, Option<io::Error>) {
     (rings.len(), None)
 }
 
-/// Why a ring cannot be made, and what helps. Where the kernel counts rings as locked memory, the
-/// limit is for all processes of the user, so also for both in an upgrade.
+/// Explains why a ring cannot be created, and the remedy. If the kernel counts rings as locked
+/// memory, the limit covers all processes of the user, including both processes of an upgrade.
 pub fn explain(error: &io::Error) -> String {
     if error.raw_os_error() != Some(libc::ENOMEM) {
         return error.to_string();
@@ -110,7 +111,7 @@ pub fn explain(error: &io::Error) -> String {
     )
 }
 
-/// Try an io_uring.
+/// Check that an io_uring works.
 ///
 /// # Errors
 /// Why io_uring cannot be used.
@@ -131,7 +132,7 @@ fn receive_once() -> Result<(), ProbeError> {
             return Ok(());
         }
     }
-    // A kernel without multishot receive says so in the operation's result.
+    // A kernel without multishot receive fails the operation, which is then no longer in a slot.
     let receiving = ring.slots.iter().any(|operation| matches!(operation, Op::Receive(_)));
     Err(if receiving { ProbeError::Broken } else { ProbeError::TooOld })
 }
@@ -145,7 +146,7 @@ mod tests {
     #[test]
     fn a_probe_interrupts_no_later_call_of_its_thread() {
         let (mut silent, _peer) = UnixStream::pair().expect("descriptors are left");
-        silent.set_read_timeout(Some(Duration::from_millis(500))).expect("it is a socket");
+        silent.set_read_timeout(Some(Duration::from_millis(500))).expect("the socket is open");
         let _ = (probe(), probe_rings(1));
         assert_eq!(silent.read(&mut [0]).map_err(|error| error.kind()), Err(ErrorKind::WouldBlock));
     }

@@ -1,10 +1,10 @@
-//! Readiness in place of an io_uring: the same operations, done by this thread's own system calls
-//! once `epoll(7)` says that they will not wait, with the same completions.
+//! The epoll fallback for io_uring: this thread performs the same operations with its own system
+//! calls, once `epoll(7)` reports that they will not block, and produces the same completions.
 //!
 //! For kernels before 6.1, and for containers that forbid io_uring. Slots, sockets, cancellation,
-//! caps and the end are those of every ring; only the poller differs. A descriptor is watched
-//! level-triggered while an operation waits for it. Its watch ends before that operation does, so a
-//! new descriptor with the same number never meets an old watch.
+//! limits and shutdown are the same as with io_uring; only the poller differs. A descriptor is
+//! watched level-triggered while an operation waits for it. The watch ends before that operation
+//! does, so a new descriptor with the same number never inherits an old watch.
 
 use std::io;
 use std::os::fd::{BorrowedFd, RawFd};
@@ -17,10 +17,10 @@ use super::completion::{Completion, OpAttempt};
 use super::op::Op;
 use super::slots::{OpKey, OpSlots};
 
-/// Events that one `epoll_wait(2)` brings at most; the next call brings the others.
+/// The most events that one `epoll_wait(2)` returns; the next call returns the rest.
 const EVENTS_MAX: usize = 256;
-/// How often a multishot operation is done in one turn before others have theirs.
-const TIMES_MAX: usize = 2;
+/// How often a multishot operation is repeated in one turn before other operations run.
+const REPEATS_MAX: usize = 2;
 
 /// The poller of a ring that runs on epoll.
 pub(super) struct Readiness {
@@ -32,18 +32,19 @@ pub(super) struct Readiness {
     /// Operations that were cancelled before they could be done.
     cancelled: Vec<OpKey>,
     events: Vec<EpollEvent>,
-    /// Receive buffers that are in use until the turn's completions are taken in.
+    /// Receive buffers that are in use until this turn's completions are processed.
     buffers_used: u16,
 }
 
 /// The operations that wait for a descriptor.
 #[derive(Clone, Copy, Debug)]
 struct FdWaiters {
-    /// The operation that waits until it can be read.
+    /// The operation that waits until the descriptor is readable.
     reader: Option<OpKey>,
-    /// The one that waits until it can be written.
+    /// The operation that waits until the descriptor is writable.
     writer: Option<OpKey>,
-    /// Edge-triggered: reported once for each event, as for a bell, which is never read.
+    /// Edge-triggered: reported once for each event, as the wake-up eventfd needs, which is never
+    /// read.
     edge: bool,
     /// The events that the kernel watches for; none while no operation waits.
     armed: EpollFlags,
@@ -53,12 +54,12 @@ impl FdWaiters {
     const NONE: FdWaiters =
         FdWaiters { reader: None, writer: None, edge: false, armed: EpollFlags::empty() };
 
-    /// The events that its operations need.
+    /// Returns the events that the waiting operations need.
     fn wanted(&self) -> EpollFlags {
         let mut wanted = EpollFlags::empty();
         wanted.set(EpollFlags::EPOLLIN, self.reader.is_some());
         wanted.set(EpollFlags::EPOLLOUT, self.writer.is_some());
-        // Only a watch needs it: an operation with both a reader and a writer.
+        // Only `Op::Watch` needs `EPOLLRDHUP`, and only it is an edge-triggered writer.
         wanted.set(EpollFlags::EPOLLRDHUP, self.edge && self.writer.is_some());
         wanted.set(EpollFlags::EPOLLET, self.edge && !wanted.is_empty());
         wanted
@@ -66,10 +67,10 @@ impl FdWaiters {
 }
 
 impl Readiness {
-    /// Nothing is watched yet.
+    /// Creates a poller that watches no descriptor.
     ///
     /// # Errors
-    /// What `epoll_create1(2)` says.
+    /// The error of `epoll_create1(2)`.
     pub(super) fn new() -> io::Result<Readiness> {
         Ok(Readiness {
             epoll: Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?,
@@ -91,17 +92,17 @@ impl Readiness {
         self.cancelled.push(key);
     }
 
-    /// Try the operations that were begun, wait for at most `wait_max` if that brought nothing, and
-    /// try those that became ready.
+    /// Try the started operations, wait for at most `wait_max` if none completed, and try the
+    /// operations that became ready.
     ///
     /// # Errors
-    /// What `epoll_wait(2)` says.
+    /// The error of `epoll_wait(2)`.
     pub(super) fn turn(
         &mut self,
         wait_max: Option<Duration>,
         slots: &OpSlots<Op>,
         buffers: &mut Buffers,
-        seen: &mut Vec<(u64, Completion)>,
+        completions: &mut Vec<(u64, Completion)>,
     ) -> io::Result<()> {
         self.buffers_used = 0;
         let mut cancelled = std::mem::take(&mut self.cancelled);
@@ -109,17 +110,17 @@ impl Readiness {
             let Some(operation) = slots.get(key) else { continue };
             self.begun.retain(|begun| *begun != key);
             self.forget(operation.fd(), key);
-            seen.push((key.user_data(), Completion::last(Err(libc::ECANCELED))));
+            completions.push((key.user_data(), Completion::last(Err(libc::ECANCELED))));
         }
         self.cancelled = cancelled;
         let mut begun = std::mem::take(&mut self.begun);
         for key in begun.drain(..) {
             if let Some(operation) = slots.get(key) {
-                self.attempt(key, operation, true, buffers, seen);
+                self.attempt(key, operation, true, buffers, completions);
             }
         }
         self.begun = begun;
-        let wait_max = wait_max.filter(|_| seen.is_empty()).unwrap_or_default();
+        let wait_max = wait_max.filter(|_| completions.is_empty()).unwrap_or_default();
         // Rounded up: a timer that is due in half a millisecond must not make the core spin.
         let wait_max = i32::try_from(wait_max.as_micros().div_ceil(1_000)).unwrap_or(i32::MAX);
         let wait_max = EpollTimeout::try_from(wait_max).unwrap_or(EpollTimeout::MAX);
@@ -129,7 +130,7 @@ impl Readiness {
             other => other,
         };
         for event in &events[..count.unwrap_or(0)] {
-            self.ready(event, slots, buffers, seen);
+            self.ready(event, slots, buffers, completions);
         }
         self.events = events;
         count.map(drop).map_err(io::Error::from)
@@ -140,51 +141,50 @@ impl Readiness {
         event: &EpollEvent,
         slots: &OpSlots<Op>,
         buffers: &mut Buffers,
-        seen: &mut Vec<(u64, Completion)>,
+        completions: &mut Vec<(u64, Completion)>,
     ) {
         let Ok(fd) = RawFd::try_from(event.data()) else { return };
         let broken = EpollFlags::EPOLLERR | EpollFlags::EPOLLHUP;
-        let is = |what: EpollFlags| event.events().intersects(what | broken);
+        let has_event = |flags: EpollFlags| event.events().intersects(flags | broken);
         let watch = *self.watch(fd);
         if let Some(key) = watch.reader.filter(|key| matches!(slots.get(*key), Some(Op::Watch(_))))
         {
             // The bits of epoll(7) are those of poll(2).
             let events = event.events().bits().cast_unsigned();
-            seen.push((
+            completions.push((
                 key.user_data(),
                 Completion { result: Ok(events), more: true, buffer: None },
             ));
             return;
         }
-        let reader = watch.reader.filter(|_| is(EpollFlags::EPOLLIN));
-        let writer = watch.writer.filter(|_| is(EpollFlags::EPOLLOUT));
+        let reader = watch.reader.filter(|_| has_event(EpollFlags::EPOLLIN));
+        let writer = watch.writer.filter(|_| has_event(EpollFlags::EPOLLOUT));
         for key in [reader, writer].into_iter().flatten() {
             match slots.get(key) {
-                Some(operation) => self.attempt(key, operation, false, buffers, seen),
+                Some(operation) => self.attempt(key, operation, false, buffers, completions),
                 None => self.forget(fd, key),
             }
         }
         if reader.is_none() && writer.is_none() {
-            // An event that no operation waits for: without this it would be reported again and
-            // again.
+            // No operation waits for this event: disarm it, or epoll would keep reporting it.
             let watch = *self.watch(fd);
             let _ = self.arm(fd, watch.wanted());
         }
     }
 
-    /// Do an operation as far as it goes without waiting.
+    /// Perform as much of an operation as is possible without blocking.
     fn attempt(
         &mut self,
         key: OpKey,
         operation: &Op,
         first: bool,
         buffers: &mut Buffers,
-        seen: &mut Vec<(u64, Completion)>,
+        completions: &mut Vec<(u64, Completion)>,
     ) {
-        for _ in 0..TIMES_MAX {
+        for _ in 0..REPEATS_MAX {
             let buffer = (self.buffers_used < buffers.count()).then_some(self.buffers_used);
             let attempt = match operation {
-                // No event is lost: the kernel reports it again.
+                // No buffer is left in this turn; epoll will report the event again.
                 Op::Receive(_) if buffer.is_none() => break,
                 Op::Receive(receive) => receive.attempt(buffer.unwrap_or_default(), buffers),
                 Op::Send(send) => send.attempt(),
@@ -197,14 +197,14 @@ impl Readiness {
                 OpAttempt::WouldWait => break,
                 OpAttempt::Ended(result) => {
                     self.forget(operation.fd(), key);
-                    seen.push((key.user_data(), Completion::last(result)));
+                    completions.push((key.user_data(), Completion::last(result)));
                     return;
                 }
                 OpAttempt::GoesOn { result, all } => {
                     let buffer = buffer.filter(|_| matches!(operation, Op::Receive(_)));
                     self.buffers_used += u16::from(buffer.is_some());
                     let completion = Completion { result: Ok(result), more: true, buffer };
-                    seen.push((key.user_data(), completion));
+                    completions.push((key.user_data(), completion));
                     if all {
                         break;
                     }
@@ -213,11 +213,11 @@ impl Readiness {
         }
         if let Err(number) = self.wait_for(key, operation) {
             self.forget(operation.fd(), key);
-            seen.push((key.user_data(), Completion::last(Err(number))));
+            completions.push((key.user_data(), Completion::last(Err(number))));
         }
     }
 
-    /// Watch an operation's descriptor for it; fails with the error's number.
+    /// Register an operation as waiting for its descriptor; fails with an errno value.
     fn wait_for(&mut self, key: OpKey, operation: &Op) -> Result<(), i32> {
         let fd = operation.fd();
         let watch = self.watch(fd);
@@ -237,7 +237,7 @@ impl Readiness {
         }
     }
 
-    /// An operation no longer waits.
+    /// Unregister an operation that no longer waits.
     fn forget(&mut self, fd: RawFd, key: OpKey) {
         let watch = self.watch(fd);
         watch.reader = watch.reader.filter(|reader| *reader != key);
@@ -249,8 +249,8 @@ impl Readiness {
         }
     }
 
-    /// Tell the kernel which events to watch for; fails with the error's number: out of memory, or
-    /// over `fs.epoll.max_user_watches`.
+    /// Set the events that epoll watches for; fails with an errno value if memory is short, or
+    /// `fs.epoll.max_user_watches` is exceeded.
     fn arm(&mut self, fd: RawFd, wanted: EpollFlags) -> Result<(), i32> {
         let watch = self.watch(fd);
         let before = std::mem::replace(&mut watch.armed, wanted);
@@ -260,12 +260,12 @@ impl Readiness {
         // SAFETY: the operation that waits owns the descriptor, and this is called before it ends.
         let descriptor = unsafe { BorrowedFd::borrow_raw(fd) };
         let mut event = EpollEvent::new(wanted, u64::try_from(fd).unwrap_or(u64::MAX));
-        let told = match (before.is_empty(), wanted.is_empty()) {
+        let result = match (before.is_empty(), wanted.is_empty()) {
             (true, _) => self.epoll.add(descriptor, event),
             (_, true) => self.epoll.delete(descriptor),
             _ => self.epoll.modify(descriptor, &mut event),
         };
-        told.map_err(|error| {
+        result.map_err(|error| {
             self.watch(fd).armed = EpollFlags::empty();
             error as i32
         })

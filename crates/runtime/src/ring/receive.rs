@@ -7,16 +7,16 @@
 //!                      a few that brought little, each read at once
 //! ```
 //!
-//! **What is in flight is bounded.** In a multishot receive the kernel does not ask before it goes
-//! on: it fills up to [`limits::RING_MULTISHOT_RETRIES`] buffers in a row before a cancellation
-//! takes effect. So such a receive gets short buffers, and is for sockets with little at a time:
-//! requests, answers, cells. Where much comes, single receives fill long buffers.
+//! **Bytes in flight are bounded.** A multishot receive fills up to
+//! [`limits::RING_MULTISHOT_RETRIES`] buffers in a row before a cancellation takes effect. So it
+//! gets short buffers, and serves sockets with small messages: requests, answers, cells. For bulk
+//! data, single receives fill long buffers.
 //!
-//! **A full long buffer ends the reading ahead.** Bytes that wait here leave the processor's cache,
-//! and are copied once more. So they stay in the kernel until the reader has used up the last
-//! piece, and are then received straight into the next one, until less than a long buffer comes.
-//! Such a receive never waits, so an idle socket holds no piece. A reader that uses its pieces up
-//! quickly gets larger ones.
+//! **A full long buffer ends the read-ahead.** Bytes that wait in the socket's queue leave the CPU
+//! cache, and are copied once more. So further bytes stay in the kernel until the reader has
+//! consumed the last piece. They are then received directly into the next piece, until a receive
+//! returns less than a long buffer. Such a receive never waits, so an idle socket holds no piece. A
+//! reader that consumes its pieces quickly gets larger pieces.
 //!
 //! When [`limits::SOCKET_RECEIVED_BYTES_MAX`] bytes wait for the reader, receiving stops; it starts
 //! again when the reader reads. While memory is scarce ([`overload::is_scarce`]) the bound is
@@ -49,17 +49,17 @@ pub(super) struct Receive {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ReceiveMode {
-    /// By the kernel, over and over (multishot), into short buffers.
-    GoesOn,
+    /// By the kernel, repeatedly, into short buffers.
+    Multishot,
     /// By the kernel, once, into a long buffer.
     Once,
     /// By the kernel, once and without waiting, into a piece of the socket's queue.
     IntoPiece,
-    /// By this thread, over and over, into long buffers.
+    /// By this thread (with epoll), repeatedly, into long buffers.
     Attempted,
 }
 
-/// Operations of this thread that were begun, and their completions.
+/// How many receives this thread has started, and how many completions they had.
 #[cfg(test)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct ReceiveCounts {
@@ -74,7 +74,7 @@ thread_local! {
     };
 }
 
-/// Returns the piece for a reader that has used up its last one.
+/// Returns an empty piece for a reader that has consumed its last piece.
 fn next_piece(state: &mut SocketState) -> Vec<u8> {
     let now = time::now();
     let last = state.piece_at.replace(now);
@@ -87,7 +87,8 @@ fn next_piece(state: &mut SocketState) -> Vec<u8> {
 }
 
 impl Receive {
-    /// Receive for a socket under this key, unless it receives already or no more bytes will come.
+    /// Creates a socket's next receive, with this key. `None` if a receive is in flight, the reader
+    /// must catch up first, or receiving has ended.
     pub(super) fn next(
         socket: Arc<ConnectedSocket>,
         key: OpKey,
@@ -100,38 +101,39 @@ impl Receive {
         if state.receiving.is_some() || has_to_read || is_over {
             return None;
         }
-        (state.receiving, state.full_in_a_row) = (Some(key), 0);
+        state.receiving = Some(key);
+        state.full_in_a_row = 0;
         let mode = match by_kernel {
             false => ReceiveMode::Attempted,
             true if state.is_behind => ReceiveMode::IntoPiece,
-            true if state.receives_once == 0 && !overload::is_scarce() => ReceiveMode::GoesOn,
+            true if state.receives_once == 0 && !overload::is_scarce() => ReceiveMode::Multishot,
             true => ReceiveMode::Once,
         };
         let piece =
             if mode == ReceiveMode::IntoPiece { next_piece(&mut state) } else { Vec::new() };
         drop(state);
         #[cfg(test)]
-        COUNTS.with(|counts| counts.update(|one| ReceiveCounts { begun: one.begun + 1, ..one }));
+        COUNTS.with(|counts| counts.update(|old| ReceiveCounts { begun: old.begun + 1, ..old }));
         Some(Receive { socket, mode, piece })
     }
 
     pub(super) fn entry(&self) -> squeue::Entry {
         let fd = types::Fd(self.socket.fd());
-        if self.mode == ReceiveMode::GoesOn {
+        if self.mode == ReceiveMode::Multishot {
             return opcode::RecvMulti::new(fd, buffers::SHORT).build();
         }
         if self.mode == ReceiveMode::IntoPiece {
             let (start, room) = (self.piece.as_ptr().cast_mut(), self.piece.capacity() as u32);
             return opcode::Recv::new(fd, start, room).flags(libc::MSG_DONTWAIT).build();
         }
-        // The kernel chooses the buffer; this bounds the number of bytes.
+        // The kernel chooses the buffer; the length only bounds the number of bytes.
         opcode::Recv::new(fd, std::ptr::null_mut(), limits::RING_BUFFER_BYTES as u32)
             .buf_group(buffers::LONG)
             .build()
             .flags(squeue::Flags::BUFFER_SELECT)
     }
 
-    /// Receive what is there into buffer `number`.
+    /// Receive the available bytes into buffer `number`, without blocking.
     pub(super) fn attempt(&self, number: u16, buffers: &mut Buffers) -> OpAttempt {
         let room = buffers.room(number);
         match socket::recv(self.socket.fd(), room, MsgFlags::MSG_DONTWAIT) {
@@ -141,7 +143,7 @@ impl Receive {
         }
     }
 
-    /// The kernel has received bytes, or will receive no more.
+    /// Handle a completion: the kernel has received bytes, or will receive no more.
     pub(super) fn complete(
         self,
         key: OpKey,
@@ -150,7 +152,7 @@ impl Receive {
     ) -> Next<Receive> {
         #[cfg(test)]
         COUNTS.with(|counts| {
-            counts.update(|one| ReceiveCounts { completed: one.completed + 1, ..one })
+            counts.update(|old| ReceiveCounts { completed: old.completed + 1, ..old })
         });
         if self.mode == ReceiveMode::IntoPiece {
             self.complete_piece(completion, tick);
@@ -163,14 +165,14 @@ impl Receive {
                 Some(number) => self.take(number, length as usize, &mut state, tick),
                 None => state.end = Some(ReceiveEnd::Failed(libc::EIO)),
             },
-            // Cancelled by us, or no buffer: see below.
+            // Cancelled, interrupted or out of buffers: the code below restarts the receive.
             Err(libc::ECANCELED | libc::ENOBUFS | libc::EINTR) => {}
             Err(number) => state.end = Some(ReceiveEnd::Failed(number)),
         }
         tick.wake.extend(state.reader.take());
         if completion.more {
             let stop = match self.mode {
-                ReceiveMode::GoesOn => state.receives_once > 0,
+                ReceiveMode::Multishot => state.receives_once > 0,
                 _ => state.received.len() > waiting_max(),
             };
             if stop && !state.stopping {
@@ -180,7 +182,8 @@ impl Receive {
             drop(state);
             return Next::Wait(self);
         }
-        (state.receiving, state.stopping) = (None, false);
+        state.receiving = None;
+        state.stopping = false;
         let wanted = state.end.is_none() && !state.closed && !state.is_behind;
         let next = state.received.len() + tick.buffers.long.bytes();
         drop(state);
@@ -192,17 +195,19 @@ impl Receive {
         Next::Done
     }
 
-    /// Hand the piece to the reader. If little has come, reading ahead begins again.
+    /// Hand the piece to the reader. If it holds less than a long buffer, the read-ahead resumes.
     fn complete_piece(self, completion: Completion, tick: &mut Tick<'_>) {
         let Receive { socket, mut piece, .. } = self;
         let mut state = socket.state();
-        (state.receiving, state.stopping, state.is_behind) = (None, false, false);
+        state.receiving = None;
+        state.stopping = false;
+        state.is_behind = false;
         match completion.result {
             Ok(0) => state.end = Some(ReceiveEnd::Done),
             Ok(length) => {
                 let length = length as usize;
                 assert!(length <= piece.capacity(), "the kernel keeps to the room");
-                // SAFETY: the piece was empty, and the kernel has written so many bytes into it.
+                // SAFETY: the piece was empty, and the kernel has written `length` bytes into it.
                 unsafe { piece.set_len(length) };
                 socket.note_received(length);
                 state.is_behind = length >= limits::RING_BUFFER_BYTES;
@@ -225,13 +230,13 @@ impl Receive {
         let short_bytes = tick.buffers.short.bytes();
         let before = state.received.len();
         let buffers = match self.mode {
-            ReceiveMode::GoesOn => &mut tick.buffers.short,
+            ReceiveMode::Multishot => &mut tick.buffers.short,
             _ => &mut tick.buffers.long,
         };
         buffers.take(number, length, &mut state.received);
         self.socket.note_received(length);
         match self.mode {
-            ReceiveMode::GoesOn => {
+            ReceiveMode::Multishot => {
                 let full = length == short_bytes;
                 state.full_in_a_row = if full { state.full_in_a_row.saturating_add(1) } else { 0 };
                 if state.full_in_a_row >= limits::RING_FULL_IN_A_ROW

@@ -1,5 +1,5 @@
-//! The queue of remote operations: how a socket's handle, on any thread, has the ring's own thread
-//! begin or cancel an operation. `Ring::turn` empties the queue.
+//! The queue through which a socket's handle, on any thread, asks the ring's own thread to start or
+//! cancel an operation. `Ring::turn` empties the queue.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -18,30 +18,30 @@ use crate::park::Parking;
 /// A request that only the ring's own thread can carry out.
 #[derive(Debug)]
 pub(super) enum RemoteOperation {
-    /// Receive for a socket, unless it receives already.
+    /// Start receiving on a socket, unless a receive is in flight.
     Receive(Arc<ConnectedSocket>),
     /// Send a socket's outgoing bytes.
     Send(Arc<ConnectedSocket>),
     /// The socket's handle is gone.
     Close(Arc<ConnectedSocket>),
     Connect(Connect),
-    /// Accept for a listener, unless it accepts already.
+    /// Start accepting on a listener, unless an accept is in flight.
     Accept(Arc<ListeningSocket>),
-    /// Watch a socket, unless it is watched.
+    /// Start watching a socket, unless it is already watched.
     Watch(Arc<WatchedSocket>),
     Cancel(OpKey),
 }
 
-// A socket's remote operations take less memory than the socket keeps anyway.
+// A socket's queued operations take less memory than the buffer that an idle socket keeps.
 const _: () = assert!(
     limits::REMOTE_OPERATIONS_PER_SOCKET_MAX * size_of::<RemoteOperation>()
         < limits::SOCKET_BYTES_KEPT
 );
 
-/// What other threads see of a ring.
+/// The part of a ring that other threads share.
 #[derive(Debug)]
 pub struct RemoteQueue {
-    /// Requests from other threads; of one descriptor no more than
+    /// Requests from other threads. Each descriptor has at most
     /// [`limits::REMOTE_OPERATIONS_PER_SOCKET_MAX`], so the queue needs no other bound.
     pub(super) operations: SegQueue<RemoteOperation>,
     /// Whether the ring's thread waits in the kernel.
@@ -68,13 +68,14 @@ impl RemoteQueue {
         self.ended.load(Ordering::Acquire)
     }
 
-    /// From now on a thread that queues an operation wakes the ring. `false` if one is queued.
+    /// Mark the ring as asleep, so that a thread that queues an operation wakes it. Returns `false`
+    /// if an operation is already queued.
     pub(crate) fn fall_asleep(&self) -> bool {
         self.parking.fall_asleep();
         self.operations.is_empty()
     }
 
-    /// From now on no thread needs to wake the ring.
+    /// Mark the ring as awake, so that other threads need not wake it.
     pub(crate) fn wake_up(&self) {
         self.parking.wake_up();
     }

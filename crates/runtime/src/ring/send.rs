@@ -1,11 +1,11 @@
-//! Send: one operation for a socket at a time, with all bytes that were written since the last.
+//! Send: one operation for a socket at a time, with all bytes written since the previous send.
 //!
-//! The operation owns the bytes; those that the kernel did not take are sent again. These are plain
-//! sends: `SEND_ZC` waits for the peer's acknowledgement and pays only above tens of kilobytes on
-//! real network cards (ADR 0009).
+//! The operation owns the bytes, and resubmits any that the kernel did not take. These are plain
+//! sends: `SEND_ZC` waits for the peer's acknowledgement and pays off only above tens of kilobytes
+//! on real network cards (ADR 0009).
 //!
-//! Written bytes are collected in a list of the socket, which goes to the operation and then to
-//! the core's spare ones; a socket with nothing to send has none.
+//! A socket collects written bytes in a list. The operation takes the list, and afterwards returns
+//! it to the core's spare lists; a socket with nothing to send has no list.
 
 use std::io::IoSlice;
 use std::os::fd::RawFd;
@@ -20,13 +20,14 @@ use super::outgoing::OutgoingBytes;
 use super::slots::OpKey;
 use super::tick::Tick;
 
-/// The operation.
+/// A send operation.
 #[derive(Debug)]
 pub struct Send {
     socket: Arc<ConnectedSocket>,
     /// The bytes to send. Not touched while the operation is in flight.
     bytes: Box<OutgoingBytes>,
-    /// Where the bytes are, if they have several parts. Not touched meanwhile either.
+    /// The header for `sendmsg(2)`, if the bytes have several parts. Not touched while the
+    /// operation is in flight.
     message: Option<Box<MessageHeader>>,
 }
 
@@ -38,7 +39,8 @@ struct MessageHeader {
 
 // SAFETY: only the kernel follows the pointers, which lead to memory of the same operation.
 unsafe impl std::marker::Send for MessageHeader {}
-// SAFETY: as above; a shared reference gives only the header's address.
+// SAFETY: only the kernel follows the pointers, which lead to memory of the same operation; a
+// shared reference gives only the header's address.
 unsafe impl Sync for MessageHeader {}
 
 impl std::fmt::Debug for MessageHeader {
@@ -63,7 +65,8 @@ impl MessageHeader {
 }
 
 impl Send {
-    /// Send the socket's outgoing bytes under this key, unless it sends already or has failed.
+    /// Creates a send of the socket's outgoing bytes, with this key. `None` if there are no bytes,
+    /// a send is in flight, or sending has failed.
     pub(super) fn next(socket: &Arc<ConnectedSocket>, key: OpKey) -> Option<Send> {
         let mut state = socket.state();
         state.dirty = false;
@@ -87,9 +90,9 @@ impl Send {
             let flags = libc::MSG_NOSIGNAL.cast_unsigned();
             return opcode::SendMsg::new(fd, &message.header).flags(flags).build();
         }
-        let only = self.bytes.slices().next().unwrap_or_default();
-        let length = u32::try_from(only.len()).unwrap_or(u32::MAX);
-        opcode::Send::new(fd, only.as_ptr(), length).flags(libc::MSG_NOSIGNAL).build()
+        let part = self.bytes.slices().next().unwrap_or_default();
+        let length = u32::try_from(part.len()).unwrap_or(u32::MAX);
+        opcode::Send::new(fd, part.as_ptr(), length).flags(libc::MSG_NOSIGNAL).build()
     }
 
     pub(super) fn fd(&self) -> RawFd {
@@ -106,14 +109,15 @@ impl Send {
         }
     }
 
-    /// The kernel has taken some bytes, or will take no more.
+    /// Handle a completion: the kernel has taken some bytes, or will take no more.
     pub(super) fn complete(mut self, completion: Completion, tick: &mut Tick<'_>) -> Next<Send> {
         match completion.result {
             Ok(length) => self.bytes.advance(length as usize),
             Err(libc::EINTR | libc::EAGAIN) => {}
             Err(number) => {
                 let mut state = self.socket.state();
-                (state.sending, state.send_failed) = (None, Some(number));
+                state.sending = None;
+                state.send_failed = Some(number);
                 state.outgoing = None;
                 tick.wake.extend(state.writer.take());
                 return Next::Done;

@@ -7,9 +7,9 @@
 //!                 poll_write      send.rs
 //! ```
 //!
-//! A socket stays with the ring that it was made on. Its handle may be polled and dropped on any
-//! thread: a lock that is held only briefly guards the state, and a [`RemoteOperation`] hands over
-//! what only the ring's own thread can do.
+//! A socket stays with the ring that created it. Its handle may be polled and dropped on any
+//! thread: a briefly held lock guards the state, and a [`RemoteOperation`] passes on the work that
+//! only the ring's own thread can do.
 
 use std::io;
 use std::net::Shutdown;
@@ -46,14 +46,14 @@ impl Socket {
     /// Take over a connected socket, in either mode, on the calling thread's ring.
     ///
     /// # Errors
-    /// `ENOTCONN` on a thread without a ring; what `fcntl(2)` says.
+    /// `ENOTCONN` on a thread without a ring; the errors of `fcntl(2)`.
     pub fn adopt(fd: OwnedFd) -> io::Result<Socket> {
         let remote_queue = super::current_remote_queue().ok_or(io::ErrorKind::NotConnected)?;
         socket2::SockRef::from(&fd).set_nonblocking(false)?;
         Ok(Socket::new(fd, remote_queue))
     }
 
-    /// As [`Socket::adopt`], on the ring of this socket.
+    /// Like [`Socket::adopt`], but on the ring of this socket.
     #[doc(hidden)]
     pub fn adopt_beside(&self, fd: OwnedFd) -> io::Result<Socket> {
         socket2::SockRef::from(&fd).set_nonblocking(false)?;
@@ -61,7 +61,7 @@ impl Socket {
     }
 
     /// Leave further bytes in the kernel. The reader gets every byte that the ring has received,
-    /// and then the end, as if the peer were done.
+    /// and then end of file.
     #[doc(hidden)]
     pub fn stop_receiving(&self) {
         let mut state = self.shared.state();
@@ -86,9 +86,9 @@ impl Socket {
         self.shared.state().received.len() > 0
     }
 
-    /// Lend bytes that have come to `write`, which saves a reader's copy; as many are read as it
-    /// takes. `None` if there are none: [`Socket::poll_receive`] then tells why, and waits. `write`
-    /// must not use this socket.
+    /// Lend received bytes to `write`, which saves a copy; the bytes that `write` takes count as
+    /// read. Returns `None` if no bytes wait: call [`Socket::poll_receive`] then, to wait or get
+    /// the reason. `write` must not use this socket.
     pub fn write_received(
         &self,
         write: impl FnOnce(&[u8]) -> Poll<io::Result<usize>>,
@@ -96,8 +96,8 @@ impl Socket {
         self.lend(|queue| Some(queue.first()).filter(|bytes| !bytes.is_empty()).map(write))
     }
 
-    /// [`Socket::write_received`] to a writer that may keep references to the bytes. `None` also if
-    /// there are few.
+    /// Like [`Socket::write_received`], for a writer that may keep references to the bytes. Also
+    /// returns `None` if only a few bytes wait.
     #[doc(hidden)]
     pub fn share_received(
         &self,
@@ -124,41 +124,43 @@ impl Socket {
         Some(written)
     }
 
-    /// Read what has come. 0 bytes when the peer is done.
+    /// Read received bytes. Returns 0 at end of file.
     pub fn poll_receive(&self, cx: &mut Context<'_>, wanted: &mut [u8]) -> Poll<io::Result<usize>> {
         self.poll_read_with(cx, |state| {
-            Some(state.received.read(wanted)).filter(|given| *given > 0 || wanted.is_empty())
+            Some(state.received.read(wanted)).filter(|length| *length > 0 || wanted.is_empty())
         })
     }
 
-    /// Take the next piece that has come, without a copy. Empty when the peer is done.
+    /// Take the next received piece, without a copy. The piece is empty at end of file.
     #[doc(hidden)]
     pub fn poll_take(&self, cx: &mut Context<'_>) -> Poll<io::Result<Vec<u8>>> {
         let mut piece = Vec::new();
         let taken = self.poll_read_with(cx, |state| {
             state.takes_pieces = true;
             piece = state.received.take_first();
-            Some(piece.len()).filter(|given| *given > 0)
+            Some(piece.len()).filter(|length| *length > 0)
         });
         taken.map_ok(|_| piece)
     }
 
-    /// `read` removes received bytes and returns their number, or `None` to wait for some.
+    /// Polls with `read`, which removes received bytes and returns their number, or returns `None`
+    /// to wait for bytes.
     fn poll_read_with(
         &self,
         cx: &mut Context<'_>,
         read: impl FnOnce(&mut SocketState) -> Option<usize>,
     ) -> Poll<io::Result<usize>> {
         let mut state = self.shared.state();
-        let given = read(&mut state);
-        let (idle, ask) = (state.should_receive(), state.ask_to_receive());
-        if let Some(given) = given {
-            self.shared.note_read(given);
+        let length = read(&mut state);
+        let idle = state.should_receive();
+        let ask = state.ask_to_receive();
+        if let Some(length) = length {
+            self.shared.note_read(length);
             drop(state);
             if ask {
                 self.run(RemoteOperation::Receive);
             }
-            return Poll::Ready(Ok(given));
+            return Poll::Ready(Ok(length));
         }
         match state.end {
             Some(ReceiveEnd::Done) => return Poll::Ready(Ok(0)),
@@ -167,13 +169,13 @@ impl Socket {
                 return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
             }
             None if state.is_given_up && state.receiving.is_none() => return Poll::Ready(Ok(0)),
-            None => set(&mut state.reader, cx),
+            None => store_waker(&mut state.reader, cx),
         }
         drop(state);
         if ask {
             self.run(RemoteOperation::Receive);
         }
-        // The ring may have ended since: then there would be no wake for the reader.
+        // If the ring has ended meanwhile, nothing would wake the reader.
         if idle && self.shared.remote_queue.has_ended() {
             return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
         }
@@ -189,7 +191,7 @@ impl Socket {
         let mut state = self.sender()?;
         let room = state.room();
         if room == 0 {
-            set(&mut state.writer, cx);
+            store_waker(&mut state.writer, cx);
             return Poll::Pending;
         }
         let mut written = 0;
@@ -215,8 +217,8 @@ impl Socket {
         self.poll_send(cx, &[]).map_ok(drop)
     }
 
-    /// Send these parts of a vector without a copy, whatever the room: the caller has checked it.
-    /// A failure shows at the next write.
+    /// Send these parts of a vector without a copy. The caller must check [`Socket::has_room`]
+    /// first. The next write reports a failure.
     #[doc(hidden)]
     pub fn send_parts(&self, vector: Vec<u8>, parts: &[Range<usize>]) {
         if let Ok(mut state) = self.sender() {
@@ -225,7 +227,7 @@ impl Socket {
         }
     }
 
-    /// Returns the state, unless nothing more can be sent.
+    /// Locks the state; fails if nothing more can be sent.
     fn sender(&self) -> io::Result<MutexGuard<'_, SocketState>> {
         let state = self.shared.state();
         match state.send_failed {
@@ -235,7 +237,7 @@ impl Socket {
         }
     }
 
-    /// Tell the ring of outgoing bytes, unless it knows.
+    /// Ask the ring to send the outgoing bytes, unless it was already asked or is sending.
     fn ask_to_send(&self, mut state: MutexGuard<'_, SocketState>) {
         if !state.dirty && state.sending.is_none() && state.outgoing.is_some() {
             state.dirty = true;
@@ -250,31 +252,31 @@ impl Socket {
         if state.is_sent() {
             return Poll::Ready(Ok(()));
         }
-        set(&mut state.writer, cx);
+        store_waker(&mut state.writer, cx);
         Poll::Pending
     }
 
-    /// Wait until everything is sent, and tell the peer that no more bytes come.
+    /// Wait until all bytes are sent, then shut down the sending direction.
     pub fn poll_shutdown(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         std::task::ready!(self.poll_sent(cx))?;
-        // Not by the ring, which would leave it to a kernel thread.
+        // A direct system call, because io_uring would pass a shutdown to a kernel thread.
         socket2::SockRef::from(&self.shared.fd).shutdown(Shutdown::Write)?;
         Poll::Ready(Ok(()))
     }
 }
 
 impl AsFd for Socket {
-    /// For calls that need no ring.
+    /// Returns the descriptor, for system calls that bypass the ring.
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.shared.fd.as_fd()
     }
 }
 
-/// Keep the waker of the polling task.
-fn set(place: &mut Option<Waker>, cx: &Context<'_>) {
-    match place {
+/// Store the waker of the polling task in `slot`.
+fn store_waker(slot: &mut Option<Waker>, cx: &Context<'_>) {
+    match slot {
         Some(waker) => waker.clone_from(cx.waker()),
-        None => *place = Some(cx.waker().clone()),
+        None => *slot = Some(cx.waker().clone()),
     }
 }
 
@@ -283,11 +285,13 @@ impl Drop for Socket {
         let in_flight = {
             let mut state = self.shared.state();
             state.closed = true;
-            (state.reader, state.writer) = (None, None);
+            state.reader = None;
+            state.writer = None;
             self.shared.note_read(std::mem::take(&mut state.received).len());
             state.receiving.is_some() || state.sending.is_some() || state.dirty
         };
-        // Closing a descriptor ends no operation: the last one to end closes it.
+        // Closing a descriptor does not end its operations, so the ring must end them. The last
+        // operation to end closes the descriptor.
         if in_flight {
             self.run(RemoteOperation::Close);
         }

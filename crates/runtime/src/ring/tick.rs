@@ -1,4 +1,4 @@
-//! The lists to which operations add work while the ring takes in their completions.
+//! The lists to which operations add work while the ring processes their completions.
 
 use std::task::Waker;
 
@@ -6,14 +6,14 @@ use super::buffers::BufferPools;
 use super::remote::RemoteOperation;
 use super::slots::OpKey;
 
-/// The work that is left once all completions of a turn have been seen.
+/// The work to do after all completions of a turn are processed.
 pub(super) struct Tick<'a> {
     pub(super) buffers: &'a mut BufferPools,
     pub(super) wake: &'a mut Vec<Waker>,
     pub(super) cancel: &'a mut Vec<OpKey>,
     /// The requests to run first: receives that found no buffer.
     pub(super) starved: &'a mut Vec<RemoteOperation>,
-    /// The requests to run after those of `starved`.
+    /// The requests to run after `starved`.
     pub(super) later: &'a mut Vec<RemoteOperation>,
     /// Whether the ring has ended: no operation is submitted again.
     pub(super) ended: bool,

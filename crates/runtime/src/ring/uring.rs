@@ -1,4 +1,4 @@
-//! The poller of a ring that is an io_uring: its queues, and how the kernel is entered.
+//! The io_uring poller of a ring: its queues, and the call of `io_uring_enter(2)`.
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,7 +15,7 @@ use super::slots::OpKey;
 
 /// An io_uring's queues, and the entries that wait for room in them.
 pub(super) struct Uring {
-    /// The one submitter, so that the registered descriptor is used. Borrows `queues`.
+    /// The only submitter, kept so that the registered ring descriptor is used. Borrows `queues`.
     submitter: ManuallyDrop<Submitter<'static>>,
     /// The queues; from a `Box`, freed in `drop`.
     queues: NonNull<IoUring>,
@@ -23,10 +23,11 @@ pub(super) struct Uring {
 }
 
 impl Uring {
-    /// An io_uring with this many entries, and a completion queue that is never short of room.
+    /// Creates an io_uring with `entries` submission entries, and a completion queue four times as
+    /// large.
     ///
     /// # Errors
-    /// What `io_uring_setup(2)` says.
+    /// The error of `io_uring_setup(2)`.
     pub(super) fn new(entries: u32) -> io::Result<Uring> {
         let queues = Box::new(set_up(entries)?);
         let queues = NonNull::from(Box::leak(queues));
@@ -41,25 +42,26 @@ impl Uring {
     /// Have the kernel receive into `buffers`.
     ///
     /// # Errors
-    /// What `io_uring_register(2)` says.
+    /// The error of `io_uring_register(2)`.
     pub(super) fn register(&self, buffers: &mut BufferPools) -> io::Result<()> {
         buffers.register(&self.submitter)
     }
 
-    /// Queue an entry for the next turn. What it points to must belong to an operation in a slot.
+    /// Queue an entry for the next turn. The memory that it points to must belong to an operation
+    /// in a slot.
     pub(super) fn push(&mut self, entry: squeue::Entry) {
         self.entries.push_back(entry);
     }
 
-    /// Cancel an operation. It ends with a completion of its own.
+    /// Cancel an operation. The operation still gets a final completion.
     pub(super) fn cancel(&mut self, key: OpKey) {
         let entry = opcode::AsyncCancel::new(key.user_data()).build();
         self.entries.push_back(entry.user_data(OpKey::NONE));
     }
 
     pub(super) fn cancel_all(&mut self) {
-        let all = opcode::AsyncCancel2::new(types::CancelBuilder::any()).build();
-        self.entries.push_back(all.user_data(OpKey::NONE));
+        let entry = opcode::AsyncCancel2::new(types::CancelBuilder::any()).build();
+        self.entries.push_back(entry.user_data(OpKey::NONE));
     }
 
     /// Entries that are not in the submission queue yet.
@@ -67,7 +69,7 @@ impl Uring {
         self.entries.len()
     }
 
-    /// Move entries to the submission queue. `false` when it is full before all are there.
+    /// Move the waiting entries to the submission queue. Returns `false` if not all of them fit.
     pub(super) fn fill_queue(&mut self) -> bool {
         if self.entries.is_empty() {
             return true;
@@ -75,8 +77,8 @@ impl Uring {
         // SAFETY: this is the only submission queue at this time, on the ring's own thread.
         let mut queue = unsafe { self.queues.as_ref().submission_shared() };
         while let Some(entry) = self.entries.front() {
-            // SAFETY: what the entry points to belongs to an operation in a slot, which stays there
-            // until its last completion.
+            // SAFETY: the memory that the entry points to belongs to an operation in a slot, which
+            // stays in the slot until its last completion.
             if unsafe { queue.push(entry) }.is_err() {
                 return false;
             }
@@ -85,21 +87,22 @@ impl Uring {
         true
     }
 
-    /// Enter the kernel, if there is a reason to.
+    /// Call `io_uring_enter(2)`, if there is something to submit, to collect or to wait for.
     ///
     /// # Errors
-    /// When the kernel takes no submissions any more.
+    /// When the kernel accepts no more submissions.
     pub(super) fn enter(&mut self, wait_max: Option<Duration>) -> io::Result<()> {
-        let (idle, waiting) = {
-            // SAFETY: the only ones at this time, on the ring's own thread.
+        let (idle, has_completions) = {
+            // SAFETY: these are the only submission and completion queues at this time, on the
+            // ring's own thread.
             let (queue, completions) = unsafe {
                 let queues = self.queues.as_ref();
                 (queues.submission_shared(), queues.completion_shared())
             };
-            let news = queue.taskrun() || queue.cq_overflow();
-            (queue.is_empty() && !news, !completions.is_empty())
+            let has_kernel_work = queue.taskrun() || queue.cq_overflow();
+            (queue.is_empty() && !has_kernel_work, !completions.is_empty())
         };
-        let entered = match wait_max.filter(|wait_max| !waiting && !wait_max.is_zero()) {
+        let entered = match wait_max.filter(|wait_max| !has_completions && !wait_max.is_zero()) {
             None if idle => return Ok(()),
             None => self.submitter.submit(),
             Some(wait_max) => {
@@ -110,8 +113,8 @@ impl Uring {
         match entered {
             Ok(_) => Ok(()),
             Err(error) => match error.raw_os_error() {
-                // The time is over; a signal; completions have to be taken in first; memory is
-                // short. Entries that were not submitted are submitted the next time.
+                // Not fatal: a timeout, a signal, a full completion queue, or a lack of memory. The
+                // remaining entries are submitted in the next call.
                 Some(libc::ETIME | libc::EINTR | libc::EBUSY | libc::EAGAIN) => Ok(()),
                 _ => Err(error),
             },
@@ -129,14 +132,14 @@ impl Drop for Uring {
     fn drop(&mut self) {
         // Otherwise the thread would keep the ring open until it ends.
         let _ = self.submitter.unregister_ring_fd();
-        // SAFETY: never used again.
+        // SAFETY: the submitter is never used again.
         unsafe { ManuallyDrop::drop(&mut self.submitter) };
         // SAFETY: from the box in `new`; the submitter, which borrowed it, is gone.
         drop(unsafe { Box::from_raw(self.queues.as_ptr()) });
     }
 }
 
-/// Make a ring with as much of what this module wants as the kernel offers.
+/// Creates an io_uring with as many of the wanted flags as the kernel supports.
 fn set_up(entries: u32) -> io::Result<IoUring> {
     let mut builder = IoUring::builder();
     builder
@@ -147,7 +150,7 @@ fn set_up(entries: u32) -> io::Result<IoUring> {
         .setup_clamp()
         .setup_cqsize(entries * 4)
         .dontfork();
-    // Known from Linux 6.6 on.
+    // `IORING_SETUP_NO_SQARRAY` needs Linux 6.6.
     let without_array = builder.clone().setup_no_sqarray().build(entries);
     without_array.or_else(|_| builder.build(entries))
 }

@@ -1,7 +1,7 @@
-//! Wake: a multishot poll of an eventfd, so that another thread can wake this one.
+//! Wake: a multishot poll of an eventfd, through which other threads wake the ring's thread.
 //!
-//! It is edge-triggered: each write to the eventfd makes a completion, whether or not the counter
-//! was read in between. So the counter is never read, and the poll is not submitted again.
+//! The poll is edge-triggered: each write to the eventfd makes a completion, whether or not the
+//! counter was read in between. So the counter is never read, and the poll is not submitted again.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
@@ -11,12 +11,12 @@ use io_uring::{opcode, squeue, types};
 
 use super::completion::{Completion, Next, OpAttempt};
 
-/// The eventfd that other threads write to.
+/// The eventfd that other threads write to in order to wake the ring's thread.
 #[derive(Debug)]
 pub(super) struct Bell(OwnedFd);
 
 impl Bell {
-    /// A new one.
+    /// Creates the eventfd.
     ///
     /// # Errors
     /// When there is no descriptor left.
@@ -26,9 +26,9 @@ impl Bell {
         Ok(Arc::new(Bell(fd.as_fd().try_clone_to_owned()?)))
     }
 
-    /// Wake the thread whose ring polls this.
+    /// Wake the thread whose ring polls this eventfd.
     pub(super) fn ring(&self) {
-        // It cannot fail before the counter is full, after 2^64 - 2 writes.
+        // The write cannot fail before the counter is full, after 2^64 - 2 writes.
         let _ = nix::unistd::write(&self.0, &1_u64.to_ne_bytes());
     }
 }
@@ -62,12 +62,13 @@ impl Wake {
         self.bell.0.as_raw_fd()
     }
 
-    /// Whether another thread has rung.
+    /// With epoll: the `first` attempt only starts the wait, and each later attempt is a wake-up.
     pub(super) fn attempt(&self, first: bool) -> OpAttempt {
         if first { OpAttempt::WouldWait } else { OpAttempt::GoesOn { result: 1, all: true } }
     }
 
-    /// Another thread has rung: the core checks its queues in any case.
+    /// Keeps the poll running. A wake-up needs no other action: the core checks its queues in every
+    /// turn.
     pub(super) fn complete(self, completion: Completion) -> Next<Wake> {
         match completion.result {
             _ if completion.more => Next::Wait(self),

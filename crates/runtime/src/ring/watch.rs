@@ -1,9 +1,9 @@
 //! Watch: reports when a socket can be read or written, for code that makes the system calls
 //! itself.
 //!
-//! One operation for the life of a socket (multishot poll, edge-triggered). Forwarding between two
-//! kernel sockets with `splice(2)` and `recv(2)` needs no other operation, and an idle socket costs
-//! this one and no buffer. Each bit of readiness holds until a system call has said `EAGAIN`.
+//! One operation lasts for the life of a socket (multishot poll, edge-triggered). Forwarding
+//! between two kernel sockets with `splice(2)` and `recv(2)` needs no other operation, and an idle
+//! socket needs no buffer. Each readiness bit stays set until a system call returns `EAGAIN`.
 
 use std::os::fd::{AsRawFd, RawFd};
 use std::sync::Arc;

@@ -14,24 +14,24 @@ use super::watched_socket::{BROKEN, WatchState, WatchedSocket, bits};
 /// The direction in which a socket may be ready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Interest {
-    /// There are bytes, the peer is done, or something is wrong.
+    /// Bytes are available, the peer has closed, or the socket has an error.
     Read,
-    /// There is room, or something is wrong.
+    /// The send buffer has room, or the socket has an error.
     Write,
 }
 
 impl Interest {
-    /// The events of `poll(2)` that mean this.
+    /// Returns the `poll(2)` events that signal this readiness.
     fn events(self) -> u32 {
-        let own = match self {
+        let events = match self {
             Interest::Read => libc::POLLIN | libc::POLLRDHUP,
             Interest::Write => libc::POLLOUT,
         };
-        bits(own) | BROKEN
+        bits(events) | BROKEN
     }
 }
 
-/// A socket in non-blocking mode; a ring tells when it is ready. Dropping it closes it.
+/// A non-blocking socket whose readiness a ring reports. Dropping the handle closes the socket.
 #[derive(Debug)]
 pub struct Watched {
     shared: Arc<WatchedSocket>,
@@ -62,10 +62,11 @@ impl Watched {
         })
     }
 
-    /// Whether it may be ready. Otherwise the task is woken when it is; one task waits at a time.
+    /// Ready if the socket may be ready for `interest`; otherwise wakes the task later. Only one
+    /// task may wait at a time.
     ///
     /// # Errors
-    /// When the kernel does not watch it: out of memory, or the ring has ended.
+    /// When the socket cannot be watched: out of memory, or the ring has ended.
     pub fn poll_ready(&self, cx: &mut Context<'_>, interest: Interest) -> Poll<io::Result<()>> {
         let mut state = self.shared.state();
         if state.ready & interest.events() != 0 {
@@ -80,7 +81,7 @@ impl Watched {
         state.wanted |= interest.events();
         match &mut state.waker {
             Some(waker) => waker.clone_from(cx.waker()),
-            place => *place = Some(cx.waker().clone()),
+            slot => *slot = Some(cx.waker().clone()),
         }
         let ask = state.key.is_none() && !state.asked;
         state.asked |= ask;
@@ -91,23 +92,24 @@ impl Watched {
         Poll::Pending
     }
 
-    /// Whether the kernel has reported that no more bytes come.
+    /// Whether the kernel has reported that no more bytes will arrive.
     pub fn has_end(&self) -> bool {
-        self.shared.state().ready & LAST != 0
+        self.shared.state().ready & END_EVENTS != 0
     }
 
-    /// A system call has said `EAGAIN`, or brought less than it could: not ready until the next
-    /// event. Bytes that are followed by an end stay ready, for the end is reported only once.
+    /// Clear the readiness until the next event, after a system call returned `EAGAIN` or a short
+    /// count. A socket whose end was reported stays readable, because the end is reported only
+    /// once.
     pub fn drained(&self, interest: Interest) {
         let mut state = self.shared.state();
-        if interest == Interest::Write || state.ready & LAST == 0 {
-            state.ready &= !(interest.events() & !LAST);
+        if interest == Interest::Write || state.ready & END_EVENTS == 0 {
+            state.ready &= !(interest.events() & !END_EVENTS);
         }
     }
 
-    /// Bytes that were written and have not arrived (`SIOCOUTQ`, tcp(7)): over TCP those that the
-    /// peer's kernel has not acknowledged; of a unix socket the memory of those that the peer has
-    /// not read, which is more than their number. 0 where the kernel does not say.
+    /// Returns the written bytes that have not reached the peer (`SIOCOUTQ`, tcp(7)). For TCP these
+    /// are the unacknowledged bytes. For a unix socket this is the memory of the unread bytes,
+    /// which exceeds their number. 0 if the ioctl fails.
     pub fn unsent(&self) -> usize {
         let mut bytes: libc::c_int = 0;
         // SAFETY: the descriptor is open for as long as `self` lives; this request writes one `int`
@@ -118,7 +120,8 @@ impl Watched {
         if result == 0 { usize::try_from(bytes).unwrap_or_default() } else { 0 }
     }
 
-    /// A system call has said `EAGAIN` although the kernel had reported an end.
+    /// Clear the readiness, including a reported end, after a system call returned `EAGAIN` despite
+    /// that end.
     pub fn would_block(&self, interest: Interest) {
         self.shared.state().ready &= !interest.events();
     }
@@ -145,5 +148,5 @@ impl Drop for Watched {
     }
 }
 
-/// No more bytes come: these events are reported only once.
-const LAST: u32 = bits(libc::POLLRDHUP) | BROKEN;
+/// The events which mean that no more bytes will arrive. They are reported only once.
+const END_EVENTS: u32 = bits(libc::POLLRDHUP) | BROKEN;

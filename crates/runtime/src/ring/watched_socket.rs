@@ -6,15 +6,15 @@ use std::task::Waker;
 
 use super::slots::OpKey;
 
-/// Events as the ring has them.
+/// Converts `poll(2)` events to the ring's representation.
 pub(super) const fn bits(events: libc::c_short) -> u32 {
     events.cast_unsigned() as u32
 }
 
-/// Something is wrong, or both sides are done.
+/// The socket has an error, or both directions are closed.
 pub(super) const BROKEN: u32 = bits(libc::POLLERR | libc::POLLHUP);
 
-/// A watched socket, without its handle.
+/// The part of a watched socket that its handle and its operation share.
 #[derive(Debug)]
 pub(super) struct WatchedSocket {
     pub(super) fd: OwnedFd,
@@ -23,16 +23,16 @@ pub(super) struct WatchedSocket {
 
 #[derive(Debug)]
 pub(super) struct WatchState {
-    /// What it is ready for, as far as is known.
+    /// The events for which the socket is believed to be ready.
     pub(super) ready: u32,
-    /// What the waker waits for.
+    /// The events that the waiting task needs.
     pub(super) wanted: u32,
     pub(super) waker: Option<Waker>,
     /// Whether the ring was asked for the operation and has not begun it yet.
     pub(super) asked: bool,
     /// The operation, while it is in flight.
     pub(super) key: Option<OpKey>,
-    /// Set when the kernel does not watch it.
+    /// The errno value, if the kernel cannot watch the socket.
     pub(super) failed: Option<i32>,
     /// Whether the handle is gone.
     pub(super) closed: bool,
@@ -43,7 +43,8 @@ impl WatchedSocket {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Note the key of the operation. `false` when there is one already, or none is needed.
+    /// Record the key of a new operation. Returns `false` if an operation is already in flight, the
+    /// handle is gone, or watching has failed.
     pub(super) fn starts(&self, key: OpKey) -> bool {
         let mut state = self.state();
         state.asked = false;
