@@ -9,8 +9,8 @@
 //! ```
 //!
 //! This file and [`status`] hold plain values: the status, and the commands that an embedding
-//! program can give too. Everything in the picture needs the feature `admin`, which also derives
-//! the API's schemas of those values.
+//! program can give too. Every component in the diagram needs the feature `admin`, which also
+//! derives the API's schemas of those values.
 
 #[cfg(feature = "admin")]
 mod clients;
@@ -40,7 +40,7 @@ pub enum TurboCommand {
     Off,
     /// Turn Turbo on, with this many instances.
     Set(u16),
-    /// Go back to `[turbo]` of the configuration.
+    /// Return to the `[turbo]` settings of the configuration.
     Reset,
 }
 
@@ -95,7 +95,7 @@ pub enum SwapRefused {
     /// There is no such instance, or no such service.
     #[error("there is no such instance in this process")]
     Unknown,
-    /// Another process takes over, or this one ends.
+    /// Another process is taking over, or this process is shutting down.
     #[error("this process is shutting down or being upgraded; try again in a minute")]
     Ending,
     /// A service cannot swap now.

@@ -1,13 +1,12 @@
 //! The admin socket: requests from other processes of this machine, and the answers.
 //!
 //! A unix socket in the state directory, mode 0600: a user who may read the master key may connect.
-//! It serves the API of [`http`], which the commands call through [`client`]. Some requests begin
-//! with a line of JSON instead: those with which a new process takes over from this one
-//! ([`upgrade`], [`revocations`]), and those with a secret (`{"command":"unlock"}`,
-//! [`services`]), since the buffers of an HTTP server keep what went through them.
-//! The length of a request, its time and the number of connections are
-//! bounded. The server runs on the control core, and knows the rest of the process only as a
-//! [`StatusSource`].
+//! It serves the API of [`http`], which the commands call through [`client`]. Two kinds of request
+//! begin with a line of JSON instead: the requests of an upgrade ([`upgrade`], [`revocations`]),
+//! and requests that carry a secret (`{"command":"unlock"}`, [`services`]), since an HTTP server
+//! would leave copies in its buffers. A request's length and duration and the number of connections
+//! are bounded. The server runs on the control core, and accesses the rest of the process only
+//! through a [`StatusSource`].
 
 pub mod client;
 pub mod compat;
@@ -40,33 +39,34 @@ const NOT_A_NODE: &str = "this process is not a cluster node";
 
 /// The running process, as the admin socket, the API, the dashboard and the metrics see it.
 pub trait StatusSource: Send + Sync + 'static {
-    /// The status of everything.
+    /// Returns the status of the whole process.
     fn status(&self) -> status::ProcessStatus;
 
-    /// The status with its later fields; by default these are empty.
+    /// Returns the status with its extension fields; by default these are empty.
     fn full_status(&self) -> status::FullStatus {
         self.status().into()
     }
 
-    /// The component that can hand the service over; by default none.
+    /// Returns the component that hands the services over in an upgrade; by default `None`.
     fn succession(&self) -> Option<&dyn upgrade::Succession> {
         None
     }
 
-    /// The services that are added at run time; by default none can be.
+    /// Returns the component that adds and removes services at run time; by default `None`.
     #[doc(hidden)]
     fn added_services(&self) -> Option<&dyn services::ServiceCommands> {
         None
     }
 
-    /// The old process of an upgrade, while it runs; by default none.
+    /// Returns the connection to the old process of an upgrade while that process runs; by default
+    /// `None`.
     #[doc(hidden)]
     fn old_process(&self) -> Option<Arc<revocations::OldProcess>> {
         None
     }
 
-    /// Shut out the clients that the new process of an upgrade has shut out; returns whether the
-    /// address is served. By default it is not.
+    /// Revoke the clients that the new process of an upgrade has revoked. Returns whether this
+    /// process serves `onion`; by default `false`.
     #[doc(hidden)]
     fn follow_clients(&self, onion: &str, update: &ClientsUpdate) -> bool {
         let _ = (onion, update);
@@ -74,7 +74,7 @@ pub trait StatusSource: Send + Sync + 'static {
     }
 
     /// Change the number of in-process instances; returns the new target without waiting for it. By
-    /// default it cannot change.
+    /// default the command is refused.
     ///
     /// # Errors
     /// [`TurboRefused`]; nothing has changed then.
@@ -93,7 +93,7 @@ pub trait StatusSource: Send + Sync + 'static {
         Err(SwapRefused::Unknown)
     }
 
-    /// Lock, open or remove keys that are sealed. By default there are none.
+    /// Lock, unlock or remove sealed keys. By default there are none.
     fn order_vault(
         &self,
         command: VaultCommand,
@@ -102,7 +102,7 @@ pub trait StatusSource: Send + Sync + 'static {
         ready(Err(VaultRefused("no key is sealed".to_owned()))).boxed()
     }
 
-    /// Create, join or leave a cluster. By default there is none.
+    /// Create, join or leave a cluster. By default the command is refused.
     fn order_cluster(
         &self,
         command: ClusterCommand,
@@ -111,7 +111,8 @@ pub trait StatusSource: Send + Sync + 'static {
         ready(Err(ClusterRefused(NOT_A_NODE.to_owned()))).boxed()
     }
 
-    /// Lock or wipe the keys of all nodes, or approve a node's request. By default there are none.
+    /// Lock or wipe the keys of all nodes, or approve a node's request for keys. By default the
+    /// command is refused.
     fn command_cluster_vault(
         &self,
         command: ClusterVaultCommand,
@@ -129,13 +130,14 @@ pub trait StatusSource: Send + Sync + 'static {
         ready(Err(ClientsRefused("no service has client authorization".to_owned()))).boxed()
     }
 
-    /// The newest events whose number is above `after`, the oldest first. By default none.
+    /// Returns the newest events whose number is above `after`, the oldest first. By default none.
     fn events(&self, after: u64) -> Vec<status::EventStatus> {
         let _ = after;
         Vec::new()
     }
 
-    /// The log's filter directives; `None` where the program has given no log book, as by default.
+    /// Returns the log's filter directives, or `None` (the default) if the program has not provided
+    /// a log whose filter can be changed.
     fn log_level(&self) -> Option<String> {
         None
     }
@@ -156,35 +158,36 @@ pub trait StatusSource: Send + Sync + 'static {
         0
     }
 
-    /// Set a verdict on a client's circuit; returns at how many services. By default at none.
+    /// Set a verdict on a client's circuit. Returns the number of services that stored it; by
+    /// default 0.
     fn set_verdict(&self, request: &VerdictRequest) -> usize {
         let _ = request;
         0
     }
 
-    /// Close a client's circuit by its id; returns whether it was open. By default it is not.
+    /// Close a client's circuit by its id; returns whether it was open, by default `false`.
     fn close_circuit(&self, circuit: CircuitId) -> BoxFuture<'static, bool> {
         let _ = circuit;
         ready(false).boxed()
     }
 
-    /// The published descriptors of each service. By default without their HSDirs.
+    /// Returns the published descriptors of each service; by default without their HSDirs.
     fn descriptors(&self) -> Vec<PublishedStatus> {
         let descriptor = |descriptor| PublishedDescriptor {
             descriptor,
             documents: Vec::new(),
             hsdirs: Vec::new(),
         };
-        let service = |one: status::ServiceStatus| PublishedStatus {
-            service: one.name,
-            onion: one.onion,
-            descriptors: one.descriptors.into_iter().map(descriptor).collect(),
+        let published = |service: status::ServiceStatus| PublishedStatus {
+            service: service.name,
+            onion: service.onion,
+            descriptors: service.descriptors.into_iter().map(descriptor).collect(),
         };
-        self.status().services.into_iter().map(service).collect()
+        self.status().services.into_iter().map(published).collect()
     }
 
     /// Ask the HSDirs of each service, or of the service with this name, which descriptors they
-    /// hold. By default no service is asked for.
+    /// hold. By default the result is empty.
     fn verify(&self, service: Option<String>) -> BoxFuture<'static, Vec<VerifiedStatus>> {
         let _ = service;
         ready(Vec::new()).boxed()

@@ -1,6 +1,6 @@
 //! The status document (`rustbalance status --json`), field by field; `docs/reference/status.md`
-//! explains them. What is not known is `null`. The types here are released and never grow: a new
-//! field goes into [`StatusExtension`].
+//! explains them. An unknown value is `null`. The types here are released and never get new fields:
+//! a new field goes into [`StatusExtension`].
 
 mod cluster;
 mod full;
@@ -28,7 +28,8 @@ pub use self::hydra::{
 /// A snapshot of the whole process, from `Running::status`. Fields that end in `_total` count from
 /// the start of the process.
 ///
-/// This type and the types of its fields never grow. [`FullStatus`] also has the later fields.
+/// This type and the types of its fields never get new fields. [`FullStatus`] has the fields that
+/// were added later.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ProcessStatus {
     /// Version of the program.
@@ -39,7 +40,7 @@ pub struct ProcessStatus {
     /// When the process started its cores (RFC 3339, UTC).
     #[serde(default)]
     pub started_at: Option<String>,
-    /// Lines of its log that were lost because no program read them.
+    /// Log lines that were lost because no program read them.
     #[serde(default)]
     pub log_lines_lost_total: u64,
     /// Whether in-process instances run.
@@ -47,9 +48,9 @@ pub struct ProcessStatus {
     /// The target number of instances, and the progress towards it.
     #[serde(default)]
     pub turbo_status: TurboStatus,
-    /// What the data cores wait on: `uring`, `epoll`, or `mixed`.
+    /// The I/O back end of the data cores: `uring`, `epoll`, or `mixed`.
     pub io: String,
-    /// What carries clients' circuits: `native` or `arti`.
+    /// The circuit engine that carries clients' circuits: `native` or `arti`.
     #[serde(default)]
     pub circuits: String,
     /// Whether circuits to clients have one hop, so that the machine's location is public.
@@ -60,13 +61,13 @@ pub struct ProcessStatus {
     /// The state of the connection to the Tor network.
     #[serde(default)]
     pub network: NetworkStatus,
-    /// What the checks against guard discovery have found, by check.
+    /// The number of findings of each check against guard discovery.
     #[serde(default)]
     pub defence_total: BTreeMap<String, u64>,
-    /// Tasks that live on its cores: a few for each circuit, stream and link.
+    /// Async tasks on all cores: a few for each circuit, stream and link.
     #[serde(default)]
     pub tasks: u64,
-    /// Its cores: the control core, then the data cores.
+    /// The cores: the control core, then the data cores.
     #[serde(default)]
     pub cores: Vec<CoreStatus>,
     /// Memory in use, and the memory limit.
@@ -77,10 +78,11 @@ pub struct ProcessStatus {
     pub look_ups: LookUpsStatus,
     /// Links to relays.
     pub links: Vec<LinkStatus>,
-    /// Further links, to the rendezvous and introduction points of single onion mode.
+    /// The number of additional links, to the rendezvous and introduction points of single onion
+    /// mode.
     #[serde(default)]
     pub direct_links: u64,
-    /// C tor daemons that it runs.
+    /// The managed C tor daemons.
     #[serde(default)]
     pub daemons: Vec<DaemonStatus>,
     /// Services, in the order of the configuration.
@@ -149,50 +151,50 @@ pub struct EventStatus {
 pub struct CoreStatus {
     /// Number of the data core; `None` for the control core.
     pub core: Option<u16>,
-    /// What it waits on: `uring`, `epoll` or, on the control core, `tokio`.
+    /// The core's I/O back end: `uring`, `epoll` or, on the control core, `tokio`.
     pub io: Option<String>,
-    /// Tasks that live on it.
+    /// Async tasks on this core.
     pub tasks: u64,
-    /// CPU time of its thread so far.
+    /// CPU time of the core's thread so far.
     pub cpu_ms: Option<u64>,
     /// How long the pending probe has waited, if one is pending. The core gets an empty task as a
     /// probe every second.
     pub waiting_ms: u64,
     /// How long the probes have waited until they ran.
     pub lag: Durations,
-    /// Reactors of circuits that were started on it so far.
+    /// Circuit reactors that were started on this core so far.
     pub circuits_started_total: u64,
 }
 
 /// A C tor daemon that the process runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DaemonStatus {
-    /// Its name, as its instances have it.
+    /// The daemon's name, which is also the `name` of its instances.
     pub name: String,
-    /// Numbers of the guards that it has links to: the same number is the same guard, for all
-    /// daemons; they have nothing to do with those of `links`.
+    /// Numbers of the guards that the daemon has links to. A number means the same guard for all
+    /// daemons, but is unrelated to the guard numbers in `links`.
     pub guards: Vec<u64>,
 }
 
 /// The process's memory, and the effects of its memory limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemoryStatus {
-    /// Bytes that it may hold (`memory_max`).
+    /// The memory limit in bytes (`memory_max`).
     pub max_bytes: Option<u64>,
-    /// Bytes that it holds.
+    /// Bytes that the process holds.
     pub held_bytes: Option<u64>,
-    /// Of these, bytes of memory that is its own.
+    /// The part of `held_bytes` that is private to the process.
     #[serde(default)]
     pub own_bytes: Option<u64>,
-    /// Of these, bytes of shared memory.
+    /// The part of `held_bytes` that is shared memory.
     #[serde(default)]
     pub shared_bytes: Option<u64>,
-    /// Bytes of files in its memory, which do not count: the kernel takes them back.
+    /// Resident bytes of mapped files. They do not count, because the kernel can reclaim them.
     #[serde(default)]
     pub files_bytes: Option<u64>,
-    /// Whether new clients are refused for want of memory.
+    /// Whether new clients are refused because memory is short.
     pub refusing: bool,
-    /// Clients that were refused for want of memory.
+    /// Clients that were refused because memory was short.
     pub refused_total: u64,
     /// Circuits that were closed to make room, for whatever reason.
     pub circuits_closed_total: u64,
@@ -214,7 +216,7 @@ pub struct LookUpsStatus {
     pub hanging: u64,
     /// Look-ups that have timed out.
     pub silent_total: u64,
-    /// Look-ups that were refused because others hang.
+    /// Look-ups that were refused because other look-ups were hanging.
     pub refused_total: u64,
 }
 
@@ -222,9 +224,9 @@ pub struct LookUpsStatus {
 /// reach it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ServiceStatus {
-    /// Its name.
+    /// The service's name.
     pub name: String,
-    /// Its address, with `.onion`.
+    /// The onion address, with `.onion`.
     pub onion: String,
     /// The current state.
     pub state: ServiceState,
@@ -238,16 +240,16 @@ pub struct ServiceStatus {
     pub descriptors: Vec<DescriptorStatus>,
     /// The backends of all ports.
     pub backends: Vec<BackendStatus>,
-    /// Counts of what the per-circuit limits and verdicts have refused.
+    /// Counts of the refusals by per-circuit limits and verdicts.
     #[serde(default)]
     pub circuits: CircuitsStatus,
-    /// What the HSDirs held when they were last asked.
+    /// The result of the last verification of the HSDirs.
     #[serde(default)]
     pub verification: VerificationStatus,
-    /// How uploads of its descriptors ended.
+    /// The numbers of descriptor uploads, by outcome.
     #[serde(default)]
     pub uploads: UploadCounts,
-    /// When its next descriptor is published at the latest (RFC 3339, UTC).
+    /// When the next descriptor is published at the latest (RFC 3339, UTC).
     #[serde(default)]
     pub next_publication_at: Option<String>,
     /// The kind and state of the service's keys.
@@ -259,13 +261,13 @@ pub struct ServiceStatus {
     /// Roulette: which nodes are published, and when the next draw is.
     #[serde(default)]
     pub roulette: RouletteStatus,
-    /// The publisher, where that is another node; `descriptors` is then empty.
+    /// The publisher's name, if it is another node; `descriptors` is then empty.
     #[serde(default)]
     pub published_by: Option<String>,
-    /// Proof of work, where it is on.
+    /// The state of proof of work, if it is enabled.
     #[serde(default)]
     pub pow: Option<PowStatus>,
-    /// Its authorized clients; `None` for a public service.
+    /// The authorized clients; `None` for a public service.
     #[serde(default)]
     pub clients: Option<ClientsStatus>,
 }
@@ -273,9 +275,9 @@ pub struct ServiceStatus {
 /// The authorized clients of a service.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientsStatus {
-    /// How many there are.
+    /// The number of authorized clients.
     pub count: u64,
-    /// The descriptor's lines for them, with the service's own and the padding.
+    /// The descriptor's `auth-client` lines, including the service's own line and the padding.
     pub lines: u64,
 }
 
@@ -289,32 +291,32 @@ pub struct VaultStatus {
     /// How the keys are protected in memory.
     #[serde(default)]
     pub memory: Protection,
-    /// When credentials end (RFC 3339, UTC).
+    /// When the credentials expire (RFC 3339, UTC).
     pub until: Option<String>,
-    /// Whole days until then.
+    /// Whole days until the credentials expire.
     pub days_left: Option<u64>,
-    /// What the operator has to do, if something.
+    /// The action that the operator has to take, if any.
     pub reason: Option<String>,
 }
 
-/// What the HSDirs of a service held when all were last asked, in numbers.
+/// The result of the last check of all HSDirs of a service, as counts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VerificationStatus {
     /// Checks of all HSDirs so far.
     pub checks_total: u64,
-    /// When the last one ended (RFC 3339, UTC).
+    /// When the last such check ended (RFC 3339, UTC).
     pub checked_at: Option<String>,
     /// HSDirs that held our newest descriptor.
     pub newest: u64,
-    /// HSDirs that held an older one of ours.
+    /// HSDirs that held an older descriptor of ours.
     pub older: u64,
-    /// HSDirs that held one that is signed with our key, and that we did not publish.
+    /// HSDirs that held a descriptor that is signed with our key, but that we did not publish.
     pub foreign: u64,
-    /// Of these, HSDirs whose descriptor may be of a node of the cluster that does not answer. They
-    /// are not in `foreign`.
+    /// HSDirs that held such a descriptor while a cluster node that may have published it did not
+    /// answer. They are not counted in `foreign`.
     #[serde(default)]
     pub unclaimed: u64,
-    /// HSDirs that held none, or something that our key did not sign.
+    /// HSDirs that held no descriptor, or a document that our key did not sign.
     pub nothing: u64,
     /// HSDirs that could not be asked.
     pub unreachable: u64,
@@ -322,45 +324,45 @@ pub struct VerificationStatus {
     pub foreign_total: u64,
     /// Whether another process seems to have the key.
     pub alarm: bool,
-    /// Checks of some HSDirs only, so far: of one HSDir every few hours, and of suspect HSDirs.
+    /// Partial checks so far: of one HSDir every few hours, and of suspect HSDirs.
     #[serde(default)]
     pub looks_total: u64,
-    /// When the last of them ended (RFC 3339, UTC).
+    /// When the last partial check ended (RFC 3339, UTC).
     #[serde(default)]
     pub looked_at: Option<String>,
 }
 
-/// What one service has published, HSDir by HSDir: `rustbalance descriptor show`.
+/// The published descriptors of one service, HSDir by HSDir: `rustbalance descriptor show`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PublishedStatus {
     /// Name of the service.
     pub service: String,
-    /// Its address, with `.onion`.
+    /// The onion address, with `.onion`.
     pub onion: String,
-    /// One for each live period.
+    /// One descriptor for each live time period.
     pub descriptors: Vec<PublishedDescriptor>,
 }
 
 /// One published descriptor, HSDir by HSDir.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PublishedDescriptor {
-    /// As in the status.
+    /// The descriptor's fields as they appear in the status.
     #[serde(flatten)]
     pub descriptor: DescriptorStatus,
-    /// The documents under its counter.
+    /// The descriptor's variants: different documents with the same revision counter.
     #[serde(default)]
     pub documents: Vec<VariantStatus>,
-    /// The HSDirs.
+    /// The state of the upload to each HSDir.
     #[serde(default)]
     pub hsdirs: Vec<UploadStatus>,
 }
 
-/// What the HSDirs of one service hold: `rustbalance descriptor verify`.
+/// The descriptors that the HSDirs of one service hold: `rustbalance descriptor verify`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VerifiedStatus {
     /// Name of the service.
     pub service: String,
-    /// Its address, with `.onion`.
+    /// The onion address, with `.onion`.
     pub onion: String,
     /// A finding in words: nothing is published, or another process has the key.
     pub reason: Option<String>,
@@ -369,7 +371,7 @@ pub struct VerifiedStatus {
     /// The names of the cluster's other nodes, by the instance number that their points have.
     #[serde(default)]
     pub nodes: BTreeMap<usize, String>,
-    /// What was found, unless nothing could be asked.
+    /// The result for each HSDir; `None` if no HSDir could be asked.
     pub verification: Option<Verification>,
 }
 
@@ -377,7 +379,7 @@ impl ProcessStatus {
     /// Whether clients can connect: every service has a descriptor on its HSDirs.
     /// [`FullStatus::is_ready`] leaves out the services that were added at run time.
     pub fn is_ready(&self) -> bool {
-        let has_keys = self.cluster.iter().all(|one| one.services_without_keys.is_empty());
+        let has_keys = self.cluster.iter().all(|cluster| cluster.services_without_keys.is_empty());
         has_keys && !self.services.is_empty() && self.services.iter().all(ServiceStatus::is_ready)
     }
 }
@@ -387,7 +389,7 @@ impl ServiceStatus {
     /// HSDir or another node publishes.
     pub fn is_ready(&self) -> bool {
         let serves = matches!(self.state, ServiceState::Ready | ServiceState::Degraded);
-        let published = self.descriptors.iter().all(|one| one.hsdirs_ok > 0);
+        let published = self.descriptors.iter().all(|descriptor| descriptor.hsdirs_ok > 0);
         serves && (published && !self.descriptors.is_empty() || self.published_by.is_some())
     }
 }
@@ -405,11 +407,11 @@ impl VerifiedStatus {
 pub enum InstanceState {
     /// No introduction point yet.
     Starting,
-    /// It has introduction points.
+    /// The instance has introduction points.
     Serving,
-    /// It takes no new client.
+    /// The instance accepts no new client.
     Draining,
-    /// Its core has died and is being started again.
+    /// The instance's core has died and is being started again.
     Failed,
 }
 
@@ -419,7 +421,7 @@ pub enum InstanceState {
 pub struct InstanceStatus {
     /// The instance's number within its service.
     pub id: u16,
-    /// What runs the instance: this process, a C tor daemon, a remote machine or another node.
+    /// Where the instance runs: this process, a C tor daemon, a remote machine or another node.
     pub engine: Engine,
     /// The data core of a local instance.
     pub core: Option<u16>,
@@ -436,7 +438,7 @@ pub struct InstanceStatus {
     /// The name of an external instance.
     #[serde(default)]
     pub name: Option<String>,
-    /// Its own onion address, for an instance that has one.
+    /// The instance's own onion address, if it has one.
     #[serde(default)]
     pub address: Option<String>,
     /// Why an external instance does not serve.
@@ -501,16 +503,16 @@ pub struct InstanceStatus {
     /// Streams that were refused.
     #[serde(default)]
     pub streams_refused_total: Option<u64>,
-    /// Reactors of circuits that were started on this core so far, for every service.
+    /// Circuit reactors that were started on this core so far, for every service.
     #[serde(default)]
     pub circuits_started_total: Option<u64>,
-    /// What its core waits on: `uring` or `epoll`.
+    /// The I/O back end of the instance's core: `uring` or `epoll`.
     #[serde(default)]
     pub io: Option<String>,
     /// Introductions that wait for their decryption.
     #[serde(default)]
     pub introductions_waiting: Option<u64>,
-    /// Requests for a rendezvous that wait in its queue.
+    /// Requests for a rendezvous that wait in the instance's queue.
     #[serde(default)]
     pub rendezvous_waiting: Option<u64>,
     /// Times from the request to the open rendezvous.
@@ -523,21 +525,22 @@ pub struct InstanceStatus {
 pub struct DescriptorStatus {
     /// Number of the time period.
     pub period: u64,
-    /// Its revision counter.
+    /// The revision counter.
     pub revision: u64,
-    /// Different descriptors under this counter.
+    /// The number of different documents with this revision counter.
     pub variants: u64,
-    /// Introduction points in it.
+    /// Introduction points in the descriptor.
     pub intro_points: u64,
-    /// Its size.
+    /// The descriptor's size in bytes.
     pub size_bytes: u64,
-    /// HSDirs that have it.
+    /// HSDirs that have the descriptor.
     pub hsdirs_ok: u64,
-    /// HSDirs that shall have it.
+    /// HSDirs that are responsible for the descriptor.
     pub hsdirs_total: u64,
-    /// When its uploads began (RFC 3339, UTC).
+    /// When the uploads began (RFC 3339, UTC).
     pub published_at: String,
-    /// When it is replaced at the latest (RFC 3339, UTC); changed points replace it earlier.
+    /// When the descriptor is replaced at the latest (RFC 3339, UTC); changed points replace it
+    /// earlier.
     #[serde(default)]
     pub replaced_at: Option<String>,
 }

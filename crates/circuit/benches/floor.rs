@@ -1,4 +1,5 @@
-//! The floor of a byte's cost: one copy and all cryptography, for four relays and the virtual hop.
+//! The lower bound on the cost of a byte: one copy and all cryptography, for four relays and the
+//! virtual hop.
 //!
 //! `cargo bench -p rustbalance-circuit` prints nanoseconds for a byte of payload, for each back
 //! end, protocol, number of circuits and direction. A batch has 31 cells of each circuit.
@@ -12,12 +13,12 @@ use rustbalance_circuit::crypto::{Backend, RelayLayer, Run, Tag, VirtualHop, ope
 
 /// Bytes of payload in a full DATA cell of the virtual hop.
 const PAYLOAD_BYTES: usize = 498;
-/// Cells of a circuit in a batch: what one SENDME acknowledges.
+/// Cells of a circuit in a batch: as many as one SENDME acknowledges.
 const RUN_CELLS: usize = 31;
 /// Relays of a circuit with vanguards lite.
 const RELAYS: u8 = 4;
 
-/// One batch through all layers.
+/// Passes one batch through all layers, in one direction.
 type Direction = fn(&mut Circuits);
 
 struct Circuits {
@@ -73,7 +74,7 @@ impl Circuits {
         }
     }
 
-    /// The time that criterion is told for `bytes` iterations of one byte each.
+    /// Returns the time for `bytes` bytes of payload; criterion counts each byte as one iteration.
     fn time(&mut self, direction: Direction, bytes: u64) -> Duration {
         let batch_bytes = (self.cells.len() * PAYLOAD_BYTES) as u64;
         let batches = bytes.div_ceil(batch_bytes);

@@ -1,23 +1,23 @@
-//! Queues of plaintext. A queue has memory only while it has bytes, and wipes bytes that it has
-//! copied out.
+//! Queues of plaintext bytes. A queue holds memory only while it is not empty, and wipes bytes once
+//! they are consumed.
 
 use crate::{copy, limits};
 
-/// Bytes, first in and first out.
+/// A FIFO queue of bytes.
 #[derive(Default)]
 pub(crate) struct Buffer {
-    /// Those from `start` on wait; those before it are zero.
+    /// The bytes from `start` on are queued; the bytes before `start` are zero.
     bytes: Vec<u8>,
-    /// The first byte that waits.
+    /// The index of the first queued byte.
     start: usize,
 }
 
-/// The memory of an engine's buffers.
+/// Counts the memory of an engine's buffers, and keeps empty vectors for reuse.
 #[derive(Default)]
 pub(crate) struct Memory {
-    /// Bytes that buffers and tables of streams take.
+    /// Bytes in use by buffers and stream tables.
     pub(crate) used_bytes: usize,
-    /// Vectors that no buffer has now.
+    /// Empty vectors that are kept for reuse.
     spare: Vec<Vec<u8>>,
 }
 
@@ -28,17 +28,17 @@ pub(crate) fn wipe(bytes: &mut [u8]) {
 }
 
 impl Buffer {
-    /// The bytes that wait.
+    /// Returns the queued bytes.
     pub(crate) fn waiting(&self) -> &[u8] {
         &self.bytes[self.start..]
     }
 
-    /// The same, to change them.
+    /// Returns the queued bytes, mutably.
     pub(crate) fn waiting_mut(&mut self) -> &mut [u8] {
         &mut self.bytes[self.start..]
     }
 
-    /// The memory that the buffer takes.
+    /// Returns the buffer's allocated size in bytes.
     pub(crate) fn capacity(&self) -> usize {
         self.bytes.capacity()
     }
@@ -61,7 +61,7 @@ impl Buffer {
         }
     }
 
-    /// Give up the vector with all bytes, unless some of them were read.
+    /// Take the vector with all its bytes; `None` if some bytes were already consumed.
     pub(crate) fn take_whole(&mut self, memory: &mut Memory) -> Option<Vec<u8>> {
         let bytes = (self.start == 0).then(|| std::mem::take(&mut self.bytes))?;
         memory.used_bytes -= bytes.capacity();
@@ -73,8 +73,8 @@ impl Buffer {
         self.consume(self.waiting().len(), memory);
     }
 
-    /// Move the waiting bytes to the start of this vector or of another, with room for `more`. A
-    /// vector never grows by itself, which would leave a copy behind.
+    /// Make room for `more` bytes: move the queued bytes to the start of this vector, or to a new
+    /// vector. `Vec` must never reallocate by itself, which would leave an unwiped copy behind.
     fn grow(&mut self, more: usize, memory: &mut Memory) {
         let waiting = self.waiting().len();
         if waiting <= self.start && waiting + more <= self.capacity() {
@@ -83,7 +83,7 @@ impl Buffer {
             wipe(used);
             return self.bytes.truncate(waiting);
         }
-        // A small vector grows fourfold, which saves copies; a large one doubles.
+        // A small vector grows fourfold, which saves copies; a large vector doubles.
         let spare = if waiting < limits::SMALL_BUFFER_BYTES { waiting } else { waiting / 2 };
         let mut bytes = memory.take(waiting + spare + more);
         copy::append(&mut bytes, self.waiting());
@@ -99,7 +99,8 @@ impl Drop for Buffer {
 }
 
 impl Memory {
-    /// An empty vector for `length` bytes, and less than twice as many.
+    /// Returns an empty vector with a capacity of at least `length` bytes, and less than twice
+    /// that.
     fn take(&mut self, length: usize) -> Vec<u8> {
         let capacity = length.next_power_of_two();
         let spare = self.spare.iter().rposition(|bytes| bytes.capacity() == capacity);
@@ -108,7 +109,7 @@ impl Memory {
         bytes
     }
 
-    /// Keep a wiped vector for reuse, in place of the one that is unused for longest.
+    /// Keep a wiped vector for reuse, evicting the oldest spare vector if the list is full.
     fn give_back(&mut self, mut bytes: Vec<u8>) {
         self.used_bytes -= bytes.capacity();
         if (1..=limits::SPARE_BUFFER_BYTES_MAX).contains(&bytes.capacity()) {
@@ -137,8 +138,10 @@ mod tests {
 
     #[test]
     fn bytes_leave_in_order_wiped_and_their_memory_is_counted() {
-        let (mut buffer, mut memory) = (Buffer::default(), Memory::default());
-        let (mut model, mut rng) = (VecDeque::new(), StdRng::seed_from_u64(1));
+        let mut buffer = Buffer::default();
+        let mut memory = Memory::default();
+        let mut model = VecDeque::new();
+        let mut rng = StdRng::seed_from_u64(1);
         for _ in 0..2000 {
             let more: Vec<u8> = (0..rng.random_range(0..600)).map(|_| rng.random()).collect();
             buffer.room(more.len(), &mut memory).extend_from_slice(&more);

@@ -17,29 +17,30 @@ use crate::message::{self, DATA_AT, DATA_BYTES_MAX, Message, command};
 use crate::queue::CellQueue;
 use crate::stream::{EndedFlow, Stream};
 
-/// Memory of an entry in a circuit's table of streams, with the tree's share.
+/// Memory of an entry in a circuit's stream table, including the B-tree's overhead.
 pub(crate) const SLOT_BYTES: usize = 64;
-/// A client that knows what it downloads could compute the tags, and acknowledge cells that it has
-/// not read. So one DATA cell among so many has room for random bytes, as in C tor.
+/// Range of the number of DATA cells between two cells with random padding, as in C tor. Without
+/// random bytes, a client that knows the content of its download could compute the SENDME tags, and
+/// acknowledge cells that it has not read.
 const RANDOM_AFTER_CELLS: std::ops::Range<u16> = 50..100;
-/// Bytes of data in that cell.
+/// Bytes of data in a DATA cell that leaves room for random padding.
 const RANDOM_CELL_DATA_BYTES: usize = DATA_BYTES_MAX - message::PADDING_GAP_BYTES - 16;
 
 /// A circuit that has not closed.
 pub(crate) struct Circuit {
-    /// Its link.
+    /// The link that carries the circuit.
     pub(crate) link: LinkKey,
-    /// Its ID on that link.
+    /// The circuit ID on that link.
     pub(crate) id: u32,
-    /// The relays that have answered, the guard first.
+    /// The layer of each relay that has completed its handshake, the guard first.
     pub(crate) layers: Vec<RelayLayer>,
-    /// The handshake with the next relay, and the consensus's `cc_sendme_inc`.
+    /// The pending handshake with the next relay, and the consensus's `cc_sendme_inc`.
     pub(crate) extending: Option<(Box<Handshake>, u8)>,
     /// KH of the last relay.
     pub(crate) binding: Binding,
     /// Set once the last relay was asked to be an introduction point.
     pub(crate) point: Option<PointState>,
-    /// Its client.
+    /// The client's state, on a rendezvous circuit that was joined with a client.
     pub(crate) client: Option<Box<Client>>,
 }
 
@@ -50,15 +51,15 @@ pub(crate) enum PointState {
     Established,
 }
 
-/// What a stream ID stands for.
+/// The state of a stream ID that is in use.
 pub(crate) enum Slot {
     /// A stream that neither side has ended.
     Open(StreamKey),
     /// We have sent END, which the client may not have seen yet.
     HalfClosed {
-        /// Until when its cells are dropped.
+        /// Until this time, cells for the stream are silently dropped.
         until: Instant,
-        /// Which cells these may be.
+        /// The flow-control state, which limits the cells that may still arrive.
         flow: EndedFlow,
     },
 }
@@ -66,40 +67,41 @@ pub(crate) enum Slot {
 // The nodes of a tree may be half empty.
 const _: () = assert!(2 * size_of::<(u16, Slot)>() <= SLOT_BYTES);
 
-/// The virtual hop of a circuit.
+/// The client's end of a rendezvous circuit: the virtual hop and its streams.
 pub(crate) struct Client {
-    /// The hop's keys; `None` while a batch has them.
+    /// The hop's keys; `None` while they are lent to a batch.
     pub(crate) hop: Option<Box<VirtualHop>>,
-    /// Its window.
+    /// The hop's congestion window.
     pub(crate) window: Window,
     /// Cells that wait for the link.
     queue: CellQueue,
-    /// When the link last took cells of the queue, or the queue got its first.
+    /// When the link last took cells from the queue, or when the empty queue received a cell.
     pub(crate) served_at: Instant,
-    /// Whether the circuit is in its link's list of those with cells.
+    /// Whether the circuit is in one of its link's lists of circuits with queued cells.
     pub(crate) is_listed: bool,
     /// The stream whose DATA is last in the queue, and the bytes that still fit into that cell.
     tail: (u16, usize),
-    /// DATA cells until one has room for random bytes.
+    /// Full DATA cells that remain before the next cell with random padding.
     until_random: u16,
     /// Streams by ID.
     pub(crate) slots: BTreeMap<u16, Slot>,
-    /// With so many slots, those that have expired are removed.
+    /// When `slots` reaches this size, expired slots are removed.
     sweep_at: usize,
     /// Streams that the caller has not ended.
     pub(crate) streams: u32,
-    /// A BEGIN beyond so many is refused.
+    /// The limit of `streams`; a further BEGIN is refused.
     pub(crate) streams_max: u32,
-    /// Streams that are overfull. While there is one, the circuit's SENDMEs wait.
+    /// The number of streams with too many unread bytes. While it is above 0, the circuit's SENDMEs
+    /// are held back.
     overfull: u32,
     /// Streams that wait for room in the window or the queue.
     pub(crate) writers: VecDeque<StreamKey>,
-    /// Whether the engine has a timer for them.
+    /// Whether the engine has a timer for `writers`.
     pub(crate) has_timer: bool,
 }
 
 impl Circuit {
-    /// A cell with a message for the last relay, encrypted.
+    /// Returns an encrypted cell with a message for the last relay.
     pub(crate) fn cell_for_last_relay(
         &mut self,
         message: &Message<'_>,
@@ -148,24 +150,24 @@ impl Client {
         self.queue.cells()
     }
 
-    /// DATA cells that window, pacing and queue have room for.
+    /// Returns how many DATA cells the window, pacing and the queue allow now.
     pub(crate) fn room(&self, now: Instant) -> usize {
         let in_queue = limits::QUEUED_DATA_CELLS_MAX.saturating_sub(self.queued_cells());
         self.window.paced_room(now).min(in_queue)
     }
 
-    /// The memory of its queue and its table of streams.
+    /// Returns the bytes that the cell queue and the stream table use.
     pub(crate) fn memory_bytes(&self) -> usize {
         self.queue.memory_bytes() + self.slots.len() * SLOT_BYTES
     }
 
-    /// Queue a message that is no DATA.
+    /// Queue a message other than DATA.
     pub(crate) fn queue_message(&mut self, message: &Message<'_>, memory: &mut Memory) {
         self.queue.push(message, memory);
         self.tail = (0, 0);
     }
 
-    /// Queue the SENDMEs that the circuit owes, unless they have to wait.
+    /// Queue the SENDMEs that the circuit owes, unless an overfull stream holds them back.
     pub(crate) fn queue_sendmes(&mut self, memory: &mut Memory) {
         while self.overfull == 0
             && let Some(tag) = self.window.take_owed()
@@ -178,7 +180,8 @@ impl Client {
         }
     }
 
-    /// Let a stream hold the circuit's SENDMEs back while it is overfull, and no longer.
+    /// Update whether `stream` holds the circuit's SENDMEs back, which it does while it is
+    /// overfull, and queue the SENDMEs that are due.
     pub(crate) fn note_unread(&mut self, stream: &mut Stream, memory: &mut Memory) {
         let holds = stream.is_overfull();
         let held = std::mem::replace(&mut stream.holds_sendmes, holds);
@@ -186,7 +189,7 @@ impl Client {
         self.queue_sendmes(memory);
     }
 
-    /// Queue the SENDMEs, XON or XOFF that are due for what a stream has unread.
+    /// Queue the SENDMEs, XON or XOFF that are due for a stream's amount of unread bytes.
     pub(crate) fn queue_signals(&mut self, stream: &mut Stream, memory: &mut Memory) {
         self.note_unread(stream, memory);
         while let Some((command, data)) = stream.next_signal() {
@@ -194,8 +197,9 @@ impl Client {
         }
     }
 
-    /// Queue bytes of a stream: in its last cell, and in at most `cells_max` new ones. Returns the
-    /// number of new cells and of bytes. If `bytes` lie in an `owner`, many are not copied.
+    /// Queue bytes of a stream: fill the last queued cell if it is the stream's, then add at most
+    /// `cells_max` cells. Returns the number of new cells and of queued bytes. If `bytes` is a
+    /// slice of `owner`, a large write is queued by reference instead of being copied.
     pub(crate) fn queue_data(
         &mut self,
         stream: u16,
@@ -253,7 +257,7 @@ impl Client {
         }
     }
 
-    /// Give a stream ID a meaning.
+    /// Set the state of a stream ID.
     pub(crate) fn set_slot(&mut self, id: u16, slot: Slot, memory: &mut Memory, now: Instant) {
         if self.slots.len() >= self.sweep_at {
             self.sweep(memory, now);
@@ -266,7 +270,7 @@ impl Client {
         memory.used_bytes -= self.slots.remove(&id).map_or(0, |_| SLOT_BYTES);
     }
 
-    /// Free what a busy time has left behind.
+    /// Remove expired slots, and free unused capacity.
     pub(crate) fn trim(&mut self, memory: &mut Memory, now: Instant) {
         self.sweep(memory, now);
         self.writers.shrink_to_fit();
@@ -274,7 +278,7 @@ impl Client {
         self.queue.trim();
     }
 
-    /// Give back its memory; returns the streams that were open.
+    /// Release the client's memory; returns the streams that were open.
     pub(crate) fn close(self, memory: &mut Memory) -> impl Iterator<Item = StreamKey> + use<> {
         self.queue.close(memory);
         memory.used_bytes -= self.slots.len() * SLOT_BYTES;
@@ -292,7 +296,8 @@ impl Client {
         self.sweep_at = 2 * self.slots.len() + 4;
     }
 
-    /// Put bytes into the last cell of the queue, if that is the stream's; returns how many.
+    /// Put bytes into the last cell of the queue, if that cell belongs to `stream`; returns how
+    /// many.
     fn fill_tail(&mut self, stream: u16, bytes: &[u8]) -> usize {
         let more = if self.tail.0 == stream { self.tail.1.min(bytes.len()) } else { 0 };
         if let (1.., Some(cell)) = (more, self.queue.last_copied()) {

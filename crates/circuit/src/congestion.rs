@@ -1,7 +1,7 @@
 //! The window of a circuit's virtual hop, and its SENDMEs (tor-spec, "Flow control").
 //!
-//! Only DATA counts. After each `increment` cells the receiver sends the tag of the last of them,
-//! which proves that it has read them.
+//! Only DATA cells count. After every `increment` cells the receiver sends a SENDME with the tag of
+//! the last cell, which proves that it has read them.
 
 mod pacing;
 mod vegas;
@@ -21,13 +21,13 @@ use crate::parameters::{Parameters, VegasParameters};
 /// Cells for each SENDME without congestion control.
 const FIXED_INCREMENT: u32 = 100;
 
-/// Both directions of one circuit.
+/// The flow-control state of one circuit, for both directions.
 pub(crate) struct Window {
-    /// What decides the window; `None` for a fixed one.
+    /// The congestion controller; `None` for a fixed window.
     vegas: Option<Vegas>,
-    /// Spaces the cells of a large window.
+    /// Spreads the cells of a large window over time.
     pacer: Pacer,
-    /// The fixed window.
+    /// The window size in cells, without congestion control.
     fixed: u32,
     /// Cells for each SENDME.
     increment: u32,
@@ -35,21 +35,21 @@ pub(crate) struct Window {
     queued: u32,
     /// Cells that were sent and are not acknowledged.
     in_flight: u32,
-    /// Cells that were acknowledged since the first; wraps.
+    /// The total of acknowledged cells; wraps around.
     pub(crate) acknowledged: u32,
-    /// The tags of the SENDMEs to come, each with the time at which its cell was sent.
+    /// The tags of the expected SENDMEs, each with the time at which its cell was sent.
     expected: VecDeque<(Tag, Instant)>,
     /// Cells that were received since our last SENDME.
     received: u32,
     /// The tags of the SENDMEs that we owe.
     owed: VecDeque<Tag>,
-    /// Whether the last write has found the window too small. A batch has several SENDMEs before
-    /// the next write, and they shall not make the window look unused.
+    /// Whether the last write has found the window too small. Several SENDMEs may arrive in one
+    /// batch before the next write, and they must not make the window look unused.
     pub(crate) is_limiting: bool,
 }
 
 impl Window {
-    /// Before the first cell.
+    /// Returns the window of a circuit that has carried no cell yet.
     pub(crate) fn new(parameters: &Parameters, now: Instant) -> Window {
         Window {
             vegas: parameters.vegas.map(Vegas::new),
@@ -71,44 +71,45 @@ impl Window {
         self.vegas.as_ref().map(Vegas::parameters)
     }
 
-    /// Whether its round trip is known, and so long that a wait for other circuits costs little.
+    /// Whether the round-trip time is known, and so long that waiting to batch with other circuits
+    /// costs little.
     pub(crate) fn is_slow(&self) -> bool {
         let round_trip_us = self.vegas.as_ref().map_or(0, Vegas::least_round_trip_us);
         round_trip_us >= 1000 * limits::SLOW_ROUND_TRIP_MS
     }
 
-    /// Returns the sent cells for which a SENDME is still to come.
+    /// Returns the number of sent cells for which a SENDME is expected.
     pub(crate) fn unacknowledged(&self) -> usize {
         self.expected.len() * self.increment as usize
     }
 
-    /// Cells that may be queued now.
+    /// Returns how many cells the window allows to be queued now.
     pub(crate) fn room(&self) -> usize {
         let window = self.vegas.as_ref().map_or(self.fixed, Vegas::window);
         window.saturating_sub(self.in_flight + self.queued) as usize
     }
 
-    /// As many of them as pacing allows.
+    /// Returns how many cells both the window and pacing allow now.
     pub(crate) fn paced_room(&self, now: Instant) -> usize {
         self.room().min(self.pacer.room(now) as usize)
     }
 
-    /// When pacing allows enough cells to wake a writer, if that is after `now`.
+    /// Returns when pacing allows enough cells to wake a writer, if that is after `now`.
     pub(crate) fn paced_until(&self, now: Instant) -> Option<Instant> {
         self.pacer.waits_until(now)
     }
 
-    /// So many cells were queued.
+    /// Charge `cells` newly queued cells to the pacer.
     pub(crate) fn note_paced(&mut self, cells: usize, now: Instant) {
         self.pacer.spend(cells as u32, now);
     }
 
-    /// So many more cells wait for the link.
+    /// Record that `cells` more cells wait for the link.
     pub(crate) fn note_queued(&mut self, cells: usize) {
         self.queued += cells as u32;
     }
 
-    /// A cell with this tag has left.
+    /// Record that a DATA cell with this tag was sent.
     pub(crate) fn note_sent(&mut self, tag: &Tag, now: Instant) {
         self.queued -= 1;
         self.in_flight += 1;
@@ -117,7 +118,7 @@ impl Window {
         }
     }
 
-    /// A SENDME has come. The circuit `is_blocked` while its link takes no cells.
+    /// Handle a received SENDME. `is_blocked` is true while the circuit's link accepts no cells.
     pub(crate) fn acknowledge(
         &mut self,
         tag: &[u8],
@@ -141,13 +142,13 @@ impl Window {
         Ok(())
     }
 
-    /// Free the room for the tags of a window that is no longer in use.
+    /// Free the unused capacity of the tag queues.
     pub(crate) fn trim(&mut self) {
         self.expected.shrink_to_fit();
         self.owed.shrink_to_fit();
     }
 
-    /// A cell with this tag has come.
+    /// Record that a DATA cell with this tag was received.
     pub(crate) fn note_received(&mut self, tag: &Tag) -> Result<(), CloseCause> {
         self.received += 1;
         let unacknowledged = self.owed.len() as u32 * self.increment + self.received;
@@ -159,7 +160,7 @@ impl Window {
         is_within.then_some(()).ok_or(CloseCause::Window)
     }
 
-    /// The tag for the next SENDME that we owe.
+    /// Take the tag for the next SENDME that we owe.
     pub(crate) fn take_owed(&mut self) -> Option<Tag> {
         self.owed.pop_front()
     }

@@ -23,7 +23,7 @@ pub use relay_layer::RelayLayer;
 pub use virtual_hop::{Run, VirtualHop, open, seal};
 pub(crate) use virtual_hop::{locate, seal_parts};
 
-/// What a SENDME quotes of the cell that it acknowledges: the start of the running digest.
+/// Identifies the cell that a SENDME acknowledges: the first 20 bytes of the running digest.
 pub type Tag = [u8; 20];
 
 /// A block of AES, and an element of POLYVAL's field.
@@ -32,7 +32,7 @@ type Block = [u8; BLOCK_BYTES];
 /// Bytes of a [`Block`].
 const BLOCK_BYTES: usize = 16;
 
-/// The `N` bytes from `at` on.
+/// Returns the `N` bytes at offset `at`.
 #[inline(always)]
 pub(crate) fn bytes_at<const N: usize>(bytes: &[u8], at: usize) -> &[u8; N] {
     bytes[at..].first_chunk().expect("offsets and lengths are constants that fit")

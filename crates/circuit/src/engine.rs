@@ -1,4 +1,4 @@
-//! The circuits of one core.
+//! The circuit engine: the circuits of one core.
 //!
 //! ```text
 //!   create --Extended--> extend --Extended--> ... --> meet --Begin--> accept, read, write, end
@@ -6,8 +6,9 @@
 //! ```
 //!
 //! After any call the caller takes the events ([`Engine::poll_event`]) and, for each link that
-//! [`Engine::has_cells`], a batch ([`Engine::transmit`]). Cells are encrypted only as they leave,
-//! so a link that takes none stops the streams, and a circuit's cells never change their order.
+//! [`Engine::has_cells`], a batch ([`Engine::transmit`]). Cells are encrypted only when they are
+//! sent, so a link that accepts no cells stops the streams, and a circuit's cells never change
+//! their order.
 
 mod answers;
 mod build;
@@ -36,51 +37,52 @@ use crate::stream::Stream;
 
 /// Builds circuits, and carries their streams.
 pub struct Engine {
-    /// The instructions that its cryptography uses.
+    /// The instruction set for the cryptography.
     backend: Backend,
-    /// For IDs, handshakes and padding.
+    /// Random numbers for circuit IDs, handshakes and padding.
     rng: StdRng,
-    /// Its links.
+    /// The open links.
     links: Table<Link>,
-    /// Those that have got cells since [`Engine::poll_link`] named them last.
+    /// Links that have received cells to send since [`Engine::poll_link`] last returned them.
     sendable: VecDeque<LinkKey>,
-    /// Its circuits.
+    /// The open circuits.
     circuits: Table<Circuit>,
-    /// Their streams.
+    /// The streams of all circuits.
     streams: Table<Stream>,
-    /// What the caller has not been told yet.
+    /// Events that the caller has not polled yet.
     events: VecDeque<Event>,
     /// The data of each INTRODUCE2 that the caller has not taken.
     introductions: VecDeque<(CircuitKey, Vec<u8>)>,
-    /// Writers that wait for a time.
+    /// Timers that wake blocked writers.
     timers: BTreeSet<(Instant, Timer)>,
-    /// Its buffers.
+    /// The count of buffer memory, and the spare buffers.
     memory: Memory,
-    /// Above so many bytes in buffers, circuits are closed.
+    /// When buffers use more bytes than this, circuits are closed.
     memory_bytes_max: usize,
-    /// Vectors that each batch uses again.
+    /// Scratch vectors that every batch reuses.
     batch: Batch,
-    /// When cells last came.
+    /// When cells were last received.
     received_at: Option<Instant>,
 }
 
-/// An engine's share of a link.
+/// One engine's state for a link, which other engines may use too.
 #[derive(Default)]
 struct Link {
-    /// Its circuits by ID.
+    /// This engine's circuits on the link, by circuit ID.
     circuits: HashMap<u32, CircuitKey>,
-    /// Cells that are ready, and go first: at most two for a circuit, which build or end it.
+    /// Finished cells that build or end a circuit, at most two for each circuit. They are sent
+    /// first.
     control: VecDeque<Cell>,
     /// Circuits with cells for their clients, in the order of their turns.
     ready: VecDeque<CircuitKey>,
-    /// Circuits that were idle and have few cells. They do not wait for the others' turns.
+    /// Circuits that were idle and have few cells. They are served before the circuits in `ready`.
     sparse: VecDeque<CircuitKey>,
-    /// Whether it is among the engine's `sendable`.
+    /// Whether the link is in the engine's `sendable`.
     is_listed: bool,
 }
 
 impl Link {
-    /// It has got cells.
+    /// Add the link to `sendable`, unless it is listed already.
     fn list(&mut self, key: LinkKey, sendable: &mut VecDeque<LinkKey>) {
         if !std::mem::replace(&mut self.is_listed, true) {
             sendable.push_back(key);
@@ -88,7 +90,7 @@ impl Link {
     }
 }
 
-/// What a timer wakes.
+/// The target of a timer.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Timer {
     /// A stream whose rate allows it to send again.
@@ -97,25 +99,27 @@ enum Timer {
     Turn(CircuitKey),
 }
 
-/// The work on one batch.
+/// Scratch space for one batch of cells.
 #[derive(Default)]
 struct Batch {
-    /// Inward: cells in a row of one circuit, the piece that they came in, and their place there.
+    /// Inbound: for each sequence of consecutive cells of one circuit, the circuit, the index of
+    /// the input piece, and the cells' range in that piece.
     order: Vec<(CircuitKey, usize, Range<usize>)>,
-    /// Inward: the cells, circuit after circuit.
+    /// Inbound: the cells, grouped by circuit.
     cells: Vec<Cell>,
     /// The cells of each circuit for its virtual hop.
     runs: Vec<Run>,
-    /// The circuit of each run, and inward what ends the circuit after the run.
+    /// The circuit of each run and, inbound, the cause that closes the circuit after the run, if
+    /// any.
     circuits: Vec<(CircuitKey, Option<CloseCause>)>,
     /// The tag of each cell.
     tags: Vec<Tag>,
-    /// Outward: whether each cell is DATA.
+    /// Outbound: whether each cell is DATA.
     is_data: Vec<bool>,
 }
 
 impl Engine {
-    /// An engine without links. `seed` has to be secret and random.
+    /// Returns an engine without links. `seed` has to be secret and random.
     pub fn new(backend: Backend, seed: [u8; 32], memory_bytes_max: usize) -> Engine {
         Engine {
             backend,
@@ -134,12 +138,12 @@ impl Engine {
         }
     }
 
-    /// Take on a link whose relay has proved its identity.
+    /// Add a link whose relay has proved its identity.
     pub fn add_link(&mut self) -> LinkKey {
         LinkKey(self.links.insert(Link::default()))
     }
 
-    /// A link has closed, and with it its circuits.
+    /// Remove a link that has closed, and close its circuits.
     pub fn remove_link(&mut self, key: LinkKey) {
         let Some(link) = self.links.remove(key.0) else { return };
         if link.is_listed {
@@ -150,27 +154,27 @@ impl Engine {
         circuits.into_iter().for_each(|circuit| self.close_for(circuit, CloseCause::LinkLost));
     }
 
-    /// Close a circuit; what it has not sent is lost.
+    /// Close a circuit; its unsent cells are lost.
     pub fn close(&mut self, circuit: CircuitKey) {
         self.close_for(circuit, CloseCause::Local);
     }
 
-    /// The next thing that has happened.
+    /// Returns the next event.
     pub fn poll_event(&mut self) -> Option<Event> {
         self.events.pop_front()
     }
 
-    /// The data of the next INTRODUCE2, with its circuit. These come before the events.
+    /// Returns the data of the next INTRODUCE2, with its circuit. Poll introductions before events.
     pub fn poll_introduction(&mut self) -> Option<(CircuitKey, Vec<u8>)> {
         self.introductions.pop_front()
     }
 
-    /// When [`Engine::handle_timeout`] has something to do.
+    /// Returns when [`Engine::handle_timeout`] has to be called next.
     pub fn next_deadline(&self) -> Option<Instant> {
         self.timers.first().map(|(at, _)| *at)
     }
 
-    /// Wake the writers whose time has come.
+    /// Wake the writers whose timers have expired.
     pub fn handle_timeout(&mut self, now: Instant) {
         while self.next_deadline().is_some_and(|at| at <= now) {
             match self.timers.pop_first() {
@@ -189,7 +193,7 @@ impl Engine {
         }
     }
 
-    /// Bytes that buffers and tables of streams take now.
+    /// Returns the bytes that buffers and stream tables use now.
     pub fn memory_bytes(&self) -> usize {
         self.memory.used_bytes
     }
@@ -204,7 +208,7 @@ impl Engine {
         self.memory_bytes_max = bytes;
     }
 
-    /// Free what is kept for reuse, and what a busy time has left behind in any circuit.
+    /// Free the spare buffers, and the unused capacity of all circuits and tables.
     pub fn trim(&mut self) {
         for circuit in self.circuits.values_mut() {
             if let (Some(client), Some(now)) = (&mut circuit.client, self.received_at) {
@@ -225,7 +229,7 @@ impl Engine {
         self.batch = Batch::default();
     }
 
-    /// Close a circuit. If it has ended at the far side, its streams can still be read.
+    /// Close a circuit. If the remote side has ended it, its streams can still be read.
     fn close_for(&mut self, key: CircuitKey, cause: CloseCause) {
         let Some(circuit) = self.circuits.remove(key.0) else { return };
         if let Some(link) = self.links.get_mut(circuit.link.0) {
@@ -246,7 +250,7 @@ impl Engine {
         self.events.push_back(Event::Closed(key, cause));
     }
 
-    /// Drop what a stream has received; its reader gets an error in its place.
+    /// Drop a stream's unread bytes; its reader gets an error instead.
     fn discard_unread(&mut self, key: StreamKey, cause: CloseCause) {
         if let Some(stream) = self.streams.get_mut(key.0) {
             stream.unread.clear(&mut self.memory);
@@ -254,8 +258,8 @@ impl Engine {
         }
     }
 
-    /// Above the limit, close the circuits that take the most memory. One that has closed already
-    /// loses what its streams have not read.
+    /// Above the limit, close the circuits that take the most memory. A circuit that has closed
+    /// already loses the unread bytes of its streams.
     fn bound_memory(&mut self) {
         if self.memory.used_bytes <= self.memory_bytes_max {
             return;
@@ -266,7 +270,8 @@ impl Engine {
                 held.insert(CircuitKey(key), (client.memory_bytes(), Vec::new()));
             }
         }
-        for (key, stream) in self.streams.iter().filter(|(_, one)| one.unread.capacity() > 0) {
+        let buffering = self.streams.iter().filter(|(_, stream)| stream.unread.capacity() > 0);
+        for (key, stream) in buffering {
             let (bytes, streams) = held.entry(stream.circuit).or_default();
             *bytes += stream.unread.capacity();
             streams.push(StreamKey(key));
@@ -277,12 +282,12 @@ impl Engine {
             && let Some((circuit, (_, streams))) = held.pop()
         {
             self.close_for(circuit, CloseCause::Memory);
-            streams.into_iter().for_each(|one| self.discard_unread(one, CloseCause::Memory));
+            streams.into_iter().for_each(|stream| self.discard_unread(stream, CloseCause::Memory));
         }
     }
 }
 
-/// The client of a circuit that is open and has one.
+/// Returns a circuit's client; `None` if the circuit has closed or has no client.
 fn client(circuits: &mut Table<Circuit>, key: CircuitKey) -> Option<&mut Client> {
     circuits.get_mut(key.0)?.client.as_deref_mut()
 }
@@ -302,21 +307,21 @@ fn wait_for_pacing(
     }
 }
 
-/// Nothing more comes on a stream, and nothing can be sent.
+/// Mark a stream as ended in both directions, and wake its reader and its writer.
 fn note_end(key: StreamKey, stream: &mut Stream, end: StreamError, events: &mut VecDeque<Event>) {
     stream.end = Some(end);
     wake_reader(key, stream, events);
     wake_writer(key, stream, events);
 }
 
-/// Tell the caller to read again, if a read has had to wait.
+/// Emit [`Event::Readable`], if a read was blocked.
 fn wake_reader(key: StreamKey, stream: &mut Stream, events: &mut VecDeque<Event>) {
     if std::mem::take(&mut stream.reader_waits) {
         events.push_back(Event::Readable(key));
     }
 }
 
-/// Tell the caller to write again, if a write has had to wait.
+/// Emit [`Event::Writable`], if a write was blocked.
 fn wake_writer(key: StreamKey, stream: &mut Stream, events: &mut VecDeque<Event>) {
     if std::mem::take(&mut stream.writer_waits) {
         events.push_back(Event::Writable(key));

@@ -1,12 +1,13 @@
-//! What an engine tells its caller, and the keys by which both name links, circuits and streams.
+//! The events and errors that an engine reports, and the keys that identify its links, circuits and
+//! streams.
 
-/// How far the cells that a circuit sends to its client have come.
+/// The delivery progress of the cells that a circuit sends to its client.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Delivery {
-    /// Cells that the client has acknowledged since the first; wraps.
+    /// The total of cells that the client has acknowledged; wraps around.
     pub acknowledged_cells: u32,
-    /// Cells that wait for the link or for a SENDME. The last ones, which are too few for a SENDME,
-    /// do not count.
+    /// Cells that wait for the link or for a SENDME. The last sent cells do not count if they are
+    /// too few to trigger a SENDME.
     pub unacknowledged_cells: usize,
 }
 
@@ -22,7 +23,7 @@ impl Delivery {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LinkKey(pub(crate) Key);
 
-/// A circuit of one engine. After [`Event::Closed`] the key names nothing.
+/// A circuit of one engine. After [`Event::Closed`] the key is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CircuitKey(pub(crate) Key);
 
@@ -30,89 +31,91 @@ pub struct CircuitKey(pub(crate) Key);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StreamKey(pub(crate) Key);
 
-/// A place in a table, and which of the values that have had the place.
+/// A generational index into a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Key {
-    /// The place.
+    /// The index in the table.
     pub(crate) index: u32,
-    /// Counts the values of the table.
+    /// Distinguishes the values that have had this index; the table increments it at each
+    /// insertion.
     pub(crate) serial: u32,
 }
 
 impl CircuitKey {
-    /// A small number that no other open circuit has, for the caller's tables.
+    /// Returns a small number that no other open circuit has, for the caller's tables.
     pub fn index(self) -> usize {
         self.0.index as usize
     }
 }
 
 impl StreamKey {
-    /// A small number that no other stream has, for the caller's tables.
+    /// Returns a small number that no other stream has, for the caller's tables.
     pub fn index(self) -> usize {
         self.0.index as usize
     }
 }
 
-/// Something has happened in an engine.
+/// An event that an engine reports to its caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The circuit has the hop that was asked for.
+    /// The circuit was extended by the requested hop.
     Extended(CircuitKey),
     /// The last relay has become an introduction point.
     Established(CircuitKey),
-    /// The circuit is gone.
+    /// The circuit has closed.
     Closed(CircuitKey, CloseCause),
     /// The client has begun a stream, which the caller accepts or ends.
     Begin {
-        /// Its circuit.
+        /// The stream's circuit.
         circuit: CircuitKey,
         /// The stream.
         stream: StreamKey,
         /// The port that the client asks for.
         port: u16,
     },
-    /// A BEGIN was refused, since the circuit has as many streams as it may.
+    /// A BEGIN was refused, since the circuit has reached its limit of streams.
     Refused(CircuitKey),
-    /// A read that had to wait can be tried again.
+    /// A read that was blocked can be tried again.
     Readable(StreamKey),
-    /// A write that had to wait can be tried again.
+    /// A write that was blocked can be tried again.
     Writable(StreamKey),
 }
 
 /// Why a circuit has closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CloseCause {
-    /// The caller has closed it.
+    /// The caller has closed the circuit.
     #[error("closed by the service")]
     Local,
-    /// Its link has closed.
+    /// The circuit's link has closed.
     #[error("the link has closed")]
     LinkLost,
     /// The first hop has answered CREATE2 with DESTROY.
     #[error("the guard has refused the circuit")]
     Refused,
-    /// A DESTROY.
+    /// A DESTROY was received.
     #[error("destroyed by a relay or the client")]
     Destroyed,
-    /// A TRUNCATED.
+    /// A TRUNCATED was received.
     #[error("truncated by a relay")]
     Truncated,
-    /// A relay's answer does not prove its keys, or is not what was asked for.
+    /// A relay's answer does not prove its keys, or does not match the request.
     #[error("a relay's handshake is wrong")]
     Handshake,
-    /// No hop has sent the cell.
+    /// A cell is not authentic for any hop.
     #[error("a cell has a wrong digest")]
     Digest,
-    /// A cell or message that is malformed, or has no place there: RELAY_EARLY and DROP too.
+    /// A cell or message is malformed or not allowed in this state. This includes RELAY_EARLY and
+    /// DROP.
     #[error("an unexpected cell")]
     Unexpected,
     /// A message for a stream that is not open.
     #[error("a message for no stream")]
     NoStream,
-    /// A SENDME too early, or for another cell.
+    /// A SENDME arrived too early, or acknowledges the wrong cell.
     #[error("a wrong SENDME")]
     Sendme,
-    /// An XON or XOFF that what was sent cannot have caused.
+    /// An XON or XOFF arrived that the sent data cannot have caused.
     #[error("a wrong XON or XOFF")]
     XonXoff,
     /// More data than the window allows, or than can have been in flight.
@@ -127,7 +130,7 @@ pub enum CloseCause {
 }
 
 impl CloseCause {
-    /// All causes, each at its number, with a word for it.
+    /// All causes in the order of their discriminants, each with its name.
     pub const ALL: [(CloseCause, &str); 14] = [
         (CloseCause::Local, "local"),
         (CloseCause::LinkLost, "link_lost"),
@@ -145,16 +148,16 @@ impl CloseCause {
         (CloseCause::Memory, "memory"),
     ];
 
-    /// Whether the circuit has ended at the far side, and needs no DESTROY of ours.
+    /// Whether the remote side has ended the circuit, so that we need not send a DESTROY.
     pub(crate) fn is_remote(self) -> bool {
         matches!(self, CloseCause::LinkLost | CloseCause::Refused | CloseCause::Destroyed)
     }
 }
 
-/// Why a stream gives or takes no bytes.
+/// Why a read or a write on a stream failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StreamError {
-    /// Not now: [`Event::Readable`] or [`Event::Writable`] follows.
+    /// The call would block: [`Event::Readable`] or [`Event::Writable`] follows.
     #[error("the stream has to wait")]
     Blocked,
     /// The client has sent END, with this reason.

@@ -1,5 +1,5 @@
-//! The client's side of the handshakes that give a circuit one more relay (tor-spec, "CREATE and
-//! CREATED cells"). It makes and reads handshake data; the cells around them are the caller's.
+//! The client's side of the handshakes that add a relay to a circuit (tor-spec, "CREATE and CREATED
+//! cells"). It builds and parses handshake data; the caller handles the cells that carry it.
 //! [`Introduced`] is the service's side of the handshake with a client.
 
 mod error;
@@ -40,13 +40,13 @@ const CC_RESPONSE: u8 = 2;
 const SUBPROTOCOL_REQUEST: u8 = 3;
 /// The subprotocol `Relay`.
 const RELAY: u8 = 2;
-/// Its version that stands for CGO.
+/// The version of `Relay` that means CGO.
 const RELAY_CRYPT_CGO: u8 = 6;
 
 /// KH: binds a message to the circuit and the hop that it was made for.
 pub type Binding = Zeroizing<[u8; 20]>;
 
-/// A handshake, and what it asks the relay for.
+/// The type of a handshake, and the extensions that it requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HandshakeKind {
     /// ntor, which gives a layer of tor1.
@@ -100,8 +100,8 @@ impl Handshake {
         Ok(Self { kind, state })
     }
 
-    /// Checks `reply`, which is `hdata`, and makes the hop's layer. `sendme_inc` is the
-    /// consensus's.
+    /// Checks `reply`, which is `hdata`, and returns the hop's layer and KH. `sendme_inc` is the
+    /// value from the consensus.
     ///
     /// # Errors
     /// When the reply is not authentic, or grants something other than what was asked for.
@@ -135,7 +135,7 @@ impl Handshake {
 }
 
 impl HandshakeKind {
-    /// The message of ntor-v3: `n | n * (type | length | body)`, sorted by type.
+    /// Returns the extension message of ntor-v3: `n | n * (type | length | body)`, sorted by type.
     fn extensions(self) -> Option<&'static [u8]> {
         match self {
             Self::Ntor => None,

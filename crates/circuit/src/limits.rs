@@ -1,20 +1,20 @@
 //! The bounds of the engine, each with what happens when it is reached.
 
-/// Cells that a circuit gives to a batch in one turn, at least: with fewer the vector code idles.
+/// The smallest turn of a circuit in a batch, in cells: with fewer cells the vector code idles.
 pub const QUANTUM_CELLS_MIN: usize = 8;
 
-/// Cells that wait for the link on one circuit before its streams have to wait: 64 KiB.
+/// Most cells that a circuit queues for the link before writes to its streams block: 64 KiB.
 pub const QUEUED_DATA_CELLS_MAX: usize = 127;
 
-/// Streams that wait for that queue are woken when it has no more cells than this: so a stream
-/// writes seldom and much, and few cells move within the queue.
+/// Blocked writers are woken when their circuit's queue has at most this many cells. So writes are
+/// few and large, and few cells are moved within the queue.
 pub(crate) const QUEUED_DATA_CELLS_LOW: usize = 16;
 
-/// DATA cells that a circuit with congestion control sends at once: half of what a relay queues
-/// for it. Further ones are paced.
+/// Most DATA cells that a circuit with congestion control sends at once: half as many as a relay
+/// queues for a circuit. Further cells are paced.
 pub const BURST_CELLS_MAX: u32 = 500;
 
-/// The writers of a paced circuit are woken when it may send so many.
+/// The writers of a paced circuit are woken when it may send this many cells.
 pub(crate) const PACED_CELLS_MIN: u32 = 32;
 
 /// Circuits that the widest vector code hashes at once, and links that are encrypted together.
@@ -23,65 +23,70 @@ pub const CIRCUITS_TOGETHER_MAX: usize = 8;
 /// A write of fewer cells is copied to its circuit's queue, and does not keep the writer's buffer.
 pub(crate) const SHARED_CELLS_MIN: usize = 16;
 
-/// The largest buffer that a writer may share. Each write that keeps one counts as so much memory.
+/// The largest buffer that a writer may share. Each write that keeps a buffer is charged this much
+/// memory.
 pub const SHARED_BUFFER_BYTES_MAX: usize = 64 * 1024;
 
-/// A circuit whose queue counts as so much memory copies further writes.
+/// A circuit whose queue is charged this much memory copies further writes.
 pub(crate) const SHARED_BYTES_MAX: usize = 2 * SHARED_BUFFER_BYTES_MAX;
 
-/// For so long after a batch, slow downloads wait for others to share the vector code and a write.
-/// C tor's scheduler writes to its links at this interval too (`KISTSchedRunInterval`).
+/// For this long after a batch, slow downloads wait for other circuits, to share a pass of the
+/// vector code and a write with them. C tor's scheduler writes to its links at this interval too
+/// (`KISTSchedRunInterval`).
 pub const GATHER_MS: u64 = 2;
 
-/// They wait until so many circuits have cells: the slots of the narrower vector code.
+/// Slow downloads stop waiting when this many circuits have cells: the number of slots of the
+/// narrower vector code.
 pub(crate) const GATHERED_CIRCUITS: usize = 4;
 
-/// A download is slow if its circuit's shortest round trip is at least so long.
+/// A download is slow if its circuit's shortest round trip is at least this long.
 pub(crate) const SLOW_ROUND_TRIP_MS: u64 = 20 * GATHER_MS;
 
-/// A reader gets a stream's buffer itself if it has so many bytes. Fewer cost less to copy; more
-/// would escape the stream's flow control.
+/// A reader takes a stream's buffer without a copy if its length is in this range. Fewer bytes are
+/// cheaper to copy; more would escape the stream's flow control.
 pub(crate) const TAKEN_BYTES: std::ops::RangeInclusive<usize> = 4 * 1024..=128 * 1024;
 
 /// Cells from links that are decrypted together, so that they stay in the processor's cache.
 pub const RECEIVED_TOGETHER_CELLS: usize = 512;
 
-/// Cells that wait on one circuit, with all answers to its client. A client that asks for more
-/// while the link takes none loses the circuit.
+/// Most queued cells of one circuit, including all answers to its client. If a client causes more
+/// while the link accepts no cells, its circuit is closed.
 pub const QUEUED_CELLS_MAX: usize = 4096;
 
-/// Unread bytes of a stream beyond those that have caused its XOFF. With more, the circuit's
-/// SENDMEs wait. An XOFF alone does not stop C tor: it still sends all that it has read from its
-/// application, which may be a whole upload.
+/// Most unread bytes of a stream beyond the amount that caused its XOFF. With more, the circuit's
+/// SENDMEs are held back. An XOFF alone does not stop C tor: it still sends all bytes that it has
+/// read from its application, which may be a whole upload.
 pub const AFTER_XOFF_BYTES_MAX: usize = 1024 * 1024;
 
-/// DATA cells that a client may still send while its SENDMEs wait, or on a stream after our END:
-/// more than a congestion window at 30 Mbit/s over a round trip of a second. One more closes the
-/// circuit.
+/// DATA cells that a client may still send while our SENDMEs are held back, or on a stream after
+/// our END: more than a congestion window at 30 Mbit/s over a round trip of a second. A further
+/// cell closes the circuit.
 pub const IN_FLIGHT_CELLS_MAX: u16 = 8192;
 
-/// For this long after our END, cells that the open stream would have taken are dropped. A later
-/// one closes the circuit.
+/// For this long after our END, cells that the open stream would have accepted are dropped. A later
+/// cell closes the circuit.
 pub const HALF_CLOSED_SECONDS: u64 = 120;
 
 /// A circuit whose cells have waited this long for the link counts as blocked in congestion
 /// control.
 pub(crate) const BLOCKED_MS: u64 = 100;
 
-/// Streams that wait for a window get their turn after this time, if those before them have not
-/// used theirs.
+/// Streams that wait for a window get their turn after this time, even if the streams before them
+/// have not used their turns.
 pub(crate) const TURN_MS_MAX: u64 = 100;
 
-/// Empty buffers that an engine keeps for reuse; further ones are freed.
+/// Empty buffers that an engine keeps for reuse; further buffers are freed.
 pub(crate) const SPARE_BUFFERS_MAX: usize = 32;
 
-/// A larger buffer is freed when it is empty.
+/// An empty buffer that is larger than this is freed, not kept for reuse.
 pub(crate) const SPARE_BUFFER_BYTES_MAX: usize = 256 * 1024;
 
-/// A buffer with more bytes than this grows to less than three times as many.
+/// From this many queued bytes on, a buffer grows to less than three times its content; a smaller
+/// buffer grows faster.
 pub(crate) const SMALL_BUFFER_BYTES: usize = 64 * 1024;
 
-/// An engine above its memory limit closes circuits, the largest first, down to this part of it.
+/// An engine above its memory limit closes circuits, the largest first, until it uses this
+/// percentage of the limit.
 pub(crate) const MEMORY_LOW_PERCENT: usize = 90;
 
 const _: () = assert!(QUANTUM_CELLS_MIN <= QUEUED_DATA_CELLS_LOW);

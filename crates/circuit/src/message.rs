@@ -5,19 +5,19 @@
 //!   CGO, without a stream:      tag: 16 | command | length: 2 | data
 //! ```
 //!
-//! Four zero bytes follow the data, and random ones fill the cell.
+//! Four zero bytes follow the data, and random bytes fill the cell.
 
 use rand::Rng;
 
 use crate::cell::{self, BODY_AT, CELL_BYTES, Cell};
 
-/// Where the data begins in a cell of tor1.
+/// Offset of the data in a tor1 cell.
 pub const DATA_AT: usize = BODY_AT + 11;
-/// Most bytes of data in such a cell.
+/// Most bytes of data in a tor1 cell.
 pub const DATA_BYTES_MAX: usize = CELL_BYTES - DATA_AT;
-/// Where the command is in a cell of CGO.
+/// Offset of the command in a CGO cell.
 const CGO_COMMAND_AT: usize = BODY_AT + 16;
-/// Where the data begins in such a cell.
+/// Offset of the data in a CGO cell.
 const CGO_DATA_AT: usize = CGO_COMMAND_AT + 3;
 /// Most bytes of data in a message to any relay.
 pub const RELAY_DATA_BYTES_MAX: usize = CELL_BYTES - CGO_DATA_AT;
@@ -36,31 +36,31 @@ pub mod command {
     pub const CONNECTED: u8 = 4;
     /// Acknowledges DATA of a circuit or a stream.
     pub const SENDME: u8 = 5;
-    /// The hops after this one are gone.
+    /// Reports that the hops after the sender were removed.
     pub const TRUNCATED: u8 = 9;
     /// Adds a hop.
     pub const EXTEND2: u8 = 14;
-    /// The answer to it.
+    /// The answer to `EXTEND2`.
     pub const EXTENDED2: u8 = 15;
     /// Asks a relay to be an introduction point.
     pub const ESTABLISH_INTRO: u8 = 32;
-    /// Brings a client's introduction.
+    /// Carries a client's introduction.
     pub const INTRODUCE2: u8 = 35;
-    /// Joins the circuit with the client's.
+    /// Joins the circuit with the client's circuit.
     pub const RENDEZVOUS1: u8 = 36;
     /// The answer to ESTABLISH_INTRO.
     pub const INTRO_ESTABLISHED: u8 = 38;
     /// Stops a stream's DATA.
     pub const XOFF: u8 = 43;
-    /// Lets it go on, at a rate.
+    /// Resumes a stream's DATA, at a given rate.
     pub const XON: u8 = 44;
 }
 
 /// Reasons of an END (tor-spec, "Closing streams").
 pub mod reason {
-    /// None of the others; also an END without a reason.
+    /// No other reason applies; also an END without a reason.
     pub const MISC: u8 = 1;
-    /// The stream has ended in good order.
+    /// The stream has ended normally.
     pub const DONE: u8 = 6;
     /// A limit was reached.
     pub const RESOURCELIMIT: u8 = 11;
@@ -71,27 +71,28 @@ pub mod reason {
 pub struct Message<'a> {
     /// One of [`command`].
     pub command: u8,
-    /// Its stream; 0 for the circuit.
+    /// The stream ID; 0 for a message about the whole circuit.
     pub stream: u16,
-    /// Its data.
+    /// The payload.
     pub data: &'a [u8],
 }
 
 impl<'a> Message<'a> {
-    /// The message in a decrypted cell of tor1; `None` if its length goes beyond the cell.
+    /// Parses a decrypted tor1 cell; `None` if its length goes beyond the cell.
     pub fn of_tor1(cell: &'a Cell) -> Option<Message<'a>> {
         let stream = u16::from_be_bytes([cell[BODY_AT + 3], cell[BODY_AT + 4]]);
         let data = cell[DATA_AT..].get(..length_before(DATA_AT, cell))?;
         Some(Message { command: cell[BODY_AT], stream, data })
     }
 
-    /// The same for CGO, which only relays speak: they have no message with a stream for us.
+    /// Parses a decrypted CGO cell. Only relays use CGO, and their messages to us have no stream
+    /// ID.
     pub(crate) fn of_cgo(cell: &'a Cell) -> Option<Message<'a>> {
         let data = cell[CGO_DATA_AT..].get(..length_before(CGO_DATA_AT, cell))?;
         Some(Message { command: cell[CGO_COMMAND_AT], stream: 0, data })
     }
 
-    /// The start of a RELAY cell of tor1 with this message, up to the data.
+    /// Returns the bytes that precede the data in a tor1 RELAY cell with this message.
     pub fn header(&self, circuit_id: u32) -> [u8; DATA_AT] {
         let mut header = [0; DATA_AT];
         header[..cell::COMMAND_AT].copy_from_slice(&circuit_id.to_be_bytes());
@@ -102,10 +103,10 @@ impl<'a> Message<'a> {
         header
     }
 
-    /// A padded RELAY cell with this message.
+    /// Returns a padded RELAY cell with this message.
     ///
     /// # Panics
-    /// If the data does not fit: [`RELAY_DATA_BYTES_MAX`] always does.
+    /// If the data does not fit: [`RELAY_DATA_BYTES_MAX`] bytes always fit.
     pub fn cell(&self, circuit_id: u32, is_cgo: bool, rng: &mut impl Rng) -> Cell {
         let mut cell = cell::empty(circuit_id, cell::command::RELAY);
         let data_at = if is_cgo { CGO_DATA_AT } else { DATA_AT };
@@ -121,12 +122,13 @@ impl<'a> Message<'a> {
     }
 }
 
-/// The length of the data that begins at `data_at`.
+/// Reads the length field that precedes the data at `data_at`.
 pub(crate) fn length_before(data_at: usize, cell: &[u8]) -> usize {
     u16::from_be_bytes([cell[data_at - 2], cell[data_at - 1]]).into()
 }
 
-/// Set that length, which is below that of a cell.
+/// Writes the length field that precedes the data at `data_at`. `length` is less than a cell's
+/// size.
 pub(crate) fn set_length_before(data_at: usize, cell: &mut [u8], length: usize) {
     cell[data_at - 2..data_at].copy_from_slice(&(length as u16).to_be_bytes());
 }
@@ -139,7 +141,7 @@ pub(crate) fn pad(data_at: usize, cell: &mut Cell, rng: &mut impl Rng) {
     }
 }
 
-/// The port of a BEGIN, whose data is `address:port`, a zero byte, and flags.
+/// Returns the port of a BEGIN, whose data is `address:port`, a zero byte, and flags.
 pub(crate) fn begin_port(data: &[u8]) -> Option<u16> {
     let target = &data[..data.iter().position(|byte| *byte == 0)?];
     let digits = &target[target.iter().rposition(|byte| *byte == b':')? + 1..];
@@ -147,8 +149,8 @@ pub(crate) fn begin_port(data: &[u8]) -> Option<u16> {
     str::from_utf8(digits).ok().filter(|_| is_number)?.parse().ok()
 }
 
-/// What follows a length of two bytes: the handshake's reply in CREATED2 and EXTENDED2, the tag in
-/// a SENDME.
+/// Returns the bytes that a two-byte length prefix covers: the handshake's reply in CREATED2 and
+/// EXTENDED2, the tag in a SENDME.
 pub(crate) fn with_length(data: &[u8]) -> Option<&[u8]> {
     let (length, rest) = data.split_first_chunk()?;
     rest.get(..u16::from_be_bytes(*length).into())

@@ -5,8 +5,8 @@
 //!   shared:                [ DATA DATA ... ]
 //! ```
 //!
-//! Full DATA cells of a large write stay in the writer's buffer. They are cut from there straight
-//! into the link's batch, which is their only copy.
+//! Full DATA cells of a large write stay in the writer's buffer. They are copied only once, from
+//! there directly into the link's batch.
 
 use std::collections::VecDeque;
 
@@ -17,24 +17,24 @@ use crate::buffer::{Buffer, Memory};
 use crate::cell::{CELL_BYTES, Cell};
 use crate::message::{self, DATA_AT, DATA_BYTES_MAX, Message, command};
 
-/// Cells, first in and first out.
+/// A FIFO queue of cells.
 pub(crate) struct CellQueue {
     /// The circuit's ID on its link.
     circuit_id: u32,
-    /// Whole cells.
+    /// Whole cells that were copied into the queue.
     copied: Buffer,
     shared: VecDeque<SharedCells>,
-    /// The cells of both kinds.
+    /// The number of cells in `copied` and `shared` together.
     cells: usize,
 }
 
-/// Full DATA cells of one stream.
+/// Full DATA cells of one stream, whose bytes are still in the writer's buffer.
 struct SharedCells {
-    /// Copied cells that leave before these, and after the previous shared ones.
+    /// The number of copied cells that are sent between the previous shared cells and these.
     copied_before: usize,
     stream: u16,
     data: Bytes,
-    /// The memory that counts as used until these cells have left.
+    /// The memory that is charged until these cells are sent.
     memory_bytes: usize,
 }
 
@@ -51,7 +51,7 @@ impl CellQueue {
         self.copied.capacity() + self.shared.iter().map(|cells| cells.memory_bytes).sum::<usize>()
     }
 
-    /// Make room to copy so many cells.
+    /// Make room to copy this many cells.
     pub(crate) fn reserve(&mut self, cells: usize, memory: &mut Memory) {
         self.copied.room(cells * CELL_BYTES, memory);
     }
@@ -75,7 +75,7 @@ impl CellQueue {
         self.shared.push_back(SharedCells { copied_before, stream, data, memory_bytes: 0 });
     }
 
-    /// Count the writer's buffer as used until the last shared cell has left.
+    /// Count the writer's buffer as used until the last shared cell is sent.
     pub(crate) fn charge_shared(&mut self, bytes: usize, memory: &mut Memory) {
         if let Some(last) = self.shared.back_mut() {
             last.memory_bytes += bytes;
@@ -106,7 +106,7 @@ impl CellQueue {
         }
     }
 
-    /// Free the room that a busy time has left behind.
+    /// Free unused capacity.
     pub(crate) fn trim(&mut self) {
         self.shared.shrink_to_fit();
     }
@@ -117,7 +117,8 @@ impl CellQueue {
         memory.used_bytes -= self.memory_bytes();
     }
 
-    /// Move copied cells up to the next shared one; returns how many.
+    /// Move at most `count` copied cells to the batch, stopping at the next shared cells; returns
+    /// how many.
     fn take_copied(
         &mut self,
         mut count: usize,
@@ -137,7 +138,8 @@ impl CellQueue {
         count
     }
 
-    /// Cut cells from the first shared bytes; returns how many.
+    /// Build at most `cells_max` cells in the batch from the first entry of `shared`; returns how
+    /// many.
     fn take_shared(&mut self, cells_max: usize, batch: &mut Vec<u8>, memory: &mut Memory) -> usize {
         let first = &mut self.shared[0];
         let (cells, _) = first.data.as_chunks::<DATA_BYTES_MAX>();

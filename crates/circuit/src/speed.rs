@@ -1,12 +1,12 @@
-//! How fast an [`Engine`] sends on the calling thread, for `rustbalance speed`. The one part of
-//! this crate that reads a clock.
+//! Measures how fast an [`Engine`] sends on the calling thread, for `rustbalance speed`. This is
+//! the only part of this crate that reads a clock.
 //!
 //! ```text
 //!   write --> Engine --transmit--> relays and clients in memory: decrypt, compare every byte
 //!               ^------receive---- SENDME
 //! ```
 //!
-//! Only the time inside the engine counts, and only the bytes that a client has found right.
+//! Only the time inside the engine counts, and only the bytes that a client has verified.
 
 mod far_side;
 
@@ -28,15 +28,15 @@ const CIRCUITS: usize = 8;
 const WRITE_BYTES: usize = 32 * 1024;
 /// Cells of one batch, as the driver gives them to a link.
 const BATCH_CELLS: usize = 252;
-/// A stream's bytes repeat after so many: a prime, so that a cell out of place differs.
+/// The period of a stream's byte pattern: a prime, so that a misplaced cell has different bytes.
 const PERIOD_BYTES: usize = 251;
 
-/// What one thread has sent.
+/// The result of one thread's measurement.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Throughput {
-    /// Bytes of payload that clients have decrypted and found right.
+    /// Bytes of payload that clients have decrypted and verified.
     pub bytes: u64,
-    /// The time that the engine took for them, and for their SENDMEs.
+    /// The time that the engine took for these bytes, and for their SENDMEs.
     pub engine_time: Duration,
 }
 
@@ -57,15 +57,15 @@ pub enum SpeedError {
 
 /// An engine with its circuits.
 struct Workload {
-    /// What is measured.
+    /// The engine under test.
     engine: Engine,
-    /// Its only link.
+    /// The engine's only link.
     link: LinkKey,
-    /// The stream of each circuit, and the bytes that were written to it.
+    /// The stream of each circuit, and its position in the byte pattern.
     streams: Vec<(StreamKey, usize)>,
     /// The relays and the client of each circuit.
     far: Vec<FarCircuit>,
-    /// A stream's bytes from any place of the period on.
+    /// The byte pattern, long enough for a whole write from any position in the period.
     payload: Bytes,
     /// The batch for the link.
     cells: Vec<u8>,
@@ -73,8 +73,8 @@ struct Workload {
     answers: Vec<Cell>,
 }
 
-/// Send through circuits of so many `relays` until `until`. What is sent before `from` warms the
-/// caches and does not count; one round counts however late it is.
+/// Send through circuits with `relays` relays each until `until`. Data sent before `from` warms the
+/// caches and is not counted; at least one round is always counted.
 ///
 /// # Errors
 /// [`SpeedError`].
@@ -97,7 +97,8 @@ pub fn measure(
     }
 }
 
-/// Makes the handshakes of a circuit with so many `relays`; returns the time of the service's side.
+/// Performs the handshakes of a circuit with `relays` relays; returns the time that the service's
+/// side took.
 pub fn handshakes(backend: Backend, relays: u8) -> Option<Duration> {
     // No key leaves this thread, so the seed need not be secret.
     let rng = &mut StdRng::seed_from_u64(0);
@@ -119,12 +120,13 @@ pub fn handshakes(backend: Backend, relays: u8) -> Option<Duration> {
 }
 
 impl Workload {
-    /// Every circuit is built, and has an open stream.
+    /// Builds every circuit, and opens a stream on each.
     fn new(backend: Backend, relays: u8) -> Result<Workload, SpeedError> {
         // No cell leaves this thread, so the seed need not be secret.
         let mut engine = Engine::new(backend, [0; 32], usize::MAX);
         let link = engine.add_link();
-        let (mut streams, mut far) = (Vec::new(), Vec::new());
+        let mut streams = Vec::new();
+        let mut far = Vec::new();
         for _ in 0..CIRCUITS {
             let built = FarCircuit::build(&mut engine, link, backend, relays);
             let (circuit, stream) = built.ok_or(SpeedError::Build)?;
@@ -137,7 +139,8 @@ impl Workload {
 
     /// Write to every stream, and deliver all cells.
     fn round(&mut self, total: &mut Throughput) -> Result<(), SpeedError> {
-        let (before, begun) = (total.bytes, Instant::now());
+        let before = total.bytes;
+        let begun = Instant::now();
         self.write(begun);
         total.engine_time += begun.elapsed();
         while self.engine.has_cells(self.link) || !self.answers.is_empty() {
@@ -149,7 +152,7 @@ impl Workload {
         if total.bytes == before { Err(SpeedError::Stalled) } else { Ok(()) }
     }
 
-    /// Give each stream what its window takes of one write.
+    /// Write once to each stream, as many bytes as its window allows.
     fn write(&mut self, now: Instant) {
         for (stream, written) in &mut self.streams {
             let bytes = self.payload.slice(*written..*written + WRITE_BYTES);
@@ -174,15 +177,16 @@ impl Workload {
         Ok(())
     }
 
-    /// Take the batch to the clients; returns the bytes that they have found right.
+    /// Take the batch to the clients; returns the bytes that they have verified.
     fn deliver(&mut self) -> Result<u64, SpeedError> {
         let mut bytes = 0;
         let batch: &mut [Cell] = self.cells.as_chunks_mut().0;
         for cells in batch.chunk_by_mut(|cell, next| cell[..COMMAND_AT] == next[..COMMAND_AT]) {
             let id = cell::circuit_id(&cells[0]);
             let circuit = self.far.iter_mut().find(|circuit| circuit.id == id);
-            let right = circuit.and_then(|it| it.receive(cells, &self.payload, &mut self.answers));
-            bytes += right.ok_or(SpeedError::WrongBytes)? as u64;
+            let verified = circuit
+                .and_then(|circuit| circuit.receive(cells, &self.payload, &mut self.answers));
+            bytes += verified.ok_or(SpeedError::WrongBytes)? as u64;
         }
         Ok(bytes)
     }

@@ -18,7 +18,7 @@ use crate::{
     ClientsAnswer, ClientsCommand, ClusterVaultAnswer, ClusterVaultCommand, SecretText, limits,
 };
 
-/// More headers than any answer has.
+/// Size of the parser's header array; no answer of the server has this many headers.
 const HEADERS_MAX: usize = 32;
 
 /// Added to each time limit, so that the server can report its own time-out first.
@@ -30,7 +30,7 @@ struct ProblemDetails {
     detail: String,
 }
 
-/// Why there is no answer.
+/// Why a request on the admin socket failed.
 #[derive(Debug, thiserror::Error)]
 pub enum AskError {
     /// No process listens.
@@ -61,7 +61,7 @@ pub enum AskError {
     Silent {
         /// The socket.
         path: PathBuf,
-        /// How long was waited, in seconds.
+        /// The time limit, in seconds.
         seconds: u64,
     },
     /// The connection failed.
@@ -97,7 +97,8 @@ pub fn status(path: &Path) -> Result<FullStatus, AskError> {
     get(path, "/api/v1/status")
 }
 
-/// Ask for the status by the line that every release answers; 23b8155 has no API on its socket.
+/// Ask for the status with the JSON line that every release answers. Release 23b8155 has no HTTP
+/// API on its socket.
 pub fn status_of_any_version(path: &Path) -> Result<Value, AskError> {
     let answer = exchange(path, [br#"{"command":"status"}"#, b"\n"], limits::ADMIN_SECONDS_MAX)?;
     serde_json::from_slice(&answer)
@@ -109,8 +110,8 @@ pub fn descriptors(path: &Path) -> Result<Vec<PublishedStatus>, AskError> {
     get(path, "/api/v1/descriptors")
 }
 
-/// Verify which descriptors the HSDirs of each service, or of this one, hold. Takes as long as Tor
-/// takes, at most [`limits::VERIFY_SECONDS_WAIT_MAX`] and a little.
+/// Verify which descriptors the HSDirs of `service`, or of every service, hold. Blocks for at most
+/// [`limits::VERIFY_SECONDS_WAIT_MAX`] plus a margin.
 ///
 /// # Errors
 /// [`AskError::Refused`] when there is no such service.
@@ -119,7 +120,7 @@ pub fn verify(path: &Path, service: Option<&str>) -> Result<Vec<VerifiedStatus>,
     call(path, "POST /api/v1/descriptors/verify", &body, limits::HTTP_VERIFY_SECONDS_MAX)
 }
 
-/// Take backends out or put them back; returns how many matched.
+/// Take backends out of service or put them back; returns how many matched.
 ///
 /// # Errors
 /// [`AskError::Refused`] when there is no such backend.
@@ -132,7 +133,7 @@ pub fn order_backend(path: &Path, request: &BackendRequest) -> Result<u64, AskEr
 /// Close a client's circuit.
 ///
 /// # Errors
-/// [`AskError::Refused`] when it is not open.
+/// [`AskError::Refused`] when the circuit is not open.
 pub fn close_circuit(path: &Path, circuit: CircuitId) -> Result<(), AskError> {
     let body = json!({ "circuit": circuit.to_string() });
     post(path, "/api/v1/circuits/close", &body).map(|_: Value| ())
@@ -141,7 +142,7 @@ pub fn close_circuit(path: &Path, circuit: CircuitId) -> Result<(), AskError> {
 /// Set a verdict on a client's circuit; its lifetime is sent in whole seconds.
 ///
 /// # Errors
-/// [`AskError::Refused`] when the service holds as many verdicts as it may.
+/// [`AskError::Refused`] when the service has no room for another verdict.
 pub fn set_verdict(path: &Path, request: &VerdictRequest) -> Result<(), AskError> {
     let body = json!({
         "circuit": request.circuit.to_string(),
@@ -156,7 +157,7 @@ pub fn events(path: &Path, after: u64) -> Result<Vec<EventStatus>, AskError> {
     get(path, &format!("/api/v1/events?after={after}"))
 }
 
-/// Ask for the log's level, after it was set to `wanted` if something is.
+/// Returns the log's filter directives, after setting them to `wanted` if that is given.
 ///
 /// # Errors
 /// [`AskError::Refused`] when the directives are wrong, or no log can be changed.
@@ -192,7 +193,8 @@ pub fn swap(path: &Path, request: &SwapRequest) -> Result<SwapAnswer, AskError> 
     post(path, "/api/v1/hydra/swap", request)
 }
 
-/// Lock, open or remove sealed keys. Opening takes a second for each service, and is waited for.
+/// Lock, unlock or remove sealed keys. Waits for the result; unlocking takes a second for each
+/// service.
 ///
 /// # Errors
 /// [`AskError::Refused`] when nothing has changed.
@@ -203,7 +205,7 @@ pub fn order_vault(path: &Path, command: &VaultCommand) -> Result<VaultAnswer, A
     }
 }
 
-/// Create, join or leave a cluster. Waits until it is done.
+/// Create, join or leave a cluster. Waits for the result.
 ///
 /// # Errors
 /// [`AskError::Refused`] when nothing has changed.
@@ -211,7 +213,7 @@ pub fn order_cluster(path: &Path, command: &ClusterCommand) -> Result<ClusterAns
     call(path, "POST /api/v1/cluster/order", command, limits::CLUSTER_COMMAND_SECONDS_MAX)
 }
 
-/// Lock or wipe the keys of all nodes, or approve a node's request. Waits until it is done.
+/// Lock or wipe the keys of all nodes, or approve a node's request. Waits for the result.
 pub fn command_cluster_vault(
     path: &Path,
     command: &ClusterVaultCommand,
@@ -224,12 +226,12 @@ pub fn command_clients(path: &Path, command: &ClientsCommand) -> Result<ClientsA
     post(path, "/api/v1/clients/order", command)
 }
 
-/// A `GET` that the server answers at once.
+/// Send a `GET` that the server answers at once.
 pub(super) fn get<T: DeserializeOwned>(path: &Path, target: &str) -> Result<T, AskError> {
     ask(path, &format!("GET {target}"), "", limits::ADMIN_SECONDS_MAX)
 }
 
-/// A `POST` that the server answers at once.
+/// Send a `POST` that the server answers at once.
 fn post<T: DeserializeOwned>(
     path: &Path,
     target: &str,
@@ -238,7 +240,7 @@ fn post<T: DeserializeOwned>(
     call(path, &format!("POST {target}"), body, limits::ADMIN_SECONDS_MAX)
 }
 
-/// Send a request of the API with a body, get the answer.
+/// Send an API request with a JSON body, and parse the answer.
 fn call<T: DeserializeOwned>(
     path: &Path,
     request: &str,
@@ -251,7 +253,7 @@ fn call<T: DeserializeOwned>(
     ask(path, request, &body, seconds)
 }
 
-/// Send a request, get the answer. No single read or write waits longer than `seconds`.
+/// Send an HTTP request, and parse the answer. No single read or write waits longer than `seconds`.
 fn ask<T: DeserializeOwned>(
     path: &Path,
     request: &str,
@@ -281,7 +283,7 @@ fn ask<T: DeserializeOwned>(
     }
 }
 
-/// Open sealed keys with a passphrase: a line, and the passphrase behind it.
+/// Unlock sealed keys: send a JSON line, followed by the passphrase.
 fn unlock(path: &Path, passphrase: &SecretText) -> Result<VaultAnswer, AskError> {
     let passphrase = passphrase.expose().as_bytes();
     let line = format!("{}\n", json!({ "command": "unlock", "bytes": passphrase.len() }));
@@ -294,14 +296,14 @@ fn unlock(path: &Path, passphrase: &SecretText) -> Result<VaultAnswer, AskError>
     }
 }
 
-/// Send the parts of a request, get everything that comes back.
+/// Send both parts of a request, and return the whole answer.
 pub(super) fn exchange(
     path: &Path,
     request: [&[u8]; 2],
     seconds: u64,
 ) -> Result<Vec<u8>, AskError> {
     let timeout = Duration::from_secs(seconds + MARGIN_SECONDS);
-    let talk = || {
+    let send_and_read = || {
         let mut stream = UnixStream::connect(path)?;
         stream.set_read_timeout(Some(timeout))?;
         stream.set_write_timeout(Some(timeout))?;
@@ -319,10 +321,10 @@ pub(super) fn exchange(
             false => Ok(answer),
         }
     };
-    talk().map_err(|source| explain(path, timeout, source))
+    send_and_read().map_err(|source| explain(path, timeout, source))
 }
 
-/// The [`AskError`] for an I/O error on the socket.
+/// Returns the [`AskError`] for an I/O error on the socket.
 pub fn explain(path: &Path, timeout: Duration, source: io::Error) -> AskError {
     let path = path.to_owned();
     match source.kind() {

@@ -1,5 +1,6 @@
-//! The released shapes of functions that have changed since, for `src/compat/`; and forwards for
-//! released fields, which Rust allows only in the crate of their type.
+//! Backward compatibility: the released signatures of functions that have changed since, for
+//! `src/compat/`. Also the `Deref` impls that keep released field names working, because Rust
+//! allows these impls only in the crate of their type.
 
 use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
@@ -14,7 +15,7 @@ use super::upgrade::{HandoverTerms, Predecessor};
 use super::{AdminError, PathState, StatusSource, onionbalance, server};
 use crate::status::ProcessStatus;
 
-/// [`server::serve`], for a process that never goes on after a failed upgrade.
+/// [`server::serve`], for a process that never resumes after a failed upgrade.
 pub async fn serve(
     path: &Path,
     path_state: PathState,
@@ -23,7 +24,7 @@ pub async fn serve(
     server::serve(path, path_state, source, watch::channel(()).1).await
 }
 
-/// [`onionbalance::serve`], for a process that never goes on after a failed upgrade.
+/// [`onionbalance::serve`], for a process that never resumes after a failed upgrade.
 pub async fn serve_onionbalance(
     path: &Path,
     path_state: PathState,
@@ -32,7 +33,7 @@ pub async fn serve_onionbalance(
     onionbalance::serve(path, path_state, source, watch::channel(()).1).await
 }
 
-/// [`http::serve`], without further host names.
+/// [`http::serve`], without additional host names.
 pub async fn serve_http(
     place: (SocketAddr, &str),
     state_dir: &Path,
@@ -42,12 +43,12 @@ pub async fn serve_http(
     http::serve(Vec::new(), place, state_dir, source, drains).await
 }
 
-/// [`client::status`], without the fields for which [`ProcessStatus`] has no place.
+/// [`client::status`], with only the fields of [`ProcessStatus`].
 pub fn status(path: &Path) -> Result<ProcessStatus, AskError> {
     client::get(path, "/api/v1/status")
 }
 
-/// `predecessor.state_dir` is `predecessor.offer.state_dir`.
+/// Keeps `predecessor.state_dir` working as an alias of `predecessor.offer.state_dir`.
 #[doc(hidden)]
 impl Deref for Predecessor {
     type Target = HandoverTerms;

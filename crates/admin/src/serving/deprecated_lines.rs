@@ -1,8 +1,10 @@
-//! The deprecated lines of the admin socket: `descriptor`, `verify`, `backend` and `circuit`.
+//! The deprecated JSON request lines of the admin socket: `descriptor`, `verify`, `backend` and
+//! `circuit`.
 //!
 //! The commands of release 23b8155, and scripts that were written for it, send these in place of
-//! HTTP. Each line is forwarded to the [`StatusSource`] and answered in the form that this release
-//! parses. Called by the socket's server. No line is added here: a new request belongs to the API.
+//! HTTP. Each line is forwarded to the [`StatusSource`] and answered in the form that release
+//! 23b8155 parses. Called by the socket's server. No line is added here: a new request belongs to
+//! the API.
 
 use std::time::Duration;
 
@@ -15,7 +17,7 @@ use super::{CircuitId, StatusSource};
 use crate::status::HeldState;
 use crate::{Verdict, limits};
 
-/// The command of any line.
+/// The `command` field, which every line has.
 #[derive(Deserialize)]
 struct AnyLine {
     command: String,
@@ -24,14 +26,14 @@ struct AnyLine {
 /// The line `verify`.
 #[derive(Deserialize)]
 struct VerifyLine {
-    /// The name of a service; without, all of them.
+    /// The name of a service; `None` for all services.
     service: Option<String>,
 }
 
-/// The line `circuit`: `close`, or the other three fields.
+/// The line `circuit`. It has either `close`, or the other three fields.
 #[derive(Deserialize)]
 struct CircuitLine {
-    /// The id of a circuit that is to close.
+    /// The id of the circuit to close.
     close: Option<String>,
     /// The id of a circuit that gets a verdict.
     circuit: Option<String>,
@@ -41,7 +43,7 @@ struct CircuitLine {
     seconds: u64,
 }
 
-/// Why a line is refused; the client is told.
+/// Why a line is refused; the client receives the message.
 #[derive(Debug, thiserror::Error)]
 enum LineRefused {
     /// A field is missing, or has the wrong type.
@@ -70,7 +72,7 @@ enum LineRefused {
     Unreached(#[from] Unreached),
 }
 
-/// The answer to a deprecated line; `None` for every other line. `verify` takes up to
+/// Returns the answer to a deprecated line; `None` for every other line. `verify` takes up to
 /// [`limits::VERIFY_SECONDS_WAIT_MAX`].
 pub(super) async fn answer(line: &[u8], source: &dyn StatusSource) -> Option<Value> {
     let AnyLine { command } = serde_json::from_slice(line).ok()?;
@@ -91,8 +93,8 @@ async fn verify(line: &[u8], source: &dyn StatusSource) -> Result<Value, LineRef
     if let Some(name) = service.filter(|_| found.is_empty()) {
         return Err(LineRefused::Service(name));
     }
-    // The release knows no `unclaimed`; its `foreign` is any descriptor that we did not publish.
-    let checks = found.iter_mut().filter_map(|one| one.verification.as_mut());
+    // Release 23b8155 has no `unclaimed`; its `foreign` is any descriptor that we did not publish.
+    let checks = found.iter_mut().filter_map(|verified| verified.verification.as_mut());
     for held in checks.flat_map(|check| &mut check.hsdirs) {
         if held.state == HeldState::Unclaimed {
             held.state = HeldState::Foreign;
@@ -101,7 +103,7 @@ async fn verify(line: &[u8], source: &dyn StatusSource) -> Result<Value, LineRef
     Ok(serde_json::to_value(found)?)
 }
 
-/// Take backends out, or put them back.
+/// Take backends out of service, or put them back.
 fn backend(line: &[u8], source: &dyn StatusSource) -> Result<Value, LineRefused> {
     let request: BackendRequest = serde_json::from_slice(line)?;
     match source.order_backend(&request) {
@@ -125,10 +127,10 @@ async fn circuit(line: &[u8], source: &dyn StatusSource) -> Result<Value, LineRe
         return Err(LineRefused::Seconds(seconds));
     }
     let request = VerdictRequest { circuit, verdict, lifetime: Duration::from_secs(seconds) };
-    // The release takes a verdict on a circuit that has closed. While no service has lacked room
-    // for a verdict, that is the only reason for which none takes it.
+    // Release 23b8155 reports success for a verdict on a closed circuit. If no service has ever
+    // lacked room for a verdict, a closed circuit is the only possible reason for a refusal.
     let has_lacked_room =
-        || source.status().services.iter().any(|one| one.circuits.not_remembered_total > 0);
+        || source.status().services.iter().any(|service| service.circuits.not_remembered_total > 0);
     match revocations::set_verdict(source, &request).await? {
         false if has_lacked_room() => Err(LineRefused::Full),
         _ => Ok(json!({ "said": true })),

@@ -13,9 +13,9 @@
 //!            /metrics                         these, or the token for metrics alone
 //! ```
 //!
-//! Runs on the control core, beside the admin socket, and asks the same [`StatusSource`]. No data
-//! core does anything for it. One task renders the status once a second while a page is open, and
-//! all pages share that snapshot (`live`).
+//! Runs on the control core, like the admin socket, and uses the same [`StatusSource`]. The data
+//! cores do no work for it. One task renders the status once a second while a page is open, and all
+//! pages share that snapshot (`live`).
 
 mod access;
 mod actions;
@@ -49,7 +49,7 @@ use self::token::TokenError;
 use super::StatusSource;
 use crate::limits;
 
-/// Why there is no dashboard.
+/// Why the HTTP server cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum HttpError {
     /// The address cannot be bound.
@@ -78,7 +78,7 @@ pub enum HttpError {
     },
 }
 
-/// Whether a process can listen at `address`. The address is left free.
+/// Check that this process can listen at `address`. The address is left free.
 ///
 /// # Errors
 /// [`HttpError::Listen`].
@@ -87,12 +87,12 @@ pub fn check(address: SocketAddr) -> Result<(), HttpError> {
     listener.map(drop).map_err(|source| HttpError::Listen { address, source })
 }
 
-/// Answer requests for as long as the future is polled; then every connection ends. `address` is
-/// the TCP address, and `socket` the file name of the socket to which the dashboard's onion service
-/// leads: another user could take a TCP port that is free for a moment, but not that socket. The
-/// socket and the tokens are in `state_dir`, which this process has to own. Live pages end when
-/// `drains` is ready, since they would keep the process from ending. `hosts` are further host
-/// names.
+/// Answer requests until the future is dropped, which closes every connection. `address` is the TCP
+/// address. `socket` is the file name of the unix socket behind the dashboard's onion service;
+/// unlike a TCP port, it cannot be taken by another user while it is briefly free. The socket and
+/// the tokens are in `state_dir`, which this process has to own. The event streams of open pages
+/// end when `drains` completes, since they would keep the process from exiting. `hosts` are
+/// additional names that the `Host` header may have.
 ///
 /// # Errors
 /// [`HttpError`], at the start.
@@ -120,16 +120,16 @@ pub async fn serve(
     Ok(())
 }
 
-/// Listen where the dashboard's onion service leads. A socket that is there was left by a process
-/// that had this state directory before.
+/// Listen on the unix socket behind the dashboard's onion service. An existing socket is removed:
+/// it was left by the previous owner of this state directory.
 fn listen_for_onion(path: &Path) -> Result<HttpListener, HttpError> {
     let failed = |source| HttpError::Socket { path: path.to_owned(), source };
     if socket_file::is_socket(path).map_err(failed)? == Some(true) {
         std::fs::remove_file(path).map_err(failed)?;
     }
     let (socket, file) = SocketFile::bind(path).map_err(failed)?;
-    let queue = i32::try_from(limits::HTTP_CONNECTIONS_MAX).unwrap_or(i32::MAX);
-    let listener = socket.listen(queue).and_then(|()| socket.set_nonblocking(true));
+    let backlog = i32::try_from(limits::HTTP_CONNECTIONS_MAX).unwrap_or(i32::MAX);
+    let listener = socket.listen(backlog).and_then(|()| socket.set_nonblocking(true));
     let listener = listener.and_then(|()| UnixListener::from_std(socket.into()));
     Ok(HttpListener::File { listener: listener.map_err(failed)?, _file: file })
 }
@@ -139,7 +139,7 @@ async fn serve_on(network: &HttpListener, onion: &HttpListener, site: &Arc<Site>
     tokio::select! {
         () = connections::serve(network, routes::all(site, Entrance::Network), &open) => {}
         () = connections::serve(onion, routes::all(site, Entrance::Onion), &open) => {}
-        () = live::keep(site) => {}
+        () = live::refresh(site) => {}
     }
 }
 

@@ -1,14 +1,14 @@
-//! `/metrics`: the numbers of the status document, as Prometheus and its kin read them.
+//! `/metrics`: the numbers of the status document, in the formats of Prometheus and OpenMetrics.
 //!
 //! ```text
 //!   scrape --> render --> StatusSource::full_status --> families (process, cores, services,
 //!                                                       instances, backends, cluster) --> text
 //! ```
 //!
-//! Nothing is counted here: a scrape takes one status document and writes its numbers down, so both
+//! Nothing is counted here: a scrape takes one status document and encodes its numbers, so both
 //! always agree. The labels are bounded by the configuration: services, instances, cores, ports,
 //! backends, listeners and fixed words; never a client's circuit, a relay or an onion address.
-//! `docs/reference/metrics.md` has a table of all metrics, which a test holds current.
+//! `docs/reference/metrics.md` has a table of all metrics, which a test keeps up to date.
 
 mod backends;
 mod cluster;
@@ -59,7 +59,7 @@ impl Collector for Snapshot {
     }
 }
 
-/// Content type and body of a scrape: OpenMetrics, or Prometheus' text format 0.0.4.
+/// Returns the content type and body of a scrape: OpenMetrics, or Prometheus' text format 0.0.4.
 pub fn render(source: &dyn StatusSource, open_metrics: bool) -> (String, String) {
     let mut registry = Registry::with_prefix(PREFIX);
     registry.register_collector(Box::new(Snapshot(source.full_status())));
@@ -68,7 +68,7 @@ pub fn render(source: &dyn StatusSource, open_metrics: bool) -> (String, String)
         true => (OPEN_METRICS, text::encode(&mut body, &registry)),
         false => (prometheus_text::CONTENT_TYPE, prometheus_text::encode(&mut body, &registry)),
     };
-    written.expect("a string takes whatever is written to it");
+    written.expect("writing to a string cannot fail");
     (content_type.to_owned(), body)
 }
 

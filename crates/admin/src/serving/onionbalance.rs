@@ -1,9 +1,10 @@
-//! Status in OnionBalance's form, for the monitoring that reads it today: a unix socket that writes
-//! one object of JSON to each client that connects, and closes.
+//! Status in OnionBalance's form, for existing monitoring tools: a unix socket that writes one JSON
+//! object to each client that connects, and closes.
 //!
 //! The keys, their order, the form of the times (UTC) and the white space are OnionBalance's. An
-//! instance that was never heard of has `received` in place of three other keys. Instances
-//! without an onion address of their own, in this process or run by it, are not in the list.
+//! instance whose descriptor was never received has `received` in place of three other keys.
+//! Instances without an onion address of their own, which are in-process or managed by this
+//! process, are not in the list.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -20,8 +21,8 @@ use super::status::{DescriptorStatus, InstanceStatus, ProcessStatus, ServiceStat
 use super::{AdminError, PathState, StatusSource};
 use crate::limits;
 
-/// The whole answer. Fields of these types are in the order of the alphabet, as OnionBalance sorts
-/// them.
+/// The whole answer. The fields of this file's types are in alphabetical order, as OnionBalance
+/// sorts them.
 #[derive(Serialize)]
 struct OnionBalanceStatus {
     /// Services, in the order of the configuration.
@@ -32,7 +33,7 @@ struct OnionBalanceStatus {
 #[serde(rename_all = "camelCase")]
 struct Frontend {
     instances: Vec<Instance>,
-    /// Its address, with `.onion`.
+    /// The onion address, with `.onion`.
     onion_address: String,
     /// When the uploads of the earlier period's descriptor began.
     publish_attempt_first_descriptor: Option<String>,
@@ -46,28 +47,28 @@ enum Instance {
     /// An instance whose descriptor was seen.
     #[serde(rename_all = "camelCase")]
     Seen {
-        /// When its descriptor was received last.
+        /// When the instance's descriptor was last received.
         descriptor_received: Option<String>,
         intro_points_num: u64,
-        /// When its introduction points last changed.
+        /// When the instance's introduction points last changed.
         intro_set_modified: String,
-        /// Its address, with `.onion`.
+        /// The onion address, with `.onion`.
         onion_address: String,
     },
     /// An instance whose descriptor was never seen.
     #[serde(rename_all = "camelCase")]
     Unseen {
-        /// Its address, with `.onion`.
+        /// The onion address, with `.onion`.
         onion_address: String,
-        /// When its descriptor was received last: never, but the key is there.
+        /// Null, since no descriptor was received; OnionBalance writes the key anyway.
         received: Option<String>,
     },
 }
 
-/// Answer for as long as the future is polled; the socket goes away with it.
+/// Serve the status until the future is dropped, which removes the socket.
 ///
-/// `went_on` changes when this process goes on after an upgrade that has failed: a
-/// socket that is not ours any more is made again, unless OnionBalance itself has it by then.
+/// `resumed` changes when this process resumes after a failed upgrade. If the socket file is no
+/// longer ours, the socket is then bound again, unless OnionBalance itself listens there by then.
 ///
 /// # Errors
 /// [`AdminError`], at the start.
@@ -75,21 +76,21 @@ pub async fn serve(
     path: &Path,
     path_state: PathState,
     source: &Arc<dyn StatusSource>,
-    went_on: watch::Receiver<()>,
+    resumed: watch::Receiver<()>,
 ) -> Result<(), AdminError> {
-    let told = |stream| {
+    let send_status = |stream| {
         let text = answer(&source.status());
         async move {
             let deadline = Duration::from_secs(limits::ADMIN_SECONDS_MAX);
-            // The client may have gone.
-            let _ = tokio::time::timeout(deadline, tell(stream, &text)).await;
+            // The client may have disconnected.
+            let _ = tokio::time::timeout(deadline, write_and_close(stream, &text)).await;
         }
     };
     let name = "the socket for OnionBalance's status";
-    serve_each(path, path_state, went_on, PathState::Free, name, told).await
+    serve_each(path, path_state, resumed, PathState::Free, name, send_status).await
 }
 
-async fn tell(mut stream: UnixStream, text: &[u8]) -> std::io::Result<()> {
+async fn write_and_close(mut stream: UnixStream, text: &[u8]) -> std::io::Result<()> {
     stream.write_all(text).await?;
     stream.shutdown().await
 }
@@ -105,7 +106,8 @@ fn answer(status: &ProcessStatus) -> Vec<u8> {
 fn frontend(service: &ServiceStatus) -> Frontend {
     let mut descriptors: Vec<&DescriptorStatus> = service.descriptors.iter().collect();
     descriptors.sort_by_key(|descriptor| descriptor.period);
-    let attempt = |number: usize| descriptors.get(number).map(|one| time(&one.published_at));
+    let attempt =
+        |number: usize| descriptors.get(number).map(|descriptor| time(&descriptor.published_at));
     Frontend {
         instances: service.instances.iter().filter_map(instance).collect(),
         onion_address: service.onion.clone(),
@@ -114,7 +116,7 @@ fn frontend(service: &ServiceStatus) -> Frontend {
     }
 }
 
-/// One instance, if it has an address.
+/// Converts an instance; `None` if it has no onion address.
 fn instance(instance: &InstanceStatus) -> Option<Instance> {
     let onion_address = instance.address.clone()?;
     let received = instance.received_at.as_deref().map(time);
@@ -129,12 +131,12 @@ fn instance(instance: &InstanceStatus) -> Option<Instance> {
     })
 }
 
-/// A time of our status (RFC 3339, UTC) as OnionBalance writes it.
+/// Converts a time of our status (RFC 3339, UTC) to OnionBalance's form.
 fn time(rfc3339: &str) -> String {
     rfc3339.trim_end_matches('Z').replacen('T', " ", 1)
 }
 
-/// A blank after each comma and colon.
+/// A JSON formatter that writes a space after each comma and colon.
 struct Spaces;
 
 impl Formatter for Spaces {

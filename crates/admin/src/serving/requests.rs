@@ -22,7 +22,7 @@ pub struct BackendRequest {
 /// A verdict on a client's circuit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VerdictRequest {
-    /// Which circuit.
+    /// The circuit's id.
     pub circuit: CircuitId,
     /// The verdict.
     pub verdict: Verdict,

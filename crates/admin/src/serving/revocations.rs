@@ -12,8 +12,9 @@
 //!                                              <-    (the connection ends with the process)
 //! ```
 //!
-//! The connection is opened beside that of [`super::upgrade`], before the socket changes hands.
-//! A release that lacks the line answers with an error; then every revocation is [`Unreached`].
+//! This is a second connection, in addition to that of [`super::upgrade`]. The new process opens it
+//! before it takes the admin socket over. An old process whose release lacks the `revocations`
+//! command answers with an error; then every revocation fails with [`Unreached`].
 
 use std::io::{self, BufRead as _, Read as _, Write as _};
 use std::os::fd::AsRawFd as _;
@@ -31,14 +32,14 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWrite};
 
 use super::requests::VerdictRequest;
-use super::upgrade::say;
+use super::upgrade::write_line;
 use super::{CircuitId, StatusSource};
 use crate::{Verdict, limits};
 
-/// Why a revocation is in force in the new process alone.
+/// Why a revocation has taken effect only in the new process.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreached {
-    /// The old process does not know the line.
+    /// The old process does not support the request.
     #[error("the old process of the upgrade was not reached: it is of an earlier release")]
     EarlierRelease,
     /// The connection has failed, and the old process may still run.
@@ -52,7 +53,7 @@ struct Greeting {
     next_serial: u32,
 }
 
-/// A line of the new process.
+/// A request line from the new process.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Revocation {
@@ -64,35 +65,36 @@ enum Revocation {
 /// The old process's answer to a [`Revocation`].
 #[derive(Serialize, Deserialize)]
 struct Receipt {
-    /// Whether it has the address or the circuit.
+    /// Whether the old process has the onion address or the circuit.
     found: bool,
 }
 
 // ---------- the old process ----------
 
 /// Answer a new process that has sent `{"command":"revocations"}`, until the connection ends.
-pub(super) async fn converse(
+pub(super) async fn serve(
     mut read: impl AsyncBufRead + Unpin,
     mut write: impl AsyncWrite + Unpin,
     source: &dyn StatusSource,
 ) -> io::Result<()> {
-    say(&mut write, &Greeting { next_serial: circuit_number::next() }).await?;
+    write_line(&mut write, &Greeting { next_serial: circuit_number::next() }).await?;
     loop {
         let mut line = String::new();
         if (&mut read).take(limits::REVOCATION_BYTES_MAX).read_line(&mut line).await? == 0 {
             return Ok(());
         }
-        // A later version may send other lines. An end of the connection would tell it that this
-        // process has ended.
-        match carry_out(&line, source).await {
-            Some(found) => say(&mut write, &Receipt { found }).await?,
-            None => say(&mut write, &serde_json::json!({ "error": "unknown line" })).await?,
+        // A later version may send other lines. Keep the connection open: the new process would
+        // take a close for this process's exit.
+        match apply(&line, source).await {
+            Some(found) => write_line(&mut write, &Receipt { found }).await?,
+            None => write_line(&mut write, &serde_json::json!({ "error": "unknown line" })).await?,
         }
     }
 }
 
-/// Returns whether the line's address or circuit was found; `None` for a malformed line.
-async fn carry_out(line: &str, source: &dyn StatusSource) -> Option<bool> {
+/// Apply a revocation line. Returns whether its address or circuit was found; `None` for a
+/// malformed line.
+async fn apply(line: &str, source: &dyn StatusSource) -> Option<bool> {
     Some(match serde_json::from_str(line).ok()? {
         Revocation::Clients { onion, update } => source.follow_clients(&onion, &update),
         Revocation::Verdict { circuit, verdict, seconds } => {
@@ -111,19 +113,21 @@ async fn carry_out(line: &str, source: &dyn StatusSource) -> Option<bool> {
 pub struct OldProcess {
     /// `None` if the connection could not be opened.
     stream: Option<UnixStream>,
-    /// Held during an exchange. After a failure, answers could not be matched with their lines.
+    /// The first failure, if any; locked during an exchange. No line is sent after a failure, since
+    /// answers could no longer be matched with their requests.
     failure: Mutex<Option<Unreached>>,
     next_serial: u32,
 }
 
 impl OldProcess {
-    /// Connect to the process behind an admin socket. A failure shows at each revocation. Blocks.
+    /// Connect to the process behind an admin socket. A failure to connect is reported by each
+    /// later revocation. Blocks.
     pub fn connect(path: &Path) -> Arc<OldProcess> {
         let greet = || {
             let stream = UnixStream::connect(path)?;
-            let wait = Some(Duration::from_secs(limits::REVOCATION_SECONDS_MAX));
-            stream.set_read_timeout(wait)?;
-            stream.set_write_timeout(wait)?;
+            let timeout = Some(Duration::from_secs(limits::REVOCATION_SECONDS_MAX));
+            stream.set_read_timeout(timeout)?;
+            stream.set_write_timeout(timeout)?;
             let greeting = exchange(&stream, &serde_json::json!({ "command": "revocations" }))?;
             Ok::<(_, Option<Greeting>), io::Error>((stream, greeting))
         };
@@ -135,22 +139,23 @@ impl OldProcess {
         Arc::new(OldProcess { stream, failure: Mutex::new(failure), next_serial })
     }
 
-    /// The serial number of the old process's next circuit at the start; 0 if it is not known.
+    /// Returns the serial number that the old process's next circuit had when this connection was
+    /// opened; 0 if it is not known.
     pub fn next_serial(&self) -> u32 {
         self.next_serial
     }
 
-    /// Whether the old process is known to hold its end of the connection.
+    /// Whether the old process is known to have the connection still open.
     pub fn is_connected(&self) -> bool {
         let Some(stream) = &self.stream else { return false };
-        // The end shows only behind the answers that came too late.
+        // After a failure, late answers may precede the end of the stream: consume them to see it.
         let has_failed = self.failure.try_lock().is_ok_and(|failure| failure.is_some());
         let peek = if has_failed { MsgFlags::empty() } else { MsgFlags::MSG_PEEK };
         let read = recv(stream.as_raw_fd(), &mut [0; 256], MsgFlags::MSG_DONTWAIT | peek);
         matches!(read, Ok(1..) | Err(Errno::EAGAIN | Errno::EINTR))
     }
 
-    /// Have the old process shut out the clients that are not in `update`.
+    /// Make the old process revoke the clients that are not in `update`.
     ///
     /// # Errors
     /// [`Unreached`].
@@ -162,8 +167,8 @@ impl OldProcess {
         self.send(Revocation::Clients { onion, update }).await.map(drop)
     }
 
-    /// Returns whether the old process has found what `revocation` names. One that has ended has
-    /// found nothing.
+    /// Send a revocation. Returns whether the old process has found its address or circuit; `false`
+    /// if that process has exited.
     async fn send(self: Arc<Self>, revocation: Revocation) -> Result<bool, Unreached> {
         let work = move || {
             let mut failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
@@ -173,7 +178,7 @@ impl OldProcess {
             match exchange(stream, &revocation) {
                 Ok(Some(Receipt { found })) => Ok(found),
                 Ok(None) => Err(Unreached::EarlierRelease),
-                Err(error) if is_end(&error) => Ok(false),
+                Err(error) if is_closed_by_peer(&error) => Ok(false),
                 Err(error) => Err(failure.insert(unreached(&error)).clone()),
             }
         };
@@ -182,10 +187,11 @@ impl OldProcess {
     }
 }
 
-/// Set a verdict in every process that may have the circuit; returns whether one has set it.
+/// Set a verdict in every process that may have the circuit; returns whether any process has set
+/// it.
 ///
 /// # Errors
-/// [`Unreached`]; a verdict on a listener's circuit is set in this process all the same.
+/// [`Unreached`]; a verdict on a listener's circuit is set in this process nevertheless.
 pub(super) async fn set_verdict(
     source: &dyn StatusSource,
     request: &VerdictRequest,
@@ -200,10 +206,10 @@ pub(super) async fn set_verdict(
     Ok(old.send(revocation).await? || is_set)
 }
 
-/// Close a circuit in the process that has it; returns whether one had.
+/// Close a circuit in the process that has it; returns whether any process had it.
 ///
 /// # Errors
-/// [`Unreached`], where this process has no such circuit.
+/// [`Unreached`], only if this process has no such circuit.
 pub async fn close_circuit(
     source: &dyn StatusSource,
     circuit: CircuitId,
@@ -231,7 +237,7 @@ fn exchange<T: DeserializeOwned>(
     }
 }
 
-fn is_end(error: &io::Error) -> bool {
+fn is_closed_by_peer(error: &io::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
     matches!(error.kind(), BrokenPipe | ConnectionReset | UnexpectedEof)
 }

@@ -20,10 +20,10 @@ use super::requests::VaultCommand;
 use super::{StatusSource, deprecated_lines, revocations, services, upgrade};
 use crate::{SecretText, limits};
 
-/// Why there is no admin socket.
+/// Why the admin socket cannot be created.
 #[derive(Debug, thiserror::Error)]
 pub enum AdminError {
-    /// Another process answers there already.
+    /// Another process already listens on the socket.
     #[error("the admin socket {path} is in use; set [admin] socket to another path")]
     InUse {
         /// The socket.
@@ -52,37 +52,38 @@ pub enum AdminError {
 #[derive(serde::Deserialize)]
 #[serde(tag = "command", rename_all = "lowercase")]
 enum RequestLine {
-    /// The status of everything, for scripts without an HTTP client.
+    /// Return the whole status, for scripts without an HTTP client.
     Status,
-    /// Open sealed keys. The buffers of an HTTP server would keep the passphrase.
+    /// Unlock sealed keys. Not sent over HTTP, because an HTTP server's buffers would keep the
+    /// passphrase.
     Unlock {
         /// The length of the passphrase, which follows the line.
         bytes: usize,
     },
-    /// Make room for a new process.
+    /// Begin the hand-over to a new process.
     Handover {
-        /// The settings of its links, if it can use those of this process.
+        /// The new process's link settings, if it can reuse this process's links.
         links: Option<String>,
     },
-    /// Offer the links to that process.
+    /// Send this process's links to the new process.
     Links,
-    /// Take the revocations of a new process.
+    /// Receive revocations from the new process.
     Revocations,
 }
 
 /// Interval of the check that a socket's file still exists.
-const POLL: Duration =
+const POLL_INTERVAL: Duration =
     Duration::from_millis(if cfg!(test) { 20 } else { limits::SOCKET_RETRY_SECONDS * 1000 });
 
-/// Connections that wait to be accepted.
-const QUEUE: i32 = limits::ADMIN_CONNECTIONS_MAX as i32;
+/// The `listen` backlog.
+const BACKLOG: i32 = limits::ADMIN_CONNECTIONS_MAX as i32;
 
-/// Whether a socket can be made at `path`, as far as that shows without making it. `in_state_dir`:
-/// its directory is the state directory, which is made later, and whose lock reports another
-/// process. Does not connect to a socket that is there.
+/// Check that a socket can be created at `path`, as far as possible without creating it or
+/// connecting to an existing socket. `in_state_dir` means that `path` is in the state directory,
+/// which is created later, and whose lock detects another process.
 ///
 /// # Errors
-/// What [`serve`] would meet.
+/// The error that [`serve`] would return.
 pub fn check(path: &Path, in_state_dir: bool) -> Result<(), AdminError> {
     let io_error = |action, source| AdminError::Io { action, path: path.to_owned(), source };
     // A path can be too long for a socket (unix(7): 107 bytes).
@@ -107,7 +108,7 @@ pub fn check(path: &Path, in_state_dir: bool) -> Result<(), AdminError> {
     }
 }
 
-/// What is at the path of a new socket.
+/// The expected state of the path at which a socket is to be bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PathState {
     /// Nothing, or the socket of a dead process.
@@ -116,10 +117,10 @@ pub enum PathState {
     Predecessor,
 }
 
-/// Answer requests for as long as the future is polled; the socket goes away with it.
+/// Answer requests until the future is dropped, which removes the socket.
 ///
-/// `went_on` changes when this process goes on after an upgrade that has failed: the
-/// socket stays if it is still ours, and else takes the place of the other process's.
+/// `resumed` changes when this process resumes after a failed upgrade. If the other process has
+/// replaced the socket by then, this process binds the path again.
 ///
 /// # Errors
 /// [`AdminError`], at the start.
@@ -127,41 +128,41 @@ pub async fn serve(
     path: &Path,
     path_state: PathState,
     source: Arc<dyn StatusSource>,
-    went_on: watch::Receiver<()>,
+    resumed: watch::Receiver<()>,
 ) -> Result<(), AdminError> {
     let answer = |stream| {
         let source = Arc::clone(&source);
         async move {
-            if let Err(error) = converse(stream, source).await {
+            if let Err(error) = serve_connection(stream, source).await {
                 tracing::debug!("admin socket: {error}");
             }
         }
     };
-    serve_each(path, path_state, went_on, PathState::Predecessor, "admin socket", answer).await
+    serve_each(path, path_state, resumed, PathState::Predecessor, "admin socket", answer).await
 }
 
-/// Answer one connection: the API, or what begins with a line.
-async fn converse(stream: UnixStream, source: Arc<dyn StatusSource>) -> io::Result<()> {
-    match local::is_spoken(&stream).await? {
+/// Serve one connection, which carries either an HTTP request or a JSON line.
+async fn serve_connection(stream: UnixStream, source: Arc<dyn StatusSource>) -> io::Result<()> {
+    match local::is_http(&stream).await? {
         true => local::answer(stream, source).await,
-        false => talk(stream, &*source).await,
+        false => answer_line(stream, &*source).await,
     }
 }
 
-/// Answer each connection to a new socket, a bounded number at a time, for as long as the future is
-/// polled; the socket goes away with it. The log calls the socket `name`. At each change of
-/// `went_on` a socket whose file is not ours any more is made again, and `state_after_upgrade` says
-/// what is there.
+/// Bind a socket and call `answer` for each connection, a bounded number at a time, until the
+/// future is dropped, which removes the socket. `name` identifies the socket in the log. When
+/// `resumed` changes and the socket file is no longer ours, the socket is bound again, with
+/// `state_after_upgrade` as the state of its path.
 ///
 /// # Errors
 /// [`AdminError`], at the start.
-pub(super) async fn serve_each<Talk: Future<Output = ()> + Send + 'static>(
+pub(super) async fn serve_each<Answered: Future<Output = ()> + Send + 'static>(
     path: &Path,
     path_state: PathState,
-    mut went_on: watch::Receiver<()>,
+    mut resumed: watch::Receiver<()>,
     state_after_upgrade: PathState,
     name: &str,
-    answer: impl Fn(UnixStream) -> Talk,
+    answer: impl Fn(UnixStream) -> Answered,
 ) -> Result<(), AdminError> {
     let (mut listener, mut file) = listen(path, path_state)?;
     let slots = Arc::new(Semaphore::new(limits::ADMIN_CONNECTIONS_MAX));
@@ -173,10 +174,10 @@ pub(super) async fn serve_each<Talk: Future<Output = ()> + Send + 'static>(
         };
         let (slot, (stream, _)) = tokio::select! {
             accepted = next => accepted,
-            path_state = needs_rebind(path, &file, &mut went_on, state_after_upgrade) => {
+            path_state = needs_rebind(path, &file, &mut resumed, state_after_upgrade) => {
                 match listen(path, path_state) {
-                    Ok(again) => {
-                        (listener, file) = again;
+                    Ok(rebound) => {
+                        (listener, file) = rebound;
                         tracing::warn!("{name}: the socket file was gone and has been recreated");
                     }
                     Err(error) => tracing::warn!("{name}: the socket file is gone: {error}"),
@@ -192,15 +193,15 @@ pub(super) async fn serve_each<Talk: Future<Output = ()> + Send + 'static>(
     }
 }
 
-/// Ready when the socket has to be made again, with what is at its path.
+/// Completes when the socket has to be bound again; returns the state of its path.
 async fn needs_rebind(
     path: &Path,
     file: &SocketFile,
-    went_on: &mut watch::Receiver<()>,
+    resumed: &mut watch::Receiver<()>,
     state_after_upgrade: PathState,
 ) -> PathState {
     let is_replaced = async {
-        while went_on.changed().await.is_ok() {
+        while resumed.changed().await.is_ok() {
             if !file.is_there() {
                 return;
             }
@@ -213,47 +214,47 @@ async fn needs_rebind(
     }
 }
 
-/// Ready once no process can be reached at a socket's path. It takes two polls, since a new process
-/// may replace the file in two steps.
+/// Completes once no process listens at the socket's path. Two polls in a row must fail, since a
+/// new process may replace the file in two steps.
 async fn is_lost(path: &Path, file: &SocketFile) {
     let mut misses = 0;
     while misses < 2 {
-        tokio::time::sleep(POLL).await;
-        let is_there = file.is_there() || socket_file::is_in_use(path).unwrap_or(false);
-        misses = if is_there { 0 } else { misses + 1 };
+        tokio::time::sleep(POLL_INTERVAL).await;
+        let is_reachable = file.is_there() || socket_file::is_in_use(path).unwrap_or(false);
+        misses = if is_reachable { 0 } else { misses + 1 };
     }
 }
 
-/// Bind the socket, for our own user alone; a socket that a dead process left is replaced.
+/// Bind the socket, accessible only to our own user; a socket that a dead process left is replaced.
 fn listen(path: &Path, path_state: PathState) -> Result<(UnixListener, SocketFile), AdminError> {
-    // Replace the socket atomically, so that a command always finds one. That takes a second name,
-    // which may be too long for a socket.
+    // Replace the socket atomically, so that a command always finds one. That needs a temporary
+    // name, which may be too long for a socket.
     if path_state == PathState::Predecessor
         && matches!(socket_file::is_socket(path), Ok(Some(true)))
     {
-        let mut beside = path.as_os_str().to_owned();
-        beside.push(format!(".{}", std::process::id()));
-        if let Ok((listener, file)) = listen_at(Path::new(&beside))
+        let mut temporary = path.as_os_str().to_owned();
+        temporary.push(format!(".{}", std::process::id()));
+        if let Ok((listener, file)) = listen_at(Path::new(&temporary))
             && let Ok(file) = file.move_to(path)
         {
             return Ok((listener, file));
         }
     }
-    make_room(path, path_state)?;
+    remove_old_socket(path, path_state)?;
     listen_at(path)
 }
 
-/// Bind a socket where nothing is.
+/// Bind a socket at a path that does not exist.
 fn listen_at(path: &Path) -> Result<(UnixListener, SocketFile), AdminError> {
     let io_error = |action, source| AdminError::Io { action, path: path.to_owned(), source };
     let (socket, file) = SocketFile::bind(path).map_err(|source| io_error("bind", source))?;
-    let listener = socket.listen(QUEUE).and_then(|()| socket.set_nonblocking(true));
+    let listener = socket.listen(BACKLOG).and_then(|()| socket.set_nonblocking(true));
     let listener = listener.and_then(|()| UnixListener::from_std(socket.into()));
     Ok((listener.map_err(|source| io_error("listen on", source))?, file))
 }
 
 /// Remove a socket without a listener, or our predecessor's; leave everything else alone.
-fn make_room(path: &Path, path_state: PathState) -> Result<(), AdminError> {
+fn remove_old_socket(path: &Path, path_state: PathState) -> Result<(), AdminError> {
     let io_error = |action, source| AdminError::Io { action, path: path.to_owned(), source };
     let stat_error = |source| io_error("inspect", source);
     match socket_file::is_socket(path).map_err(stat_error)? {
@@ -267,17 +268,17 @@ fn make_room(path: &Path, path_state: PathState) -> Result<(), AdminError> {
     std::fs::remove_file(path).map_err(|source| io_error("replace", source))
 }
 
-/// Answer what begins with a line, or hand over to a new process.
-async fn talk(stream: UnixStream, source: &dyn StatusSource) -> io::Result<()> {
+/// Answer a request that begins with a JSON line, which may start the hand-over to a new process.
+async fn answer_line(stream: UnixStream, source: &dyn StatusSource) -> io::Result<()> {
     let (mut read, write) = stream.into_split();
-    let line = in_time(line(&mut read)).await?;
+    let line = with_timeout(read_line(&mut read)).await?;
     if let Some(commands) = source.added_services()
         && let Some(text) = services::answer(&line, commands).await
     {
-        return in_time(answer(write, &text)).await;
+        return with_timeout(answer(write, &text)).await;
     }
     if let Some(forwarded) = deprecated_lines::answer(&line, source).await {
-        return in_time(answer(write, &serde_json::to_vec(&forwarded)?)).await;
+        return with_timeout(answer(write, &serde_json::to_vec(&forwarded)?)).await;
     }
     let text = match serde_json::from_slice(&line) {
         Ok(RequestLine::Status) => serde_json::to_vec(&source.full_status())?,
@@ -286,7 +287,7 @@ async fn talk(stream: UnixStream, source: &dyn StatusSource) -> io::Result<()> {
         }
         Ok(RequestLine::Unlock { bytes }) => {
             let mut passphrase = Zeroizing::new(vec![0; bytes]);
-            in_time(read.read_exact(&mut passphrase)).await?;
+            with_timeout(read.read_exact(&mut passphrase)).await?;
             unlock(source, &passphrase).await?
         }
         Ok(RequestLine::Handover { links }) => match source.succession() {
@@ -303,22 +304,22 @@ async fn talk(stream: UnixStream, source: &dyn StatusSource) -> io::Result<()> {
             None => error_text("this process does not pass its links on")?,
         },
         Ok(RequestLine::Revocations) => {
-            return revocations::converse(BufReader::new(read), write, source).await;
+            return revocations::serve(BufReader::new(read), write, source).await;
         }
         Err(error) => error_text(&error.to_string())?,
     };
-    in_time(answer(write, &text)).await
+    with_timeout(answer(write, &text)).await
 }
 
-/// The first line. It is read byte by byte: what follows may be secret, and belongs in no buffer.
-async fn line(read: &mut OwnedReadHalf) -> io::Result<Zeroizing<Vec<u8>>> {
-    // The line may have a key. A buffer that grows would leave copies.
+/// Read the first line, byte by byte: the bytes after it may be secret, and must not be buffered.
+async fn read_line(read: &mut OwnedReadHalf) -> io::Result<Zeroizing<Vec<u8>>> {
+    // The line may contain a key. A buffer that grows would leave copies.
     let mut line = Zeroizing::new(Vec::with_capacity(limits::ADMIN_REQUEST_BYTES_MAX));
     while line.len() < limits::ADMIN_REQUEST_BYTES_MAX {
         match read.read_u8().await {
             Ok(b'\n') => break,
             Ok(byte) => line.push(byte),
-            // The last line of a text need not end.
+            // The line may end without a line feed.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof && !line.is_empty() => break,
             Err(error) => return Err(error),
         }
@@ -326,7 +327,7 @@ async fn line(read: &mut OwnedReadHalf) -> io::Result<Zeroizing<Vec<u8>>> {
     Ok(line)
 }
 
-/// Open sealed keys with this passphrase.
+/// Unlock sealed keys with this passphrase.
 async fn unlock(source: &dyn StatusSource, passphrase: &[u8]) -> serde_json::Result<Vec<u8>> {
     let Ok(text) = str::from_utf8(passphrase) else {
         return error_text("the passphrase is not valid UTF-8");
@@ -345,10 +346,10 @@ async fn answer(mut write: OwnedWriteHalf, text: &[u8]) -> io::Result<()> {
 }
 
 /// Run `work` within the time limit of the admin socket.
-async fn in_time<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let longest = Duration::from_secs(limits::ADMIN_SECONDS_MAX);
+async fn with_timeout<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let timeout = Duration::from_secs(limits::ADMIN_SECONDS_MAX);
     let too_long = |_| Err(io::ErrorKind::TimedOut.into());
-    tokio::time::timeout(longest, work).await.unwrap_or_else(too_long)
+    tokio::time::timeout(timeout, work).await.unwrap_or_else(too_long)
 }
 
 fn error_text(error: &str) -> serde_json::Result<Vec<u8>> {

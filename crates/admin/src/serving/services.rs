@@ -1,4 +1,5 @@
-//! Adds, removes and lists services at run time: both sides of these lines of the admin socket.
+//! Adds, removes and lists services at run time: server and client for these JSON lines of the
+//! admin socket.
 //!
 //! ```text
 //!   {"command":"add_service","service":{...},"key":"ED25519-V3:...","clients":[...]}
@@ -8,10 +9,10 @@
 //!   {"command":"inherit_services"}             <-  {"bytes":N}, and N bytes of JSON
 //! ```
 //!
-//! They are no routes of the API: they carry master keys, which the buffers of an HTTP server would
-//! keep, and which the dashboard's token must not reach. The server wipes its buffers. The command
-//! wipes its request and the whole answer, but not the smaller buffers that `exchange` outgrows
-//! while it reads.
+//! These requests are not part of the HTTP API: they carry master keys, which an HTTP server's
+//! buffers would keep, and to which the dashboard's token must give no access. The server wipes its
+//! buffers. The client wipes its request and the whole answer, but not the smaller buffers that
+//! `exchange` outgrows while it reads.
 
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
@@ -30,11 +31,11 @@ use crate::{SecretText, limits};
 /// A service to add.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct AddRequest {
-    /// The keys of a `[[service]]`.
+    /// The settings, as in a `[[service]]` table of the configuration.
     pub service: Value,
     /// The master key as tor's control port prints it; without one, a new key is made.
     pub key: Option<SecretText>,
-    /// The public keys of authorized clients, as in files `.auth`.
+    /// The public keys of authorized clients, as in `.auth` files.
     #[serde(default)]
     pub clients: Vec<String>,
 }
@@ -42,23 +43,23 @@ pub struct AddRequest {
 /// An added service.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ListedService {
-    /// Its name.
+    /// The service's name.
     pub name: String,
-    /// Its address.
+    /// The onion address.
     pub onion: String,
-    /// Whether it has been published.
+    /// Whether the service has been published.
     pub reachable: bool,
-    /// A new key, in the answer to the request that has made it.
+    /// The generated master key; only in the answer to the request that generated it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<SecretText>,
 }
 
-/// An added service on its way to the new process of an upgrade.
+/// An added service, as it is handed to the new process of an upgrade.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct InheritedService {
-    /// Its settings, in a form that only the crate `node` reads.
+    /// The settings, in a form that only the crate `node` reads.
     pub definition: Value,
-    /// Its master key.
+    /// The master key.
     pub key: SecretText,
 }
 
@@ -140,14 +141,14 @@ pub(super) async fn answer(
 
 /// Returns JSON in a buffer that has never grown, and so has left no copy.
 fn encode(value: &impl Serialize) -> Zeroizing<Vec<u8>> {
-    let mut room = limits::ADMIN_REQUEST_BYTES_MAX;
+    let mut capacity = limits::ADMIN_REQUEST_BYTES_MAX;
     loop {
-        let mut buffer = Zeroizing::new(vec![0; room]);
+        let mut buffer = Zeroizing::new(vec![0; capacity]);
         let mut rest = &mut buffer[..];
         match serde_json::to_writer(&mut rest, value) {
-            Err(error) if error.is_io() => room *= 2,
+            Err(error) if error.is_io() => capacity *= 2,
             _ => {
-                let length = room - rest.len();
+                let length = capacity - rest.len();
                 buffer.truncate(length);
                 return buffer;
             }
@@ -175,10 +176,10 @@ pub fn list(path: &Path) -> Result<Vec<ListedService>, AskError> {
 
 /// Get the added services of the process that has offered to hand over. Blocks.
 pub fn inherit(path: &Path) -> Result<Vec<InheritedService>, AskError> {
-    let wait = Duration::from_secs(limits::ADMIN_SECONDS_MAX);
-    let talk = || -> io::Result<Vec<InheritedService>> {
+    let timeout = Duration::from_secs(limits::ADMIN_SECONDS_MAX);
+    let fetch = || -> io::Result<Vec<InheritedService>> {
         let mut stream = UnixStream::connect(path)?;
-        stream.set_read_timeout(Some(wait))?;
+        stream.set_read_timeout(Some(timeout))?;
         stream.write_all(b"{\"command\":\"inherit_services\"}\n")?;
         let mut head = Vec::new();
         let mut byte = [0];
@@ -194,12 +195,12 @@ pub fn inherit(path: &Path) -> Result<Vec<InheritedService>, AskError> {
                 Ok(serde_json::from_slice(&body)?)
             }
             (_, Some(error)) if error.contains("added service") => Err(io::Error::other(error)),
-            // An earlier release does not know the line, and has no such service.
+            // An earlier release does not know the request, and has no added services.
             (_, Some(_)) => Ok(Vec::new()),
             _ => Err(io::ErrorKind::InvalidData.into()),
         }
     };
-    talk().map_err(|source| explain(path, wait, source))
+    fetch().map_err(|source| explain(path, timeout, source))
 }
 
 fn ask<T: DeserializeOwned>(path: &Path, line: &ServiceLine) -> Result<T, AskError> {

@@ -16,10 +16,10 @@
 //!                                <-     (the connection ends with the process)
 //! ```
 //!
-//! Unless `links` is true, both processes build circuits slowly until that end: a guard that sees
-//! two links from one address refuses circuits that come fast. Earlier releases ignore the field.
-//! If the connection ends before `published`, or the dialogue takes too long, the old process goes
-//! on.
+//! Unless `links` is true, both processes build circuits slowly until the old process exits: a
+//! guard that sees two links from one address refuses circuits that are created quickly. Earlier
+//! releases ignore the field. If the connection ends before `published`, or the dialogue takes too
+//! long, the old process resumes.
 
 use std::io::{self, BufRead as _, Write as _};
 use std::os::unix::net::UnixStream;
@@ -36,7 +36,7 @@ use tokio::io::{
 use super::client::AskError;
 use crate::limits;
 
-/// Why a process refuses what its successor asks; the successor is told.
+/// Why the old process refuses a request of its successor, which receives the message.
 #[derive(Debug, thiserror::Error)]
 pub enum SuccessionError {
     /// The process is shutting down.
@@ -49,10 +49,10 @@ pub enum SuccessionError {
     /// guards.
     #[error("the previous upgrade has not finished; try again once its old process has ended")]
     BesidePredecessor,
-    /// The successor may have keys that are to be locked.
+    /// Keys were locked after the successor started, so it may still hold them.
     #[error("keys were locked after the new process was started; start it again")]
     KeysLocked,
-    /// The successor would open keys that the operator has locked.
+    /// The successor would unlock keys that the operator has locked.
     #[error(
         "the keys of the running process are locked; unlock them first: rustbalance vault unlock"
     )]
@@ -60,38 +60,38 @@ pub enum SuccessionError {
     /// The process already has a successor.
     #[error("another process is taking over already")]
     Succeeded,
-    /// The state directory cannot be given up, or is not free again.
+    /// The state directory cannot be released, or cannot be locked again.
     #[error(transparent)]
     StateDir(#[from] StateDirError),
 }
 
-/// A running service as its successor sees it; the calls come in this order.
+/// The old process's side of an upgrade; the methods are called in this order.
 pub trait Succession: Send + Sync + 'static {
-    /// A successor wants to take over: what the two processes will share.
+    /// Offer the hand-over to a successor; returns the terms.
     ///
     /// # Errors
     /// The reason why no handover is possible now.
     fn offer(&self) -> Result<HandoverTerms, SuccessionError>;
 
-    /// Publish no more, and let go of the state directory.
+    /// Stop publishing, and release the state directory.
     ///
     /// # Errors
-    /// The reason for the refusal; the process goes on as before.
+    /// The reason for the refusal; the process continues as before.
     fn yield_state(&self) -> Result<(), SuccessionError>;
 
-    /// The successor has published: serve clients that still come, then end.
+    /// Called once the successor has published: serve the clients that still arrive, then exit.
     fn leave(&self);
 
-    /// Ready once the process takes no new client, after [`Succession::leave`].
+    /// Completes once the process accepts no new client, after [`Succession::leave`].
     fn drains(&self) -> BoxFuture<'static, ()>;
 
-    /// The successor is gone and has not published: go on as before.
+    /// Resume normal operation after the successor has ended without publishing.
     ///
     /// # Errors
     /// When the successor still holds the state directory.
     fn go_on(&self) -> Result<(), SuccessionError>;
 
-    /// The process's links, if it can pass them on.
+    /// Returns the component that passes the links on, if the process can do so.
     #[doc(hidden)]
     fn links(&self) -> Option<&dyn LinkSuccession> {
         None
@@ -103,7 +103,7 @@ pub trait LinkSuccession: Send + Sync {
     /// As [`Succession::offer`], to a successor whose links have these settings.
     fn offer_with_links(&self, settings: Option<&str>) -> Result<HandoverTerms, SuccessionError>;
 
-    /// Whether both processes use the same links to guards. Asked after the offer, and again after
+    /// Whether both processes use the same links to guards. Called after the offer, and again after
     /// [`Succession::leave`].
     fn shares_links(&self) -> bool;
 
@@ -111,23 +111,24 @@ pub trait LinkSuccession: Send + Sync {
     fn send_links(&self, stream: UnixStream) -> BoxFuture<'static, io::Result<()>>;
 }
 
-/// What two processes share while one takes over from the other.
+/// The terms that the old process offers to the new process in an upgrade.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HandoverTerms {
     /// The state directory, which the old process holds.
     pub state_dir: PathBuf,
-    /// Circuits that the new process may ask of each guard at once: a guard sees one address with
-    /// two links, and refuses circuits of both if there are too many.
+    /// Circuits that the new process may create through each guard at once: a guard sees one
+    /// address with two links, and refuses circuits of both if there are too many.
     #[serde(default)]
     pub creates: u64,
-    /// The new process waits this long before its first link: guards have just made many circuits.
+    /// The new process waits this long before its first link: the guards have just created many
+    /// circuits for this address.
     #[serde(default)]
     pub rest_ms: u64,
     /// The names of the services that the old process serves.
     #[serde(default)]
     pub services: Vec<String>,
-    /// Whether one of them waits for its cluster: then the new process need not publish before the
-    /// old one goes. Earlier versions do not say.
+    /// Whether one of these services waits for its cluster; then the new process need not publish
+    /// before the old process exits. `true` if an earlier release omits the field.
     #[serde(default = "yes")]
     pub stands_by: bool,
 }
@@ -140,17 +141,17 @@ fn is_false(flag: &bool) -> bool {
     !flag
 }
 
-/// What the new process asks, after `{"command":"handover"}`.
+/// A request of the new process, after `{"command":"handover"}`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "handover", rename_all = "lowercase")]
 enum Ask {
-    /// Publish no more: the state directory is about to be ours.
+    /// Stop publishing: the new process is about to lock the state directory.
     Take,
-    /// Our descriptors are on their HSDirs.
+    /// The new process's descriptors are on their HSDirs.
     Published,
 }
 
-/// What the old process answers.
+/// An answer of the old process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "handover", rename_all = "lowercase")]
 enum Reply {
@@ -158,26 +159,27 @@ enum Reply {
     Offered {
         #[serde(flatten)]
         terms: HandoverTerms,
-        /// Whether the new process gets the old one's links.
+        /// Whether the new process gets the old process's links.
         #[serde(default, skip_serializing_if = "is_false")]
         links: bool,
     },
-    /// The old process publishes no more, and the state directory is free.
+    /// The old process has stopped publishing, and the state directory is free.
     Yours,
-    /// The old process will end.
+    /// The old process will exit.
     Leaving {
-        /// Whether it has no link to a guard but those.
+        /// Whether the shared links are the old process's only links to guards.
         #[serde(default, skip_serializing_if = "is_false")]
         links: bool,
     },
-    /// Its points close: new clients come to the successor alone.
+    /// The old process's introduction points are closing: new clients reach only the successor.
     Draining,
 }
 
 /// How long the old process waits before it checks again whether the state directory is free.
-const GO_ON_POLL: Duration = Duration::from_millis(if cfg!(test) { 1 } else { 200 });
-/// Number of those polls: a process that holds the directory for so long is alive, and serves.
-const GO_ON_POLLS_MAX: usize = 300;
+const RESUME_POLL: Duration = Duration::from_millis(if cfg!(test) { 1 } else { 200 });
+/// Most checks of the state directory. A successor that holds the directory for that long is taken
+/// to be alive and serving.
+const RESUME_POLLS_MAX: usize = 300;
 
 // ---------- the old process ----------
 
@@ -201,40 +203,41 @@ pub(super) async fn converse(
     let published = matches!(tokio::time::timeout(deadline, dialogue).await, Ok(Ok(())));
     if published {
         old.leave();
-        say(&mut write, &Reply::Leaving { links: shares_links(old) }).await?;
+        write_line(&mut write, &Reply::Leaving { links: shares_links(old) }).await?;
         tokio::select! {
-            ended = until_end(&mut read) => return ended,
-            () = old.drains() => say(&mut write, &Reply::Draining).await?,
+            ended = wait_for_close(&mut read) => return ended,
+            () = old.drains() => write_line(&mut write, &Reply::Draining).await?,
         }
-        // The connection lasts as long as this process: its end tells the successor of ours.
-        return until_end(&mut read).await;
+        // The connection stays open until this process exits, which is how the successor detects
+        // the exit.
+        return wait_for_close(&mut read).await;
     }
-    // The other process is ending; until it has, it may still publish.
-    for _ in 0..GO_ON_POLLS_MAX {
+    // The successor is exiting; until it has exited, it may still publish.
+    for _ in 0..RESUME_POLLS_MAX {
         match old.go_on() {
             Ok(()) => return Ok(()),
             Err(error) => tracing::debug!("the new process is silent: {error}"),
         }
-        tokio::time::sleep(GO_ON_POLL).await;
+        tokio::time::sleep(RESUME_POLL).await;
     }
     old.leave();
     Ok(())
 }
 
-/// The part until the successor has published.
+/// Run the dialogue until the successor has published.
 async fn dialogue(
     read: &mut (impl AsyncBufRead + Unpin),
     write: &mut (impl AsyncWrite + Unpin),
     old: &dyn Succession,
     offer: HandoverTerms,
 ) -> io::Result<()> {
-    say(write, &Reply::Offered { terms: offer, links: shares_links(old) }).await?;
+    write_line(write, &Reply::Offered { terms: offer, links: shares_links(old) }).await?;
     expect(read, Ask::Take).await?;
     if let Err(error) = old.yield_state() {
         refuse(write, &error).await?;
         return Err(io::Error::other(error));
     }
-    say(write, &Reply::Yours).await?;
+    write_line(write, &Reply::Yours).await?;
     expect(read, Ask::Published).await
 }
 
@@ -252,8 +255,8 @@ async fn expect(read: &mut (impl AsyncBufRead + Unpin), ask: Ask) -> io::Result<
     }
 }
 
-/// Wait until the other side has ended.
-async fn until_end(read: &mut (impl AsyncBufRead + Unpin)) -> io::Result<()> {
+/// Wait until the peer closes the connection.
+async fn wait_for_close(read: &mut (impl AsyncBufRead + Unpin)) -> io::Result<()> {
     loop {
         let length = read.fill_buf().await?.len();
         if length == 0 {
@@ -263,17 +266,17 @@ async fn until_end(read: &mut (impl AsyncBufRead + Unpin)) -> io::Result<()> {
     }
 }
 
-pub(super) async fn say(
+pub(super) async fn write_line(
     write: &mut (impl AsyncWrite + Unpin),
-    what: &impl Serialize,
+    message: &impl Serialize,
 ) -> io::Result<()> {
-    let mut line = serde_json::to_vec(what)?;
+    let mut line = serde_json::to_vec(message)?;
     line.push(b'\n');
     write.write_all(&line).await
 }
 
 async fn refuse(write: &mut (impl AsyncWrite + Unpin), why: &SuccessionError) -> io::Result<()> {
-    say(write, &serde_json::json!({ "error": why.to_string() })).await
+    write_line(write, &serde_json::json!({ "error": why.to_string() })).await
 }
 
 // ---------- the new process ----------
@@ -281,7 +284,7 @@ async fn refuse(write: &mut (impl AsyncWrite + Unpin), why: &SuccessionError) ->
 /// The running service that this process takes over from.
 #[derive(Debug)]
 pub struct Predecessor {
-    /// Its admin socket.
+    /// The old process's admin socket.
     path: PathBuf,
     stream: UnixStream,
     shares_links: bool,
@@ -290,46 +293,47 @@ pub struct Predecessor {
 }
 
 impl Predecessor {
-    /// Ask the service behind an admin socket whether it can be taken over. `None` when no process
-    /// answers there. Blocks.
+    /// Ask the service behind an admin socket whether it can be taken over. Returns `None` if no
+    /// process answers there. Blocks.
     ///
     /// # Errors
-    /// [`AskError`]: it refuses, and gives a reason.
+    /// [`AskError`], with the reason if the old process refuses.
     pub fn find(path: &Path) -> Result<Option<Predecessor>, AskError> {
         Predecessor::find_with_links(path, None)
     }
 
-    /// As [`Predecessor::find`]; asks for the links too, if they have these settings.
+    /// As [`Predecessor::find`]; also asks for the old process's links, if they have these
+    /// settings.
     #[doc(hidden)]
     pub fn find_with_links(
         path: &Path,
         settings: Option<&str>,
     ) -> Result<Option<Predecessor>, AskError> {
-        // Settings that do not fit into a request cost the links, and not the upgrade.
+        // If the settings do not fit into a request, upgrade without the links.
         let settings = settings.filter(|text| text.len() < limits::ADMIN_REQUEST_BYTES_MAX / 2);
         let request = serde_json::json!({ "command": "handover", "links": settings });
-        let wait = Duration::from_secs(limits::ADMIN_SECONDS_MAX);
-        let failed = |source| super::client::explain(path, wait, source);
+        let timeout = Duration::from_secs(limits::ADMIN_SECONDS_MAX);
+        let failed = |source| super::client::explain(path, timeout, source);
         let mut stream = match UnixStream::connect(path).map_err(failed) {
             Ok(stream) => stream,
             Err(AskError::NotListening { .. }) => return Ok(None),
             Err(error) => return Err(error),
         };
         let mut line = String::new();
-        let mut talk = || {
-            stream.set_read_timeout(Some(wait))?;
-            stream.set_write_timeout(Some(wait))?;
+        let mut exchange = || {
+            stream.set_read_timeout(Some(timeout))?;
+            stream.set_write_timeout(Some(timeout))?;
             stream.write_all(format!("{request}\n").as_bytes())?;
             // The old process sends one line and waits for ours: no byte is read ahead.
             io::BufReader::new(&stream).read_line(&mut line)?;
             stream.set_nonblocking(true)
         };
-        talk().map_err(failed)?;
-        match understand(path, &line)? {
+        exchange().map_err(failed)?;
+        match parse_reply(path, &line)? {
             Reply::Offered { terms: offer, links: shares_links } => {
                 Ok(Some(Predecessor { path: path.to_owned(), stream, shares_links, offer }))
             }
-            other => Err(strange(path, &other)),
+            reply => Err(unexpected_reply(path, &reply)),
         }
     }
 
@@ -344,10 +348,10 @@ impl Predecessor {
         Ok(Some(stream))
     }
 
-    /// Go on with the dialogue on the control core.
+    /// Move the connection to tokio, to continue the dialogue on the control core.
     ///
     /// # Errors
-    /// When the runtime does not take the connection.
+    /// When the runtime cannot register the connection.
     pub fn wake(self) -> io::Result<Successor> {
         let stream = tokio::net::UnixStream::from_std(self.stream)?;
         let stream = tokio::io::BufReader::new(stream);
@@ -360,10 +364,10 @@ impl Predecessor {
     }
 }
 
-/// The new process in the middle of its conversation with the old one.
+/// The new process's side of a running dialogue with the old process.
 #[derive(Debug)]
 pub struct Successor {
-    /// The old one's admin socket.
+    /// The old process's admin socket.
     path: PathBuf,
     stream: tokio::io::BufReader<tokio::net::UnixStream>,
     shares_links: bool,
@@ -372,46 +376,47 @@ pub struct Successor {
 }
 
 impl Successor {
-    /// Have the old process stop publishing and let go of the state directory.
+    /// Make the old process stop publishing and release the state directory.
     pub async fn take(&mut self) -> Result<(), AskError> {
         match self.ask(Ask::Take).await? {
             Reply::Yours => Ok(()),
-            other => Err(strange(&self.path, &other)),
+            reply => Err(unexpected_reply(&self.path, &reply)),
         }
     }
 
-    /// Tell the old process that it can end.
+    /// Notify the old process that the descriptors are published, so that it can exit.
     pub async fn published(&mut self) -> Result<(), AskError> {
         match self.ask(Ask::Published).await? {
             Reply::Leaving { links } => self.shares_links = links,
-            other => return Err(strange(&self.path, &other)),
+            reply => return Err(unexpected_reply(&self.path, &reply)),
         }
         Ok(())
     }
 
-    /// Whether both processes use the same links to guards, by the old one's last answer.
+    /// Whether both processes use the same links to guards, according to the old process's last
+    /// answer.
     #[doc(hidden)]
     pub fn shares_links(&self) -> bool {
         self.shares_links
     }
 
-    /// Wait until the old process takes no new client, or has ended.
+    /// Wait until the old process accepts no new client, or has exited.
     pub async fn drains(&mut self) {
         let mut line = String::new();
         let _ = self.stream.read_line(&mut line).await;
     }
 
-    /// Wait for the end of the old process.
+    /// Wait until the old process has exited.
     pub async fn ended(&mut self) {
-        // A connection that fails has ended as well.
-        let _ = until_end(&mut self.stream).await;
+        // A failed connection counts as an exit too.
+        let _ = wait_for_close(&mut self.stream).await;
     }
 
     async fn ask(&mut self, ask: Ask) -> Result<Reply, AskError> {
-        let wait = Duration::from_secs(limits::ADMIN_SECONDS_MAX);
+        let timeout = Duration::from_secs(limits::ADMIN_SECONDS_MAX);
         let mut line = String::new();
-        let talk = async {
-            say(&mut self.stream, &ask).await?;
+        let exchange = async {
+            write_line(&mut self.stream, &ask).await?;
             self.stream.read_line(&mut line).await?;
             match line.is_empty() {
                 true => Err(io::ErrorKind::UnexpectedEof.into()),
@@ -419,14 +424,14 @@ impl Successor {
             }
         };
         let timed_out = |_| Err(io::ErrorKind::TimedOut.into());
-        let talked = tokio::time::timeout(wait, talk).await.unwrap_or_else(timed_out);
-        talked.map_err(|source| super::client::explain(&self.path, wait, source))?;
-        understand(&self.path, &line)
+        let exchanged = tokio::time::timeout(timeout, exchange).await.unwrap_or_else(timed_out);
+        exchanged.map_err(|source| super::client::explain(&self.path, timeout, source))?;
+        parse_reply(&self.path, &line)
     }
 }
 
-/// Parse a line of the old process.
-fn understand(path: &Path, line: &str) -> Result<Reply, AskError> {
+/// Parse a reply line of the old process.
+fn parse_reply(path: &Path, line: &str) -> Result<Reply, AskError> {
     let path = path.to_owned();
     let refused = serde_json::from_str::<serde_json::Value>(line).ok();
     let refused = refused.as_ref().and_then(|answer| answer.get("error")?.as_str());
@@ -437,7 +442,7 @@ fn understand(path: &Path, line: &str) -> Result<Reply, AskError> {
 }
 
 /// The error for an unexpected reply.
-fn strange(path: &Path, answer: &Reply) -> AskError {
+fn unexpected_reply(path: &Path, answer: &Reply) -> AskError {
     AskError::Refused { path: path.to_owned(), text: format!("{answer:?}") }
 }
 

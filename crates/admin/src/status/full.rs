@@ -1,9 +1,10 @@
-//! The whole status: the released [`ProcessStatus`], and beside it the fields for which that type
-//! has no place.
+//! The whole status: the released [`ProcessStatus`], and the fields that were added after its
+//! release.
 //!
-//! A program may build a `ProcessStatus` and each type below it as a literal, so none of them ever
-//! gets a field or a variant. A later field stands in [`StatusExtension`], which has the shape of
-//! the document: `extension.services[0].hostname_file` is `services[0].hostname_file` in JSON.
+//! A program may build a `ProcessStatus` and each type within it as a literal, so none of these
+//! types ever gets a new field or variant. A new field goes into [`StatusExtension`], which mirrors
+//! the JSON document: `extension.services[0].hostname_file_error` is
+//! `services[0].hostname_file_error` in JSON.
 
 use std::ops::Deref;
 
@@ -22,11 +23,11 @@ use super::merged::Merged;
 pub struct FullStatus {
     /// The fields that `ProcessStatus` has.
     pub process: ProcessStatus,
-    /// The other fields.
+    /// The fields that were added later.
     pub extension: StatusExtension,
 }
 
-/// The fields of the status for which [`ProcessStatus`] has no place.
+/// The status fields that were added after the release of [`ProcessStatus`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -35,26 +36,28 @@ pub struct StatusExtension {
     pub config_file: Option<String>,
     /// Whether the process is ready; `None` from an earlier release. See [`FullStatus::is_ready`].
     pub ready: Option<bool>,
-    /// One for each of [`ProcessStatus::services`], in the same order.
+    /// One entry for each of [`ProcessStatus::services`], in the same order.
     pub services: Vec<ServiceStatusExtension>,
 }
 
-/// The fields of a service for which [`ServiceStatus`](super::ServiceStatus) has no place.
+/// The service fields that were added after the release of [`ServiceStatus`](super::ServiceStatus).
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
 pub struct ServiceStatusExtension {
     /// Whether the service was added at run time.
     pub added: bool,
-    /// Why the file of the key `hostname_file` does not have the service's address.
+    /// Why the file that the setting `hostname_file` names does not contain the service's address.
     pub hostname_file_error: Option<String>,
-    /// The clients a second that may leave the queue of proof of work now, if that is on.
+    /// How many clients a second may now leave the proof-of-work queue; `None` if proof of work is
+    /// off.
     pub pow_queue_rate: Option<u32>,
 }
 
 impl FullStatus {
-    /// Whether clients can connect to every configured service. A process without one is ready
-    /// when it has Tor's directory. Services that were added at run time do not count.
+    /// Whether clients can connect to every configured service. A process without configured
+    /// services is ready when it has Tor's directory. Services that were added at run time do not
+    /// count.
     pub fn is_ready(&self) -> bool {
         self.extension.ready.unwrap_or_else(|| self.process.is_ready())
     }

@@ -1,14 +1,14 @@
-//! Serializes a value together with further fields, which may stand at any depth.
+//! Serializes a value together with additional fields, which may be nested at any depth.
 //!
 //! The value is written as it is walked, so its fields keep their order, and no copy of a large
-//! status is made. The further fields of a struct follow the struct's own.
+//! status is made. A struct's additional fields follow its own fields.
 
 use serde::ser::{SerializeMap, SerializeSeq, SerializeStruct};
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
-/// `base`, and in each of its structs the further fields of the object at the same place in
-/// `extension`. Where both have a field, the value is that of `base`.
+/// Serializes as `base`, with each struct extended by the fields of the object at the same path in
+/// `extension`. If both have a field, the value of `base` is written.
 pub(super) struct Merged<'a, T: ?Sized> {
     pub base: &'a T,
     pub extension: &'a Value,
@@ -23,7 +23,7 @@ impl<T: Serialize + ?Sized> Serialize for Merged<'_, T> {
     }
 }
 
-/// Passes everything to `inner`, and follows structs, lists and options into `extension`.
+/// Forwards every call to `inner`. For structs, lists and options it descends into `extension` too.
 struct MergingSerializer<'a, S> {
     inner: S,
     extension: &'a Value,
@@ -42,7 +42,7 @@ struct MergedStruct<'a, S> {
     written: Vec<&'static str>,
 }
 
-/// Methods of `Serializer` that only call the same method of `inner`.
+/// Defines methods of `Serializer` that only call the same method of `inner`.
 macro_rules! forward {
     ($($method:ident $(<$value:ident>)? ($($name:ident: $kind:ty),*) -> $output:ident;)*) => {
         $(fn $method $(<$value: Serialize + ?Sized>)? (self, $($name: $kind),*)

@@ -1,4 +1,4 @@
-//! The choice of instructions, made once at run time.
+//! The choice of the ciphers' instruction set, made once at run time.
 
 use super::keccak::{Absorb, States, Step};
 use super::uiv_keys::UivKeys;
@@ -7,7 +7,7 @@ use super::x86::{Avx512F, Extensions};
 use super::{Block, portable};
 use crate::cell::Cell;
 
-/// A set of instructions that this processor has. All back ends give the same bytes.
+/// An instruction set that this processor supports. All back ends produce the same bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Backend(Kind);
 
@@ -19,17 +19,17 @@ enum Kind {
 }
 
 impl Backend {
-    /// The fastest one.
+    /// Returns the fastest back end that this processor supports.
     pub fn detect() -> Self {
         Self::all().last().unwrap_or(Self(Kind::Portable))
     }
 
-    /// All that this processor can run, from the portable one to the fastest.
+    /// Returns all back ends that this processor supports, the portable first and the fastest last.
     pub fn available() -> Vec<Self> {
         Self::all().collect()
     }
 
-    /// A name for status and benchmarks.
+    /// Returns the back end's name, for the status and benchmarks.
     pub fn name(&self) -> &'static str {
         match self.0 {
             Kind::Portable => "portable",
@@ -38,7 +38,8 @@ impl Backend {
         }
     }
 
-    /// Adds AES-CTR's key stream from byte `at` on to the bodies. The key has 16 or 32 bytes.
+    /// XORs the AES-CTR key stream, starting at its byte `at`, into the cells' bodies. The key has
+    /// 16 or 32 bytes.
     pub(super) fn aes_ctr<const KEY: usize>(self, key: &[u8; KEY], at: u64, cells: &mut [Cell]) {
         const { assert!(KEY == 16 || KEY == 32) };
         match self.0 {
@@ -59,7 +60,7 @@ impl Backend {
         }
     }
 
-    /// The instructions for eight states of Keccak at a time, if this back end has them.
+    /// Returns the instructions for eight states of Keccak at a time, if this back end has them.
     #[cfg(target_arch = "x86_64")]
     pub(super) fn eight_slots(self) -> Option<Avx512F> {
         match self.0 {

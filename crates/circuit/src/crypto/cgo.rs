@@ -1,11 +1,12 @@
-//! One direction of a client's layer of Counter Galois Onion (proposal 359), with its names.
+//! One direction of a client's layer of Counter Galois Onion (proposal 359). Names follow the
+//! proposal.
 //!
 //! ```text
 //!   body = left: 16 | right: 493
 //! ```
 //!
-//! A client decrypts in both directions. The tweak of a cell is the left part of the cell before it
-//! as that came in, so the cells of a batch do not wait for each other.
+//! A client decrypts in both directions. A cell's tweak is the previous cell's left part before
+//! decryption, so the cells of a batch can be processed in parallel.
 
 use std::slice;
 
@@ -15,7 +16,7 @@ use zeroize::{ZeroizeOnDrop, Zeroizing};
 use super::uiv_keys::{LEFT_AT, RIGHT_AT, UivKeys};
 use super::{BLOCK_BYTES, Backend, Block, bytes_at, portable};
 use crate::cell::{CELL_BYTES, Cell};
-/// Blocks of the PRF's output that go to the right part; new keys follow them.
+/// Blocks of the PRF's output that cover the right part; the blocks after them give the new keys.
 pub(super) const RIGHT_BLOCKS: usize = (CELL_BYTES - RIGHT_AT).div_ceil(BLOCK_BYTES);
 /// Bytes of the keys and the nonce of one direction.
 pub(super) const SEED_BYTES: usize = 5 * BLOCK_BYTES;
@@ -25,7 +26,7 @@ pub(super) const SEED_BYTES: usize = 5 * BLOCK_BYTES;
 pub(super) struct Cgo {
     keys: UivKeys,
     nonce: Block,
-    /// T'.
+    /// The proposal's T'.
     tweak: Block,
 }
 
@@ -55,8 +56,8 @@ impl Cgo {
         Some(index)
     }
 
-    /// New keys after a cell for or from this hop. In both directions the PRF's input is that
-    /// cell's left part as it came in, which is the tweak by now.
+    /// Derives new keys after a cell for or from this hop. In both directions the PRF's input is
+    /// that cell's left part before decryption, which `tweak` now holds.
     fn update(&mut self) {
         let mut seed = Zeroizing::new([0; SEED_BYTES]);
         portable::add_prf(&self.keys, &self.tweak, RIGHT_BLOCKS as u128, &mut *seed);

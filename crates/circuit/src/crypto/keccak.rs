@@ -1,6 +1,7 @@
-//! Keccak-f\[1600\] (FIPS 202, section 3, with its names), on one state or several side by side.
+//! Keccak-f\[1600\] (FIPS 202, section 3, whose names are used), on one state or several side by
+//! side.
 //!
-//! A *lane* is one of a state's 25 words; a *slot* is the place of one state among several.
+//! A *lane* is one of a state's 25 words; a *slot* is the position of one state among several.
 
 use zeroize::Zeroize;
 
@@ -12,7 +13,7 @@ pub(super) const RATE_BYTES: usize = 136;
 /// Rounds of the permutation.
 const ROUNDS: usize = 24;
 
-/// What iota adds in each round: algorithms 5 and 6.
+/// The constant that iota adds in each round: algorithms 5 and 6.
 const ROUND_CONSTANTS: [u64; ROUNDS] = {
     let (mut constants, mut register, mut step) = ([0; ROUNDS], 1_u8, 0);
     while step < 7 * ROUNDS {
@@ -33,27 +34,29 @@ const ROTATIONS: [u32; LANES] = {
     rotations
 };
 
-/// States by lane and then by slot, so that a lane of all of them is one vector.
+/// Several states, indexed by lane and then by slot, so that the same lane of all states is one
+/// vector.
 #[repr(align(64))]
 pub(super) struct States<const SLOTS: usize>(pub [[u64; SLOTS]; LANES]);
 
 /// The input of one permutation of [`States`].
 pub(super) struct Step<'a, const SLOTS: usize> {
-    /// For each slot, the slot whose state it starts from. A source is its own source.
+    /// For each slot, the slot whose state it starts from. A slot that is the source of another
+    /// slot must start from its own state.
     pub sources: [u8; SLOTS],
     /// One bit for each slot that is in use.
     pub used: u8,
-    /// What each of those absorbs.
+    /// The block that each used slot absorbs.
     pub blocks: [&'a [u8; RATE_BYTES]; SLOTS],
 }
 
-/// Instructions that permute so many states.
+/// A back end that permutes `SLOTS` states at a time.
 pub(super) trait Absorb<const SLOTS: usize>: Copy {
     /// Absorbs a block into each state that is in use. The other states become garbage.
     fn absorb(self, states: &mut States<SLOTS>, step: &Step<'_, SLOTS>);
 
-    /// From this number of states on, [`Self::absorb`] takes no longer for more, and a slot may
-    /// start from the state of another.
+    /// Returns the number of used slots from which [`Self::absorb`] runs in parallel: further slots
+    /// then cost no time, and a slot may start from the state of another slot.
     fn parallel_states_min(self) -> usize;
 }
 
@@ -69,7 +72,7 @@ pub(super) trait Lanes: Copy {
     fn rotate(self, a: Self::Lane, bits: u32) -> Self::Lane;
 }
 
-/// One state in general registers.
+/// One state in general-purpose registers.
 #[derive(Clone, Copy)]
 struct Scalar;
 
@@ -120,7 +123,7 @@ impl Lanes for Scalar {
     }
 }
 
-/// Does a step for one slot after the other. No slot may start from the state of another.
+/// Runs a step slot by slot. Every slot must start from its own state.
 #[inline(always)]
 pub(super) fn absorb_each(states: &mut States<4>, step: &Step<'_, 4>) {
     debug_assert_eq!(step.sources, Step::<4>::OWN_SOURCES);
@@ -140,7 +143,7 @@ pub(super) fn absorb_each(states: &mut States<4>, step: &Step<'_, 4>) {
     }
 }
 
-/// Adds a block to the first lanes of a state.
+/// XORs a block into the first lanes of a state.
 #[inline(always)]
 pub(super) fn add_block(state: &mut [u64; LANES], block: &[u8; RATE_BYTES]) {
     for (lane, bytes) in state.iter_mut().zip(block.as_chunks().0) {
@@ -173,12 +176,13 @@ macro_rules! five_times {
 
 #[inline(always)]
 fn round<L: Lanes>(lanes: L, a: &[L::Lane; LANES], constant: u64) -> [L::Lane; LANES] {
-    let (mut c, mut d) = ([a[0]; 5], [a[0]; 5]);
+    let mut c = [a[0]; 5];
+    let mut d = [a[0]; 5];
     five_times!(x, { c[x] = lanes.xor3(a[x], a[x + 5], a[x + 10]) });
     five_times!(x, { c[x] = lanes.xor3(c[x], a[x + 15], a[x + 20]) });
     five_times!(x, { d[x] = lanes.xor(c[(x + 4) % 5], lanes.rotate(c[(x + 1) % 5], 1)) });
     let mut next = *a;
-    // Rotations take two cycles: those of a row begin before chi of the row before it.
+    // Rotations take two cycles, so each row's rotations begin before chi of the previous row.
     let mut rows = [rotated_row(lanes, a, &d, 0); 5];
     five_times!(y, {
         if let Some(ahead) = rows.get_mut(y + 1) {
@@ -191,7 +195,7 @@ fn round<L: Lanes>(lanes: L, a: &[L::Lane; LANES], constant: u64) -> [L::Lane; L
     next
 }
 
-/// Row `y` after theta, which adds `d`, rho and pi.
+/// Returns row `y` after theta (which adds `d`), rho and pi.
 #[inline(always)]
 fn rotated_row<L: Lanes>(
     lanes: L,
@@ -200,7 +204,7 @@ fn rotated_row<L: Lanes>(
     y: usize,
 ) -> [L::Lane; 5] {
     let mut row = *d;
-    // What comes to (x, y) was at (x + 3y, x).
+    // Pi moves the lane at (x + 3y, x) to (x, y).
     let column = |x| (x + 3 * y) % 5;
     five_times!(x, { row[x] = lanes.xor(a[column(x) + 5 * x], d[column(x)]) });
     five_times!(x, { row[x] = lanes.rotate(row[x], ROTATIONS[column(x) + 5 * x]) });

@@ -1,4 +1,5 @@
-//! The ciphers by the libraries `aes` and `polyval`: for every processor, and for rare operations.
+//! The ciphers, implemented with the crates `aes` and `polyval`. They run on every processor, and
+//! the other back ends use them for rare operations.
 
 use aes::cipher::consts::U16;
 use aes::cipher::{Array, BlockCipherDecrypt, BlockCipherEncrypt, KeyInit};
@@ -11,10 +12,11 @@ use super::uiv_keys::{COUNTER_BITS, LEFT_AT, RIGHT_AT, UivKeys};
 use super::{BLOCK_BYTES, Block, bytes_at};
 use crate::cell::{BODY_AT, BODY_BYTES, COMMAND_AT, Cell};
 
-/// Blocks that a body can touch, if it begins anywhere in the first one.
+/// Most key stream blocks that a body can span, since it may begin anywhere in a block.
 const BLOCKS_MAX: usize = (BODY_BYTES + BLOCK_BYTES - 1).div_ceil(BLOCK_BYTES);
 
-/// Adds AES-CTR's key stream from byte `at` on to the bodies. The key has 16 or 32 bytes.
+/// XORs the AES-CTR key stream, starting at its byte `at`, into the cells' bodies. The key has 16
+/// or 32 bytes.
 pub(super) fn aes_ctr<const KEY: usize>(key: &[u8; KEY], at: u64, cells: &mut [Cell]) {
     if KEY == 16 {
         add_to_bodies(&Aes128Enc::new(bytes_at::<16>(key, 0).into()), at, cells);
@@ -30,10 +32,10 @@ pub(crate) fn aes256_ctr(key: &[u8; 32], message: &mut [u8]) {
 
 /// UIV+ decryption of each cell. `tweak` is T', which each cell replaces with its left part.
 pub(super) fn uiv_decrypt(keys: &UivKeys, tweak: &mut Block, cells: &mut [Cell]) {
-    let (left_cipher, right_cipher) =
-        (Aes128Dec::new((&keys.kb).into()), Aes128Enc::new((&keys.k).into()));
-    let (tweak_hash, counter_hash) =
-        (Polyval::new((&keys.ku).into()), Polyval::new((&keys.b).into()));
+    let left_cipher = Aes128Dec::new((&keys.kb).into());
+    let right_cipher = Aes128Enc::new((&keys.k).into());
+    let tweak_hash = Polyval::new((&keys.ku).into());
+    let counter_hash = Polyval::new((&keys.b).into());
     for cell in cells {
         let left: Block = *bytes_at(cell, LEFT_AT);
         let counter = first_counter(counter_hash.clone(), &left);
@@ -47,21 +49,21 @@ pub(super) fn uiv_decrypt(keys: &UivKeys, tweak: &mut Block, cells: &mut [Cell])
         let mask = hash.finalize();
 
         let mut block = Array::from(left);
-        add(&mut block, &mask);
+        xor_into(&mut block, &mask);
         left_cipher.decrypt_block(&mut block);
-        add(&mut block, &mask);
+        xor_into(&mut block, &mask);
         cell[LEFT_AT..RIGHT_AT].copy_from_slice(&block);
         *tweak = left;
     }
 }
 
-/// Adds the output of CGO's PRF for `input`, from block `skip` on, to `bytes`.
+/// XORs the output of CGO's PRF for `input`, starting at block `skip`, into `bytes`.
 pub(super) fn add_prf(keys: &UivKeys, input: &Block, skip: u128, bytes: &mut [u8]) {
     let counter = first_counter(Polyval::new((&keys.b).into()), input) + skip;
     add_key_stream(&Aes128Enc::new((&keys.k).into()), counter, 0, bytes);
 }
 
-/// A step of Keccak in general registers.
+/// Runs a Keccak step in general-purpose registers.
 #[inline(never)]
 pub(super) fn absorb(states: &mut States<4>, step: &Step<'_, 4>) {
     absorb_each(states, step);
@@ -74,12 +76,13 @@ fn first_counter(mut hash: Polyval, input: &Block) -> u128 {
 
 fn add_to_bodies(cipher: &impl BlockCipherEncrypt<BlockSize = U16>, at: u64, cells: &mut [Cell]) {
     for (cell, at) in cells.iter_mut().zip((at..).step_by(BODY_BYTES)) {
-        let (counter, skip) = (at / BLOCK_BYTES as u64, at as usize % BLOCK_BYTES);
+        let counter = at / BLOCK_BYTES as u64;
+        let skip = at as usize % BLOCK_BYTES;
         add_key_stream(cipher, counter.into(), skip, &mut cell[BODY_AT..]);
     }
 }
 
-/// Adds the key stream that begins `skip` bytes into the block of `counter`.
+/// XORs into `bytes` the key stream that begins `skip` bytes into the block of `counter`.
 fn add_key_stream(
     cipher: &impl BlockCipherEncrypt<BlockSize = U16>,
     counter: u128,
@@ -92,11 +95,11 @@ fn add_key_stream(
         *block = counter.wrapping_add(index).to_be_bytes().into();
     }
     cipher.encrypt_blocks(blocks);
-    add(bytes, &Array::slice_as_flattened(blocks)[skip..]);
+    xor_into(bytes, &Array::slice_as_flattened(blocks)[skip..]);
 }
 
-fn add(bytes: &mut [u8], other: &[u8]) {
-    for (byte, other) in bytes.iter_mut().zip(other) {
-        *byte ^= other;
+fn xor_into(bytes: &mut [u8], mask: &[u8]) {
+    for (byte, mask_byte) in bytes.iter_mut().zip(mask) {
+        *byte ^= mask_byte;
     }
 }

@@ -1,9 +1,10 @@
 //! The running SHA3-256 of the virtual hop, for several circuits at once.
 //!
-//! A circuit's bodies are one message, so their permutations, 3.74 for a cell, form a *chain* in
-//! which each waits for the last. The digest after each cell takes one more, on a copy of the
-//! state, and no other permutation waits for that one. Up to eight chains have a slot each. A copy
-//! takes a free slot beside them, or waits in a second set of states until that set is full.
+//! The bodies of a circuit's cells are one message, so their permutations, 3.74 for a cell, form a
+//! *chain* in which each depends on the previous permutation. The digest after each cell takes one
+//! more permutation, on a *copy* of the state, and no other permutation depends on it. Up to eight
+//! chains run in parallel, each in a slot (see `keccak`). A copy takes a free slot, or waits in a
+//! second set of states until that set is full.
 //!
 //! ```text
 //!   slot 0   | cell 0         | cell 1         | cell 2 ...     the chain of one circuit
@@ -21,60 +22,62 @@ use crate::cell::{BODY_AT, CELL_BYTES, Cell};
 /// SHA3-256 in the middle of a message.
 #[derive(ZeroizeOnDrop)]
 pub(super) struct Sponge {
-    /// With the bytes of the incomplete block added.
+    /// The Keccak state, with the bytes of the incomplete block already XORed in.
     state: [u64; LANES],
-    /// How many those are: less than [`RATE_BYTES`].
+    /// The length of the incomplete block: less than [`RATE_BYTES`].
     pending_bytes: usize,
 }
 
 /// A sponge, and the cells whose bodies it has to absorb.
 pub(super) struct Chain<'a> {
     sponge: &'a mut Sponge,
-    /// The cell that it is absorbing, and those after it.
+    /// The cell that is being absorbed, and the cells after it.
     cells: &'a [Cell],
-    /// The caller's number of that cell.
+    /// The caller's index of `cells[0]`.
     index: usize,
-    /// The first byte of that cell that is not absorbed.
+    /// The offset of the first byte of `cells[0]` that is not absorbed yet.
     at: usize,
 }
 
-/// The last bytes of a cell, and what follows them. The copies have constant lengths; the block is
-/// a window over the middle.
+/// The seam between two cells: the last [`RATE_BYTES`] bytes of a cell, and as many bytes that
+/// follow them in the message. Both halves are copied with a constant length; the block to absorb
+/// is a window that spans their boundary.
 type Joint = [[u8; RATE_BYTES]; 2];
 
-/// States with the chains and the copies that go with them, and their next step.
+/// The states of the running chains and of their copies, and the input of their next step.
 struct Slots<'a, const SLOTS: usize> {
     states: States<SLOTS>,
-    /// As in [`Step`].
+    /// See [`Step::sources`].
     sources: [u8; SLOTS],
-    /// As in [`Step`].
+    /// See [`Step::used`].
     used: u8,
     /// Each slot's block, if that lies within one cell.
     blocks: [Option<&'a [u8; RATE_BYTES]>; SLOTS],
-    /// Where the block of each other slot begins in `joints`.
+    /// For a slot whose block spans a cell's end, the block's offset in `joints`.
     offsets: [usize; SLOTS],
-    /// For the chain in each slot, its cell's end with the next body, and with SHA3's padding.
-    /// Both are written a step early: a load that spans recent stores would wait for them.
+    /// Two joints for the chain in each slot: the cell's end followed by the next body, and the
+    /// cell's end followed by SHA3's padding. Both are written a step early: a load that spans
+    /// recent stores would stall.
     joints: [[Joint; 2]; SLOTS],
     digests: Digests<SLOTS>,
 }
 
-/// Copies that found no free slot, from slot 0 on, with their last blocks added.
+/// Copies that found no free slot, stored from slot 0 on, with their last blocks XORed in.
 #[derive(Default)]
 struct Waiting<const SLOTS: usize> {
     states: States<SLOTS>,
     digests: Digests<SLOTS>,
 }
 
-/// The slots that have a digest after their next step, and the cell of each.
+/// The slots that hold a digest after their next step, as a bit set, and each slot's cell index.
 struct Digests<const SLOTS: usize> {
     slots: u8,
     cells: [usize; SLOTS],
 }
 
-/// The joint of a chain that leads to the next body.
+/// Index of the joint that continues with the next body.
 const CONTINUED: usize = 0;
-/// The one that ends the message.
+/// Index of the joint that ends the message with padding.
 const PADDED: usize = 1;
 
 impl Sponge {
@@ -87,14 +90,14 @@ impl Sponge {
     }
 }
 
-/// Adds the bodies of each chain to its sponge. `found` gets each cell's number with the start of
-/// the digest after that cell, in any order.
+/// Absorbs the bodies of each chain into its sponge. Calls `found` with each cell's index and the
+/// start of the digest after that cell, in any order.
 pub(super) fn digest<'a, const SLOTS: usize>(
     backend: impl Absorb<SLOTS>,
-    unbegun: impl Iterator<Item = Chain<'a>>,
+    unstarted: impl Iterator<Item = Chain<'a>>,
     mut found: impl FnMut(usize, Tag),
 ) {
-    let mut unbegun = unbegun.filter(|chain| !chain.cells.is_empty()).peekable();
+    let mut unstarted = unstarted.filter(|chain| !chain.cells.is_empty()).peekable();
     let mut chains = [const { None::<Chain<'a>> }; SLOTS];
     let mut slots = Slots::new();
     let mut waiting = None::<Waiting<SLOTS>>;
@@ -102,13 +105,13 @@ pub(super) fn digest<'a, const SLOTS: usize>(
     let parallel_min = backend.parallel_states_min();
     loop {
         let mut chain_count = 0;
-        for (slot, place) in chains.iter_mut().enumerate() {
-            if let Some(chain) = place {
+        for (slot, running) in chains.iter_mut().enumerate() {
+            if let Some(chain) = running {
                 if chain.advance(&mut slots, slot, &mut to_copy) {
-                    *place = None;
+                    *running = None;
                 }
-            } else if unbegun.peek().is_some() {
-                *place = unbegun.next().inspect(|chain| chain.begin(&mut slots, slot));
+            } else if unstarted.peek().is_some() {
+                *running = unstarted.next().inspect(|chain| chain.begin(&mut slots, slot));
             } else {
                 continue;
             }
@@ -118,7 +121,7 @@ pub(super) fn digest<'a, const SLOTS: usize>(
             break;
         }
         while let Some((source, index)) = to_copy.pop() {
-            // The window over the padded joint is where the one over the continued joint is.
+            // The window has the same position in the padded joint as in the continued joint.
             let offset = slots.offsets[source] + size_of::<Joint>();
             let free = slots.used.trailing_ones() as usize;
             if free < SLOTS && chain_count >= parallel_min {
@@ -141,7 +144,7 @@ pub(super) fn digest<'a, const SLOTS: usize>(
 }
 
 impl<'a> Chain<'a> {
-    /// The cells have the numbers from `index` on.
+    /// `index` is the caller's index of the first cell.
     pub(super) fn new(sponge: &'a mut Sponge, cells: &'a [Cell], index: usize) -> Self {
         Self { at: BODY_AT + RATE_BYTES - sponge.pending_bytes, sponge, cells, index }
     }
@@ -155,8 +158,8 @@ impl<'a> Chain<'a> {
         slots.choose_joint(slot, joint_offset(slot, CONTINUED, self.sponge.pending_bytes));
     }
 
-    /// Chooses the next block, and returns whether that is the last. If a cell ends within the
-    /// block and the chain goes on, the slot is added to `to_copy`.
+    /// Chooses the next block, and returns whether it is the chain's last block. If a cell ends
+    /// within the block and the chain continues, the slot is added to `to_copy`.
     #[inline(always)]
     fn advance<const SLOTS: usize>(
         &mut self,
@@ -245,7 +248,8 @@ impl<'a, const SLOTS: usize> Slots<'a, SLOTS> {
         self.joints.as_flattened().as_flattened().as_flattened()
     }
 
-    /// Absorbs the blocks that were chosen, and hands out the digests. All slots are free then.
+    /// Absorbs the blocks that were chosen, and passes the digests to `found`. Afterwards all slots
+    /// are free.
     #[inline(always)]
     fn step(&mut self, backend: impl Absorb<SLOTS>, found: &mut impl FnMut(usize, Tag)) {
         let joints = self.joints.as_flattened().as_flattened().as_flattened();
@@ -256,12 +260,12 @@ impl<'a, const SLOTS: usize> Slots<'a, SLOTS> {
         backend.absorb(&mut self.states, &step);
         self.sources = Step::OWN_SOURCES;
         self.used = 0;
-        self.digests.hand_out(&self.states, found);
+        self.digests.report(&self.states, found);
     }
 }
 
 impl<const SLOTS: usize> Waiting<SLOTS> {
-    /// Copies a state of `slots` to a free slot, and adds the block at `offset` of the joints.
+    /// Copies a state of `slots` to a free slot, and XORs in the block at `offset` of the joints.
     #[inline(always)]
     fn push(&mut self, slots: &Slots<'_, SLOTS>, source: usize, offset: usize, index: usize) {
         let slot = self.digests.slots.trailing_ones() as usize % SLOTS;
@@ -277,7 +281,7 @@ impl<const SLOTS: usize> Waiting<SLOTS> {
         let blocks = [&[0; RATE_BYTES]; SLOTS];
         let step = Step { sources: Step::OWN_SOURCES, used: self.digests.slots, blocks };
         backend.absorb(&mut self.states, &step);
-        self.digests.hand_out(&self.states, found);
+        self.digests.report(&self.states, found);
     }
 }
 
@@ -302,7 +306,7 @@ impl<const SLOTS: usize> Digests<SLOTS> {
     }
 
     #[inline(always)]
-    fn hand_out(&mut self, states: &States<SLOTS>, found: &mut impl FnMut(usize, Tag)) {
+    fn report(&mut self, states: &States<SLOTS>, found: &mut impl FnMut(usize, Tag)) {
         while let Some((slot, index)) = self.pop() {
             let mut tag = Tag::default();
             let word = |lane: usize| states.0[lane][slot].to_le_bytes();
@@ -314,12 +318,14 @@ impl<const SLOTS: usize> Digests<SLOTS> {
     }
 }
 
-/// Where in [`Slots::joints`] the block begins that has the last `rest` bytes of a cell.
+/// Returns the offset in [`Slots::joints`] of the block that begins with the last `rest` bytes of a
+/// cell.
 fn joint_offset(slot: usize, joint: usize, rest: usize) -> usize {
     (2 * slot + joint) * size_of::<Joint>() + RATE_BYTES - rest
 }
 
-/// An assignment of more than 128 bytes would be a call of `memcpy`, which takes twice as long.
+/// Copies a block in two parts. An assignment of more than 128 bytes would be a call of `memcpy`,
+/// which takes twice as long.
 #[inline(always)]
 fn copy(to: &mut [u8; RATE_BYTES], from: &[u8; RATE_BYTES]) {
     to[..128].copy_from_slice(&from[..128]);

@@ -1,5 +1,5 @@
 //! One direction of a client's layer of tor1: AES-128-CTR and a running SHA-1 (tor-spec, "Routing
-//! relay cells"). The virtual hop shares the key stream and the fields.
+//! relay cells"). The virtual hop uses the same key stream type and cell fields.
 
 use std::ops::Range;
 use std::{hint, slice};
@@ -67,7 +67,7 @@ impl Tor1 {
         cells.iter().position(|cell| is_marked_recognized(cell) && self.accept(cell))
     }
 
-    /// Adds the cell to the running digest only if its digest is right: one in 65,536 cells from
+    /// Adds the cell to the running digest only if its digest matches: one in 65,536 cells from
     /// farther hops is marked as recognized by chance.
     #[cold]
     fn accept(&mut self, cell: &Cell) -> bool {

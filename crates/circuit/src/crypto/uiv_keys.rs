@@ -6,10 +6,10 @@ use zeroize::Zeroize;
 use super::{BLOCK_BYTES, Block};
 use crate::cell::BODY_AT;
 
-/// Where a cell's left part begins.
+/// Offset of the left part in a cell.
 pub(super) const LEFT_AT: usize = BODY_AT;
 
-/// Where its right part begins.
+/// Offset of the right part in a cell.
 pub(super) const RIGHT_AT: usize = LEFT_AT + BLOCK_BYTES;
 
 /// The bits of the PRF's first counter that are zero, so that counting never carries.
@@ -18,12 +18,12 @@ pub(super) const COUNTER_BITS: u8 = 0x3f;
 /// The keys of UIV+.
 #[derive(Zeroize)]
 pub(super) struct UivKeys {
-    /// AES, for the left part.
+    /// The AES key for the left part.
     pub kb: Block,
-    /// POLYVAL, for the tweak and the right part.
+    /// The POLYVAL key for the tweak and the right part.
     pub ku: Block,
-    /// AES, for the PRF.
+    /// The AES key for the PRF.
     pub k: Block,
-    /// POLYVAL, for the PRF's first counter.
+    /// The POLYVAL key for the PRF's first counter.
     pub b: Block,
 }

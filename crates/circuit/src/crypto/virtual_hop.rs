@@ -10,7 +10,7 @@ use super::tor1::{DIGEST, KeyStream, is_marked_recognized};
 use super::{Backend, Tag, bytes_at};
 use crate::cell::Cell;
 
-/// Stands for the tag of a cell whose field `digest` is wrong.
+/// The placeholder tag of a cell whose field `digest` is wrong.
 const NO_TAG: Tag = [0; 20];
 
 /// The service's side of the hop to the client. Its keys are wiped when it is dropped.
@@ -29,14 +29,14 @@ struct Direction {
 pub struct Run {
     /// The circuit's hop, lent for the batch.
     pub hop: Box<VirtualHop>,
-    /// Where the cells are in the batch.
+    /// The indices of the run's cells in the batch.
     pub cells: Range<usize>,
-    /// After [`open`]: how many cells from the run's start on are authentic.
+    /// Set by [`open`]: the number of leading cells of the run that are authentic.
     pub recognized: usize,
 }
 
 impl VirtualHop {
-    /// A hop from `Df | Db | Kf | Kb`.
+    /// Creates a hop from the key material `Df | Db | Kf | Kb`.
     pub fn new(backend: Backend, keys: &[u8; 128]) -> Self {
         let direction = |at| Direction {
             digest: Sponge::new(bytes_at(keys, at)),
@@ -51,7 +51,8 @@ pub fn seal(runs: &mut [Run], cells: &mut [Cell], tags: &mut [Tag]) {
     seal_parts(runs, &mut [cells], tags);
 }
 
-/// [`seal`] for a batch that lies in several parts. Each run lies within one part.
+/// [`seal`] for a batch that is split into several slices, the parts. Each run lies within one
+/// part.
 pub(crate) fn seal_parts(runs: &mut [Run], parts: &mut [&mut [Cell]], tags: &mut [Tag]) {
     for run in &*runs {
         let (part, cells) = locate(parts, &run.cells);
@@ -69,12 +70,12 @@ pub(crate) fn seal_parts(runs: &mut [Run], parts: &mut [&mut [Cell]], tags: &mut
 }
 
 /// Decrypts, and sets [`Run::recognized`]. `tags[i]` becomes the tag of `cells[i]`. After a cell
-/// that is not authentic the hop can open no more: the caller must end the circuit.
+/// that is not authentic the hop cannot decrypt further cells: the caller must end the circuit.
 pub fn open(runs: &mut [Run], cells: &mut [Cell], tags: &mut [Tag]) {
     for Run { hop, cells: range, .. } in &mut *runs {
         let cells = &mut cells[range.clone()];
         hop.forward.stream.apply(hop.backend, cells);
-        // Each field `digest` waits in its cell's tag.
+        // Save each cell's field `digest` in its tag until the digest is computed.
         for (cell, tag) in cells.iter_mut().zip(&mut tags[range.clone()]) {
             tag[..DIGEST.len()].copy_from_slice(&cell[DIGEST]);
             cell[DIGEST].fill(0);
@@ -98,7 +99,7 @@ pub fn open(runs: &mut [Run], cells: &mut [Cell], tags: &mut [Tag]) {
     }
 }
 
-/// Returns the part of a batch that has a run's `cells`, and their place in that part.
+/// Returns the part of a batch that has a run's `cells`, and their range within that part.
 pub(crate) fn locate(parts: &[&mut [Cell]], cells: &Range<usize>) -> (usize, Range<usize>) {
     let mut before = 0;
     let mut part = 0;
@@ -117,7 +118,9 @@ fn digest(
     found: impl FnMut(usize, Tag),
 ) {
     let Some(backend) = runs.first().map(|run| run.hop.backend) else { return };
-    // A step of eight slots takes longer than one of four, and the longest run needs all its steps.
+    // A step of eight slots takes longer than one of four, and the longest run sets the number of
+    // steps. So eight slots pay only if the batch has more than four times the cells of its longest
+    // run.
     #[cfg(target_arch = "x86_64")]
     let eight_slots = backend.eight_slots().filter(|_| {
         let lengths = || runs.iter().map(|run| run.cells.len());

@@ -1,7 +1,7 @@
-//! The back ends for x86-64: one text of each cipher, compiled for three widths of vector.
+//! The back ends for x86-64: one source for each cipher, compiled for three vector widths.
 //!
-//! [`Avx2`], [`Vaes`], [`Avx512F`] and [`Avx512`] are proofs: a value exists only after the
-//! processor was asked for the instructions that the type names. The methods of these types are
+//! [`Avx2`], [`Vaes`], [`Avx512F`] and [`Avx512`] are proofs: a value exists only after feature
+//! detection has found the instructions that the type names. The methods of these types are
 //! therefore safe, and so is all code that is written with them. That code is `#[inline(always)]`
 //! and has no closure around a vector operation, so that the compiler emits it within the functions
 //! of this file, for which the instructions are enabled.
@@ -40,7 +40,8 @@ pub(super) enum Extensions {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Avx512F(());
 
-/// Defines the proof of some instructions, and the functions that are compiled with them.
+/// Defines the proof type for a set of CPU features, and the functions that are compiled with these
+/// features.
 macro_rules! proof {
     ($(#[$doc:meta])* $name:ident: $($feature:tt),+) => {
         $(#[$doc])*
@@ -78,17 +79,18 @@ proof! {
     Avx2: "avx2", "bmi1", "bmi2", "aes", "pclmulqdq"
 }
 proof! {
-    /// Both on 256 bits: from Alder Lake and Zen 3 on.
+    /// AES and carry-less multiplication on 256 bits: from Alder Lake and Zen 3 on.
     Vaes: "avx2", "bmi1", "bmi2", "aes", "pclmulqdq", "vaes", "vpclmulqdq"
 }
 proof! {
-    /// Both on 512 bits, with rotations and ternary logic: from Ice Lake and Zen 4 on.
+    /// AES and carry-less multiplication on 512 bits, with rotations and ternary logic: from Ice
+    /// Lake and Zen 4 on.
     Avx512: "avx2", "bmi1", "bmi2", "aes", "pclmulqdq", "vaes", "vpclmulqdq", "avx512f",
         "avx512vl", "avx512bw"
 }
 
 impl Extensions {
-    /// Those that this processor has, the fastest last.
+    /// Returns the extensions that this processor supports, the fastest last.
     pub(super) fn available() -> impl Iterator<Item = Self> {
         let avx2 = Avx2::detect().map(Self::Avx2);
         let narrow =
@@ -139,13 +141,13 @@ impl Extensions {
         }
     }
 
-    /// Without a rotation of vectors, general registers are faster for one state.
+    /// Without a vector rotate instruction, general-purpose registers are faster for one state.
     pub(super) fn parallel_states_min(self) -> usize {
         if self.rotations().is_some() { 1 } else { 2 }
     }
 
-    /// Returns the proof for eight states at a time where those pay. Unit tests run that code on
-    /// every processor that can.
+    /// Returns the proof for eight states at a time on processors where that is faster. Unit tests
+    /// run that code on every processor that supports it.
     pub(super) fn eight_slots(self) -> Option<Avx512F> {
         self.rotations().filter(|_| cfg!(test) || matches!(self, Self::Avx512(_)))
     }
@@ -154,7 +156,7 @@ impl Extensions {
         match self {
             Self::Avx2(_) | Self::Vaes(_) => None,
             Self::Avx512Vl(_, proof) => Some(proof),
-            // This proof stands for all features of that one.
+            // `Avx512` includes all features of `Avx512F`.
             Self::Avx512(_) => Some(Avx512F(())),
         }
     }

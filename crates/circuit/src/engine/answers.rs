@@ -1,5 +1,5 @@
-//! Cells of relays on a circuit without a client: replies to handshakes, and the messages of an
-//! introduction point. Any other cell ends the circuit.
+//! Handles cells from relays on a circuit without a client: replies to handshakes, and the messages
+//! of an introduction point. Any other cell ends the circuit.
 
 use super::Engine;
 use crate::cell::{self, BODY_AT, COMMAND_AT, Cell};
@@ -8,7 +8,7 @@ use crate::event::{CircuitKey, CloseCause, Event};
 use crate::message::{self, Message, command};
 
 impl Engine {
-    /// Handle a cell of such a circuit.
+    /// Handle a cell of a circuit that has no client.
     pub(super) fn receive_answer(
         &mut self,
         key: CircuitKey,
@@ -52,22 +52,22 @@ fn message_of_last_relay<'a>(
     cell: &'a mut Cell,
 ) -> Result<Message<'a>, CloseCause> {
     let cells = std::slice::from_mut(cell);
-    let from = circuit.layers.iter_mut().position(|layer| layer.decrypt(cells).is_some());
-    let from = from.ok_or(CloseCause::Digest)?;
-    match relay_message(cell, circuit.layers[from].is_cgo()) {
-        Some(message @ Message { stream: 0, .. }) if from + 1 == circuit.layers.len() => {
+    let sender = circuit.layers.iter_mut().position(|layer| layer.decrypt(cells).is_some());
+    let sender = sender.ok_or(CloseCause::Digest)?;
+    match relay_message(cell, circuit.layers[sender].is_cgo()) {
+        Some(message @ Message { stream: 0, .. }) if sender + 1 == circuit.layers.len() => {
             Ok(message)
         }
-        other => Err(relay_ends_circuit(other)),
+        unexpected => Err(relay_ends_circuit(unexpected)),
     }
 }
 
-/// The message in a cell that a relay's layer has recognized.
+/// Returns the message in a cell that a relay's layer has recognized.
 pub(super) fn relay_message(cell: &Cell, is_cgo: bool) -> Option<Message<'_>> {
     if is_cgo { Message::of_cgo(cell) } else { Message::of_tor1(cell) }
 }
 
-/// Why a circuit ends whose relay has sent a message that nothing waits for.
+/// Returns the cause for closing a circuit on which a relay has sent an unexpected message.
 pub(super) fn relay_ends_circuit(message: Option<Message<'_>>) -> CloseCause {
     match message {
         Some(Message { command: command::TRUNCATED, .. }) => CloseCause::Truncated,

@@ -1,5 +1,6 @@
-//! Building a circuit (tor-spec, "Creating circuits"), and joining it with a client's or making its
-//! last relay an introduction point (rend-spec). [`super::answers`] reads what the relays answer.
+//! Building a circuit (tor-spec, "Creating circuits"), and joining it with a client's circuit or
+//! making its last relay an introduction point (rend-spec). [`super::answers`] handles the relays'
+//! answers.
 
 use std::time::Instant;
 
@@ -20,14 +21,14 @@ use crate::parameters::Parameters;
 /// The side that has opened a link uses the IDs with the high bit.
 const IDS: std::ops::RangeInclusive<u32> = 0x8000_0000..=u32::MAX;
 
-/// A relay that a circuit shall lead through.
+/// A relay to add to a circuit.
 #[derive(Clone)]
 pub struct Hop {
-    /// Its keys.
+    /// The relay's keys.
     pub keys: RelayKeys,
-    /// The handshake with it.
+    /// The kind of handshake to use.
     pub handshake: HandshakeKind,
-    /// Its link specifiers as an EXTEND2 has them, with their number first.
+    /// The relay's link specifiers, encoded as in an EXTEND2: their count comes first.
     pub link_specifiers: Vec<u8>,
     /// The consensus's `cc_sendme_inc`.
     pub sendme_inc: u8,
@@ -35,19 +36,19 @@ pub struct Hop {
 
 /// A client that waits at the last relay of a circuit.
 pub struct Rendezvous<'a> {
-    /// Its cookie.
+    /// The client's rendezvous cookie.
     pub cookie: &'a [u8; 20],
-    /// Our half of its handshake.
+    /// The service's reply in the handshake with the client.
     pub answer: &'a [u8; 64],
     /// The keys of the virtual hop.
     pub keys: &'a [u8; 128],
-    /// The hop's flow control.
+    /// The flow-control parameters of the virtual hop.
     pub parameters: Parameters,
-    /// Streams that it may have at a time.
+    /// The client's limit of concurrent streams.
     pub streams_max: u32,
 }
 
-/// Why nothing was sent.
+/// Why a step of building a circuit failed; no cell was sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BuildError {
     /// The link or the circuit has closed.
@@ -59,7 +60,7 @@ pub enum BuildError {
     /// The link specifiers leave no room for the handshake.
     #[error("the link specifiers do not fit into a cell")]
     TooLong,
-    /// The relay's key is of no use.
+    /// The relay's key is unusable.
     #[error(transparent)]
     Handshake(#[from] HandshakeError),
 }
@@ -99,19 +100,19 @@ impl Engine {
     /// Add a relay. The event `Extended` or `Closed` follows.
     ///
     /// # Errors
-    /// [`BuildError`]; the circuit is as it was.
+    /// [`BuildError`]; the circuit is unchanged.
     pub fn extend(&mut self, key: CircuitKey, hop: &Hop) -> Result<(), BuildError> {
         let mut data = hop.link_specifiers.clone();
         let handshake = Handshake::begin(hop.handshake, &hop.keys, &mut self.rng, &mut data)?;
-        let circuit = self.tell_last_relay(key, command::EXTEND2, &data)?;
+        let circuit = self.send_to_last_relay(key, command::EXTEND2, &data)?;
         circuit.extending = Some((Box::new(handshake), hop.sendme_inc));
         Ok(())
     }
 
-    /// Make a client the last hop, and tell it so through the last relay.
+    /// Add a client as the virtual hop, and send RENDEZVOUS1 to the last relay.
     ///
     /// # Errors
-    /// [`BuildError`]; the circuit is as it was.
+    /// [`BuildError`]; the circuit is unchanged.
     pub fn meet(
         &mut self,
         key: CircuitKey,
@@ -120,7 +121,7 @@ impl Engine {
     ) -> Result<(), BuildError> {
         let hop = VirtualHop::new(self.backend, client.keys);
         let data = [&client.cookie[..], &padded_answer(client.answer, &mut self.rng)].concat();
-        let circuit = self.tell_last_relay(key, command::RENDEZVOUS1, &data)?;
+        let circuit = self.send_to_last_relay(key, command::RENDEZVOUS1, &data)?;
         let window = Window::new(&client.parameters, now);
         let client = Client::new(circuit.id, hop, window, client.streams_max, now);
         circuit.client = Some(Box::new(client));
@@ -135,15 +136,15 @@ impl Engine {
     /// Send the last relay an ESTABLISH_INTRO. The event `Established` or `Closed` follows.
     ///
     /// # Errors
-    /// [`BuildError`]; the circuit is as it was.
+    /// [`BuildError`]; the circuit is unchanged.
     pub fn establish(&mut self, key: CircuitKey, data: &[u8]) -> Result<(), BuildError> {
-        let circuit = self.tell_last_relay(key, command::ESTABLISH_INTRO, data)?;
+        let circuit = self.send_to_last_relay(key, command::ESTABLISH_INTRO, data)?;
         circuit.point = Some(PointState::Requested);
         Ok(())
     }
 
-    /// Send a message to the last relay of a circuit that waits for none.
-    fn tell_last_relay(
+    /// Send a message to the last relay of a circuit that is neither being extended nor in use.
+    fn send_to_last_relay(
         &mut self,
         key: CircuitKey,
         command: u8,

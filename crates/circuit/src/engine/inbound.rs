@@ -15,37 +15,38 @@ use crate::stream::{Signal, Stream};
 use crate::{copy, limits};
 
 impl Engine {
-    /// Cells have come from a link. Those of circuits that have closed are dropped.
+    /// Handle cells that were received on a link. Cells of closed circuits are dropped.
     pub fn receive(&mut self, link: LinkKey, cells: &[Cell], now: Instant) {
         self.receive_together(&[(link, cells.as_flattened())], now);
     }
 
-    /// [`Engine::receive`] for pieces of whole cells from any links, which share the vector code.
+    /// [`Engine::receive`] for several pieces, each a slice of whole cells from one link. All
+    /// pieces are decrypted in the same passes of the vector code.
     pub fn receive_together(&mut self, pieces: &[(LinkKey, impl AsRef<[u8]>)], now: Instant) {
         self.received_at = Some(now);
         let mut batch = std::mem::take(&mut self.batch);
         self.sort(pieces, &mut batch);
         let order = std::mem::take(&mut batch.order);
         let mut start = 0;
-        for of_circuit in order.chunk_by(|one, next| one.0 == next.0) {
-            let count: usize = of_circuit.iter().map(|(_, _, place)| place.len()).sum();
+        for of_circuit in order.chunk_by(|entry, next| entry.0 == next.0) {
+            let count: usize = of_circuit.iter().map(|(_, _, range)| range.len()).sum();
             self.remove_layers(of_circuit[0].0, start..start + count, &mut batch);
             start += count;
         }
         batch.order = order;
         batch.tags.resize(batch.cells.len(), Tag::default());
         crypto::open(&mut batch.runs, &mut batch.cells, &mut batch.tags);
-        for (run, (key, last)) in batch.runs.drain(..).zip(batch.circuits.drain(..)) {
+        for (run, (key, close_cause)) in batch.runs.drain(..).zip(batch.circuits.drain(..)) {
             let Run { hop, cells, recognized } = run;
             if let Some(client) = client(&mut self.circuits, key) {
                 client.hop = Some(hop);
             }
-            let right = cells.start..cells.start + recognized;
-            self.reserve_unread(key, &batch.cells[right.clone()]);
-            let mut right = batch.cells[right.clone()].iter().zip(&batch.tags[right]);
-            let handled = right.try_for_each(|(cell, tag)| self.handle(key, cell, tag, now));
-            let wrong = (recognized < cells.len()).then_some(CloseCause::Digest);
-            match handled.err().or(wrong).or(last) {
+            let authentic = cells.start..cells.start + recognized;
+            self.reserve_unread(key, &batch.cells[authentic.clone()]);
+            let mut tagged = batch.cells[authentic.clone()].iter().zip(&batch.tags[authentic]);
+            let handled = tagged.try_for_each(|(cell, tag)| self.handle(key, cell, tag, now));
+            let bad_digest = (recognized < cells.len()).then_some(CloseCause::Digest);
+            match handled.err().or(bad_digest).or(close_cause) {
                 Some(cause) => self.close_for(key, cause),
                 None => {
                     self.wake_writers(key, now);
@@ -58,7 +59,7 @@ impl Engine {
         self.bound_memory();
     }
 
-    /// Copy the cells into the batch, each circuit's together and in their order.
+    /// Copy the cells into the batch, grouped by circuit and in their original order.
     fn sort(&self, pieces: &[(LinkKey, impl AsRef<[u8]>)], batch: &mut Batch) {
         batch.order.clear();
         batch.cells.clear();
@@ -66,24 +67,25 @@ impl Engine {
         for ((link, _), piece) in pieces.iter().zip(0..) {
             let Some(link) = self.links.get(link.0) else { continue };
             let mut start = 0;
-            for same in cells(piece).chunk_by(|cell, next| cell[..COMMAND_AT] == next[..COMMAND_AT])
-            {
-                let end = start + same.len();
-                if let Some(key) = link.circuits.get(&cell::circuit_id(&same[0])) {
+            let groups =
+                cells(piece).chunk_by(|cell, next| cell[..COMMAND_AT] == next[..COMMAND_AT]);
+            for group in groups {
+                let end = start + group.len();
+                if let Some(key) = link.circuits.get(&cell::circuit_id(&group[0])) {
                     batch.order.push((*key, piece, start..end));
                 }
                 start = end;
             }
         }
-        batch.order.sort_unstable_by_key(|(key, piece, place)| (key.index(), *piece, place.start));
-        for (_, piece, place) in &batch.order {
-            let parts = cells(*piece)[place.clone()].chunks(copy::PIECE_BYTES / CELL_BYTES);
+        batch.order.sort_unstable_by_key(|(key, piece, range)| (key.index(), *piece, range.start));
+        for (_, piece, range) in &batch.order {
+            let parts = cells(*piece)[range.clone()].chunks(copy::PIECE_BYTES / CELL_BYTES);
             parts.for_each(|part| batch.cells.extend_from_slice(part));
         }
     }
 
-    /// Make room for the DATA of one stream with which a client's cells begin. A buffer that grew
-    /// cell by cell would copy its bytes at each step.
+    /// Reserve buffer space for the leading DATA cells that belong to the first cell's stream. A
+    /// buffer that grew cell by cell would copy its bytes at each step.
     fn reserve_unread(&mut self, key: CircuitKey, cells: &[Cell]) -> Option<()> {
         let messages = cells.iter().map_while(Message::of_tor1);
         let mut data = messages.take_while(|message| message.command == command::DATA).peekable();
@@ -95,8 +97,8 @@ impl Engine {
         Some(())
     }
 
-    /// Remove the relays' layers from one circuit's cells, and make a run of those that are the
-    /// client's: all before the first that ends the circuit.
+    /// Remove the relays' layers from one circuit's cells, and make a run of the client's cells:
+    /// all cells before the first cell that ends the circuit.
     fn remove_layers(&mut self, key: CircuitKey, range: Range<usize>, batch: &mut Batch) {
         let cells = &mut batch.cells[range.clone()];
         let Some(circuit) = self.circuits.get_mut(key.0) else { return };
@@ -104,20 +106,20 @@ impl Engine {
             let answered = cells.iter_mut().try_for_each(|cell| self.receive_answer(key, cell));
             return answered.unwrap_or_else(|cause| self.close_for(key, cause));
         };
-        let other = cells.iter().position(|cell| cell[COMMAND_AT] != cell::command::RELAY);
-        let mut count = other.unwrap_or(cells.len());
-        let mut last = other.map(|at| match cells[at][COMMAND_AT] {
+        let non_relay = cells.iter().position(|cell| cell[COMMAND_AT] != cell::command::RELAY);
+        let mut count = non_relay.unwrap_or(cells.len());
+        let mut close_cause = non_relay.map(|at| match cells[at][COMMAND_AT] {
             cell::command::DESTROY => CloseCause::Destroyed,
             _ => CloseCause::Unexpected,
         });
         for layer in &mut circuit.layers {
             if let Some(at) = layer.decrypt(&mut cells[..count]) {
-                last = Some(relay_ends_circuit(relay_message(&cells[at], layer.is_cgo())));
+                close_cause = Some(relay_ends_circuit(relay_message(&cells[at], layer.is_cgo())));
                 count = at;
             }
         }
         batch.runs.push(Run { hop, cells: range.start..range.start + count, recognized: 0 });
-        batch.circuits.push((key, last));
+        batch.circuits.push((key, close_cause));
     }
 
     /// Handle one message of a client.

@@ -12,7 +12,7 @@ use crate::message::command;
 /// The size of a link's next batch.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Backlog {
-    /// Its cells.
+    /// The number of cells.
     pub cells: usize,
     /// Clients' circuits that wait for the link.
     pub circuits: usize,
@@ -39,8 +39,9 @@ impl Engine {
         Backlog { cells: cells.min(cells_max), circuits: link.sparse.len() + link.ready.len() }
     }
 
-    /// Whether these links have cells of only a few slow downloads, which may wait for
-    /// [`limits::GATHER_MS`]. A short answer, a handshake and a queue that is half full may not.
+    /// Whether sending on these links may be delayed by [`limits::GATHER_MS`] to gather a larger
+    /// batch: true if only a few slow downloads have cells. A short answer, a handshake and a queue
+    /// that is more than half full are never delayed.
     pub fn may_gather(&self, links: impl Iterator<Item = LinkKey>) -> bool {
         let may_wait = |key: &CircuitKey| {
             let client = self.circuits.get(key.0).and_then(|circuit| circuit.client.as_ref());
@@ -59,19 +60,21 @@ impl Engine {
         })
     }
 
-    /// A link that has got cells since it was last named here: thousands of links cost no search.
+    /// Returns a link that has received cells to send since it was last returned, so that the
+    /// caller need not search thousands of links.
     pub fn poll_link(&mut self) -> Option<LinkKey> {
         let key = self.sendable.pop_front()?;
         self.links.get_mut(key.0)?.is_listed = false;
         Some(key)
     }
 
-    /// Whether [`Engine::poll_link`] would name a link.
+    /// Whether [`Engine::poll_link`] would return a link.
     pub fn has_links_to_poll(&self) -> bool {
         !self.sendable.is_empty()
     }
 
-    /// Append encrypted cells until `wire` has `cells_max`. They have to reach the link, in order.
+    /// Append encrypted cells until `wire` holds `cells_max` cells. The caller must send all of
+    /// them on the link, in order.
     pub fn transmit(&mut self, link: LinkKey, wire: &mut Vec<u8>, cells_max: usize, now: Instant) {
         let mut batches = [(link, std::mem::take(wire))];
         self.transmit_together(&mut batches, cells_max, now);
@@ -114,7 +117,7 @@ impl Engine {
         link.control.drain(..count).for_each(|cell| wire.extend_from_slice(&cell));
     }
 
-    /// Add all layers to the batch's runs, and give their circuits the hops back.
+    /// Add all layers to the batch's runs, and return each lent hop to its circuit.
     fn encrypt(&mut self, parts: &mut [&mut [Cell]], batch: &mut Batch, now: Instant) {
         batch.tags.resize(batch.is_data.len(), Tag::default());
         crypto::seal_parts(&mut batch.runs, parts, &mut batch.tags);
@@ -139,7 +142,7 @@ impl Engine {
     }
 
     /// Give the circuits with cells one turn each, for at most `room` cells. Sparse circuits go
-    /// first, in half of the room; the others have equal shares.
+    /// first, within half of the room; the remaining circuits get equal shares.
     fn take_turns(
         &mut self,
         link: LinkKey,
@@ -167,7 +170,7 @@ impl Engine {
         }
     }
 
-    /// Have a circuit wait for its turn on the link, if it has cells.
+    /// List a circuit for a turn on its link, if it has cells.
     pub(super) fn list_for_link(&mut self, key: CircuitKey, now: Instant) {
         if let Some(circuit) = self.circuits.get_mut(key.0)
             && let Some(client) = &mut circuit.client

@@ -1,4 +1,4 @@
-//! What the caller does with a stream.
+//! The engine's stream operations: accept, read, write and end.
 
 use std::time::{Duration, Instant};
 
@@ -15,7 +15,7 @@ use crate::{copy, limits};
 const ENDED_HERE: StreamError = StreamError::Closed(CloseCause::Local);
 
 impl Engine {
-    /// Returns how far the cells of a circuit have come; the default once it has closed.
+    /// Returns the delivery progress of a circuit's cells; the default once the circuit has closed.
     pub fn delivery(&self, key: CircuitKey) -> Delivery {
         let client = self.circuits.get(key.0).and_then(|circuit| circuit.client.as_ref());
         client.map_or_else(Delivery::default, |client| Delivery {
@@ -24,7 +24,7 @@ impl Engine {
         })
     }
 
-    /// Tell the client that its stream is open. A stream that the client has ended meanwhile is
+    /// Accept a stream by sending CONNECTED. A stream that the client has ended meanwhile is
     /// accepted too: its bytes can be read.
     ///
     /// # Errors
@@ -46,14 +46,15 @@ impl Engine {
         Ok(())
     }
 
-    /// Take what the client has sent. Returns 0 after an END with the reason DONE.
+    /// Copy received bytes into `buffer`, and return how many. Returns 0 after an END with the
+    /// reason DONE.
     ///
     /// # Errors
     /// [`StreamError`], once all bytes are read.
     pub fn read(
         &mut self,
         key: StreamKey,
-        room: &mut [u8],
+        buffer: &mut [u8],
         now: Instant,
     ) -> Result<usize, StreamError> {
         let stream = self.streams.get_mut(key.0).ok_or(ENDED_HERE)?;
@@ -65,14 +66,14 @@ impl Engine {
                 end => Err(end.unwrap_or(StreamError::Blocked)),
             };
         }
-        let length = copy::fill(room, unread);
+        let length = copy::fill(buffer, unread);
         stream.unread.consume(length, &mut self.memory);
         self.note_read(key, now);
         Ok(length)
     }
 
-    /// Take all that the client has sent, without a copy. `None` where [`Engine::read`] has to be
-    /// called: if there are few bytes, or very many.
+    /// Take all received bytes, without a copy. Returns `None` if there are few bytes or very many;
+    /// call [`Engine::read`] then.
     pub fn take_unread(&mut self, key: StreamKey, now: Instant) -> Option<Vec<u8>> {
         let unread = &mut self.streams.get_mut(key.0)?.unread;
         if !limits::TAKEN_BYTES.contains(&unread.waiting().len()) {
@@ -83,7 +84,7 @@ impl Engine {
         Some(bytes)
     }
 
-    /// Let the client go on, if a read has made room.
+    /// Queue the SENDMEs or the XON that are due after a read.
     fn note_read(&mut self, key: StreamKey, now: Instant) {
         let Some(stream) = self.streams.get_mut(key.0) else { return };
         let circuit = stream.circuit;
@@ -93,8 +94,8 @@ impl Engine {
         self.list_for_link(circuit, now);
     }
 
-    /// Put bytes into cells, as many as the windows allow, and return how many. The last cell takes
-    /// further bytes until it leaves.
+    /// Put bytes into cells, as many as the windows allow, and return how many. Later writes fill
+    /// up the last cell until it is sent.
     ///
     /// # Errors
     /// [`StreamError`].
@@ -107,8 +108,8 @@ impl Engine {
         self.queue(key, bytes, None, now)
     }
 
-    /// [`Engine::write`] that keeps a reference to the bytes until they leave, in place of a copy.
-    /// Their buffer is no larger than [`limits::SHARED_BUFFER_BYTES_MAX`].
+    /// [`Engine::write`] that keeps a reference to the bytes until they are sent, instead of a
+    /// copy. Their buffer must be no larger than [`limits::SHARED_BUFFER_BYTES_MAX`].
     ///
     /// # Errors
     /// [`StreamError`].
@@ -146,11 +147,12 @@ impl Engine {
                 return Err(StreamError::Blocked);
             }
         };
-        // A turn lasts until its cells have left, which wakes the next writers.
+        // A turn lasts until its cells are sent, which wakes the next writers.
         let turn = stream.turn.filter(|turn| *turn > 0 || client.queued_cells() > 0);
         let cells_max = client.room(now).min(own_cells).min(turn.unwrap_or(usize::MAX));
         client.window.is_limiting = client.window.room() * DATA_BYTES_MAX < length;
-        let (memory, rng) = (&mut self.memory, &mut self.rng);
+        let memory = &mut self.memory;
+        let rng = &mut self.rng;
         let (cells, length) =
             client.queue_data(stream.id, &bytes[..length], owner, cells_max, memory, rng);
         client.window.note_paced(cells, now);
@@ -169,8 +171,8 @@ impl Engine {
         Ok(length)
     }
 
-    /// End a stream, after what was written, and forget it. The client gets an END with this reason
-    /// unless it has ended the stream itself.
+    /// End a stream after the bytes that were written, and remove it. The client gets an END with
+    /// this reason unless it has ended the stream itself.
     pub fn end(&mut self, key: StreamKey, reason: u8, now: Instant) {
         let Some(mut stream) = self.streams.remove(key.0) else { return };
         stream.unread.clear(&mut self.memory);
@@ -186,7 +188,7 @@ impl Engine {
         }
     }
 
-    /// Queue an END, and drop what the client sends on the stream until it has seen that.
+    /// Queue an END, and drop the cells that the client sends on the stream before it sees the END.
     pub(super) fn send_end(&mut self, stream: &Stream, reason: u8, now: Instant) {
         let Some(client) = client(&mut self.circuits, stream.circuit) else { return };
         let end = Message { command: command::END, stream: stream.id, data: &[reason] };

@@ -1,6 +1,6 @@
 //! The ways in which a handshake with a relay fails.
 
-/// Why a handshake gave no layer. Each reason ends the circuit.
+/// Why a handshake failed. Each reason ends the circuit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HandshakeError {
     /// The onion key or the key in the reply gives a shared secret of zero.
@@ -18,7 +18,7 @@ pub enum HandshakeError {
     /// Congestion control was asked for, and the reply does not grant it.
     #[error("the relay did not grant congestion control")]
     NoCongestionControl,
-    /// The relay's `sendme_inc` is zero, or differs from the consensus's by more than one.
+    /// The relay's `sendme_inc` is zero, or differs from the consensus value by more than one.
     #[error("the relay's sendme_inc does not fit the consensus")]
     SendmeIncrement,
 }

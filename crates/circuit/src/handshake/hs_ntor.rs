@@ -1,8 +1,9 @@
 //! The service's side of the handshake with a client (rend-spec-v3, "Introduction handshake
 //! encryption requirements").
 //!
-//! It has two steps. [`Introduced::decrypt`] costs one key agreement. [`Introduced::answer`] costs
-//! another and a new key, and is left out for a client that is not served.
+//! The handshake has two steps. [`Introduced::decrypt`] costs one key agreement.
+//! [`Introduced::answer`] costs a second key agreement and a new key, and is skipped for a client
+//! that is not served.
 
 use sha3::digest::{ExtendableOutput, FixedOutput, Update};
 use sha3::{Sha3_256, Shake256};
@@ -34,29 +35,29 @@ pub fn padded_answer(answer: &[u8; 64], rng: &mut impl rand::Rng) -> [u8; PADDED
 /// The keys of an introduction point.
 #[derive(Clone, Copy)]
 pub struct IntroductionKeys<'a> {
-    /// `AUTH_KEY`, which names the point.
+    /// `AUTH_KEY`, which identifies the introduction point.
     pub auth_key: &'a [u8; 32],
-    /// b.
+    /// The private encryption key, `b` in the specification.
     pub secret: &'a [u8; 32],
-    /// B.
+    /// The public encryption key, `B` in the specification.
     pub public: &'a [u8; 32],
 }
 
-/// A client whose INTRODUCE2 has decrypted. Its secret is wiped when it is dropped.
+/// A client whose INTRODUCE2 was decrypted. Its secret is wiped when it is dropped.
 pub struct Introduced {
     auth_key: [u8; 32],
-    /// B.
+    /// `B`: the introduction point's public encryption key.
     point_key: [u8; 32],
-    /// X.
+    /// `X`: the client's public key.
     client_key: [u8; 32],
-    /// EXP(X, b).
+    /// `EXP(X, b)`: the secret shared by the client's key and the point's key.
     with_point_key: Secret,
 }
 
 impl Introduced {
     /// Decrypts `X | ENCRYPTED_DATA | MAC`, which has followed `header`, and returns the plaintext.
-    /// `None` if it is authentic under none of the subcredentials. The time that this takes does
-    /// not tell under which.
+    /// Returns `None` if the MAC matches none of the subcredentials. The running time does not
+    /// reveal which subcredential matched.
     pub fn decrypt<'a>(
         point: IntroductionKeys<'_>,
         subcredentials: impl IntoIterator<Item = &'a [u8; 32]>,
@@ -66,7 +67,8 @@ impl Introduced {
         let (x, rest) = encrypted.split_first_chunk::<32>()?;
         let (ciphertext, claimed) = rest.split_last_chunk::<32>()?;
         let xb = agree(point.secret, x).ok()?;
-        let (mut key, mut is_authentic) = (Secret::default(), Choice::from(0));
+        let mut key = Secret::default();
+        let mut is_authentic = Choice::from(0);
         for subcredential in subcredentials {
             let mut keys = Zeroizing::new([0; 64]);
             let secret_input = [&xb[..], point.auth_key, x, point.public, PROTOID];
@@ -80,7 +82,8 @@ impl Introduced {
         bool::from(is_authentic).then(|| {
             let mut plaintext = ciphertext.to_vec();
             aes256_ctr(&key, &mut plaintext);
-            let (auth_key, point_key) = (*point.auth_key, *point.public);
+            let auth_key = *point.auth_key;
+            let point_key = *point.public;
             (Introduced { auth_key, point_key, client_key: *x, with_point_key: xb }, plaintext)
         })
     }
@@ -90,9 +93,12 @@ impl Introduced {
     pub fn answer(self, rng: &mut impl rand::CryptoRng, keys: &mut [u8]) -> Option<[u8; 64]> {
         let mut secret = Secret::default();
         rng.fill_bytes(&mut *secret);
-        let (auth_key, b, x) = (&self.auth_key, &self.point_key, &self.client_key);
+        let auth_key = &self.auth_key;
+        let b = &self.point_key;
+        let x = &self.client_key;
         let exchange = Exchange::new(secret, x).ok()?;
-        let (xy, y) = (&exchange.with_onion_key[..], &exchange.public);
+        let xy = &exchange.with_onion_key[..];
+        let y = &exchange.public;
         let secret_input = [xy, &self.with_point_key[..], auth_key, b, x, y, PROTOID];
         let seed = mac(&secret_input, &[PROTOID, T_HSENC]);
         kdf([&seed[..], PROTOID, M_HSEXPAND], keys);
@@ -105,14 +111,14 @@ impl Introduced {
     }
 }
 
-/// `MAC(key, message)`, each in parts.
+/// Computes `MAC(key, message)`; each argument is the concatenation of its parts.
 fn mac(key: &[&[u8]], message: &[&[u8]]) -> Secret {
     let key_bytes = key.iter().map(|part| part.len() as u64).sum::<u64>();
     let hash = Sha3_256::default().chain(key_bytes.to_be_bytes());
     Secret::new(key.iter().chain(message).fold(hash, Sha3_256::chain).finalize_fixed().into())
 }
 
-/// `KDF(input, keys.len())`.
+/// Fills `keys` with `KDF(input, keys.len())`.
 fn kdf<'a>(input: impl IntoIterator<Item = &'a [u8]>, keys: &mut [u8]) {
     input.into_iter().fold(Shake256::default(), Shake256::chain).finalize_xof_into(keys);
 }

@@ -16,7 +16,7 @@ const T_KEY: &[u8] = b"ntor-curve25519-sha256-1:key_extract";
 const T_VERIFY: &[u8] = b"ntor-curve25519-sha256-1:verify";
 const M_EXPAND: &[u8] = b"ntor-curve25519-sha256-1:key_expand";
 
-/// What the client keeps until the reply.
+/// The client's state while it waits for the reply.
 pub(super) struct Ntor {
     exchange: Exchange,
     identity: [u8; 20],
@@ -31,13 +31,16 @@ impl Ntor {
         Self { exchange, identity: relay.rsa_identity }
     }
 
-    /// Checks `Y | AUTH`, and fills `keys`. Bytes after those are ignored, as C tor and arti do.
+    /// Checks `Y | AUTH`, and fills `keys`. Trailing bytes are ignored, as C tor and arti do.
     pub(super) fn finish(&self, reply: &[u8], keys: &mut [u8]) -> Result<(), HandshakeError> {
         let ([y, auth, ..], _) = reply.as_chunks::<32>() else {
             return Err(HandshakeError::Malformed);
         };
-        let (id, b, x) = (&self.identity, &self.exchange.onion_key, &self.exchange.public);
-        let (xy, xb) = (self.exchange.with(y)?, &self.exchange.with_onion_key);
+        let id = &self.identity;
+        let b = &self.exchange.onion_key;
+        let x = &self.exchange.public;
+        let xy = self.exchange.with(y)?;
+        let xb = &self.exchange.with_onion_key;
         let secret_input = Zeroizing::new([&xy[..], &xb[..], id, b, x, y, PROTOID].concat());
         let verify = hmac(T_VERIFY, &[&secret_input]);
         let expected = hmac(T_MAC, &[&*verify, id, b, y, x, PROTOID, b"Server"]);
@@ -51,8 +54,8 @@ impl Ntor {
     }
 }
 
-/// A relay's `Y | AUTH` for `ID | B | X`, and the keys of the layer. For [`crate::speed`] alone,
-/// whose relays have no secrets: nothing is wiped.
+/// The relay's side: returns `Y | AUTH` for `ID | B | X`, and the keys of the layer. Only for
+/// [`crate::speed`], whose simulated relays have no real secrets: nothing is wiped.
 pub(crate) fn answer_ntor(
     onion_secret: &[u8; 32],
     secret: &[u8; 32],

@@ -1,5 +1,5 @@
-//! The ntor-v3 handshake (tor-spec, "The ntor-v3 handshake"), which carries an encrypted message
-//! in each direction. What the messages mean is the caller's.
+//! The ntor-v3 handshake (tor-spec, "The ntor-v3 handshake"), which carries an encrypted message in
+//! each direction. The caller interprets the messages.
 
 use sha3::digest::{ExtendableOutput, FixedOutput, Update, XofReader};
 use sha3::{Sha3_256, Shake256};
@@ -12,7 +12,7 @@ use crate::crypto::portable::aes256_ctr;
 
 const PROTOID: &[u8] = b"ntor3-curve25519-sha3_256-1";
 
-/// What the client keeps until the reply.
+/// The client's state while it waits for the reply.
 pub(super) struct NtorV3 {
     exchange: Exchange,
     identity: [u8; 32],
@@ -29,11 +29,14 @@ impl NtorV3 {
         message: &[u8],
         request: &mut Vec<u8>,
     ) -> Self {
-        let (id, b, x) = (&relay.ed_identity, &exchange.onion_key, &exchange.public);
+        let id = &relay.ed_identity;
+        let b = &exchange.onion_key;
+        let x = &exchange.public;
         let bx = &exchange.with_onion_key[..];
         let input = [bx, id, x, b, PROTOID, &length(verification), verification];
         let mut keys = tweaked::<Shake256>("kdf_phase1", &input).finalize_xof();
-        let (encryption_key, mac_key) = (read_key(&mut keys), read_key(&mut keys));
+        let encryption_key = read_key(&mut keys);
+        let mac_key = read_key(&mut keys);
 
         request.extend([id, b, x].into_iter().flatten());
         let message_at = request.len();
@@ -50,9 +53,13 @@ impl NtorV3 {
     pub(super) fn finish(&self, reply: &[u8], keys: &mut [u8]) -> Result<Vec<u8>, HandshakeError> {
         let (y, rest) = reply.split_first_chunk::<32>().ok_or(HandshakeError::Malformed)?;
         let (auth, encrypted) = rest.split_first_chunk::<32>().ok_or(HandshakeError::Malformed)?;
-        let (id, b, x) = (&self.identity, &self.exchange.onion_key, &self.exchange.public);
-        let (yx, bx) = (self.exchange.with(y)?, &self.exchange.with_onion_key[..]);
-        let (verification, mac) = (self.verification, &self.message_mac);
+        let id = &self.identity;
+        let b = &self.exchange.onion_key;
+        let x = &self.exchange.public;
+        let yx = self.exchange.with(y)?;
+        let bx = &self.exchange.with_onion_key[..];
+        let verification = self.verification;
+        let mac = &self.message_mac;
 
         let secret_input = [&yx[..], bx, id, b, x, y, PROTOID, &length(verification), verification];
         let verify = hash("verify", &secret_input);
@@ -71,12 +78,12 @@ impl NtorV3 {
     }
 }
 
-/// What ENCAP puts before `bytes`.
+/// Returns the length prefix that ENCAP puts before `bytes`.
 fn length(bytes: &[u8]) -> [u8; 8] {
     (bytes.len() as u64).to_be_bytes()
 }
 
-/// A hash that has taken `ENCAP(PROTOID | ":" | tweak)` and the parts.
+/// Returns a hash that has absorbed `ENCAP(PROTOID | ":" | tweak)` and the parts.
 fn tweaked<H: Default + Update>(tweak: &str, parts: &[&[u8]]) -> H {
     let tweak_bytes = (PROTOID.len() + 1 + tweak.len()) as u64;
     let hash = H::default().chain(tweak_bytes.to_be_bytes()).chain(PROTOID).chain(":").chain(tweak);

@@ -3,10 +3,10 @@
 /// A relay's identities and its onion key.
 #[derive(Clone)]
 pub struct RelayKeys {
-    /// Its Ed25519 identity, for ntor-v3.
+    /// The Ed25519 identity, for ntor-v3.
     pub ed_identity: [u8; 32],
-    /// The digest of its RSA identity, for ntor.
+    /// The digest of the RSA identity, for ntor.
     pub rsa_identity: [u8; 20],
-    /// Its onion key.
+    /// The ntor onion key.
     pub ntor_key: [u8; 32],
 }

@@ -1,7 +1,7 @@
 //! The key agreements that all handshakes share (RFC 7748).
 //!
-//! `graviola` computes them in half the time of `curve25519-dalek`, which serves processors that
-//! lack its instructions.
+//! `graviola` computes them in half the time of `curve25519-dalek`, which is the fallback on
+//! processors that lack the instructions that `graviola` needs.
 
 use curve25519_dalek::MontgomeryPoint;
 use subtle::ConstantTimeEq;
@@ -9,18 +9,18 @@ use zeroize::Zeroizing;
 
 use super::error::HandshakeError;
 
-/// A private key, a shared secret, or a key that is derived from one.
+/// A private key, a shared secret, or a key that is derived from a shared secret.
 pub(super) type Secret = Zeroizing<[u8; 32]>;
 
 /// The client's key for one handshake, and its agreement with the onion key.
 pub(super) struct Exchange {
-    /// x.
+    /// `x`: the client's private key.
     secret: Secret,
-    /// X.
+    /// `X`: the client's public key.
     pub public: [u8; 32],
-    /// B.
+    /// `B`: the relay's onion key.
     pub onion_key: [u8; 32],
-    /// EXP(B, x).
+    /// `EXP(B, x)`: the secret shared with the onion key.
     pub with_onion_key: Secret,
 }
 
@@ -30,7 +30,7 @@ impl Exchange {
         Ok(Self { public: public_key(&secret), secret, onion_key: *onion_key, with_onion_key })
     }
 
-    /// EXP(Y, x).
+    /// Returns `EXP(Y, x)`: the secret shared with the key `Y` of the relay's reply.
     pub(super) fn with(&self, reply_key: &[u8; 32]) -> Result<Secret, HandshakeError> {
         agree(&self.secret, reply_key)
     }
@@ -62,7 +62,8 @@ pub(super) fn agree_portably(
     if shared.ct_eq(&[0; 32]).into() { Err(HandshakeError::WeakKey) } else { Ok(shared) }
 }
 
-/// `None` on a processor on which `graviola` would panic. It uses BMI2 and does not look for it.
+/// Returns `None` on a processor on which `graviola` would panic. `graviola` uses BMI2, but does
+/// not check for it.
 #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
 fn graviola_key(secret: &[u8; 32]) -> Option<graviola::key_agreement::x25519::StaticPrivateKey> {
     #[cfg(target_arch = "x86_64")]

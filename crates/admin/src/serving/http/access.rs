@@ -1,8 +1,8 @@
 //! Authorization: the token, a browser's login, and the CSRF token that each change must carry.
 //!
-//! Handlers get what they need only through the extractors of this file, so none can forget to
-//! check: [`Operator`] for the API, [`Browser`] for pages, [`FormFields`] for the forms of pages;
-//! and [`LocalRequest`] for what is taken on the admin socket alone.
+//! Handlers get their credentials only through the extractors of this file, so no handler can
+//! forget the check: [`Operator`] for the API, [`Browser`] for pages, [`FormFields`] for the forms
+//! of pages, and [`LocalRequest`] for requests that only the admin socket accepts.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -24,13 +24,13 @@ const CSRF_FIELD: &str = "csrf";
 
 /// An authorized API request: it has the token, or comes from a login or over the admin socket.
 pub(super) struct Operator {
-    /// The login that it comes from, if it comes from one.
+    /// The key of the browser login that sent the request, if any.
     pub(super) login: Option<Token>,
 }
 
 /// A request of a browser that has logged in; other browsers are redirected to the login.
 pub(super) struct Browser {
-    /// The key of its login.
+    /// The key of the browser's login.
     pub(super) key: Token,
     pub(super) csrf: String,
 }
@@ -42,7 +42,7 @@ pub(super) struct FormFields {
 }
 
 impl FormFields {
-    /// A field's value; `None` where it is missing or empty.
+    /// Returns a field's trimmed value, or `None` if it is missing or empty.
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         self.fields.get(name).map(|text| text.trim()).filter(|text| !text.is_empty())
     }
@@ -55,8 +55,8 @@ impl FromRequestParts<Arc<Site>> for Operator {
         if parts.extensions.get::<LocalRequest>().is_some() {
             return Ok(Operator { login: None });
         }
-        if let Some(shown) = bearer(&parts.headers) {
-            return match Token::parse(shown).is_some_and(|token| token.is(&site.admin_token)) {
+        if let Some(presented) = bearer(&parts.headers) {
+            return match Token::parse(presented).is_some_and(|token| token.is(&site.admin_token)) {
                 true => Ok(Operator { login: None }),
                 false => Err(site.guesses.answer().await),
             };
@@ -67,7 +67,7 @@ impl FromRequestParts<Arc<Site>> for Operator {
         if !parts.method.is_safe() {
             let sent = parts.headers.get(CSRF_HEADER).and_then(|sent| sent.to_str().ok());
             if !site.logins.is_from_page(&key, sent.unwrap_or_default(), now) {
-                return Err(not_from_page());
+                return Err(csrf_refusal());
             }
         }
         Ok(Operator { login: Some(key) })
@@ -100,12 +100,12 @@ impl FromRequest<Arc<Site>> for FormFields {
         let sent = sent.as_ref().or_else(|| fields.get(CSRF_FIELD)).map_or("", String::as_str);
         match site.logins.is_from_page(&browser.key, sent, Instant::now()) {
             true => Ok(FormFields { browser, fields }),
-            false => Err(not_from_page().into_response()),
+            false => Err(csrf_refusal().into_response()),
         }
     }
 }
 
-/// The fields of a form.
+/// Parse the request's body as form fields.
 pub(super) async fn form(request: Request) -> Result<HashMap<String, String>, Refusal> {
     let Form(fields) = Form::<HashMap<String, String>>::from_request(request, &())
         .await
@@ -114,27 +114,27 @@ pub(super) async fn form(request: Request) -> Result<HashMap<String, String>, Re
 }
 
 /// The refusal of a change without a valid CSRF token.
-fn not_from_page() -> Refusal {
+fn csrf_refusal() -> Refusal {
     let detail = "the CSRF token is missing or wrong; reload the page, or from a program send \
                   X-CSRF-Token or the bearer token";
     Refusal::new(StatusCode::FORBIDDEN, detail)
 }
 
-/// The token that a request shows. Another scheme, such as Basic, is meant for a reverse proxy.
+/// Returns the request's bearer token. Another scheme, such as Basic, is meant for a reverse proxy.
 fn bearer(headers: &HeaderMap) -> Option<&str> {
-    let shown = headers.get(header::AUTHORIZATION)?;
-    // What cannot be read is a wrong token.
-    let Some((scheme, token)) = shown.to_str().ok().and_then(|text| text.split_once(' ')) else {
+    let value = headers.get(header::AUTHORIZATION)?;
+    // A malformed header counts as a wrong token.
+    let Some((scheme, token)) = value.to_str().ok().and_then(|text| text.split_once(' ')) else {
         return Some("");
     };
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
 
 impl Site {
-    /// Whether a request may see the metrics.
+    /// Check that a request may read the metrics.
     ///
     /// # Errors
-    /// The answer to a request that may not.
+    /// The refusal, if the request has neither a valid token nor a login.
     pub(super) async fn may_see_metrics(&self, headers: &HeaderMap) -> Result<(), Refusal> {
         if bearer(headers).is_none() {
             let key = self.cookie(headers);
@@ -147,20 +147,20 @@ impl Site {
         }
     }
 
-    /// Whether a request shows one of the two tokens.
+    /// Whether a request carries the admin token or the metrics token.
     pub(super) fn has_token(&self, headers: &HeaderMap) -> bool {
-        let opens = |token: Token| token.is(&self.metrics_token) | token.is(&self.admin_token);
-        bearer(headers).and_then(Token::parse).is_some_and(opens)
+        let is_valid = |token: Token| token.is(&self.metrics_token) | token.is(&self.admin_token);
+        bearer(headers).and_then(Token::parse).is_some_and(is_valid)
     }
 
-    /// The key of the login that a browser shows.
+    /// Returns the login key from the browser's cookie.
     pub(super) fn cookie(&self, headers: &HeaderMap) -> Option<Token> {
         let name = self.cookie_name();
         let cookies = headers.get_all(header::COOKIE).iter().filter_map(|line| line.to_str().ok());
         let mut pairs = cookies.flat_map(|line| line.split(';'));
         pairs.find_map(|pair| {
-            let (this, value) = pair.trim().split_once('=')?;
-            (this == name).then(|| Token::parse(value)).flatten()
+            let (pair_name, value) = pair.trim().split_once('=')?;
+            (pair_name == name).then(|| Token::parse(value)).flatten()
         })
     }
 
@@ -179,8 +179,8 @@ impl Site {
 
 /// A request that came over the admin socket.
 ///
-/// A handler with this extractor refuses every other request: the token opens the dashboard, and an
-/// attacker who has stolen it shall not get the keys with it.
+/// A handler with this extractor refuses every other request, so that a stolen dashboard token
+/// gives no access to the keys.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LocalRequest;
 

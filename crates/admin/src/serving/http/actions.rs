@@ -16,7 +16,8 @@ use crate::{
 };
 
 /// `POST /actions/turbo`: `enabled` is `on` or missing, `instances` is a number. Without JavaScript
-/// nothing copies `slider` to `instances`, so `slider` counts while `instances` is still `shown`.
+/// the page does not copy `slider` to `instances`, so `slider` applies if `instances` still equals
+/// `shown`, the number that the page was rendered with.
 pub(super) async fn turbo(State(site): State<Arc<Site>>, fields: FormFields) -> Response {
     let typed = fields.get("instances");
     let slider = fields.get("slider").filter(|_| typed == fields.get("shown"));
@@ -27,19 +28,20 @@ pub(super) async fn turbo(State(site): State<Arc<Site>>, fields: FormFields) -> 
         (Some(_), Some(Ok(instances))) => TurboCommand::Set(instances),
         (Some(_), Some(Err(_))) => {
             let text = "The number of instances is not valid.".to_owned();
-            return back(&site, &fields, ActionNotice::Refused(text));
+            return redirect(&site, &fields, ActionNotice::Refused(text));
         }
     };
-    back(&site, &fields, turbo_notice(site.source.order_turbo(command)))
+    redirect(&site, &fields, turbo_notice(site.source.order_turbo(command)))
 }
 
 /// `POST /actions/turbo/reset`
 pub(super) async fn turbo_reset(State(site): State<Arc<Site>>, fields: FormFields) -> Response {
-    back(&site, &fields, turbo_notice(site.source.order_turbo(TurboCommand::Reset)))
+    redirect(&site, &fields, turbo_notice(site.source.order_turbo(TurboCommand::Reset)))
 }
 
-/// `POST /actions/backend`: `address`, `order` and, unless every one is meant, `service` and
-/// `port`. Draining and maintenance ask for confirmation, unless `confirmed` is `yes`.
+/// `POST /actions/backend`: `address`, `order` (the command), and optionally `service` and `port`,
+/// which default to all. Draining and maintenance ask for confirmation, unless `confirmed` is
+/// `yes`.
 pub(super) async fn backend(State(site): State<Arc<Site>>, fields: FormFields) -> Response {
     let command = match fields.get("order") {
         Some("ready") => Some(BackendCommand::Ready),
@@ -50,7 +52,7 @@ pub(super) async fn backend(State(site): State<Arc<Site>>, fields: FormFields) -
     let port = fields.get("port").map(str::parse::<u16>).transpose();
     let (Some(command), Some(address), Ok(port)) = (command, fields.get("address"), port) else {
         let text = "The form has no valid backend or command.".to_owned();
-        return back(&site, &fields, ActionNotice::Refused(text));
+        return redirect(&site, &fields, ActionNotice::Refused(text));
     };
     let service = fields.get("service");
     if command != BackendCommand::Ready && fields.get("confirmed") != Some("yes") {
@@ -61,8 +63,8 @@ pub(super) async fn backend(State(site): State<Arc<Site>>, fields: FormFields) -
             ),
             _ => format!("Drain {address}? It gets no new stream; open streams go on."),
         };
-        let known = ["service", "port", "address", "order"];
-        return confirm(&fields, &text, "/actions/backend", &known);
+        let names = ["service", "port", "address", "order"];
+        return confirm(&fields, &text, "/actions/backend", &names);
     }
     let request = BackendRequest {
         address: address.to_owned(),
@@ -78,7 +80,7 @@ pub(super) async fn backend(State(site): State<Arc<Site>>, fields: FormFields) -
             ActionNotice::Done(format!("{address} gets no new stream and is not checked."))
         }
     };
-    back(&site, &fields, notice)
+    redirect(&site, &fields, notice)
 }
 
 /// `POST /actions/swap`: `service` and `instance`. Asks for confirmation, unless `confirmed` is
@@ -87,7 +89,7 @@ pub(super) async fn swap(State(site): State<Arc<Site>>, fields: FormFields) -> R
     let instance = fields.get("instance").and_then(|text| text.parse::<u16>().ok());
     let (Some(instance), Some(service)) = (instance, fields.get("service")) else {
         let text = "The form has no valid instance or service.".to_owned();
-        return back(&site, &fields, ActionNotice::Refused(text));
+        return redirect(&site, &fields, ActionNotice::Refused(text));
     };
     if fields.get("confirmed") != Some("yes") {
         let text = format!(
@@ -101,7 +103,7 @@ pub(super) async fn swap(State(site): State<Arc<Site>>, fields: FormFields) -> R
         Ok(_) => ActionNotice::Done(format!("A standby takes the place of instance {instance}.")),
         Err(refused) => ActionNotice::Refused(format!("Nothing has changed: {refused}.")),
     };
-    back(&site, &fields, notice)
+    redirect(&site, &fields, notice)
 }
 
 /// `POST /actions/roulette`: `level`. Asks for confirmation, unless `confirmed` is `yes`.
@@ -112,7 +114,7 @@ pub(super) async fn roulette(State(site): State<Arc<Site>>, fields: FormFields) 
         Some("panic") => RouletteLevel::Panic,
         _ => {
             let text = "There is no such level.".to_owned();
-            return back(&site, &fields, ActionNotice::Refused(text));
+            return redirect(&site, &fields, ActionNotice::Refused(text));
         }
     };
     if fields.get("confirmed") != Some("yes") {
@@ -129,15 +131,15 @@ pub(super) async fn roulette(State(site): State<Arc<Site>>, fields: FormFields) 
         Ok(_) => ActionNotice::Done("The cluster has changed the Roulette level.".to_owned()),
         Err(refused) => ActionNotice::Refused(format!("Nothing has changed: {refused}.")),
     };
-    back(&site, &fields, notice)
+    redirect(&site, &fields, notice)
 }
 
-/// The confirmation page: it posts the `known` fields of this form to `action` again.
-fn confirm(fields: &FormFields, text: &str, action: &str, known: &[&str]) -> Response {
-    let mut again: Vec<(&str, &str)> =
-        known.iter().filter_map(|name| Some((*name, fields.get(name)?))).collect();
-    again.push(("confirmed", "yes"));
-    let question = Confirmation { text, action, fields: &again };
+/// Returns the confirmation page, which posts the fields `names` of this form to `action` again.
+fn confirm(fields: &FormFields, text: &str, action: &str, names: &[&str]) -> Response {
+    let mut resent: Vec<(&str, &str)> =
+        names.iter().filter_map(|name| Some((*name, fields.get(name)?))).collect();
+    resent.push(("confirmed", "yes"));
+    let question = Confirmation { text, action, fields: &resent };
     Html(pages::confirm(&question, &fields.browser.csrf).into_string()).into_response()
 }
 
@@ -157,7 +159,7 @@ fn turbo_notice(answer: Result<TurboStatus, TurboRefused>) -> ActionNotice {
 }
 
 /// Redirect to the dashboard, which shows `notice`.
-fn back(site: &Site, fields: &FormFields, notice: ActionNotice) -> Response {
+fn redirect(site: &Site, fields: &FormFields, notice: ActionNotice) -> Response {
     site.logins.tell(&fields.browser.key, notice, Instant::now());
     Redirect::to("/").into_response()
 }

@@ -1,7 +1,7 @@
 //! The API: what the dashboard and the commands do, for programs. Errors are problem documents (RFC
 //! 9457). Changes are idempotent, except for cluster commands.
 //!
-//! The OpenAPI document is made from this file; [`document`] has what can be said only by hand.
+//! The OpenAPI document is made from this file; [`document`] adds the parts that cannot be derived.
 
 mod document;
 mod hydra;
@@ -33,10 +33,10 @@ use crate::{
 
 type SiteState = State<Arc<Site>>;
 
-/// What most handlers answer: JSON, or why the request is refused.
+/// The result of most handlers: JSON, or a refusal.
 type JsonResult<T> = Result<Json<T>, Refusal>;
 
-/// The body of a request, as JSON. An empty one is one without fields.
+/// The body of a request, as JSON. An empty body counts as `{}`.
 struct JsonBody<T>(T);
 
 impl<T: DeserializeOwned> FromRequest<Arc<Site>> for JsonBody<T> {
@@ -47,19 +47,19 @@ impl<T: DeserializeOwned> FromRequest<Arc<Site>> for JsonBody<T> {
         let bytes = bytes.map_err(|error| Refusal::new(error.status(), error.body_text()))?;
         let text = bytes.trim_ascii();
         let text = if text.is_empty() { b"{}" } else { text };
-        // An array would be taken for the values of the fields.
+        // serde would accept an array as the values of the fields, in order.
         if !text.starts_with(b"{") {
-            return Err(wrong("the body is not a JSON object"));
+            return Err(bad_request("the body is not a JSON object"));
         }
-        serde_json::from_slice(text).map(JsonBody).map_err(|error| wrong(error.to_string()))
+        serde_json::from_slice(text).map(JsonBody).map_err(|error| bad_request(error.to_string()))
     }
 }
 
-fn wrong(detail: impl Into<String>) -> Refusal {
+fn bad_request(detail: impl Into<String>) -> Refusal {
     Refusal::new(StatusCode::BAD_REQUEST, detail)
 }
 
-fn missing(detail: impl Into<String>) -> Refusal {
+fn not_found(detail: impl Into<String>) -> Refusal {
     Refusal::new(StatusCode::NOT_FOUND, detail)
 }
 
@@ -100,7 +100,7 @@ async fn verify(
 ) -> JsonResult<Vec<VerifiedStatus>> {
     let found = site.source.verify(service.clone()).await;
     match service {
-        Some(name) if found.is_empty() => Err(missing(format!("there is no service {name}"))),
+        Some(name) if found.is_empty() => Err(not_found(format!("there is no service {name}"))),
         _ => Ok(Json(found)),
     }
 }
@@ -122,7 +122,7 @@ async fn events(
     State(site): SiteState,
     after: Result<Query<After>, QueryRejection>,
 ) -> JsonResult<Vec<EventStatus>> {
-    let Query(After { after }) = after.map_err(|error| wrong(error.body_text()))?;
+    let Query(After { after }) = after.map_err(|error| bad_request(error.body_text()))?;
     Ok(Json(site.source.events(after)))
 }
 
@@ -141,7 +141,7 @@ struct LogLevel {
             content_type = "application/problem+json"),
         Refusals))]
 async fn log_level(_: Operator, State(site): SiteState) -> JsonResult<LogLevel> {
-    level_now(&site)
+    current_level(&site)
 }
 
 /// Set the log's filter directives, until the configuration is read again or the process ends.
@@ -157,16 +157,16 @@ async fn set_log_level(
     State(site): SiteState,
     JsonBody(wanted): JsonBody<LogLevel>,
 ) -> JsonResult<LogLevel> {
-    site.source.set_log_level(&wanted.level).map_err(|error| not_set(&error))?;
-    level_now(&site)
+    site.source.set_log_level(&wanted.level).map_err(|error| level_refusal(&error))?;
+    current_level(&site)
 }
 
-fn level_now(site: &Site) -> JsonResult<LogLevel> {
+fn current_level(site: &Site) -> JsonResult<LogLevel> {
     let level = site.source.log_level().ok_or(LevelRefused::NoLogBook);
-    level.map(|level| Json(LogLevel { level })).map_err(|error| not_set(&error))
+    level.map(|level| Json(LogLevel { level })).map_err(|error| level_refusal(&error))
 }
 
-fn not_set(error: &LevelRefused) -> Refusal {
+fn level_refusal(error: &LevelRefused) -> Refusal {
     let status = match error {
         LevelRefused::NoLogBook => StatusCode::CONFLICT,
         LevelRefused::Directives { .. } => StatusCode::BAD_REQUEST,
@@ -208,12 +208,12 @@ async fn set_turbo(
     JsonBody(wanted): JsonBody<TurboRequest>,
 ) -> JsonResult<TurboStatus> {
     let command = match wanted {
-        // Zero is refused with the bounds, whatever `enabled` says.
+        // Zero is refused as out of bounds, whatever the value of `enabled`.
         TurboRequest { instances: Some(0), .. } => TurboCommand::Set(0),
         TurboRequest { enabled: Some(false), .. } => TurboCommand::Off,
         TurboRequest { instances: Some(instances), .. } => TurboCommand::Set(instances),
         TurboRequest { enabled: Some(true), .. } => TurboCommand::On,
-        _ => return Err(wrong("the body needs `enabled` or `instances`")),
+        _ => return Err(bad_request("the body needs `enabled` or `instances`")),
     };
     order_turbo(&site, command)
 }
@@ -259,7 +259,7 @@ async fn order_backend(
     JsonBody(request): JsonBody<BackendRequest>,
 ) -> JsonResult<Ordered> {
     match site.source.order_backend(&request) {
-        0 => Err(missing(format!("there is no such backend as {}", request.address))),
+        0 => Err(not_found(format!("there is no such backend as {}", request.address))),
         changed => Ok(Json(Ordered { changed })),
     }
 }
@@ -293,8 +293,8 @@ struct Done {
     done: bool,
 }
 
-fn circuit(id: &str) -> Result<CircuitId, Refusal> {
-    id.parse::<CircuitId>().map_err(|error| wrong(error.to_string()))
+fn parse_circuit(id: &str) -> Result<CircuitId, Refusal> {
+    id.parse::<CircuitId>().map_err(|error| bad_request(error.to_string()))
 }
 
 fn unreached(error: Unreached) -> Refusal {
@@ -317,13 +317,16 @@ async fn judge_circuit(
 ) -> JsonResult<Done> {
     let most = limits::VERDICT_SECONDS_MAX;
     if body.seconds > most {
-        return Err(wrong(format!("{} seconds are too long: at most {most}", body.seconds)));
+        return Err(bad_request(format!("{} seconds are too long: at most {most}", body.seconds)));
     }
-    let (circuit, verdict) = (circuit(&body.circuit)?, body.verdict);
+    let circuit = parse_circuit(&body.circuit)?;
+    let verdict = body.verdict;
     let lifetime = Duration::from_secs(body.seconds);
     let request = VerdictRequest { circuit, verdict, lifetime };
     match revocations::set_verdict(&*site.source, &request).await.map_err(unreached)? {
-        false => Err(missing("no such circuit is open, or the table of circuit verdicts is full")),
+        false => {
+            Err(not_found("no such circuit is open, or the table of circuit verdicts is full"))
+        }
         true => Ok(Json(Done { done: true })),
     }
 }
@@ -342,9 +345,9 @@ async fn close_circuit(
     State(site): SiteState,
     JsonBody(body): JsonBody<CircuitBody>,
 ) -> JsonResult<Done> {
-    let closed = revocations::close_circuit(&*site.source, circuit(&body.circuit)?).await;
+    let closed = revocations::close_circuit(&*site.source, parse_circuit(&body.circuit)?).await;
     match closed.map_err(unreached)? {
         true => Ok(Json(Done { done: true })),
-        false => Err(missing(format!("there is no open circuit {}", body.circuit))),
+        false => Err(not_found(format!("there is no open circuit {}", body.circuit))),
     }
 }

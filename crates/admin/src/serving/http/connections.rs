@@ -1,8 +1,8 @@
-//! Connections: accepted, bounded in number and time, and served with hyper.
+//! Accepts HTTP connections, bounds their number and duration, and serves them with hyper.
 //!
 //! At the limit, a new connection evicts the one that has been idle for the longest time, so a
 //! thousand silent connections cannot keep a health check out. A connection is idle from its
-//! beginning until the first request's head is whole, and from each answer to the next request.
+//! beginning until the first request's head is complete, and from each answer to the next request.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -36,7 +36,7 @@ use crate::limits;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct EndlessBody;
 
-/// The answer when no connection can make room.
+/// The answer at the connection limit, if no connection can be evicted.
 const FULL: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nretry-after: 5\r\ncontent-length: 0\r\n\
     cache-control: no-store\r\nconnection: close\r\n\r\n";
 
@@ -63,8 +63,8 @@ impl HttpListener {
     }
 }
 
-/// Answer each connection, for as long as the future is polled; then all of them end. All listeners
-/// share `open`.
+/// Serve each accepted connection until the future is dropped, which closes all of them. All
+/// listeners share `open`.
 pub(super) async fn serve(listener: &HttpListener, routes: Router, open: &Arc<OpenConnections>) {
     let end = CancellationToken::new();
     let _end = end.clone().drop_guard();
@@ -73,8 +73,8 @@ pub(super) async fn serve(listener: &HttpListener, routes: Router, open: &Arc<Op
         let stream =
             next_connection(|| listener.accept(), "the dashboard's address", &repeats).await;
         match open.enter(Instant::now(), &end) {
-            Some(entry) => {
-                runtime::spawn(attend(stream, routes.clone(), entry));
+            Some(guard) => {
+                runtime::spawn(serve_connection(stream, routes.clone(), guard));
             }
             None => refuse(&stream),
         }
@@ -101,14 +101,14 @@ pub(super) struct OpenConnections(Mutex<Connections>);
 
 #[derive(Default)]
 struct Connections {
-    all: Vec<Connection>,
+    list: Vec<Connection>,
     /// Number of the next connection.
     next: u64,
 }
 
 struct Connection {
     number: u64,
-    /// Since when it is idle; `None` while a request runs.
+    /// When the connection became idle; `None` while a request runs.
     idle_since: Option<Instant>,
     end: CancellationToken,
 }
@@ -121,15 +121,17 @@ impl OpenConnections {
         end: &CancellationToken,
     ) -> Option<ConnectionGuard> {
         let mut connections = self.connections();
-        if connections.all.len() >= limits::HTTP_CONNECTIONS_MAX {
-            let idle = connections.all.iter().enumerate();
-            let idle = idle.filter_map(|(index, one)| Some((one.idle_since?, one.number, index)));
+        if connections.list.len() >= limits::HTTP_CONNECTIONS_MAX {
+            let idle = connections.list.iter().enumerate();
+            let idle =
+                idle.filter_map(|(index, open)| Some((open.idle_since?, open.number, index)));
             let (_, _, index) = idle.min()?;
-            connections.all.swap_remove(index).end.cancel();
+            connections.list.swap_remove(index).end.cancel();
         }
-        let (number, end) = (connections.next, end.child_token());
+        let number = connections.next;
+        let end = end.child_token();
         connections.next += 1;
-        connections.all.push(Connection { number, idle_since: Some(now), end: end.clone() });
+        connections.list.push(Connection { number, idle_since: Some(now), end: end.clone() });
         Some(ConnectionGuard { number, end, open: Arc::clone(self) })
     }
 
@@ -147,10 +149,11 @@ struct ConnectionGuard {
 }
 
 impl ConnectionGuard {
-    /// Note since when the connection is idle, or that it is not.
-    fn note(&self, idle_since: Option<Instant>) {
+    /// Record when the connection became idle, or `None` while a request runs.
+    fn set_idle_since(&self, idle_since: Option<Instant>) {
         let mut connections = self.open.connections();
-        if let Some(connection) = connections.all.iter_mut().find(|one| one.number == self.number) {
+        let found = connections.list.iter_mut().find(|connection| connection.number == self.number);
+        if let Some(connection) = found {
             connection.idle_since = idle_since;
         }
     }
@@ -158,36 +161,41 @@ impl ConnectionGuard {
 
 impl Drop for ConnectionGuard {
     fn drop(&mut self) {
-        self.open.connections().all.retain(|one| one.number != self.number);
+        self.open.connections().list.retain(|connection| connection.number != self.number);
     }
 }
 
-/// Serve one connection to its end.
-async fn attend(stream: HttpSocket, routes: Router, entry: ConnectionGuard) {
-    let entry = Arc::new(entry);
-    let talked = talk(stream, routes, Arc::clone(&entry));
+/// Serve one connection until it ends or is evicted.
+async fn serve_connection(stream: HttpSocket, routes: Router, guard: ConnectionGuard) {
+    let guard = Arc::new(guard);
+    let served = answer_requests(stream, routes, Arc::clone(&guard));
     tokio::select! {
-        () = entry.end.cancelled() => tracing::debug!("dashboard: a connection makes room"),
-        talked = talked => if let Err(error) = talked {
+        () = guard.end.cancelled() => tracing::debug!("dashboard: a connection makes room"),
+        served = served => if let Err(error) = served {
             tracing::debug!("dashboard: {error}");
         },
     }
 }
 
-/// Answer requests until the client, an error or the time ends it.
-async fn talk(stream: HttpSocket, routes: Router, entry: Arc<ConnectionGuard>) -> io::Result<()> {
+/// Answer requests until the client closes the connection, an error occurs or its lifetime ends.
+async fn answer_requests(
+    stream: HttpSocket,
+    routes: Router,
+    guard: Arc<ConnectionGuard>,
+) -> io::Result<()> {
     let routes = TowerToHyperService::new(routes);
     let answer = move |request: Request<Incoming>| {
-        // A client that logs in has shown no token yet: its connection stays evictable.
+        // A client that logs in has presented no token yet: its connection stays evictable.
         let is_login = request.uri().path() == LOGIN;
-        let (answered, entry) = (routes.call(request), Arc::clone(&entry));
+        let response_future = routes.call(request);
+        let guard = Arc::clone(&guard);
         if !is_login {
-            entry.note(None);
+            guard.set_idle_since(None);
         }
         let answer = async move {
-            let Ok::<Response, Infallible>(response) = answered.await;
+            let Ok::<Response, Infallible>(response) = response_future.await;
             if response.extensions().get::<EndlessBody>().is_none() {
-                entry.note(Some(Instant::now()));
+                guard.set_idle_since(Some(Instant::now()));
             }
             Ok::<_, Infallible>(response)
         };
@@ -197,25 +205,28 @@ async fn talk(stream: HttpSocket, routes: Router, entry: Arc<ConnectionGuard>) -
         .timer(TokioTimer::new())
         .header_read_timeout(Duration::from_secs(limits::HTTP_HEAD_SECONDS_MAX))
         .max_buf_size(limits::HTTP_HEAD_BYTES_MAX)
-        // It would show this machine's clock, also to those who know only an onion address.
+        // A `Date` header would reveal this machine's clock, even to a client that knows only the
+        // onion address.
         .auto_date_header(false)
-        .serve_connection(TokioIo::new(read_in_time(stream)), service_fn(answer));
-    let life = Duration::from_secs(limits::HTTP_CONNECTION_SECONDS_MAX);
+        .serve_connection(TokioIo::new(with_write_timeout(stream)), service_fn(answer));
+    let lifetime = Duration::from_secs(limits::HTTP_CONNECTION_SECONDS_MAX);
     let ended = poll_fn(|context| connection.poll_without_shutdown(context));
-    let mut ended = tokio::time::timeout(life, ended).await;
+    let mut ended = tokio::time::timeout(lifetime, ended).await;
     if ended.is_err() {
         Pin::new(&mut connection).graceful_shutdown();
-        let last = Duration::from_secs(limits::HTTP_REQUEST_SECONDS_MAX);
-        let to_its_end = poll_fn(|context| connection.poll_without_shutdown(context));
-        ended = tokio::time::timeout(last, to_its_end).await;
+        let grace = Duration::from_secs(limits::HTTP_REQUEST_SECONDS_MAX);
+        let finished = poll_fn(|context| connection.poll_without_shutdown(context));
+        ended = tokio::time::timeout(grace, finished).await;
     }
     ended?.map_err(io::Error::other)?;
     linger(connection.into_parts().io.into_inner()).await
 }
 
-/// A connection that fails when the client reads nothing of an answer for too long: answers that
-/// are not read would fill the memory.
-pub(super) fn read_in_time<S: AsyncRead + AsyncWrite>(stream: S) -> Pin<Box<TimeoutStream<S>>> {
+/// Wrap `stream` so that a write fails if the client reads nothing for too long: unread answers
+/// would fill the memory.
+pub(super) fn with_write_timeout<S: AsyncRead + AsyncWrite>(
+    stream: S,
+) -> Pin<Box<TimeoutStream<S>>> {
     let mut stream = TimeoutStream::new(stream);
     stream.set_write_timeout(Some(Duration::from_secs(limits::HTTP_UNREAD_SECONDS_MAX)));
     Box::pin(stream)
@@ -224,19 +235,19 @@ pub(super) fn read_in_time<S: AsyncRead + AsyncWrite>(stream: S) -> Pin<Box<Time
 /// Close a connection so that the client gets the last answer, even if it is still sending.
 async fn linger(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
     stream.shutdown().await?;
-    let mut rest = vec![0; limits::HTTP_HEAD_BYTES_MAX];
+    let mut buffer = vec![0; limits::HTTP_HEAD_BYTES_MAX];
     let mut left = limits::HTTP_LINGER_BYTES_MAX;
-    let thrown_away = async {
+    let discard = async {
         while left > 0 {
-            match stream.read(&mut rest).await? {
+            match stream.read(&mut buffer).await? {
                 0 => break,
                 length => left = left.saturating_sub(length as u64),
             }
         }
         Ok(())
     };
-    let longest = Duration::from_millis(limits::HTTP_LINGER_MS_MAX);
-    tokio::time::timeout(longest, thrown_away).await.unwrap_or(Ok(()))
+    let timeout = Duration::from_millis(limits::HTTP_LINGER_MS_MAX);
+    tokio::time::timeout(timeout, discard).await.unwrap_or(Ok(()))
 }
 
 #[cfg(test)]
@@ -251,25 +262,26 @@ mod tests {
 
     #[test]
     fn the_longest_idle_connection_makes_room_and_one_with_a_request_never() {
-        let (open, end, start) =
-            (Arc::new(OpenConnections::default()), CancellationToken::new(), Instant::now());
+        let open = Arc::new(OpenConnections::default());
+        let end = CancellationToken::new();
+        let start = Instant::now();
         let at = |n: usize| start + Duration::from_millis(n as u64);
         let enter = |n| open.enter(at(n), &end);
         let connections: Vec<ConnectionGuard> =
             (0..limits::HTTP_CONNECTIONS_MAX).map(|n| enter(n).expect("there is room")).collect();
-        connections[0].note(None);
-        connections[1].note(Some(at(5000)));
-        let one_more = enter(6000).expect("an idle one makes room");
+        connections[0].set_idle_since(None);
+        connections[1].set_idle_since(Some(at(5000)));
+        let one_more = enter(6000).expect("an idle connection is evicted");
         let ended: Vec<usize> =
             (0..connections.len()).filter(|n| connections[*n].end.is_cancelled()).collect();
         assert_eq!(ended, [2]);
         drop(one_more);
-        connections.iter().for_each(|entry| entry.note(None));
-        let _last = enter(7000).expect("one has ended");
-        connections[0].note(None);
-        let _in_its_place = enter(8000).expect("the last one is idle");
-        assert_eq!(open.connections().all.len(), limits::HTTP_CONNECTIONS_MAX);
-        open.connections().all.iter_mut().for_each(|one| one.idle_since = None);
+        connections.iter().for_each(|guard| guard.set_idle_since(None));
+        let _last = enter(7000).expect("a connection has ended");
+        connections[0].set_idle_since(None);
+        let _in_its_place = enter(8000).expect("the last connection is idle");
+        assert_eq!(open.connections().list.len(), limits::HTTP_CONNECTIONS_MAX);
+        open.connections().list.iter_mut().for_each(|connection| connection.idle_since = None);
         assert!(enter(9000).is_none(), "requests run on all of them");
     }
 }

@@ -1,8 +1,10 @@
-//! What every request has to pass before its handler sees it, and what every answer carries.
+//! Middleware: checks every request before its handler runs, and adds security headers to every
+//! answer.
 //!
-//! A page of another site can have a browser send requests to us. It cannot choose the `Host` that
-//! the browser sends, unless that is the site's own name, which then leads to our address (DNS
-//! rebinding): so only our own names are answered. Nor can it hide where a change comes from.
+//! A page of another site can make a browser send requests to this server. With DNS rebinding the
+//! site's own name resolves to our address, but the browser still sends that name as `Host`, so
+//! only our own host names are answered. Such a page also cannot hide the origin of a request that
+//! changes state, so those requests are refused.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -21,36 +23,36 @@ use super::token::LOCAL_NAME;
 use crate::limits;
 
 /// The Content-Security-Policy: only files of this server, and nothing inline.
-const CONTENT: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; \
+const CSP: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; \
      connect-src 'self'; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
 /// Headers of every answer.
 const HEADERS: [(HeaderName, &str); 5] = [
-    (header::CONTENT_SECURITY_POLICY, CONTENT),
+    (header::CONTENT_SECURITY_POLICY, CSP),
     (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
     (header::REFERRER_POLICY, "no-referrer"),
     (header::CACHE_CONTROL, "no-store"),
     (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
 ];
 
-/// Where a request has come in.
+/// The listener on which a request arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Entrance {
     /// At `[admin] listen`.
     Network,
-    /// At the socket to which the dashboard's onion service leads.
+    /// At the unix socket behind the dashboard's onion service.
     Onion,
 }
 
-/// Check a request, have it answered in time, and complete the answer.
-pub(super) async fn around(
+/// Check a request, run its handler within the time limit, and add [`HEADERS`] to the answer.
+pub(super) async fn check_and_run(
     State((site, entrance)): State<(Arc<Site>, Entrance)>,
     request: Request,
     next: Next,
 ) -> Response {
     let mut response = match check(&site, entrance, &request) {
         Err(refusal) => refusal.into_response(),
-        Ok(()) => in_time(request, next).await,
+        Ok(()) => run_with_timeout(request, next).await,
     };
     for (name, value) in HEADERS {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
@@ -59,7 +61,7 @@ pub(super) async fn around(
 }
 
 /// Run a request within its route's time limit.
-pub(super) async fn in_time(request: Request, next: Next) -> Response {
+pub(super) async fn run_with_timeout(request: Request, next: Next) -> Response {
     let seconds = match request.uri().path() {
         VERIFY => limits::HTTP_VERIFY_SECONDS_MAX,
         CLUSTER | CLUSTER_VAULT => limits::CLUSTER_COMMAND_SECONDS_MAX,
@@ -75,16 +77,17 @@ pub(super) async fn in_time(request: Request, next: Next) -> Response {
 
 fn check(site: &Site, entrance: Entrance, request: &Request) -> Result<(), Refusal> {
     let headers = request.headers();
-    // A page of another site, which DNS rebinding leads here, has no token, and learns little
-    // from a probe. But no client shall find out by one which onion services run here.
+    // Health probes are answered under any host name: they reveal little to a page that uses DNS
+    // rebinding. Onion names are the exception, so that no client can learn which onion services
+    // run here.
     let is_probe_path =
         ["/healthz", "/readyz"].contains(&request.uri().path()) && entrance == Entrance::Network;
     let is_probe = |host: &Authority| {
         is_probe_path && !host.host().to_ascii_lowercase().trim_end_matches('.').ends_with(".onion")
     };
-    // HAProxy's checks name no host; a browser always does.
-    let names_none = !headers.contains_key(header::HOST) && request.uri().authority().is_none();
-    if is_probe_path && names_none && request.method().is_safe() {
+    // HAProxy's health checks send no `Host`; a browser always does.
+    let has_no_host = !headers.contains_key(header::HOST) && request.uri().authority().is_none();
+    if is_probe_path && has_no_host && request.method().is_safe() {
         return Ok(());
     }
     let host = host(request)
@@ -97,7 +100,7 @@ fn check(site: &Site, entrance: Entrance, request: &Request) -> Result<(), Refus
         );
         return Err(Refusal::new(StatusCode::MISDIRECTED_REQUEST, detail));
     };
-    if !request.method().is_safe() && !is_from_here(headers, &host) {
+    if !request.method().is_safe() && !is_same_origin(headers, &host) {
         let detail = "a page of another site may not make changes";
         return Err(Refusal::new(StatusCode::FORBIDDEN, detail));
     }
@@ -110,21 +113,21 @@ fn check(site: &Site, entrance: Entrance, request: &Request) -> Result<(), Refus
     Ok(())
 }
 
-/// The request's host; `None` where it has none, or several.
+/// Returns the request's host, or `None` if it has none or several.
 fn host(request: &Request) -> Option<Authority> {
     let mut hosts = request.headers().get_all(header::HOST).iter();
     let host: Authority = hosts.next()?.to_str().ok()?.parse().ok()?;
-    let other = request.uri().authority().is_some_and(|other| *other != host);
-    (hosts.next().is_none() && !other).then_some(host)
+    let uri_differs = request.uri().authority().is_some_and(|authority| *authority != host);
+    (hosts.next().is_none() && !uri_differs).then_some(host)
 }
 
-/// Whether a change comes from a page of ours, or from no page at all.
+/// Whether a state-changing request comes from one of our pages, or from a client that is not a
+/// browser.
 ///
-/// Our pages forbid the `Referer`, and so their forms say `Origin: null`, as the Fetch standard has
-/// it. Pages of other sites can say that as well; browsers add `Sec-Fetch-Site` wherever the
-/// address is a loopback or an onion address. The `SameSite` cookie and the CSRF token cover the
-/// remaining cases.
-fn is_from_here(headers: &HeaderMap, host: &Authority) -> bool {
+/// Our pages forbid the `Referer`, so by the Fetch standard their forms send `Origin: null`. Pages
+/// of other sites can send that too, but browsers add `Sec-Fetch-Site` for loopback and onion
+/// addresses. The `SameSite` cookie and the CSRF token cover the remaining cases.
+fn is_same_origin(headers: &HeaderMap, host: &Authority) -> bool {
     let text = |name| headers.get(name).map(|value: &HeaderValue| value.to_str().unwrap_or("?"));
     let site = text(HeaderName::from_static("sec-fetch-site"));
     let origin = text(header::ORIGIN);
@@ -136,10 +139,11 @@ fn is_from_here(headers: &HeaderMap, host: &Authority) -> bool {
 }
 
 impl Site {
-    /// Whether this is a name of ours. On the network: a loopback address, `localhost`, the name
-    /// below it, or where we listen, with our port; where we listen at every address of the
-    /// machine, each of them. Behind an onion service: any onion address, since only ours leads
-    /// there. On the network none is: a client could find out which onion services run here.
+    /// Whether `host` is a name of this server. On the TCP listener these are the names in `hosts`
+    /// and, with our port: a loopback address, `localhost`, [`LOCAL_NAME`] and the listening
+    /// address (any IP address, if that is unspecified). Behind the onion service any onion address
+    /// is accepted, since only ours leads there. The TCP listener accepts no onion address by
+    /// default: a client could learn which onion services run here.
     fn is_ours(&self, host: &Authority, entrance: Entrance) -> bool {
         // User information before an `@` is not part of a host name.
         if host.as_str().contains('@') {
@@ -149,10 +153,11 @@ impl Site {
         if entrance == Entrance::Onion {
             return name.ends_with(".onion");
         }
-        let here = self.address.ip();
-        let is_here = |ip: IpAddr| ip.is_loopback() || ip == here || here.is_unspecified();
-        let named = ["localhost", LOCAL_NAME].contains(&name.as_str());
-        let is_port = host.port_u16().unwrap_or(80) == self.address.port();
-        is_port && (named || name.parse().is_ok_and(is_here)) || self.hosts.contains(&name)
+        let bound = self.address.ip();
+        let is_local = |ip: IpAddr| ip.is_loopback() || ip == bound || bound.is_unspecified();
+        let is_localhost = ["localhost", LOCAL_NAME].contains(&name.as_str());
+        let is_our_port = host.port_u16().unwrap_or(80) == self.address.port();
+        is_our_port && (is_localhost || name.parse().is_ok_and(is_local))
+            || self.hosts.contains(&name)
     }
 }

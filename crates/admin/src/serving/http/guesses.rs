@@ -17,7 +17,7 @@ pub(super) struct Guesses {
 }
 
 impl Guesses {
-    /// The answer to a wrong token, after its delay.
+    /// Returns the refusal of a wrong token, after its delay.
     pub(super) async fn answer(&self) -> Refusal {
         match self.wait(Instant::now()) {
             Some(wait) => {
@@ -32,15 +32,16 @@ impl Guesses {
         }
     }
 
-    /// How long the answer to a wrong token waits; `None` where that would be too long.
+    /// Count a wrong token and return the delay of its answer, or `None` if the delay would be too
+    /// long.
     pub(super) fn wait(&self, now: Instant) -> Option<Duration> {
         let interval = Duration::from_millis(limits::HTTP_GUESS_INTERVAL_MS);
-        let free = interval * limits::HTTP_GUESSES_BURST;
+        let burst = interval * limits::HTTP_GUESSES_BURST;
         let mut due = self.due.lock().unwrap_or_else(PoisonError::into_inner);
         let next = due.unwrap_or(now).max(now) + interval;
-        let wait = next.saturating_duration_since(now + free);
-        let longest = Duration::from_millis(limits::HTTP_GUESS_WAIT_MS_MAX);
-        (wait <= longest).then(|| {
+        let wait = next.saturating_duration_since(now + burst);
+        let wait_max = Duration::from_millis(limits::HTTP_GUESS_WAIT_MS_MAX);
+        (wait <= wait_max).then(|| {
             *due = Some(next);
             wait
         })

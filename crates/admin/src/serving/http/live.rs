@@ -1,11 +1,11 @@
 //! The live view: open pages get the newest snapshot once a second, as server-sent events.
 //!
 //! ```text
-//!   keep --- a snapshot a second, if a page is open ----> watch ----> stream of each page
+//!   refresh --- a snapshot a second, if a page is open ----> watch ----> stream of each page
 //! ```
 //!
-//! The snapshot is made once for all: ten pages cost ten writes. A page that reads too slowly
-//! misses snapshots and gets the newest one next.
+//! All pages share one snapshot, so a further page costs only a write. A page that reads too slowly
+//! misses snapshots and gets the newest snapshot next.
 
 use std::convert::Infallible;
 use std::sync::{Arc, PoisonError};
@@ -26,19 +26,19 @@ use super::site::Site;
 use super::token::Token;
 use crate::limits;
 
-/// Make snapshots for open pages and points for charts, for as long as the future is polled.
-pub(super) async fn keep(site: &Site) {
+/// Render snapshots for open pages and record samples for the charts, until the future is dropped.
+pub(super) async fn refresh(site: &Site) {
     let mut ticks = tokio::time::interval(Duration::from_millis(limits::HTTP_EVENT_INTERVAL_MS));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let between = Duration::from_secs(limits::HTTP_HISTORY_INTERVAL_SECONDS);
-    let mut noted: Option<Instant> = None;
+    let sample_interval = Duration::from_secs(limits::HTTP_HISTORY_INTERVAL_SECONDS);
+    let mut sampled_at: Option<Instant> = None;
     loop {
         let now = ticks.tick().await.into_std();
-        if noted.is_none_or(|at| now.saturating_duration_since(at) >= between) {
+        if sampled_at.is_none_or(|at| now.saturating_duration_since(at) >= sample_interval) {
             let status = site.source.status();
             let mut history = site.history.lock().unwrap_or_else(PoisonError::into_inner);
             history.note(SystemTime::now(), &status);
-            noted = Some(now);
+            sampled_at = Some(now);
         }
         if site.live.newest.receiver_count() > 0 {
             site.live.newest.send_replace(event("live", &site.with_view(pages::live)));
@@ -46,25 +46,25 @@ pub(super) async fn keep(site: &Site) {
     }
 }
 
-/// An event as it goes over the wire. A carriage return would end a line as well, and what comes
-/// behind it would be a field of the event.
+/// Encode a server-sent event. Carriage returns become spaces: they would end the line, and the
+/// text after them would be parsed as a field of the event.
 fn event(name: &str, text: &str) -> Bytes {
     let text = text.replace('\r', " ");
     let lines = text.split('\n').map(|line| format!("data: {line}\n"));
     Bytes::from(format!("event: {name}\n{}\n", lines.collect::<String>()))
 }
 
-/// One page's stream.
+/// The event stream of one open page.
 struct PageFeed {
     snapshots: watch::Receiver<Bytes>,
-    /// The login that it belongs to; none where the token was shown.
+    /// The key of the page's login; `None` if the request carried the bearer token.
     login: Option<Token>,
     site: Arc<Site>,
     _slot: OwnedSemaphorePermit,
 }
 
 impl PageFeed {
-    /// The next snapshot; `None` once the login, or the process, has ended.
+    /// Returns the next snapshot; `None` once the login, or the process, has ended.
     async fn next(mut self) -> Option<(Result<Bytes, Infallible>, PageFeed)> {
         self.site.live.end.run_until_cancelled(self.snapshots.changed()).await?.ok()?;
         if let Some(key) = &self.login {
@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn no_text_can_end_its_event_or_add_a_field_to_it() {
         let bytes = event("live", "<p>a\nb\r\nc\revent: x\n\n</p>");
-        let text = std::str::from_utf8(&bytes).expect("it was text");
+        let text = std::str::from_utf8(&bytes).expect("an event is UTF-8");
         let expected =
             "event: live\ndata: <p>a\ndata: b \ndata: c event: x\ndata: \ndata: </p>\n\n";
         assert_eq!(text, expected);

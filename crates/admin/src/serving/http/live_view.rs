@@ -1,4 +1,5 @@
-//! The newest snapshot for open pages, and the bound on their number. `live` writes and streams it.
+//! The newest snapshot for open pages, and the limit on open pages. The module `live` writes and
+//! streams the snapshot.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use crate::limits;
 
 /// The state that all open pages share.
 pub(super) struct LiveView {
-    /// The newest snapshot, as it goes to the pages. `live::keep` writes it.
+    /// The newest snapshot, encoded as a server-sent event. `live::refresh` writes it.
     pub(super) newest: watch::Sender<Bytes>,
     /// Bounds the number of streams.
     pub(super) slots: Arc<Semaphore>,
@@ -19,7 +20,7 @@ pub(super) struct LiveView {
 }
 
 impl LiveView {
-    /// End the streams of all pages, and begin none.
+    /// End the streams of all pages; a later stream ends at once.
     pub(super) fn end(&self) {
         self.end.cancel();
     }

@@ -1,11 +1,11 @@
 //! The API on the admin socket: the same requests and answers as over TCP, for programs that may
-//! open the socket. They show no token: the socket belongs to our own user alone.
+//! open the socket. They need no token: only our own user can open the socket.
 //!
 //! ```text
 //! curl --unix-socket /var/lib/rustbalance/admin.sock http://localhost/api/v1/status
 //! ```
 //!
-//! The commands of `rustbalance` use this API. One request a connection.
+//! The commands of `rustbalance` use this API. Each connection carries one request.
 
 use std::io;
 use std::os::fd::AsRawFd as _;
@@ -24,42 +24,43 @@ use tokio::io::Interest;
 use tokio::net::UnixStream;
 
 use super::access::LocalRequest;
-use super::connections::read_in_time;
+use super::connections::with_write_timeout;
 use super::refusal::Refusal;
 use super::site::Site;
 use super::{api, frame, routes};
 use crate::{StatusSource, limits};
 
-/// The routes of the admin socket. Built once, since the API's document is made with it.
+/// The routes of the admin socket. Built once, since building them also generates the OpenAPI
+/// document.
 static ROUTES: LazyLock<Router<Arc<Site>>> = LazyLock::new(|| {
-    let mark = async |mut request: Request, next: Next| {
+    let mark_local = async |mut request: Request, next: Next| {
         request.extensions_mut().insert(LocalRequest);
-        frame::in_time(request, next).await
+        frame::run_with_timeout(request, next).await
     };
-    let missing = async || Refusal::new(StatusCode::NOT_FOUND, "the API begins with /api/v1/");
+    let not_found = async || Refusal::new(StatusCode::NOT_FOUND, "the API begins with /api/v1/");
     let (routes, _) = api::routes();
-    let other = async || Refusal::new(StatusCode::METHOD_NOT_ALLOWED, routes::WRONG_METHOD);
+    let wrong_method = async || Refusal::new(StatusCode::METHOD_NOT_ALLOWED, routes::WRONG_METHOD);
     routes
-        .method_not_allowed_fallback(other)
-        .fallback(missing)
+        .method_not_allowed_fallback(wrong_method)
+        .fallback(not_found)
         .layer(DefaultBodyLimit::max(limits::HTTP_BODY_BYTES_MAX))
-        .layer(from_fn(routes::caught))
-        .layer(from_fn(mark))
+        .layer(from_fn(routes::catch_panic))
+        .layer(from_fn(mark_local))
 });
 
-/// Whether the client speaks HTTP: that begins with a method name, and the socket's other requests
-/// with a brace. Only peeks at the connection.
+/// Whether the client speaks HTTP: an HTTP request begins with a method name, a JSON line with a
+/// brace. Only peeks at the connection.
 ///
 /// # Errors
-/// When the connection has failed, or the client says nothing in time.
-pub(crate) async fn is_spoken(stream: &UnixStream) -> io::Result<bool> {
+/// When the connection has failed, or the client sends nothing within the time limit.
+pub(crate) async fn is_http(stream: &UnixStream) -> io::Result<bool> {
     let first = stream.async_io(Interest::READABLE, || {
         let mut byte = [0];
         let length = recv(stream.as_raw_fd(), &mut byte, MsgFlags::MSG_PEEK)?;
         Ok(length == 1 && byte[0].is_ascii_uppercase())
     });
-    let longest = Duration::from_secs(limits::ADMIN_SECONDS_MAX);
-    tokio::time::timeout(longest, first).await?
+    let timeout = Duration::from_secs(limits::ADMIN_SECONDS_MAX);
+    tokio::time::timeout(timeout, first).await?
 }
 
 /// Answer one request of the API.
@@ -74,7 +75,10 @@ pub(crate) async fn answer(stream: UnixStream, source: Arc<dyn StatusSource>) ->
         .max_buf_size(limits::HTTP_HEAD_BYTES_MAX)
         .keep_alive(false)
         .auto_date_header(false)
-        .serve_connection(TokioIo::new(read_in_time(stream)), TowerToHyperService::new(routes));
-    let longest = Duration::from_secs(limits::HTTP_VERIFY_SECONDS_MAX);
-    tokio::time::timeout(longest, connection).await?.map_err(io::Error::other)
+        .serve_connection(
+            TokioIo::new(with_write_timeout(stream)),
+            TowerToHyperService::new(routes),
+        );
+    let timeout = Duration::from_secs(limits::HTTP_VERIFY_SECONDS_MAX);
+    tokio::time::timeout(timeout, connection).await?.map_err(io::Error::other)
 }

@@ -1,14 +1,13 @@
 //! The dashboard's pages, as HTML that works without JavaScript.
 //!
-//! The HTTP server calls [`dashboard`], [`live`], [`login`] and [`confirm`] and sends what they
-//! return; [`History`] collects what the charts show. Everything from outside (names, addresses,
-//! errors, events) is text to these functions: `maud` escapes it. A page holds no `style`
-//! attribute, no script of its own and no address of another host, since the
-//! Content-Security-Policy allows none.
+//! The HTTP server calls [`dashboard`], [`live`], [`login`] and [`confirm`] and sends the result;
+//! [`History`] collects the charts' data. `maud` escapes all external text (names, addresses,
+//! errors, events). A page holds no `style` attribute, no script of its own and no address of
+//! another host, since the Content-Security-Policy allows none.
 //!
-//! `script.js` only adds to the pages: it replaces the content of `<main id="live">` by what
-//! [`live`] returned last, element by element, so that focus, open details and half-filled forms
-//! stay; it keeps the slider and the number of instances equal, and it fills in CSRF tokens.
+//! `script.js` is optional. It updates `<main id="live">` with the latest output of [`live`],
+//! element by element, so that focus, open details and half-filled forms are kept. It also keeps
+//! the slider and the number of instances equal, and fills in CSRF tokens.
 
 mod charts;
 mod cluster;
@@ -41,12 +40,12 @@ pub const ICON: &str = include_str!("pages/icon.svg");
 /// Seconds after which a browser without JavaScript reloads [`watch`].
 const RELOAD_SECONDS: u32 = 30;
 
-/// What became of the last action.
+/// The result of the operator's last action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ActionNotice {
-    /// It was done.
+    /// The action succeeded; holds the message to show.
     Done(String),
-    /// It was refused, and why.
+    /// The action was refused; holds the reason.
     Refused(String),
 }
 
@@ -57,16 +56,16 @@ pub struct Confirmation<'a> {
     pub text: &'a str,
     /// The form's action.
     pub action: &'a str,
-    /// Its fields, names and values.
+    /// The form's fields, as names and values.
     pub fields: &'a [(&'a str, &'a str)],
 }
 
-/// The dashboard. It never reloads itself, since that would discard what the operator has typed.
+/// The dashboard. It never reloads itself, since that would discard the operator's input.
 pub fn dashboard(view: &PageView<'_>, csrf: &str, notice: Option<&ActionNotice>) -> Markup {
     dashboard_page(view, csrf, notice, false)
 }
 
-/// The dashboard at `/watch`: without JavaScript it reloads itself, and hides its fields.
+/// The dashboard at `/watch`: without JavaScript it reloads itself, and hides its input fields.
 pub(super) fn watch(view: &PageView<'_>, csrf: &str) -> Markup {
     dashboard_page(view, csrf, None, true)
 }
@@ -115,7 +114,7 @@ fn dashboard_page(
     page("Dashboard", &head, &body)
 }
 
-/// What stands in the dashboard's `<main id="live">`, without CSRF tokens.
+/// Returns the content of the dashboard's `<main id="live">`, without CSRF tokens.
 pub fn live(view: &PageView<'_>) -> String {
     content(view, "", SystemTime::now()).into_string()
 }

@@ -24,7 +24,7 @@ use crate::{limits, metrics};
 
 pub(super) const WRONG_METHOD: &str = "this method is not allowed here";
 
-/// All routes of one entrance, behind the checks of [`frame`].
+/// Returns all routes of one listener, behind the checks of [`frame`].
 pub(super) fn all(site: &Arc<Site>, entrance: Entrance) -> Router {
     Router::new()
         .route("/", get(dashboard))
@@ -42,13 +42,13 @@ pub(super) fn all(site: &Arc<Site>, entrance: Entrance) -> Router {
         .route("/icon.svg", get(|| file("image/svg+xml", pages::ICON)))
         .route("/healthz", get(|| file("text/plain; charset=utf-8", "alive\n")))
         .route("/readyz", get(ready))
-        .route("/metrics", get(measured))
+        .route("/metrics", get(scrape))
         .merge(api::routes().0)
         .method_not_allowed_fallback(|| refuse(StatusCode::METHOD_NOT_ALLOWED, WRONG_METHOD))
         .fallback(|| refuse(StatusCode::NOT_FOUND, "there is no such page"))
         .layer(DefaultBodyLimit::max(limits::HTTP_BODY_BYTES_MAX))
-        .layer(from_fn(caught))
-        .layer(from_fn_with_state((Arc::clone(site), entrance), frame::around))
+        .layer(from_fn(catch_panic))
+        .layer(from_fn_with_state((Arc::clone(site), entrance), frame::check_and_run))
         .with_state(Arc::clone(site))
 }
 
@@ -60,8 +60,8 @@ async fn refuse(status: StatusCode, detail: &'static str) -> Refusal {
     Refusal::new(status, detail)
 }
 
-/// Answer a request also where our own code panics: the panic hook has logged where.
-pub(super) async fn caught(request: Request, next: Next) -> Response {
+/// Answer with 500 if the handler panics; the panic hook has logged the location.
+pub(super) async fn catch_panic(request: Request, next: Next) -> Response {
     let answer = AssertUnwindSafe(next.run(request)).catch_unwind().await;
     answer.unwrap_or_else(|_| {
         let detail = "internal error; see RustBalance's log";
@@ -96,8 +96,8 @@ async fn login(State(site): State<Arc<Site>>, request: Request) -> Response {
         Ok(fields) => fields,
         Err(refusal) => return refusal.into_response(),
     };
-    let shown = fields.get("token").map_or("", |text| text.trim());
-    if Token::parse(shown).is_some_and(|token| token.is(&site.admin_token)) {
+    let presented = fields.get("token").map_or("", |text| text.trim());
+    if Token::parse(presented).is_some_and(|token| token.is(&site.admin_token)) {
         let cookie = site.set_cookie(&site.logins.begin(Instant::now()));
         return ([(header::SET_COOKIE, cookie)], Redirect::to("/")).into_response();
     }
@@ -126,10 +126,11 @@ async fn ready(State(site): State<Arc<Site>>) -> impl IntoResponse {
 }
 
 /// `GET /metrics`
-async fn measured(State(site): State<Arc<Site>>, headers: HeaderMap) -> Result<Response, Refusal> {
+async fn scrape(State(site): State<Arc<Site>>, headers: HeaderMap) -> Result<Response, Refusal> {
     site.may_see_metrics(&headers).await?;
     let accepts = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
-    let open_metrics = accepts.into_iter().any(|one| one.contains("application/openmetrics-text"));
+    let open_metrics =
+        accepts.into_iter().any(|accept| accept.contains("application/openmetrics-text"));
     let (media_type, text) = metrics::render(&*site.source, open_metrics);
     let media_type = HeaderValue::from_str(&media_type)
         .unwrap_or_else(|_| HeaderValue::from_static("text/plain; charset=utf-8"));
@@ -138,7 +139,7 @@ async fn measured(State(site): State<Arc<Site>>, headers: HeaderMap) -> Result<R
 }
 
 impl Site {
-    /// Call `show` with a fresh view of everything that a page shows.
+    /// Call `show` with a fresh snapshot of the dashboard's data.
     pub(super) fn with_view<T>(&self, show: impl FnOnce(&PageView<'_>) -> T) -> T {
         let status = self.source.status();
         let published = self.source.descriptors();
@@ -153,15 +154,15 @@ impl Site {
     }
 
     /// Whether clients find the descriptor of every service. Any client may ask, without a token,
-    /// so the status is made at most once a second for this.
+    /// so the result is cached for a second.
     fn is_ready(&self, now: Instant) -> bool {
-        let mut known = self.ready.lock().unwrap_or_else(PoisonError::into_inner);
-        let fresh = Duration::from_millis(limits::HTTP_GLANCE_MS);
-        match *known {
-            Some((at, ready)) if now.saturating_duration_since(at) < fresh => ready,
+        let mut cached = self.ready.lock().unwrap_or_else(PoisonError::into_inner);
+        let max_age = Duration::from_millis(limits::HTTP_GLANCE_MS);
+        match *cached {
+            Some((at, ready)) if now.saturating_duration_since(at) < max_age => ready,
             _ => {
                 let ready = self.source.full_status().is_ready();
-                *known = Some((now, ready));
+                *cached = Some((now, ready));
                 ready
             }
         }

@@ -17,23 +17,24 @@ pub(super) struct Site {
     pub(super) source: Arc<dyn StatusSource>,
     /// The listening address, which a request's `Host` has to match.
     pub(super) address: SocketAddr,
-    /// Further names that `Host` may have.
+    /// Additional names that `Host` may have.
     pub(super) hosts: Vec<String>,
-    /// Opens everything.
+    /// Grants access to the dashboard, the API and the metrics.
     pub(super) admin_token: Token,
-    /// Opens the metrics.
+    /// Grants access to the metrics only.
     pub(super) metrics_token: Token,
     pub(super) logins: Logins,
     pub(super) guesses: Guesses,
     pub(super) live: LiveView,
-    /// The last hour, for charts.
+    /// The last hour's samples, for the charts.
     pub(super) history: Mutex<History>,
     /// Whether every service is ready, and when that was checked.
     pub(super) ready: Mutex<Option<(Instant, bool)>>,
 }
 
 impl Site {
-    /// The site of the admin socket. No client knows its tokens, which are random.
+    /// Returns the state for a request on the admin socket. No client knows its tokens, which are
+    /// random.
     pub(super) fn local(source: Arc<dyn StatusSource>) -> Site {
         Site {
             source,
@@ -49,7 +50,7 @@ impl Site {
         }
     }
 
-    /// The site at `address`, with the tokens in `state_dir`.
+    /// Returns the state of a server at `address`, with the tokens in `state_dir`.
     pub(super) fn new(
         address: SocketAddr,
         state_dir: &Path,

@@ -1,4 +1,4 @@
-//! One metric: its name, what it means, and how its values are read from the status document.
+//! One metric: its name, its help text, and how its values are read from the status document.
 
 use std::fmt::{self, Display};
 
@@ -12,32 +12,32 @@ use crate::status::{FullStatus, InstanceStatus, ProcessStatus, ServiceStatus};
 /// The unit of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Measure {
-    /// It counts things, or says yes (1) or no (0).
+    /// No unit: a count, or a flag that is 1 or 0.
     Things,
     Seconds,
     Bytes,
 }
 
-/// For an info, whose labels are those of its family.
+/// The extra labels of an info metric: none, since its family has all labels.
 const NO_LABELS: [(&str, &str); 0] = [];
 
-/// Where the values come from.
+/// Reads a metric's samples from the status document.
 type Read = fn(&FullStatus, &mut Samples);
 
 /// One metric. Made by [`counter`], [`gauge`], [`durations`] and [`info`].
 pub(super) struct Family {
-    /// Its name, without the common prefix, the unit and `_total`.
+    /// The name, without the common prefix, the unit and `_total`.
     name: &'static str,
     kind: MetricType,
-    /// Its unit.
+    /// The unit.
     measure: Measure,
     labels: &'static [&'static str],
-    /// What it means, in a sentence.
+    /// The help text, one sentence.
     help: &'static str,
     read: Read,
 }
 
-/// Makes one type of metric.
+/// Defines the constructor for one type of metric.
 macro_rules! maker {
     ($(#[$doc:meta])* $name:ident, $kind:ident) => {
         $(#[$doc])*
@@ -69,12 +69,12 @@ maker!(
     Histogram
 );
 maker!(
-    /// No number: the labels say something. Its value is 1.
+    /// An info metric: the labels carry the information, and the value is 1.
     info,
     Info
 );
 
-/// One value.
+/// The value of one sample.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum MetricValue {
     Whole(u64),
@@ -106,18 +106,18 @@ impl From<Durations> for MetricValue {
     }
 }
 
-/// Milliseconds in seconds.
+/// Converts milliseconds to seconds.
 pub(super) fn seconds(ms: u64) -> f64 {
     // Exact for the first 285,000 years.
     ms as f64 / 1000.0
 }
 
-/// The values of one metric.
+/// The samples of one metric, each with its label values.
 #[derive(Debug, Default)]
 pub(super) struct Samples(Vec<(Vec<String>, MetricValue)>);
 
 impl Samples {
-    /// A value with these labels, in the order of the metric's.
+    /// Add a sample. `labels` are the label values, in the order of the metric's label names.
     pub(super) fn add(&mut self, labels: &[&dyn Display], value: impl Into<MetricValue>) {
         self.0.push((labels.iter().map(|label| label.to_string()).collect(), value.into()));
     }
@@ -129,7 +129,7 @@ impl Samples {
         }
     }
 
-    /// Which of these states is the current one: 1 for that, 0 for the others.
+    /// Add a sample for each of `states`: 1 for `current`, 0 for the rest.
     pub(super) fn state<S: PartialEq>(
         &mut self,
         labels: &[&dyn Display],
@@ -142,34 +142,36 @@ impl Samples {
         }
     }
 
-    /// A value of each service that has it.
+    /// Add a sample for each service for which `value` returns `Some`.
     pub(super) fn services<V: Into<MetricValue>>(
         &mut self,
         status: &ProcessStatus,
         value: impl Fn(&ServiceStatus) -> Option<V>,
     ) {
-        status.services.iter().for_each(|one| self.known(&[&one.name], value(one)));
+        status.services.iter().for_each(|service| self.known(&[&service.name], value(service)));
     }
 
-    /// Which of these states is the current one, for each service.
+    /// Call [`Samples::state`] for each service.
     pub(super) fn service_states<S: PartialEq>(
         &mut self,
         status: &ProcessStatus,
         states: &[(S, &str)],
         current: impl Fn(&ServiceStatus) -> &S,
     ) {
-        status.services.iter().for_each(|one| self.state(&[&one.name], states, current(one)));
+        for service in &status.services {
+            self.state(&[&service.name], states, current(service));
+        }
     }
 
-    /// A value of each instance of each service that has it.
+    /// Add a sample for each instance of each service for which `value` returns `Some`.
     pub(super) fn instances<V: Into<MetricValue>>(
         &mut self,
         status: &ProcessStatus,
         value: impl Fn(&InstanceStatus) -> Option<V>,
     ) {
         for service in &status.services {
-            for one in &service.instances {
-                self.known(&[&service.name, &one.id], value(one));
+            for instance in &service.instances {
+                self.known(&[&service.name, &instance.id], value(instance));
             }
         }
     }
@@ -206,29 +208,30 @@ impl Family {
     fn encode_value(
         &self,
         value: &MetricValue,
-        mut to: MetricEncoder<'_>,
+        mut encoder: MetricEncoder<'_>,
     ) -> Result<(), fmt::Error> {
         match (self.kind, value) {
-            (MetricType::Info, _) => to.encode_info(&NO_LABELS),
+            (MetricType::Info, _) => encoder.encode_info(&NO_LABELS),
             (MetricType::Counter, MetricValue::Whole(value)) => {
-                to.encode_counter::<NoLabelSet, _, u64>(value, None)
+                encoder.encode_counter::<NoLabelSet, _, u64>(value, None)
             }
             (MetricType::Counter, MetricValue::Number(value)) => {
-                to.encode_counter::<NoLabelSet, _, u64>(value, None)
+                encoder.encode_counter::<NoLabelSet, _, u64>(value, None)
             }
-            (_, MetricValue::Whole(value)) => to.encode_gauge(value),
-            (_, MetricValue::Number(value)) => to.encode_gauge(value),
+            (_, MetricValue::Whole(value)) => encoder.encode_gauge(value),
+            (_, MetricValue::Number(value)) => encoder.encode_gauge(value),
             (_, MetricValue::Durations(value)) => {
                 let bounds = value.bounds_ms.iter().map(|bound| seconds(*bound));
                 let bounds = bounds.chain([f64::INFINITY]);
                 let buckets: Vec<_> = bounds.zip(value.counts.iter().copied()).collect();
-                let (sum, count) = (seconds(value.sum_ms), value.count());
-                to.encode_histogram::<NoLabelSet>(sum, count, &buckets, None)
+                let sum = seconds(value.sum_ms);
+                let count = value.count();
+                encoder.encode_histogram::<NoLabelSet>(sum, count, &buckets, None)
             }
         }
     }
 
-    /// Its whole name, as Prometheus shows it.
+    /// Returns the metric's full name, as Prometheus shows it.
     #[cfg(test)]
     pub(super) fn full_name(&self) -> String {
         let unit = match self.measure {
@@ -244,7 +247,7 @@ impl Family {
         format!("{}_{}{unit}{end}", super::PREFIX, self.name)
     }
 
-    /// Its row in the table of `docs/reference/metrics.md`.
+    /// Returns the metric's row in the table of `docs/reference/metrics.md`.
     #[cfg(test)]
     pub(super) fn row(&self) -> String {
         let kind = self.kind.as_str();

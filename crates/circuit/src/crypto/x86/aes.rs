@@ -3,7 +3,7 @@
 use super::vectors::Vectors;
 use crate::crypto::{BLOCK_BYTES, Block, bytes_at};
 
-/// Vectors that are encrypted side by side: two units with a latency of four cycles.
+/// Vectors that are encrypted side by side: enough for two AES units with a latency of four cycles.
 pub(super) const PARALLEL: usize = 8;
 
 /// Round keys of AES-256.
@@ -32,7 +32,7 @@ pub(super) struct Encryptor<V: Vectors, const KEY: usize>([V::Vector; ROUND_KEYS
 /// The round keys of AES-128's equivalent inverse cipher.
 pub(super) struct Decryptor<V: Vectors>([V::Vector; 11]);
 
-/// Work for the processor's other units while AES runs, in numbered steps.
+/// Unrelated work, in numbered steps, that the processor's other execution units do while AES runs.
 pub(super) trait Steps {
     fn step(&mut self, number: usize);
 }
@@ -71,13 +71,14 @@ impl<V: Vectors, const KEY: usize> Encryptor<V, KEY> {
         self.encrypt_beside(v, vectors, &mut (), 0);
     }
 
-    /// [`Self::encrypt`], with [`PARALLEL`] steps of other work from `first` on between its rounds.
+    /// [`Self::encrypt`], with [`PARALLEL`] steps of `work` interleaved between its rounds,
+    /// starting at step `first`.
     #[inline(always)]
     pub(super) fn encrypt_beside<const N: usize>(
         &self,
         v: V,
         vectors: &mut [V::Vector; N],
-        other: &mut impl Steps,
+        work: &mut impl Steps,
         first: usize,
     ) {
         for vector in &mut *vectors {
@@ -86,7 +87,7 @@ impl<V: Vectors, const KEY: usize> Encryptor<V, KEY> {
         macro_rules! rounds {
             ($($round:literal)+) => {$(
                 self.round(v, vectors, $round);
-                other.step(first + $round - 1);
+                work.step(first + $round - 1);
             )+};
         }
         rounds!(1 2 3 4 5 6 7 8);
@@ -113,7 +114,7 @@ impl<V: Vectors> Decryptor<V> {
         let mut keys = [zero; 11];
         keys.copy_from_slice(&Encryptor::new(v, key).0[..11]);
         for key in &mut keys[1..10] {
-            // The two rounds cancel, but for InvMixColumns.
+            // The two rounds cancel each other, except for InvMixColumns.
             *key = v.decrypt_round(v.encrypt_last(*key, zero), zero);
         }
         Self(keys)

@@ -1,4 +1,4 @@
-//! Four or eight Keccak states side by side, one lane of all of them in a vector.
+//! Four or eight Keccak states side by side, with the same lane of all states in one vector.
 
 use std::arch::x86_64::*;
 use std::hint;
@@ -6,13 +6,13 @@ use std::hint;
 use super::{Avx2, Avx512F};
 use crate::crypto::keccak::{LANES, Lanes, RATE_BYTES, States, Step, permute};
 
-/// The moves between a vector with a lane of `SLOTS` states and memory.
+/// Moves data between memory and a vector that holds one lane of `SLOTS` states.
 pub(super) trait SlotVectors<const SLOTS: usize>: Lanes {
     fn load(self, words: &[u64; SLOTS]) -> Self::Lane;
     fn store(self, words: &mut [u64; SLOTS], lane: Self::Lane);
     /// Slot `s` gets the word of slot `sources[s]`.
     fn select(self, lane: Self::Lane, sources: [u8; SLOTS]) -> Self::Lane;
-    /// The two words from byte `at` on of each block, as two lanes.
+    /// Returns the two words at byte `at` of each block, as two lanes.
     fn transpose(self, blocks: &[&[u8; RATE_BYTES]; SLOTS], at: usize) -> [Self::Lane; 2];
 }
 
@@ -20,7 +20,7 @@ pub(super) trait SlotVectors<const SLOTS: usize>: Lanes {
 #[derive(Clone, Copy)]
 pub(super) struct Wide(pub Avx512F);
 
-/// [`Lanes`] by a proof that stands for AVX2.
+/// [`Lanes`] on 256 bits, implemented by a proof type that includes AVX2.
 pub(super) trait FourLanes: Lanes<Lane = __m256i> {}
 
 impl FourLanes for Avx2 {}
@@ -139,7 +139,7 @@ impl SlotVectors<8> for Wide {
     }
 }
 
-/// Does a step for all slots at once.
+/// Runs a step for all slots at once.
 #[inline(always)]
 pub(super) fn absorb<const SLOTS: usize>(
     lanes: impl SlotVectors<SLOTS>,
@@ -171,7 +171,7 @@ pub(super) fn absorb<const SLOTS: usize>(
     }
 }
 
-/// The two words from byte `at` on of one block, and those of another.
+/// Returns the two words at byte `at` of `low`, followed by the same two words of `high`.
 #[inline(always)]
 fn word_pairs(
     _: impl FourLanes,

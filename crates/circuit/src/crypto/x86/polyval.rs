@@ -9,9 +9,11 @@ pub(super) const MESSAGE_BLOCKS: usize = 32;
 /// The terms of the field's polynomial from x^64 to x^127, in the low half.
 const POLYNOMIAL: Block = (1_u128 << 63 | 1 << 62 | 1 << 57).to_le_bytes();
 
-/// For bit 0 and bit 1: the blocks of the widest vector whose distance from its end has that bit.
+/// Masks over the four blocks of the widest vector. Mask `i` selects the blocks whose distance from
+/// the last block has bit `i` set.
 const DISTANCE_BITS: [[Block; 4]; 2] = {
-    let (set, clear) = ([0xff; BLOCK_BYTES], [0; BLOCK_BYTES]);
+    let set = [0xff; BLOCK_BYTES];
+    let clear = [0; BLOCK_BYTES];
     [[set, clear, set, clear], [set, set, clear, clear]]
 };
 
@@ -36,8 +38,8 @@ impl<V: Vectors> Factor<V> {
     }
 
     #[inline(always)]
-    pub(super) fn times(self, v: V, other: V::Vector) -> V::Vector {
-        Products::of(v, self, other).reduce(v)
+    pub(super) fn times(self, v: V, operand: V::Vector) -> V::Vector {
+        Products::of(v, self, operand).reduce(v)
     }
 
     #[inline(always)]
@@ -60,10 +62,10 @@ impl<V: Vectors> Products<V> {
 
     #[inline(always)]
     pub(super) fn add(&mut self, v: V, a: Factor<V>, b: V::Vector) {
-        let other = Self::of(v, a, b);
-        self.low = v.xor(self.low, other.low);
-        self.middle = v.xor(self.middle, other.middle);
-        self.high = v.xor(self.high, other.high);
+        let product = Self::of(v, a, b);
+        self.low = v.xor(self.low, product.low);
+        self.middle = v.xor(self.middle, product.middle);
+        self.high = v.xor(self.high, product.high);
     }
 
     #[inline(always)]
@@ -72,7 +74,7 @@ impl<V: Vectors> Products<V> {
         Self { low: zero, middle: zero, high: zero }
     }
 
-    /// Keeps the compiler from moving the additions so far behind later instructions.
+    /// Keeps the compiler from moving the additions so far past later instructions.
     #[inline(always)]
     pub(super) fn pin(&mut self, v: V) {
         *self = Self { low: v.pin(self.low), middle: v.pin(self.middle), high: v.pin(self.high) };
@@ -91,8 +93,8 @@ impl<V: Vectors> Products<V> {
     }
 }
 
-/// The factors of a message's `N` vectors, from its end on: the last block has `key`, the one
-/// before it `key` squared, and so on. `N` is a power of two.
+/// Returns the powers of `key` for a message of `N` vectors, last vector first: the last block is
+/// multiplied by `key`, the block before it by `key` squared, and so on. `N` is a power of two.
 #[inline(always)]
 pub(super) fn powers<V: Vectors, const N: usize>(v: V, key: &Block) -> [Factor<V>; N] {
     let mut last = v.splat(key);
@@ -104,9 +106,9 @@ pub(super) fn powers<V: Vectors, const N: usize>(v: V, key: &Block) -> [Factor<V
     }
     let mut powers = [Factor::new(v, last); N];
     for doubling in 0..N.ilog2() {
-        let known = 1 << doubling;
-        for index in 0..known {
-            powers[known + index] = Factor::new(v, step.times(v, powers[index].value));
+        let filled = 1 << doubling;
+        for index in 0..filled {
+            powers[filled + index] = Factor::new(v, step.times(v, powers[index].value));
         }
         step = step.square(v);
     }

@@ -1,8 +1,9 @@
 //! UIV+ decryption (proposal 359) of a batch of cells.
 //!
-//! What a cell needs one block of, its first counter and its left part, is computed for several
-//! cells in one vector. The hash of a cell runs beside the key stream of the next one: it reads at
-//! other offsets than the key stream wrote, and such a load would wait for recent stores.
+//! A cell's first counter and its left part are one block each, so they are computed for several
+//! cells in one vector. The hash of a cell is interleaved with the key stream of the next cell, not
+//! with its own: the hash reads at other offsets than the key stream wrote, and such a load would
+//! stall on recent stores.
 
 use super::aes::{Decryptor, Encryptor, PARALLEL, Steps};
 use super::polyval::{Factor, MESSAGE_BLOCKS, Products, powers};
@@ -11,7 +12,8 @@ use crate::cell::{CELL_BYTES, COMMAND_AT, Cell};
 use crate::crypto::uiv_keys::{COUNTER_BITS, LEFT_AT, RIGHT_AT, UivKeys};
 use crate::crypto::{BLOCK_BYTES, Block, bytes_at};
 
-/// Cells whose single blocks are computed together; a multiple of every vector's blocks.
+/// Cells whose first counters and left parts are computed together; a multiple of the number of
+/// blocks in every vector type.
 const GROUP_CELLS: usize = 32;
 
 /// Where the hashed message would begin in a cell: `tweak | command | right part | two zeros`.
@@ -21,7 +23,7 @@ const _: () = assert!(MESSAGE_AT + MESSAGE_BLOCKS * BLOCK_BYTES == CELL_BYTES + 
 /// The bits of a first counter that come from the hash.
 const FIRST_COUNTER: Block = (!(COUNTER_BITS as u128)).to_be_bytes();
 
-/// What the blocks of a cell add to its first counter.
+/// The offset that each block of a cell adds to the cell's first counter.
 static COUNTS: [Block; MESSAGE_BLOCKS] = {
     let (mut counts, mut index) = ([[0; BLOCK_BYTES]; MESSAGE_BLOCKS], 0);
     while index < MESSAGE_BLOCKS {
@@ -40,7 +42,7 @@ struct MessageHash<'a, V: Vectors> {
     sum: Products<V>,
 }
 
-/// `VECTORS` is the number of vectors of a message.
+/// Decrypts `cells`. `VECTORS` is the number of vectors in one hashed message.
 #[inline(always)]
 pub(super) fn decrypt<V: Vectors, const VECTORS: usize>(
     v: V,
@@ -49,12 +51,14 @@ pub(super) fn decrypt<V: Vectors, const VECTORS: usize>(
     cells: &mut [Cell],
 ) {
     const { assert!(VECTORS * V::BLOCKS == MESSAGE_BLOCKS) };
-    let (right_cipher, left_cipher) = (Encryptor::new(v, &keys.k), Decryptor::new(v, &keys.kb));
+    let right_cipher = Encryptor::new(v, &keys.k);
+    let left_cipher = Decryptor::new(v, &keys.kb);
     let counter_key = Factor::new(v, v.splat(&keys.b));
     let powers = powers::<V, VECTORS>(v, &keys.ku);
 
-    // A block of `blocks` is a cell's first counter, then its hash, then its new left part.
-    let (mut lefts, mut blocks) = ([[0; _]; GROUP_CELLS], [[0; _]; GROUP_CELLS]);
+    // An entry of `blocks` holds a cell's first counter, then its hash, then its new left part.
+    let mut lefts = [[0; _]; GROUP_CELLS];
+    let mut blocks = [[0; _]; GROUP_CELLS];
     for cells in cells.chunks_mut(GROUP_CELLS) {
         let vectors = cells.len().div_ceil(V::BLOCKS);
         for (left, cell) in lefts.iter_mut().zip(&*cells) {
@@ -83,7 +87,8 @@ pub(super) fn decrypt<V: Vectors, const VECTORS: usize>(
         }
         for at in (0..vectors).map(|index| index * V::BYTES) {
             let bytes = &mut blocks.as_flattened_mut()[at..];
-            let (masks, lefts) = (v.load(bytes), v.load(&lefts.as_flattened()[at..]));
+            let masks = v.load(bytes);
+            let lefts = v.load(&lefts.as_flattened()[at..]);
             v.store(bytes, v.xor(masks, left_cipher.decrypt(v, v.xor(masks, lefts))));
         }
         for (cell, left) in cells.iter_mut().zip(&blocks) {
@@ -92,26 +97,28 @@ pub(super) fn decrypt<V: Vectors, const VECTORS: usize>(
     }
 }
 
-/// Decrypts the right part, beside one step of `other` for each vector of a message.
+/// Decrypts the right part, interleaved with one step of `work` for each vector of a message.
 #[inline(always)]
 fn add_key_stream<V: Vectors>(
     v: V,
     cipher: &Encryptor<V, 16>,
     counter: &Block,
     cell: &mut Cell,
-    other: &mut impl Steps,
+    work: &mut impl Steps,
 ) {
-    // The left part is saved, so the message can be made in place.
+    // The left part is saved, so the message can be built in place.
     cell[RIGHT_AT - 1] = cell[COMMAND_AT];
-    let (counter, group_bytes) = (v.splat(counter), PARALLEL * V::BYTES);
+    let counter = v.splat(counter);
+    let group_bytes = PARALLEL * V::BYTES;
     let last_at = MESSAGE_BLOCKS * BLOCK_BYTES - group_bytes;
     for at in (0..last_at / group_bytes).map(|group| group * group_bytes) {
-        add_group(v, cipher, counter, at, &mut cell[RIGHT_AT + at..][..group_bytes], other);
+        add_group(v, cipher, counter, at, &mut cell[RIGHT_AT + at..][..group_bytes], work);
     }
-    add_group(v, cipher, counter, last_at, &mut cell[RIGHT_AT + last_at..], other);
+    add_group(v, cipher, counter, last_at, &mut cell[RIGHT_AT + last_at..], work);
 }
 
-/// Adds [`PARALLEL`] vectors of the key stream from its byte `at` on, as far as `bytes` reaches.
+/// XORs [`PARALLEL`] vectors of the key stream, starting at its byte `at`, into `bytes`, as far as
+/// `bytes` reaches.
 #[inline(always)]
 fn add_group<V: Vectors>(
     v: V,
@@ -119,13 +126,13 @@ fn add_group<V: Vectors>(
     counter: V::Vector,
     at: usize,
     bytes: &mut [u8],
-    other: &mut impl Steps,
+    work: &mut impl Steps,
 ) {
     let mut stream = [counter; PARALLEL];
     for (index, vector) in stream.iter_mut().enumerate() {
         *vector = v.xor(counter, v.load(&COUNTS.as_flattened()[at + index * V::BYTES..]));
     }
-    cipher.encrypt_beside(v, &mut stream, other, at / V::BYTES);
+    cipher.encrypt_beside(v, &mut stream, work, at / V::BYTES);
     let whole = bytes.len() / V::BYTES;
     for (index, vector) in stream[..whole].iter().enumerate() {
         let bytes = &mut bytes[index * V::BYTES..];

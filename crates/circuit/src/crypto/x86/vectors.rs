@@ -10,20 +10,21 @@ pub(super) trait Vectors: Copy {
     /// Bytes of a vector.
     const BYTES: usize = Self::BLOCKS * BLOCK_BYTES;
 
-    /// The first bytes of the slice, which must fill a vector.
+    /// Loads the first `BYTES` bytes of the slice, which must have at least that length.
     fn load(self, bytes: &[u8]) -> Self::Vector;
-    /// Overwrites the first bytes of the slice, which must hold a vector.
+    /// Overwrites the first `BYTES` bytes of the slice, which must have at least that length.
     fn store(self, bytes: &mut [u8], a: Self::Vector);
-    /// The last `BYTES - 2` bytes of the slice, which must fill a vector, and two zeros.
+    /// Loads the last `BYTES - 2` bytes of the slice, followed by two zero bytes. The slice must
+    /// have at least `BYTES` bytes.
     fn load_end(self, bytes: &[u8]) -> Self::Vector;
-    /// The block in each place.
+    /// Returns a vector with `block` in every position.
     fn splat(self, block: &Block) -> Self::Vector;
-    /// The sum of the vector's blocks.
+    /// Returns the XOR of the vector's blocks.
     fn sum(self, a: Self::Vector) -> Block;
 
     fn xor(self, a: Self::Vector, b: Self::Vector) -> Self::Vector;
     fn and(self, a: Self::Vector, b: Self::Vector) -> Self::Vector;
-    /// Adds each half of a block as an integer.
+    /// Adds the 64-bit halves of the blocks as integers.
     fn add_halves(self, a: Self::Vector, b: Self::Vector) -> Self::Vector;
     fn swap_halves(self, a: Self::Vector) -> Self::Vector;
     /// Byte `i` becomes `a[indices[i]]`, or zero for an index from 128 on.
@@ -36,20 +37,21 @@ pub(super) trait Vectors: Copy {
     fn decrypt_round(self, a: Self::Vector, key: Self::Vector) -> Self::Vector;
     fn decrypt_last(self, a: Self::Vector, key: Self::Vector) -> Self::Vector;
 
-    /// Returns the vector. For vectors of one block, the compiler has to have computed it by then:
-    /// it would otherwise separate AES from POLYVAL, which takes 30 % longer on Skylake.
+    /// An optimization barrier that returns `a`. For vectors of one block, it forces the compiler
+    /// to compute `a` before this point; otherwise the compiler would undo the interleaving of AES
+    /// and POLYVAL, which takes 30 % longer on Skylake.
     #[inline(always)]
     fn pin(self, a: Self::Vector) -> Self::Vector {
         a
     }
 
-    /// Adds the start of the vector to a slice that is shorter than it.
+    /// XORs the start of the vector into a slice that is shorter than a vector.
     #[inline(always)]
     fn add_to_short(self, bytes: &mut [u8], a: Self::Vector) {
-        let mut other = [0; 4 * BLOCK_BYTES];
-        self.store(&mut other, a);
-        for (byte, other) in bytes.iter_mut().zip(other) {
-            *byte ^= other;
+        let mut mask = [0; 4 * BLOCK_BYTES];
+        self.store(&mut mask, a);
+        for (byte, mask_byte) in bytes.iter_mut().zip(mask) {
+            *byte ^= mask_byte;
         }
     }
 }

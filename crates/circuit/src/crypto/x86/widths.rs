@@ -6,7 +6,7 @@ use super::vectors::Vectors;
 use super::{Avx2, Avx512, Vaes};
 use crate::crypto::{BLOCK_BYTES, Block};
 
-/// The methods that are one instruction at every width.
+/// Defines the methods that are one instruction at every width.
 macro_rules! instructions {
     ($load:ident, $store:ident, $swap:ident, $multiply:ident; $($name:ident = $call:ident),+) => {
         #[inline(always)]
@@ -71,7 +71,7 @@ impl Vectors for Avx2 {
 
     #[inline(always)]
     fn pin(self, mut a: __m128i) -> __m128i {
-        // SAFETY: there is no instruction.
+        // SAFETY: the assembly is only a comment, and contains no instruction.
         unsafe {
             std::arch::asm!("/* {} */", inout(xmm_reg) a, options(nomem, nostack, preserves_flags))
         };
@@ -87,7 +87,7 @@ impl Vectors for Avx2 {
 }
 
 impl Vaes {
-    /// This proof stands for all features of that one.
+    /// Returns the proof for half the width: `Vaes` includes all features of `Avx2`.
     #[inline(always)]
     fn half(self) -> Avx2 {
         Avx2(())
@@ -128,7 +128,7 @@ impl Vectors for Vaes {
 }
 
 impl Avx512 {
-    /// This proof stands for all features of that one.
+    /// Returns the proof for half the width: `Avx512` includes all features of `Vaes`.
     #[inline(always)]
     fn half(self) -> Vaes {
         Vaes(())

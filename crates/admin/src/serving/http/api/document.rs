@@ -1,7 +1,7 @@
-//! The OpenAPI document and the routes that it describes, made together.
+//! The OpenAPI document and the API routes that it describes.
 //!
 //! `docs/reference/openapi.json` is the same document, for readers without a running process. With
-//! `RUSTBALANCE_BLESS=1` in the environment the test at the end writes it anew.
+//! `RUSTBALANCE_BLESS=1` in the environment the test at the end regenerates the file.
 
 use std::sync::Arc;
 
@@ -50,7 +50,7 @@ use crate::serving::http::site::Site;
 )]
 struct Described;
 
-/// The routes of the API, and the document that describes them.
+/// Returns the routes of the API, and the document that describes them.
 pub(in super::super) fn routes() -> (Router<Arc<Site>>, OpenApi) {
     let mut document = Described::openapi();
     let token = HttpBuilder::new().scheme(HttpAuthScheme::Bearer).build();
@@ -73,11 +73,11 @@ pub(in super::super) fn routes() -> (Router<Arc<Site>>, OpenApi) {
         .route("/api/v1/cluster/order", post(super::keys::order_cluster))
         .route("/api/v1/cluster/vault", post(super::keys::command_cluster_vault));
     let text: Arc<str> = text(&document).into();
-    let shown = move |_: Operator| {
+    let serve_document = move |_: Operator| {
         let text = text.to_string();
         async move { ([(header::CONTENT_TYPE, "application/json")], text) }
     };
-    (routes.route("/api/v1/openapi.json", get(shown)), document)
+    (routes.route("/api/v1/openapi.json", get(serve_document)), document)
 }
 
 fn text(document: &OpenApi) -> String {
@@ -89,15 +89,15 @@ fn text(document: &OpenApi) -> String {
 mod tests {
     use super::{routes, text};
 
-    /// Proves that readers without a running process see what it serves.
+    /// Proves that readers without a running process see the served document.
     #[test]
     fn the_document_in_the_repository_is_the_one_that_is_served() {
-        let made = text(&routes().1);
+        let served = text(&routes().1);
         let path = rustbalance_types::testing::repository().join("docs/reference/openapi.json");
         if std::env::var_os("RUSTBALANCE_BLESS").is_some() {
-            std::fs::write(&path, &made).expect("the repository can be written");
+            std::fs::write(&path, &served).expect("the repository can be written");
         }
-        let written = std::fs::read_to_string(&path).expect("it is in the repository");
-        assert!(written == made, "run this test with RUSTBALANCE_BLESS=1: the API has changed");
+        let written = std::fs::read_to_string(&path).expect("the repository has the document");
+        assert!(written == served, "run this test with RUSTBALANCE_BLESS=1: the API has changed");
     }
 }

@@ -1,4 +1,5 @@
-//! Commands about keys, and about the nodes that get them. Only the admin socket accepts them.
+//! API handlers for sealed keys, authorized clients and cluster membership. Only the admin socket
+//! accepts these requests.
 
 use axum::Json;
 use axum::extract::State;

@@ -1,4 +1,4 @@
-//! Types that exist only for the OpenAPI document; the handlers name them in their answers.
+//! Types that exist only for the OpenAPI document; the handlers list them as responses.
 
 use utoipa::openapi::RefOr;
 use utoipa::openapi::schema::{ObjectBuilder, Schema};
@@ -34,7 +34,7 @@ pub(super) enum Refusals {
     TooMany(Refusal),
 }
 
-/// Documents whose fields `docs/reference/` explains.
+/// Declares schemas that have only a description; `docs/reference/` explains their fields.
 macro_rules! explained {
     ($($(#[doc = $text:literal])* $name:ident;)*) => {$(
         $(#[doc = $text])*

@@ -1,4 +1,4 @@
-//! The cluster: its nodes, and which one publishes.
+//! The dashboard's cluster section: the nodes, and which node publishes.
 
 use std::time::{Duration, SystemTime};
 
@@ -12,10 +12,10 @@ use crate::status::{
     RouletteState, RouletteStatus,
 };
 
-/// The nodes; nothing where this process is not a node.
+/// Renders the cluster section; empty if this process is not a node.
 pub(super) fn nodes(status: &ProcessStatus, csrf: &str, now: SystemTime) -> Markup {
     let Some(cluster) = &status.cluster else { return html! {} };
-    let all = |of: fn(&NodeStatus) -> Option<u64>| cluster.members.iter().filter_map(of).sum();
+    let sum = |rate: fn(&NodeStatus) -> Option<u64>| cluster.members.iter().filter_map(rate).sum();
     html! {
         h2 { "Cluster" }
         @match (cluster.role, &cluster.publisher) {
@@ -56,12 +56,12 @@ pub(super) fn nodes(status: &ProcessStatus, csrf: &str, now: SystemTime) -> Mark
                             th scope="col" .n { "Last heard" }
                         }
                     }
-                    tbody { @for one in &cluster.members { (node(one)) } }
+                    tbody { @for node in &cluster.members { (node_row(node)) } }
                     tfoot {
                         tr {
                             th scope="row" colspan="3" { "All nodes" }
-                            td .n { (pace(Some(all(|one| one.bytes_out_per_second)))) }
-                            td .n { (pace(Some(all(|one| one.bytes_in_per_second)))) }
+                            td .n { (pace(Some(sum(|node| node.bytes_out_per_second)))) }
+                            td .n { (pace(Some(sum(|node| node.bytes_in_per_second)))) }
                             td {}
                         }
                     }
@@ -77,7 +77,7 @@ pub(super) fn nodes(status: &ProcessStatus, csrf: &str, now: SystemTime) -> Mark
     }
 }
 
-/// Whether nodes are flooded, and what becomes of them.
+/// Renders Hydra's flood state for the nodes; empty if there is no flood.
 fn flood(hydra: &NodesHydraStatus) -> Markup {
     let (tone, word) = match hydra.state {
         HydraState::Calm => return html! {},
@@ -90,7 +90,7 @@ fn flood(hydra: &NodesHydraStatus) -> Markup {
     html! { p { (state(tone, word)) } }
 }
 
-/// Roulette's state, and the buttons for its level.
+/// Renders Roulette's state, and the buttons for its level.
 fn roulette(roulette: &RouletteStatus, csrf: &str, now: SystemTime) -> Markup {
     let levels = [
         (RouletteLevel::Off, "off", "Off"),
@@ -121,32 +121,32 @@ fn roulette(roulette: &RouletteStatus, csrf: &str, now: SystemTime) -> Markup {
     }
 }
 
-fn node(one: &NodeStatus) -> Markup {
-    let (tone, word) = match one.state {
-        NodeState::Joining => (Tone::Soon, one.word()),
-        NodeState::Serving if one.reason.is_some() => (Tone::Warn, one.word()),
-        NodeState::Serving => (Tone::Good, one.word()),
+fn node_row(node: &NodeStatus) -> Markup {
+    let (tone, word) = match node.state {
+        NodeState::Joining => (Tone::Soon, node.word()),
+        NodeState::Serving if node.reason.is_some() => (Tone::Warn, node.word()),
+        NodeState::Serving => (Tone::Good, node.word()),
         NodeState::Suspect => (Tone::Bad, "not heard"),
         NodeState::Leaving => (Tone::Idle, "leaving"),
     };
-    let heard = match one.heard_ms {
+    let heard = match node.heard_ms {
         Some(ms @ 10_000..) => format!("{} ago", length(Duration::from_millis(ms))),
         Some(ms) => format!("{}\u{a0}ms ago", count(ms)),
-        None if one.state == NodeState::Suspect => UNKNOWN.to_owned(),
+        None if node.state == NodeState::Suspect => UNKNOWN.to_owned(),
         None => "this node".to_owned(),
     };
     html! {
         tr {
-            th scope="row" { (cut(&one.node)) }
+            th scope="row" { (cut(&node.node)) }
             td {
                 (state(tone, word))
-                @if !one.named { span .why { "standby" } }
-                @if one.flooded { span .why { "flooded" } }
-                @if let Some(reason) = &one.reason { span .why { (cut(reason)) } }
+                @if !node.named { span .why { "standby" } }
+                @if node.flooded { span .why { "flooded" } }
+                @if let Some(reason) = &node.reason { span .why { (cut(reason)) } }
             }
-            td .n { (known(Some(one.points))) }
-            td .n { (pace(one.bytes_out_per_second)) }
-            td .n { (pace(one.bytes_in_per_second)) }
+            td .n { (known(Some(node.points))) }
+            td .n { (pace(node.bytes_out_per_second)) }
+            td .n { (pace(node.bytes_in_per_second)) }
             td .n { (heard) }
         }
     }

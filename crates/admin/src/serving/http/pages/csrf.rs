@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-/// The CSRF token of a form. The script fills in an empty one.
+/// Renders a form's hidden CSRF field. If `csrf` is empty, `script.js` fills the field in.
 pub(super) fn token(csrf: &str) -> Markup {
     html! { input type="hidden" name="csrf" value=(csrf); }
 }

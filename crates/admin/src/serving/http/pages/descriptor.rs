@@ -1,4 +1,5 @@
-//! The descriptors of a service: one for each live time period, and their receipts.
+//! The dashboard's section on a service's descriptors, one for each live time period, and on their
+//! uploads.
 
 use std::time::SystemTime;
 
@@ -11,41 +12,42 @@ use crate::status::{
     VerificationStatus,
 };
 
-/// Characters of a relay's identity that tell it from the others.
+/// Leading characters of a relay's identity that are shown; enough to distinguish relays.
 const RELAY_CHARS: usize = 12;
 
 pub(super) fn blocks(view: &PageView<'_>, service: &ServiceStatus, now: SystemTime) -> Markup {
     let announced = view.status.cluster.iter().flat_map(|cluster| &cluster.published);
-    let own = view.published.iter().find(|one| one.service == service.name);
+    let own = view.published.iter().find(|published| published.service == service.name);
     let descriptors = own.map_or(&[][..], |own| &own.descriptors);
     html! {
         h3 { "Descriptors" }
         @if let Some(node) = &service.published_by {
             p {
                 "Published by " (cut(node)) "."
-                @for one in announced.filter(|one| one.service == service.name) {
-                    " Time period " (one.period) ": revision " (count(one.revision)) "."
+                @for descriptor in announced.filter(|entry| entry.service == service.name) {
+                    " Time period " (descriptor.period)
+                    ": revision " (count(descriptor.revision)) "."
                 }
             }
         } @else if descriptors.is_empty() {
             p .quiet { "Nothing is published yet." }
         } @else {
             div .scroll { (table(descriptors, now)) }
-            @for one in descriptors.iter().filter(|one| !one.hsdirs.is_empty()) {
-                (receipts(one, now))
+            @for published in descriptors.iter().filter(|published| !published.hsdirs.is_empty()) {
+                (receipts(published, now))
             }
             (verification(&service.verification, now))
         }
     }
 }
 
-/// The descriptors side by side, a column for each time period.
+/// Renders the descriptors side by side, a column for each time period.
 fn table(descriptors: &[PublishedDescriptor], now: SystemTime) -> Markup {
     let row = |title: &str, cell: &dyn Fn(&PublishedDescriptor) -> Markup| {
         html! {
             tr {
                 th scope="row" { (title) }
-                @for one in descriptors { td { (cell(one)) } }
+                @for column in descriptors { td { (cell(column)) } }
             }
         }
     };
@@ -54,38 +56,41 @@ fn table(descriptors: &[PublishedDescriptor], now: SystemTime) -> Markup {
             thead {
                 tr {
                     th scope="col" { "Time period" }
-                    @for one in descriptors { th scope="col" { (one.descriptor.period) } }
+                    @for column in descriptors { th scope="col" { (column.descriptor.period) } }
                 }
             }
             tbody {
-                (row("Revision", &|one| html! { (count(one.descriptor.revision)) }))
-                (row("HSDirs", &|one| hsdirs(&one.descriptor)))
-                (row("Published", &|one| html! { (ago(&one.descriptor.published_at, now)) }))
-                (row("Next", &|one| match &one.descriptor.replaced_at {
+                (row("Revision", &|column| html! { (count(column.descriptor.revision)) }))
+                (row("HSDirs", &|column| hsdirs(&column.descriptor)))
+                (row("Published", &|column| html! { (ago(&column.descriptor.published_at, now)) }))
+                (row("Next", &|column| match &column.descriptor.replaced_at {
                     Some(at) => html! { (ahead(at, now)) },
                     None => html! { (UNKNOWN) },
                 }))
-                (row("Size", &|one| html! { (bytes(one.descriptor.size_bytes)) }))
-                (row("Points", &|one| html! { (one.descriptor.intro_points) }))
+                (row("Size", &|column| html! { (bytes(column.descriptor.size_bytes)) }))
+                (row("Points", &|column| html! { (column.descriptor.intro_points) }))
                 (row("by instance", &shares))
             }
         }
     }
 }
 
-/// How many HSDirs have the descriptor.
-fn hsdirs(about: &DescriptorStatus) -> Markup {
-    let (ok, total) = (about.hsdirs_ok, about.hsdirs_total);
+/// Renders how many HSDirs have the descriptor.
+fn hsdirs(descriptor: &DescriptorStatus) -> Markup {
+    let ok = descriptor.hsdirs_ok;
+    let total = descriptor.hsdirs_total;
     let tone = if ok == total { Tone::Good } else { Tone::Warn };
     state(tone, &format!("{ok}/{total} have it"))
 }
 
-/// How many of the points each instance has. With several documents, the most that one of them has.
-fn shares(one: &PublishedDescriptor) -> Markup {
+/// Renders each instance's number of introduction points. If the descriptor has several variants,
+/// shows the instance's largest number in any variant.
+fn shares(published: &PublishedDescriptor) -> Markup {
     let mut shares = std::collections::BTreeMap::<usize, usize>::new();
-    for Share { instance, points } in one.documents.iter().flat_map(|one| &one.points) {
-        let most = shares.entry(*instance).or_default();
-        *most = (*most).max(*points);
+    let variants = published.documents.iter();
+    for Share { instance, points } in variants.flat_map(|variant| &variant.points) {
+        let points_max = shares.entry(*instance).or_default();
+        *points_max = (*points_max).max(*points);
     }
     html! {
         @if shares.is_empty() { (UNKNOWN) }
@@ -95,11 +100,11 @@ fn shares(one: &PublishedDescriptor) -> Markup {
     }
 }
 
-/// The state of the upload to each HSDir.
-fn receipts(one: &PublishedDescriptor, now: SystemTime) -> Markup {
+/// Renders the state of the upload to each HSDir.
+fn receipts(published: &PublishedDescriptor, now: SystemTime) -> Markup {
     html! {
-        details .receipts data-key=(one.descriptor.period) {
-            summary { "Uploads for time period " (one.descriptor.period) }
+        details .receipts data-key=(published.descriptor.period) {
+            summary { "Uploads for time period " (published.descriptor.period) }
             div .scroll {
                 table {
                     thead {
@@ -110,7 +115,7 @@ fn receipts(one: &PublishedDescriptor, now: SystemTime) -> Markup {
                             th scope="col" { "Upload" }
                         }
                     }
-                    tbody { @for upload in &one.hsdirs { (receipt(upload, now)) } }
+                    tbody { @for upload in &published.hsdirs { (receipt(upload, now)) } }
                 }
             }
         }
@@ -140,7 +145,7 @@ fn receipt(upload: &UploadStatus, now: SystemTime) -> Markup {
     }
 }
 
-/// What the HSDirs held when they were last asked.
+/// Renders the result of the last verification of the HSDirs.
 fn verification(found: &VerificationStatus, now: SystemTime) -> Markup {
     html! {
         p .quiet {

@@ -1,4 +1,4 @@
-//! What belongs to the whole process: alarms, signs of an attack, links, figures, events.
+//! The dashboard's process-wide sections: alarms, signs of an attack, links, figures, events.
 
 use std::time::SystemTime;
 
@@ -11,21 +11,23 @@ use super::words::{Tone, UNKNOWN, ahead, bytes, count, cut, known, plural, state
 use crate::limits;
 use crate::status::{ClusterStatus, EventStatus, ProcessStatus, ServiceState};
 
-/// This many times the usual number of introductions is a flood.
+/// Introductions count as a flood above this multiple of their usual number.
 const FLOOD_TIMES: u64 = 4;
 
-/// Fewer introductions a minute are never called a flood: one core takes as many in a second.
+/// Up to this many introductions a minute never count as a flood: one core handles that many in a
+/// second.
 const FLOOD_MIN: u64 = 100;
 
-/// Fewer failed decryptions and replays in an hour are normal: clients send some again.
+/// Up to this many failed decryptions or replays in an hour are normal: clients resend some
+/// introductions.
 const STRAY_MIN: u64 = 100;
 
-/// The state of this node in one line: that of its worst service, with the reason.
+/// Renders this node's health in one line: the state of its worst service, with the reason.
 pub(super) fn health(status: &ProcessStatus) -> Markup {
     let problem = status.cluster.iter().flat_map(ClusterStatus::problems).next();
-    let unready = status.services.iter().filter(|one| one.state != ServiceState::Ready);
-    let worst = unready.min_by_key(|one| one.state != ServiceState::Degraded);
-    let (tone, word) = match worst.map(|one| one.state) {
+    let unready = status.services.iter().filter(|service| service.state != ServiceState::Ready);
+    let worst = unready.min_by_key(|service| service.state != ServiceState::Degraded);
+    let (tone, word) = match worst.map(|service| service.state) {
         _ if problem.is_some() => (Tone::Bad, "degraded"),
         Some(ServiceState::Degraded) => (Tone::Bad, "degraded"),
         Some(ServiceState::Draining) => (Tone::Idle, "draining"),
@@ -36,7 +38,8 @@ pub(super) fn health(status: &ProcessStatus) -> Markup {
         None if status.services.is_empty() => (Tone::Soon, "starting"),
         None => (Tone::Good, "ready"),
     };
-    let why = worst.and_then(|one| Some(format!("{}: {}", one.name, one.reason.as_ref()?)));
+    let why =
+        worst.and_then(|service| Some(format!("{}: {}", service.name, service.reason.as_ref()?)));
     html! {
         p #health .health {
             @if let Some(cluster) = &status.cluster { b { (cut(&cluster.node)) } " " }
@@ -46,7 +49,7 @@ pub(super) fn health(status: &ProcessStatus) -> Markup {
     }
 }
 
-/// What needs the operator now.
+/// Renders the alarms that need the operator's attention now.
 pub(super) fn alarms(status: &ProcessStatus, now: SystemTime) -> Markup {
     let stolen = status.services.iter().filter(|service| service.verification.alarm);
     html! {
@@ -74,18 +77,18 @@ pub(super) fn alarms(status: &ProcessStatus, now: SystemTime) -> Markup {
 struct Sign {
     title: &'static str,
     number: String,
-    /// Whether it is more than normal.
+    /// Whether the number is above normal.
     high: bool,
 }
 
-/// Signs of an attack in the last hour.
+/// Renders the signs of an attack in the last hour.
 pub(super) fn signs(view: &PageView<'_>) -> Markup {
     let series = view.history.process();
     let banned = view.status.services.iter().map(|service| service.circuits.banned).sum();
     let introductions = series.sum(SeriesKind::Introductions);
-    let in_hour = |title, kind, least: u64| {
+    let in_hour = |title, kind, normal_max: u64| {
         let number = series.sum(kind);
-        Sign { title, number: count(number), high: number > least }
+        Sign { title, number: count(number), high: number > normal_max }
     };
     let signs = [
         introductions_sign(series),
@@ -158,28 +161,28 @@ pub(super) fn links(status: &ProcessStatus) -> Markup {
                             th scope="col" .n { "Refusals" }
                         }
                     }
-                    tbody { @for one in &status.links { (link(one)) } }
+                    tbody { @for link in &status.links { (link_row(link)) } }
                 }
             }
         }
     }
 }
 
-fn link(one: &LinkStatus) -> Markup {
-    let refused = one.creates_refused_total.unwrap_or_default() > 0;
+fn link_row(link: &LinkStatus) -> Markup {
+    let refused = link.creates_refused_total.unwrap_or_default() > 0;
     html! {
         tr {
             th scope="row" {
-                (one.guard) " "
+                (link.guard) " "
                 span .quiet {
-                    @match one.core { Some(core) => { "core " (core) }, None => "control core" }
-                    @if one.stack > 0 { ", stack " (one.stack) }
+                    @match link.core { Some(core) => { "core " (core) }, None => "control core" }
+                    @if link.stack > 0 { ", stack " (link.stack) }
                 }
             }
-            td .n { (known(one.circuits)) }
-            td .n { (bytes(one.bytes_in_total)) }
-            td .n { (bytes(one.bytes_out_total)) }
-            td .n.bad[refused] { (known(one.creates_refused_total)) }
+            td .n { (known(link.circuits)) }
+            td .n { (bytes(link.bytes_in_total)) }
+            td .n { (bytes(link.bytes_out_total)) }
+            td .n.bad[refused] { (known(link.creates_refused_total)) }
         }
     }
 }
@@ -213,7 +216,7 @@ pub(super) fn facts(status: &ProcessStatus) -> Markup {
     }
 }
 
-/// The newest events, the newest first.
+/// Renders the newest events, the newest first.
 pub(super) fn events(events: &[EventStatus]) -> Markup {
     html! {
         h2 { "Events" }

@@ -1,4 +1,4 @@
-//! One service: its instances, descriptors and backends.
+//! The dashboard's section for one service: its instances, descriptors and backends.
 
 use std::time::SystemTime;
 
@@ -15,10 +15,11 @@ use crate::status::{
     KeysKind, KeysState, PowStatus, Protection, ServiceState, ServiceStatus, VaultStatus,
 };
 
-/// Instances above the backends; if there are more, the backends stand beside them.
+/// With up to this many instances the backend table is below the instance table; with more, it
+/// moves to the other column.
 const ROWS_BESIDE_MAX: usize = 12;
 
-/// All services; if there are many, only those that are not ready are unfolded.
+/// Renders all services. If there are many, only the services that are not ready are unfolded.
 pub(super) fn sections(view: &PageView<'_>, csrf: &str, now: SystemTime) -> Markup {
     let services = &view.status.services;
     let few = services.len() <= limits::PAGES_SERVICES_OPEN_MAX;
@@ -52,11 +53,13 @@ pub(super) fn sections(view: &PageView<'_>, csrf: &str, now: SystemTime) -> Mark
     }
 }
 
-/// What a folded service shows.
+/// Renders a service's heading, which stays visible while the service is folded.
 fn heading(view: &PageView<'_>, service: &ServiceStatus, at: usize) -> Markup {
-    let serving = service.instances.iter().filter(|one| one.state == InstanceState::Serving);
-    let streams = service.instances.iter().filter_map(|one| one.streams_open).sum();
-    let paces = service.instances.iter().map(|one| view.history.pace(&service.name, one.id));
+    let serving =
+        service.instances.iter().filter(|instance| instance.state == InstanceState::Serving);
+    let streams = service.instances.iter().filter_map(|instance| instance.streams_open).sum();
+    let paces =
+        service.instances.iter().map(|instance| view.history.pace(&service.name, instance.id));
     let out = paces.filter_map(|pace| pace.bytes_out).sum();
     let (tone, word) = match service.state {
         ServiceState::Starting => (Tone::Soon, "starting"),
@@ -75,7 +78,8 @@ fn heading(view: &PageView<'_>, service: &ServiceStatus, at: usize) -> Markup {
     }
 }
 
-/// Proof of work: the effort, the queue, and what became of solutions and introductions.
+/// Renders proof of work: the effort, the queue, and the counts of solutions and of unserved
+/// introductions.
 fn pow(pow: &PowStatus, now: SystemTime) -> Markup {
     let tone = if pow.suggested_effort == 0 { Tone::Good } else { Tone::Warn };
     html! {
@@ -95,7 +99,7 @@ fn pow(pow: &PowStatus, now: SystemTime) -> Markup {
     }
 }
 
-/// The state of the service's keys, and when they expire.
+/// Renders the state of the service's keys, and when they expire.
 fn keys(vault: &VaultStatus, now: SystemTime) -> Markup {
     let (tone, word) = match vault.state {
         KeysState::Open => (Tone::Good, "open"),
@@ -103,7 +107,7 @@ fn keys(vault: &VaultStatus, now: SystemTime) -> Markup {
         KeysState::Expired => (Tone::Bad, "expired"),
         KeysState::Missing => (Tone::Bad, "missing"),
     };
-    let what = match vault.kind {
+    let kind = match vault.kind {
         KeysKind::Master => "Master key",
         KeysKind::Credentials => "Credentials",
     };
@@ -115,7 +119,7 @@ fn keys(vault: &VaultStatus, now: SystemTime) -> Markup {
     html! {
         h3 { "Keys" }
         p {
-            (what) " " (state(tone, word))
+            (kind) " " (state(tone, word))
             @if let Some(memory) = memory { ", " (memory) }
             @if let Some(until) = &vault.until { ". Publishing ends " (ahead(until, now)) }
             "."
@@ -150,8 +154,8 @@ fn instances(view: &PageView<'_>, service: &ServiceStatus, csrf: &str, now: Syst
                         }
                     }
                     tbody {
-                        @for one in &service.instances {
-                            (instance(view, service, one, csrf))
+                        @for instance in &service.instances {
+                            (instance_row(view, service, instance, csrf))
                         }
                     }
                 }
@@ -160,14 +164,14 @@ fn instances(view: &PageView<'_>, service: &ServiceStatus, csrf: &str, now: Syst
     }
 }
 
-/// Whether Hydra's figures are worth their room: an instance stands by, is flooded or was replaced.
+/// Whether Hydra's figures are shown: an instance is a standby, is flooded or was replaced.
 fn uses_hydra(hydra: &HydraStatus) -> bool {
     !hydra.standby.is_empty() || hydra.state != HydraState::Calm || hydra.swaps_total > 0
 }
 
-/// Hydra's mode, and its swaps so far: of instances, or of nodes.
+/// Renders Hydra's mode, and its swaps of instances or nodes so far.
 pub(super) fn swaps(mode: HydraMode, total: u64, last: Option<&str>, now: SystemTime) -> Markup {
-    let mode = HydraMode::ALL.iter().find(|(one, _)| *one == mode).map_or("", |(_, word)| word);
+    let mode = HydraMode::ALL.iter().find(|(value, _)| *value == mode).map_or("", |(_, word)| word);
     html! {
         p .quiet {
             "Hydra: " (mode) ". Swaps: " (count(total))
@@ -177,7 +181,7 @@ pub(super) fn swaps(mode: HydraMode, total: u64, last: Option<&str>, now: System
     }
 }
 
-/// Whether instances are flooded, and what becomes of them.
+/// Renders Hydra's flood state for the instances; empty if there is no flood.
 fn flood(hydra: &HydraStatus) -> Markup {
     let (tone, word) = match hydra.state {
         HydraState::Calm => return html! {},
@@ -190,13 +194,13 @@ fn flood(hydra: &HydraStatus) -> Markup {
     html! { p { (state(tone, word)) } }
 }
 
-/// An instance's role, and the button that replaces the instance with a standby.
-fn role(service: &ServiceStatus, one: &InstanceStatus, csrf: &str) -> Markup {
+/// Renders an instance's role, and the button that replaces the instance with a standby.
+fn role(service: &ServiceStatus, instance: &InstanceStatus, csrf: &str) -> Markup {
     html! {
-        @if let Some(usual) = one.baseline_per_second.filter(|_| uses_hydra(&service.hydra)) {
+        @if let Some(usual) = instance.baseline_per_second.filter(|_| uses_hydra(&service.hydra)) {
             span .why { "baseline " (format!("{usual:.1}")) "\u{a0}introductions/s" }
         }
-        @match one.role {
+        @match instance.role {
             Some(InstanceRole::Standby) => span .why { "standby" },
             Some(InstanceRole::Out) => span .why { "was replaced" },
             Some(InstanceRole::Grace) => span .why { "old introduction points close soon" },
@@ -204,8 +208,8 @@ fn role(service: &ServiceStatus, one: &InstanceStatus, csrf: &str) -> Markup {
                 form .commands method="post" action="/actions/swap" {
                     (token(csrf))
                     input type="hidden" name="service" value=(service.name);
-                    button .plain name="instance" value=(one.id)
-                        aria-label={ "Replace instance " (one.id) } { "Replace" }
+                    button .plain name="instance" value=(instance.id)
+                        aria-label={ "Replace instance " (instance.id) } { "Replace" }
                 }
             }
             _ => {}
@@ -213,49 +217,47 @@ fn role(service: &ServiceStatus, one: &InstanceStatus, csrf: &str) -> Markup {
     }
 }
 
-fn instance(
+fn instance_row(
     view: &PageView<'_>,
     service: &ServiceStatus,
-    one: &InstanceStatus,
+    instance: &InstanceStatus,
     csrf: &str,
 ) -> Markup {
-    let now = view.history.pace(&service.name, one.id);
-    let (engine, word) = (
-        match one.engine {
-            Engine::Arti => "arti",
-            Engine::Ctor => "C tor",
-            Engine::Remote => "remote",
-            Engine::Node => "node",
-        },
-        match one.state {
-            InstanceState::Starting => "starting",
-            InstanceState::Serving => "serving",
-            InstanceState::Draining => "draining",
-            InstanceState::Failed => "failed",
-        },
-    );
+    let rates = view.history.pace(&service.name, instance.id);
+    let engine = match instance.engine {
+        Engine::Arti => "arti",
+        Engine::Ctor => "C tor",
+        Engine::Remote => "remote",
+        Engine::Node => "node",
+    };
+    let word = match instance.state {
+        InstanceState::Starting => "starting",
+        InstanceState::Serving => "serving",
+        InstanceState::Draining => "draining",
+        InstanceState::Failed => "failed",
+    };
     html! {
-        tr data-key=(one.id) {
+        tr data-key=(instance.id) {
             th scope="row" {
-                (one.id) " "
+                (instance.id) " "
                 span .quiet {
                     (engine)
-                    @if let Some(core) = one.core { ", core " (core) }
-                    @if let Some(name) = &one.name { ", " (cut(name)) }
+                    @if let Some(core) = instance.core { ", core " (core) }
+                    @if let Some(name) = &instance.name { ", " (cut(name)) }
                 }
             }
             td {
-                (state(turbo::tone(one.state), word))
-                @if let Some(reason) = &one.reason { span .why { (cut(reason)) } }
-                (role(service, one, csrf))
+                (state(turbo::tone(instance.state), word))
+                @if let Some(reason) = &instance.reason { span .why { (cut(reason)) } }
+                (role(service, instance, csrf))
             }
-            td .n { (count(one.intro_points)) }
-            td .n { (known(one.rendezvous_open)) }
-            td .n { (known(one.streams_open)) }
-            td .n { (pace(now.bytes_out)) }
-            td .n { (pace(now.bytes_in)) }
+            td .n { (count(instance.intro_points)) }
+            td .n { (known(instance.rendezvous_open)) }
+            td .n { (known(instance.streams_open)) }
+            td .n { (pace(rates.bytes_out)) }
+            td .n { (pace(rates.bytes_in)) }
             td .n {
-                @match now.cpu_percent {
+                @match rates.cpu_percent {
                     Some(share) => {
                         meter min="0" max="100" value=(share) aria-hidden="true" {}
                         span .percent { (share) "\u{a0}%" }
@@ -267,7 +269,7 @@ fn instance(
     }
 }
 
-/// The backends, a row each, with what can be done with them.
+/// Renders the backend table: a row for each backend, with its command buttons.
 fn backends(service: &ServiceStatus, csrf: &str) -> Markup {
     html! {
         h3 { "Backends" }
@@ -287,7 +289,7 @@ fn backends(service: &ServiceStatus, csrf: &str) -> Markup {
                         }
                     }
                     tbody {
-                        @for one in &service.backends { (backend(service, one, csrf)) }
+                        @for backend in &service.backends { (backend_row(service, backend, csrf)) }
                     }
                 }
             }
@@ -295,46 +297,46 @@ fn backends(service: &ServiceStatus, csrf: &str) -> Markup {
     }
 }
 
-fn backend(service: &ServiceStatus, one: &BackendStatus, csrf: &str) -> Markup {
-    let (tone, word) = match one.state {
+fn backend_row(service: &ServiceStatus, backend: &BackendStatus, csrf: &str) -> Markup {
+    let (tone, word) = match backend.state {
         BackendState::Up => (Tone::Good, "up"),
         BackendState::Down => (Tone::Bad, "down"),
         BackendState::Draining => (Tone::Idle, "draining"),
         BackendState::Maintenance => (Tone::Idle, "maintenance"),
     };
-    let commands: &[(&str, &str)] = match one.state {
+    let commands: &[(&str, &str)] = match backend.state {
         BackendState::Up | BackendState::Down => {
             &[("drain", "Drain"), ("maintenance", "Maintenance")]
         }
         BackendState::Draining => &[("ready", "Ready"), ("maintenance", "Maintenance")],
         BackendState::Maintenance => &[("ready", "Ready")],
     };
-    let wrong = one.check.as_ref().filter(|check| *check != "ok");
+    let failure = backend.check.as_ref().filter(|check| *check != "ok");
     html! {
-        tr data-key={ (one.virtual_port) " " (one.address) } {
+        tr data-key={ (backend.virtual_port) " " (backend.address) } {
             th .address scope="row" {
-                span .quiet { (one.virtual_port) " → " }
-                span .address { (cut(&one.address)) }
+                span .quiet { (backend.virtual_port) " → " }
+                span .address { (cut(&backend.address)) }
             }
             td {
                 (state(tone, word))
-                @if let Some(wrong) = wrong { span .why { (cut(wrong)) } }
+                @if let Some(failure) = failure { span .why { (cut(failure)) } }
             }
             td {
                 form .commands method="post" action="/actions/backend" {
                     (token(csrf))
                     input type="hidden" name="service" value=(service.name);
-                    input type="hidden" name="port" value=(one.virtual_port);
-                    input type="hidden" name="address" value=(one.address);
+                    input type="hidden" name="port" value=(backend.virtual_port);
+                    input type="hidden" name="address" value=(backend.address);
                     @for (command, word) in commands {
                         button .plain name="order" value=(command)
-                            aria-label={ (word) " " (cut(&one.address)) } { (word) }
+                            aria-label={ (word) " " (cut(&backend.address)) } { (word) }
                     }
                 }
             }
-            td .n { (count(one.open)) }
-            td .n { (count(one.queued.into())) }
-            td .n { (count(one.failed_total)) }
+            td .n { (count(backend.open)) }
+            td .n { (count(backend.queued.into())) }
+            td .n { (count(backend.failed_total)) }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The switch, the number of instances, and the status line.
+//! The dashboard's Turbo section: the switch, the number of instances, and the status lines.
 
 use std::collections::BTreeMap;
 
@@ -9,17 +9,17 @@ use super::words::{self, plural};
 use crate::limits;
 use crate::status::{ChosenBy, Engine, InstanceState, ProcessStatus, ServiceStatus, TurboStatus};
 
-/// Services with a status line of their own. If there are more, those with the same summary share
-/// one, and each service shows its address below.
+/// With up to this many services, each has a status line of its own. With more, services with the
+/// same summary share a line, and each shows its address in its own section.
 const LINES_MAX: usize = 3;
 
-/// Where the slider ends at least, however few CPUs there are.
+/// The smallest upper end of the slider, however few CPUs there are.
 const SLIDER_END_MIN: u16 = 4;
 
-/// Numbers that fit below the slider.
+/// Most labels that fit below the slider.
 const SCALE_NUMBERS_MAX: u16 = 12;
 
-/// The section at the top of the dashboard.
+/// Renders the section at the top of the dashboard.
 pub(super) fn section(status: &ProcessStatus, csrf: &str) -> Markup {
     let turbo = &status.turbo_status;
     html! {
@@ -35,18 +35,18 @@ pub(super) fn section(status: &ProcessStatus, csrf: &str) -> Markup {
                 @match status.services.len() {
                     0 => p .line { b { "Status:" } " No service yet." },
                     1..=LINES_MAX => @for service in &status.services { (line(service)) },
-                    _ => (lines_together(&status.services)),
+                    _ => (grouped_lines(&status.services)),
                 }
             }
         }
     }
 }
 
-/// The form. The script keeps slider and number equal; without it, `shown` tells the server which
-/// of the two the operator has changed.
+/// Renders the Turbo form. `script.js` keeps slider and number equal; without it, the server
+/// compares with the hidden field `shown` to find which of the two the operator has changed.
 fn switch(turbo: &TurboStatus, csrf: &str) -> Markup {
-    let wide = turbo.cores.saturating_mul(2).max(turbo.instances).max(SLIDER_END_MIN);
-    let end = wide.min(turbo.instances_max);
+    let wanted_end = turbo.cores.saturating_mul(2).max(turbo.instances).max(SLIDER_END_MIN);
+    let end = wanted_end.min(turbo.instances_max);
     html! {
         div .controls {
             form #turbo-form method="post" action="/actions/turbo" {
@@ -84,15 +84,15 @@ fn switch(turbo: &TurboStatus, csrf: &str) -> Markup {
     }
 }
 
-/// The numbers below a slider that ends at `end`, evenly spaced. Without JavaScript nothing else
-/// shows the slider's value.
+/// Returns the labels below a slider that ends at `end`, evenly spaced. Without JavaScript nothing
+/// else shows the slider's value.
 fn scale(end: u16) -> impl Iterator<Item = u16> {
     let span = end.saturating_sub(1);
     let gaps = (1..SCALE_NUMBERS_MAX).rev().find(|gaps| span.is_multiple_of(*gaps)).unwrap_or(1);
     (1..=end).step_by(usize::from(span / gaps).max(1))
 }
 
-/// Progress towards the chosen number of instances, and where the choice comes from.
+/// Renders the progress towards the chosen number of instances, and where the choice comes from.
 fn plan(turbo: &TurboStatus) -> Markup {
     let wanted = if turbo.enabled { turbo.instances } else { 1 };
     let cores = turbo.cores;
@@ -111,15 +111,15 @@ fn plan(turbo: &TurboStatus) -> Markup {
     }
 }
 
-/// One cell for each instance of this machine, in its worst state at any service.
+/// Renders one cell for each instance of this machine, in its worst state at any service.
 fn strip(status: &ProcessStatus) -> Markup {
     let mut cells = BTreeMap::<u16, InstanceState>::new();
-    let here = |engine| matches!(engine, Engine::Arti | Engine::Ctor);
+    let is_local = |engine| matches!(engine, Engine::Arti | Engine::Ctor);
     let instances = status.services.iter().flat_map(|service| &service.instances);
-    for one in instances.filter(|one| here(one.engine)) {
-        let cell = cells.entry(one.id).or_insert(one.state);
-        if badness(one.state) > badness(*cell) {
-            *cell = one.state;
+    for instance in instances.filter(|instance| is_local(instance.engine)) {
+        let cell = cells.entry(instance.id).or_insert(instance.state);
+        if severity(instance.state) > severity(*cell) {
+            *cell = instance.state;
         }
     }
     html! {
@@ -131,8 +131,8 @@ fn strip(status: &ProcessStatus) -> Markup {
     }
 }
 
-/// Order of the states of one instance at several services.
-fn badness(state: InstanceState) -> u8 {
+/// Ranks the states that one instance has at several services; higher is worse.
+fn severity(state: InstanceState) -> u8 {
     match state {
         InstanceState::Serving => 0,
         InstanceState::Draining => 1,
@@ -150,7 +150,8 @@ pub(super) fn tone(state: InstanceState) -> words::Tone {
     }
 }
 
-/// The status line of a service: its summary, with the address in a form that can be copied.
+/// Renders the status line of a service: its summary, with the address in a form that can be
+/// copied.
 fn line(service: &ServiceStatus) -> Markup {
     let (text, address) = match service.summary.split_once(&service.onion) {
         Some((text, _)) if !service.onion.is_empty() => (text, Some(&service.onion)),
@@ -167,15 +168,15 @@ fn line(service: &ServiceStatus) -> Markup {
     }
 }
 
-/// The status lines of many services: one for all that say the same.
-fn lines_together(services: &[ServiceStatus]) -> Markup {
-    let mut alike = BTreeMap::<&str, Vec<&str>>::new();
+/// Renders the status lines of many services: one line for each distinct summary.
+fn grouped_lines(services: &[ServiceStatus]) -> Markup {
+    let mut names_by_summary = BTreeMap::<&str, Vec<&str>>::new();
     for service in services {
         let text = service.summary.split(" Master Onion").next().unwrap_or_default();
-        alike.entry(text).or_default().push(&service.name);
+        names_by_summary.entry(text).or_default().push(&service.name);
     }
     html! {
-        @for (text, names) in alike {
+        @for (text, names) in names_by_summary {
             p .line data-key=(text) {
                 b { "Status:" } " " (text) " " (plural(names.len() as u64, "service"))
                 @if names.len() <= LINES_MAX { ": " (names.join(", ")) }

@@ -10,7 +10,7 @@ pub struct PageView<'a> {
     pub status: &'a ProcessStatus,
     /// The published descriptors, HSDir by HSDir.
     pub published: &'a [PublishedStatus],
-    /// The last hour.
+    /// The last hour's samples, for the charts.
     pub history: &'a History,
     /// The newest events, the oldest first.
     pub events: &'a [EventStatus],
