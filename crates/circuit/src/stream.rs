@@ -1,5 +1,6 @@
-//! One stream: what the client has sent on it, and its own flow control, which is XON and XOFF on
-//! a circuit with congestion control (proposal 324, section 4) and a window of SENDMEs without.
+//! One stream: the data received from the client, and the stream's flow control. That is XON and
+//! XOFF on a circuit with congestion control (proposal 324, section 4), and SENDME windows on any
+//! other circuit.
 
 use std::time::{Duration, Instant};
 
@@ -11,28 +12,28 @@ use crate::parameters::VegasParameters;
 
 /// The window of a stream without congestion control.
 const WINDOW_CELLS: u16 = 500;
-/// Cells for each of its SENDMEs.
+/// Cells that one stream-level SENDME acknowledges.
 const INCREMENT_CELLS: u16 = 50;
-/// Its SENDMEs wait while so many bytes are unread.
+/// Stream-level SENDMEs are withheld while at least this many bytes are unread.
 const UNREAD_BYTES_MAX: usize = 10 * DATA_BYTES_MAX;
 /// Bytes of data that a cell of any format holds: the unit of `cc_xoff_*`.
 const XOFF_UNIT_BYTES: u64 = 488;
-/// A stream that is slowed by an XON sends so many bytes at a time, if its rate has them.
+/// A stream that an XON has rate-limited sends in steps of this many bytes, or fewer at a low rate.
 const RATE_STEP_BYTES: u64 = 16 * DATA_BYTES_MAX as u64;
 
 /// A stream that the caller has not ended.
 pub(crate) struct Stream {
-    /// Its circuit.
+    /// The circuit that carries the stream.
     pub(crate) circuit: CircuitKey,
-    /// Its ID in relay messages.
+    /// The stream ID in relay messages.
     pub(crate) id: u16,
-    /// What the caller has not read yet.
+    /// Received data that the caller has not read yet.
     pub(crate) unread: Buffer,
-    /// Its flow control.
+    /// The state of flow control.
     pub(crate) flow: Flow,
-    /// Why nothing more comes, and nothing can be sent.
+    /// The reason why the stream can no longer receive or send; `None` while it is open.
     pub(crate) end: Option<StreamError>,
-    /// Whether our CONNECTED is queued. C tor drops a SENDME or XOFF that comes before it.
+    /// Whether our CONNECTED is queued. C tor drops a SENDME or XOFF that arrives before CONNECTED.
     pub(crate) is_accepted: bool,
     /// Whether its circuit counts it among the streams that are [`Stream::is_overfull`].
     pub(crate) holds_sendmes: bool,
@@ -40,11 +41,12 @@ pub(crate) struct Stream {
     pub(crate) reader_waits: bool,
     /// Whether a write has had to wait.
     pub(crate) writer_waits: bool,
-    /// Whether it is in its circuit's queue of writers.
+    /// Whether the stream is in its circuit's queue of writers.
     pub(crate) is_queued: bool,
-    /// Whether the engine has a timer for its rate.
+    /// Whether the engine has a timer for the stream's rate limit.
     pub(crate) has_timer: bool,
-    /// Cells that it may still write before the other streams of its circuit; `None` if alone.
+    /// Cells that the stream may still write before it yields to the circuit's other streams;
+    /// `None` if no other stream waits.
     pub(crate) turn: Option<usize>,
 }
 
@@ -57,45 +59,45 @@ pub(crate) enum Flow {
         /// Cells that the client may send.
         deliver: u16,
     },
-    /// With it.
+    /// With congestion control.
     XonXoff(XonXoff),
 }
 
-/// The state of XON and XOFF, both ways.
+/// The state of XON and XOFF in both directions.
 #[derive(Default)]
 pub(crate) struct XonXoff {
-    /// We send XOFF above so many unread bytes.
+    /// We send XOFF when more than this many bytes are unread.
     unread_bytes_max: usize,
-    /// Whether the client has to stop: from that many unread bytes until none.
+    /// Whether the client has to stop: set above `unread_bytes_max`, cleared when all is read.
     wants_xoff: bool,
-    /// Whether we have sent XOFF last.
+    /// Whether our last signal was XOFF.
     has_sent_xoff: bool,
-    /// Whether the client has sent XOFF last.
+    /// Whether the client's last signal was XOFF.
     is_stopped: bool,
-    /// The rate of its last XON.
+    /// The rate limit from the client's last XON.
     rate: Option<Rate>,
     /// Bytes that we have sent.
     sent_bytes: u64,
-    /// XOFFs that have come.
+    /// XOFFs received.
     xoffs: u64,
-    /// XONs that have come without an XOFF before them.
+    /// XONs received without a preceding XOFF.
     advisory_xons: u64,
 }
 
-/// The messages that the client may still send on a stream after our END: those that the open
-/// stream would have taken. Any other would be a free signal along the circuit.
+/// The messages that the client may still send on a stream after our END: as many as the open
+/// stream would have accepted. Any further message could serve as a side channel along the circuit.
 pub(crate) struct EndedFlow {
     data_cells: u16,
     signals: EndedSignals,
 }
 
-/// The signals that the bytes of an ended stream can still cause.
+/// The signals that the client may still send in response to the data of an ended stream.
 enum EndedSignals {
     Windows { sendmes: u8 },
     XonXoff { xoffs: u16, advisory_xons: u16, is_stopped: bool },
 }
 
-/// A client's message of a stream's flow control.
+/// A stream-level flow control message from the client.
 #[derive(Clone, Copy)]
 pub(crate) enum Signal {
     Sendme,
@@ -106,7 +108,7 @@ pub(crate) enum Signal {
 
 /// A token bucket that holds a second of its rate.
 struct Rate {
-    /// What is added in a second.
+    /// The refill rate.
     bytes_per_second: u64,
     /// When the bucket was empty, or will be.
     empty_at: Instant,
@@ -114,16 +116,16 @@ struct Rate {
 
 /// How much a stream may send.
 pub(crate) enum Allowance {
-    /// So many cells, and so many bytes.
+    /// At most this many cells (first field) and bytes (second field).
     Now(usize, usize),
-    /// Nothing until the client says so.
+    /// Nothing until the client sends XON.
     Stopped,
     /// Nothing until this time.
     At(Instant),
 }
 
 impl Stream {
-    /// A stream that the client has just begun.
+    /// Creates the stream for a client's BEGIN.
     pub(crate) fn new(circuit: CircuitKey, id: u16, vegas: Option<&VegasParameters>) -> Stream {
         let flow = match vegas {
             None => Flow::Windows { package: WINDOW_CELLS, deliver: WINDOW_CELLS },
@@ -149,14 +151,15 @@ impl Stream {
         }
     }
 
-    /// Whether the client sends on although it should have stopped.
+    /// Whether the client has kept sending well beyond the point at which it had to stop.
     pub(crate) fn is_overfull(&self) -> bool {
         let Flow::XonXoff(flow) = &self.flow else { return false };
         let bytes_max = flow.unread_bytes_max + limits::AFTER_XOFF_BYTES_MAX;
         self.end.is_none() && self.unread.waiting().len() > bytes_max
     }
 
-    /// The message that we owe the client for what is unread now: command and data.
+    /// Returns the command and data of the SENDME, XON or XOFF that is due for the amount of unread
+    /// data, and records that message as sent.
     pub(crate) fn next_signal(&mut self) -> Option<(u8, &'static [u8])> {
         let unread = self.unread.waiting().len();
         if let Flow::XonXoff(flow) = &mut self.flow {
@@ -182,7 +185,7 @@ impl Stream {
 }
 
 impl Flow {
-    /// A DATA cell has come.
+    /// Counts a received DATA cell against the window.
     pub(crate) fn note_received(&mut self) -> Result<(), CloseCause> {
         if let Flow::Windows { deliver, .. } = self {
             *deliver = deliver.checked_sub(1).ok_or(CloseCause::Window)?;
@@ -190,7 +193,7 @@ impl Flow {
         Ok(())
     }
 
-    /// Returns the messages that may still come after our END.
+    /// Returns the messages that the client may still send after our END.
     pub(crate) fn ended(&self, vegas: Option<&VegasParameters>) -> EndedFlow {
         match self {
             Flow::Windows { package, deliver } => {
@@ -209,7 +212,7 @@ impl Flow {
         }
     }
 
-    /// A SENDME, XON or XOFF has come for this stream.
+    /// Applies a SENDME, XON or XOFF that was received for this stream.
     pub(crate) fn signal(
         &mut self,
         signal: Signal,
@@ -224,12 +227,12 @@ impl Flow {
                 Ok(())
             }
             (Flow::XonXoff(flow), Some(vegas), Signal::Xoff) => flow.stop(vegas),
-            (Flow::XonXoff(flow), Some(vegas), Signal::Xon(rate)) => flow.go_on(rate, vegas, now),
+            (Flow::XonXoff(flow), Some(vegas), Signal::Xon(rate)) => flow.resume(rate, vegas, now),
             _ => Err(signal.violation()),
         }
     }
 
-    /// How much of `wanted` bytes may be sent now.
+    /// Returns how many of `wanted` bytes may be sent now.
     pub(crate) fn allowance(&mut self, wanted: usize, now: Instant) -> Allowance {
         match self {
             Flow::Windows { package, .. } => Allowance::Now(usize::from(*package), wanted),
@@ -239,7 +242,7 @@ impl Flow {
         }
     }
 
-    /// So many cells were begun, and so many bytes queued.
+    /// Records that the stream has started `cells` new cells and queued `bytes` bytes.
     pub(crate) fn note_sent(&mut self, cells: usize, bytes: usize) {
         match self {
             Flow::Windows { package, .. } => *package -= cells as u16,
@@ -254,13 +257,13 @@ impl Flow {
 }
 
 impl EndedFlow {
-    /// A DATA cell has come.
+    /// Counts a received DATA cell against the remaining allowance.
     pub(crate) fn note_received(&mut self) -> Result<(), CloseCause> {
         self.data_cells = self.data_cells.checked_sub(1).ok_or(CloseCause::Window)?;
         Ok(())
     }
 
-    /// A SENDME, XON or XOFF has come.
+    /// Counts a received SENDME, XON or XOFF against the remaining allowance.
     pub(crate) fn signal(&mut self, signal: Signal) -> Result<(), CloseCause> {
         use EndedSignals::{Windows, XonXoff};
         match (&mut self.signals, signal) {
@@ -290,7 +293,8 @@ impl Signal {
         }
     }
 
-    /// Returns why the circuit closes if our bytes cannot have caused the signal.
+    /// Returns the cause for closing the circuit if the data that we sent cannot explain the
+    /// signal.
     fn violation(self) -> CloseCause {
         match self {
             Signal::Sendme => CloseCause::Sendme,
@@ -300,20 +304,21 @@ impl Signal {
 }
 
 impl XonXoff {
-    /// Returns how many further XOFFs our bytes can have caused. Each takes half of the least
-    /// number of bytes for which a client sends one.
+    /// Returns how many further XOFFs the data that we sent can explain. One XOFF is allowed for
+    /// each half of the smallest XOFF threshold that a client may use.
     fn xoffs_left(&self, vegas: &VegasParameters) -> u64 {
         let after_bytes = u64::from(vegas.xoff_client.min(vegas.xoff_exit)) * XOFF_UNIT_BYTES / 2;
         (self.sent_bytes / after_bytes.max(1)).saturating_sub(self.xoffs)
     }
 
-    /// The same for XONs without an XOFF before them.
+    /// Returns how many further XONs without a preceding XOFF the data that we sent can explain.
     fn advisory_xons_left(&self, vegas: &VegasParameters) -> u64 {
         let after_bytes = u64::from(vegas.xon_rate) * DATA_BYTES_MAX as u64 / 2;
         (self.sent_bytes / after_bytes.max(1)).saturating_sub(self.advisory_xons)
     }
 
-    /// An XOFF. One that our bytes cannot have caused would be a free signal along the circuit.
+    /// Applies an XOFF. Refuses an XOFF that the data sent cannot explain, because it could serve
+    /// as a side channel along the circuit.
     fn stop(&mut self, vegas: &VegasParameters) -> Result<(), CloseCause> {
         if self.is_stopped || self.xoffs_left(vegas) == 0 {
             return Err(CloseCause::XonXoff);
@@ -323,8 +328,8 @@ impl XonXoff {
         Ok(())
     }
 
-    /// An XON, with a rate in kB/s or 0 for none.
-    fn go_on(
+    /// Applies an XON, whose rate is in kB/s, or 0 for no limit.
+    fn resume(
         &mut self,
         kilobytes: u32,
         vegas: &VegasParameters,
@@ -343,18 +348,19 @@ impl XonXoff {
     }
 }
 
-/// When a bucket was empty that is full `now`.
+/// Returns the `empty_at` of a token bucket that is full at `now`.
 fn a_second_before(now: Instant) -> Instant {
     now.checked_sub(Duration::from_secs(1)).unwrap_or(now)
 }
 
 impl Rate {
-    /// The time in which the bucket gains so many bytes, rounded up.
+    /// Returns the time in which the bucket gains `bytes` tokens, rounded up.
     fn time_for(&self, bytes: u64) -> Duration {
         Duration::from_nanos((bytes * 1_000_000_000).div_ceil(self.bytes_per_second))
     }
 
-    /// All of `wanted`, or whole cells of it.
+    /// Allows all `wanted` bytes, or as many whole cells as the tokens cover, or nothing until the
+    /// bucket holds one step.
     fn allowance(&mut self, wanted: usize, now: Instant) -> Allowance {
         self.empty_at = self.empty_at.max(a_second_before(now));
         let filled = now.saturating_duration_since(self.empty_at).as_nanos();

@@ -23,7 +23,7 @@ pub fn run(args: &AdminArgs) -> ExitCode {
     };
     match token(args, &config) {
         Ok(text) => {
-            // A reader that has gone wants no more.
+            // A closed standard output is not an error.
             let _ = writeln!(std::io::stdout(), "{text}");
             ExitCode::SUCCESS
         }
@@ -60,7 +60,8 @@ fn token(args: &TokenArgs, config: &Config) -> Result<String, String> {
         return Ok(local_url(address, &load(ADMIN_TOKEN)?).to_string());
     }
     if args.onion {
-        let service = config.services.iter().find(|one| one.settings.name == DASHBOARD_SERVICE);
+        let service =
+            config.services.iter().find(|service| service.settings.name == DASHBOARD_SERVICE);
         let service = service.filter(|_| config.admin.onion).ok_or(NO_ONION)?;
         let key = MasterKey::load(&config.key_file(service)).map_err(|error| error.to_string())?;
         let onion = key.onion_address().to_string();
@@ -90,7 +91,7 @@ mod tests {
         let text = "state_dir = \"state\"\n[[service]]\n[[service.port]]\nvirtual = 80\n\
                     hello = true\n[admin]\nlisten = \"127.0.0.1:9180\"\n\
                     onion = true\n";
-        std::fs::write(&file, text).expect("it is ours");
+        std::fs::write(&file, text).expect("the directory is writable");
         let args = |url, metrics| TokenArgs {
             url,
             onion: false,
@@ -99,19 +100,19 @@ mod tests {
             onionbalance: None,
             state_dir: None,
         };
-        let print = |args: TokenArgs| token(&args, &config(&args).expect("it is right"));
+        let print = |args: TokenArgs| token(&args, &config(&args).expect("the file is valid"));
         let missing = print(args(false, false)).expect_err("nothing has started yet");
         assert!(missing.contains("it is made when RustBalance starts"), "{missing}");
         let state = directory.path().join("state");
-        std::fs::create_dir(&state).expect("it is ours");
-        let made = Token::load_or_make(&state.join(ADMIN_TOKEN)).expect("it is ours");
+        std::fs::create_dir(&state).expect("the directory is writable");
+        let made = Token::load_or_make(&state.join(ADMIN_TOKEN)).expect("a new token");
         assert_eq!(print(args(false, false)), Ok(made.text().to_string()));
         let url = format!("http://rustbalance.localhost:9180/#token={}", *made.text());
         assert_eq!(print(args(true, false)), Ok(url));
-        let other = Token::load_or_make(&state.join(METRICS_TOKEN)).expect("it is ours");
-        assert_eq!(print(args(false, true)), Ok(other.text().to_string()));
+        let metrics_token = Token::load_or_make(&state.join(METRICS_TOKEN)).expect("a new token");
+        assert_eq!(print(args(false, true)), Ok(metrics_token.text().to_string()));
         let key = MasterKey::generate();
-        key.create_new(&state.join("dashboard.key")).expect("it is ours");
+        key.create_new(&state.join("dashboard.key")).expect("the directory is writable");
         let url = format!("http://{}/#token={}", key.onion_address(), *made.text());
         assert_eq!(print(TokenArgs { onion: true, ..args(false, false) }), Ok(url));
         let nowhere = TokenArgs { config: None, state_dir: Some(state), ..args(true, false) };

@@ -19,9 +19,9 @@ use crate::configuration;
 
 /// Run the command.
 ///
-/// Exits with 0, or with 78 for a permanent problem. A temporary one, such as a listener's
-/// address that is in use, is a warning: the service itself may have it, or systemd may have bound
-/// the address for it.
+/// Exits with 0, or with 78 for a permanent problem. A temporary problem, such as a listener's
+/// address that is in use, is a warning: the running service, or systemd on its behalf, may have
+/// bound the address.
 pub(crate) fn run(args: &CheckArgs) -> ExitCode {
     let mut out = std::io::stdout().lock();
     let mut err = std::io::stderr().lock();
@@ -50,7 +50,7 @@ fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::i
         match lasts {
             Lasts::Always => problems.push(text),
             Lasts::ForNow => warnings.push(format!("`run` would fail now: {text}")),
-            // The service is running, which is no mistake of its configuration.
+            // A service that is already running is not a configuration error.
             Lasts::Running => {}
         }
     }
@@ -108,8 +108,8 @@ fn print_error(
     Ok(EXIT_CONFIG)
 }
 
-/// Returns warnings about the files without which `run` would start; none if the state directory
-/// itself has a problem.
+/// Returns warnings about file problems that do not keep `run` from starting; none if the state
+/// directory itself has a problem.
 fn file_warnings(config: &Config, found: &[StartProblem]) -> Vec<String> {
     match found.iter().any(|problem| problem.what == "state_dir") {
         true => Vec::new(),

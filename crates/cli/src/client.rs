@@ -1,4 +1,4 @@
-//! `rustbalance client`: the clients that may read a service's descriptor.
+//! `rustbalance client`: adds, removes and lists a service's authorized clients.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -20,13 +20,13 @@ pub(crate) fn run(args: ClientArgs) -> ExitCode {
                 }
             };
             let service = target.service.clone();
-            let shown = name.clone();
+            let client_name = name.clone();
             send(&target, &ClientsCommand::Add { service, name, key }, |answer| match private {
-                None => Ok(format!("{shown} is authorized\n")),
+                None => Ok(format!("{client_name} is authorized\n")),
                 Some(private) => {
                     eprintln!(
-                        "{shown} is authorized. This private key is printed once: save it on the \
-                         client as {shown}.auth_private in tor's ClientOnionAuthDir."
+                        "{client_name} is authorized. This private key is printed once: save it on \
+                         the client as {client_name}.auth_private in tor's ClientOnionAuthDir."
                     );
                     Ok(format!("{}:{}\n", answer.onion.trim_end_matches(".onion"), *private))
                 }

@@ -1,4 +1,4 @@
-//! `rustbalance cluster`: the other machines with the same onion address.
+//! `rustbalance cluster`: shows and manages the cluster of machines that serve one onion address.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -86,8 +86,8 @@ pub(crate) fn run(args: &ClusterArgs) -> ExitCode {
 fn is_unknown(target: &Target, node: &str) -> bool {
     let status = socket(target).ok().and_then(|socket| client::status(&socket).ok());
     let members = status.and_then(|status| status.process.cluster).map(|cluster| cluster.members);
-    let is_meant = |member: &NodeStatus| member.node == node || member.member.to_string() == node;
-    members.is_some_and(|all| !all.is_empty() && !all.iter().any(is_meant))
+    let is_match = |member: &NodeStatus| member.node == node || member.member.to_string() == node;
+    members.is_some_and(|nodes| !nodes.is_empty() && !nodes.iter().any(is_match))
 }
 
 fn roulette(command: RouletteSubcommand, target: &Target) -> ExitCode {
@@ -104,7 +104,7 @@ fn roulette(command: RouletteSubcommand, target: &Target) -> ExitCode {
         RouletteSubcommand::Status => {
             return show(target, client::status, |status| {
                 let first = status.services.first();
-                Ok(first.map_or_else(String::new, |service| drawn(&service.roulette)))
+                Ok(first.map_or_else(String::new, |service| format_roulette(&service.roulette)))
             });
         }
     };
@@ -112,7 +112,7 @@ fn roulette(command: RouletteSubcommand, target: &Target) -> ExitCode {
 }
 
 /// Formats Roulette's state and the nodes that it has drawn.
-fn drawn(roulette: &RouletteStatus) -> String {
+fn format_roulette(roulette: &RouletteStatus) -> String {
     let published = roulette.named.join(", ");
     let next = roulette.next_at.as_deref().unwrap_or("the next draw");
     match roulette.state {
@@ -170,7 +170,7 @@ fn status(target: &Target, as_json: bool) -> ExitCode {
     show_and_judge(target, ask, render, is_healthy)
 }
 
-/// Whether no node publishes because none that answers has open keys.
+/// Whether there is no publisher because no node that reports its keys has them unlocked.
 fn lacks_keys(status: &ClusterStatus) -> bool {
     let mut known = status.members.iter().filter_map(|member| member.keys).peekable();
     status.publisher.is_none()
@@ -178,6 +178,7 @@ fn lacks_keys(status: &ClusterStatus) -> bool {
         && known.all(|keys| keys != KeysState::Open)
 }
 
+/// Formats the cluster's status as text.
 fn human(status: &ClusterStatus) -> String {
     let ClusterStatus { node, publisher, next_draw_at, members, .. } = status;
     let state = match status.role {
@@ -238,7 +239,7 @@ fn human(status: &ClusterStatus) -> String {
     let missing = status.missing_nodes().map(|text| text + "\n").unwrap_or_default();
     let reason = |peer: &NodeStatus| Some(format!("{}: {}\n", peer.node, peer.reason.as_ref()?));
     let reasons: String = members.iter().filter_map(reason).collect();
-    state + &missing + &lost + &away + &table(&rows) + &reasons + &flood(&status.hydra)
+    state + &missing + &lost + &away + &table(&rows) + &reasons + &format_hydra(&status.hydra)
 }
 
 fn ago(ms: u64) -> String {
@@ -246,7 +247,7 @@ fn ago(ms: u64) -> String {
 }
 
 /// Formats Hydra's state and its swaps; empty if no node is flooded and none was ever swapped.
-fn flood(hydra: &NodesHydraStatus) -> String {
+fn format_hydra(hydra: &NodesHydraStatus) -> String {
     let state = match hydra.state {
         HydraState::Calm if hydra.swaps_total == 0 => return String::new(),
         HydraState::Calm => "no published node is flooded",

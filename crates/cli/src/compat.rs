@@ -1,8 +1,9 @@
-//! The released shapes of the arguments that have grown since, and the released functions that take
-//! them. Only the forwards in the library's `src/compat/cli.rs` use this module.
+//! Argument types as earlier releases published them, before they gained flags and subcommands, and
+//! the functions that take them. Only the re-exports in the library's `src/compat/cli.rs` use this
+//! module.
 //!
 //! A released type defines no argument and no help text. Its current counterpart in [`crate::args`]
-//! parses the command line, and the result is converted: a later flag is dropped, and a later
+//! parses the command line, and the result is converted: a newer flag is dropped, and a newer
 //! subcommand is an error.
 
 #![expect(missing_docs, reason = "fields and variants are documented at their counterparts")]

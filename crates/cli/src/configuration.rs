@@ -46,8 +46,9 @@ mod tests {
 
     const INSTANCE: &str = "25njqamcweflpvkl73j4szahhihoc4xt3ktcgjnpaingr5yhkenl5sid.onion";
 
-    /// Proves that a service that runs OnionBalance's file with a base of ours is found by the same
-    /// two files: the base alone is no configuration, as it has no service.
+    /// Proves that the admin socket of a service that runs OnionBalance's file on top of a
+    /// RustBalance base file is found from those two files. The base file alone is invalid, as it
+    /// has no service.
     #[test]
     fn the_two_files_of_run_find_its_socket_together() {
         let directory = tempfile::tempdir().expect("a temporary directory");

@@ -17,7 +17,8 @@ use crate::limits::CONFIG_FILE_BYTES_MAX;
 use crate::logging::{say, warn};
 use crate::passphrase;
 
-/// Run the command: 0, 1 with a sentence on stderr, or 78 where the configuration is wrong.
+/// Runs the command. Exits with 0, with 1 after an error message, or with 78 if the configuration
+/// is wrong.
 pub fn run(args: &CtorArgs) -> ExitCode {
     let CtorSubcommand::Generate(args) = &args.command;
     match execute(args, &mut std::io::stdout().lock()) {
@@ -29,8 +30,9 @@ pub fn run(args: &CtorArgs) -> ExitCode {
     }
 }
 
-/// The keys that the generated programs follow, with a warning for each later one.
-fn released_keys(full: FullConfig) -> Config {
+/// Returns the part of the configuration that the generated programs support, with a warning for
+/// each configuration key that only a `FullConfig` can carry.
+fn supported_config(full: FullConfig) -> Config {
     let mut config = full.config.clone();
     for Problem { key, .. } in Config::try_from(full).err().iter().flat_map(ConfigError::problems) {
         config.warnings.push(format!("{key}: the generated programs do not follow this key"));
@@ -42,7 +44,9 @@ fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<Str
     let wrong = |errors: Vec<String>| (EXIT_CONFIG, errors);
     let failed = |error: String| (EXIT_FAILED, vec![error]);
     let config = match &args.config {
-        Some(file) => released_keys(FullConfig::load(file).map_err(|error| wrong(lines(&error)))?),
+        Some(file) => {
+            supported_config(FullConfig::load(file).map_err(|error| wrong(lines(&error)))?)
+        }
         None => {
             // With a state directory that has no key, each service gets a new one.
             let mut config = Config::from_backends(&args.backend, false);
@@ -51,7 +55,7 @@ fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<Str
         }
     };
     if let Some(private) =
-        config.services.iter().find(|one| one.settings.clients_directory.is_some())
+        config.services.iter().find(|service| service.settings.clients_directory.is_some())
     {
         return Err(wrong(vec![format!(
             "service {:?} has authorized clients, and OnionBalance would publish it to everybody; \
@@ -82,8 +86,8 @@ fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<Str
         warn(warning);
     }
     let keys = existing_keys(&config, &passphrase::prompting_unlocker(&config.vault.unlock))
-        .map_err(|problems| problems.into_iter().map(|one| one.text).collect())
-        .and_then(|keys| masters(&config, keys))
+        .map_err(|problems| problems.into_iter().map(|problem| problem.text).collect())
+        .and_then(|keys| master_keys(&config, keys))
         .map_err(wrong)?;
     let report = generate(&config, keys, &request).map_err(|error| match error {
         GenerateError::Config(errors) => wrong(errors.iter().map(ToString::to_string).collect()),
@@ -100,8 +104,8 @@ fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<Str
     Ok(())
 }
 
-/// The master keys: OnionBalance takes nothing else.
-fn masters(
+/// Extracts each service's master key, because OnionBalance cannot use credentials or sealed keys.
+fn master_keys(
     config: &Config,
     keys: Vec<Option<Found>>,
 ) -> Result<Vec<Option<MasterKey>>, Vec<String>> {
@@ -109,7 +113,7 @@ fn masters(
         let keys = match found {
             Some(Found::Keys(keys)) => keys,
             None => return Ok(None),
-            // Without it a new key would be made, which is another address.
+            // Treating the key as missing would generate a new key, and so a new onion address.
             Some(Found::Sealed(_)) => {
                 return Err(vec![format!(
                     "service {:?}: its key is sealed and cannot be opened; run this command at a \
@@ -131,7 +135,7 @@ fn masters(
     config.services.iter().zip(keys).map(master).collect()
 }
 
-/// A configuration's problems, a sentence each.
+/// Splits a configuration error into one sentence for each problem.
 fn lines(error: &ConfigError) -> Vec<String> {
     error.to_string().lines().map(str::to_owned).collect()
 }

@@ -1,4 +1,4 @@
-//! `rustbalance doctor`: finds what would go wrong on this machine before it does.
+//! `rustbalance doctor`: checks this machine and the configuration for problems before a start.
 //!
 //! Each finding is a line: `ok`, `warn` or `fail`, what was checked, what was found, and what to
 //! do. Exits with 1 when anything fails. Starts and writes nothing. The last line reports what

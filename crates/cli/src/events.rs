@@ -1,4 +1,5 @@
-//! `rustbalance events`: prints the event log of the running service, and goes on with `--follow`.
+//! `rustbalance events`: prints the event log of the running service, and with `--follow` keeps
+//! printing new events.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -30,30 +31,30 @@ pub fn run(args: &EventsArgs) -> ExitCode {
         let last = usize::try_from(last).unwrap_or(usize::MAX);
         events.drain(..events.len().saturating_sub(last));
     }
-    let mut waits = false;
+    let mut is_unreachable = false;
     loop {
-        // A reader that has gone (`| head`) wants no more.
+        // Stop when standard output is closed, as by `| head`.
         if print(&events, args.json).is_err() || !args.follow {
             return ExitCode::SUCCESS;
         }
         std::thread::sleep(Duration::from_millis(limits::WATCH_MS));
         events = match next(&socket, &mut printed) {
             Ok(events) => {
-                waits = false;
+                is_unreachable = false;
                 events
             }
             Err(error) => {
-                if !waits {
+                if !is_unreachable {
                     eprintln!("rustbalance: {error}; waiting for it");
                 }
-                waits = true;
+                is_unreachable = true;
                 Vec::new()
             }
         };
     }
 }
 
-/// Ask for what was not told yet.
+/// Fetches the events that have not been printed yet.
 fn next(socket: &Path, printed: &mut Printed) -> Result<Vec<EventStatus>, AskError> {
     loop {
         match printed.take(client::events(socket, printed.after())?) {
@@ -68,22 +69,22 @@ fn next(socket: &Path, printed: &mut Printed) -> Result<Vec<EventStatus>, AskErr
     }
 }
 
-/// What was printed last. It is always asked for again: an answer without it is another process's,
-/// whose numbers began anew.
+/// The position in the event log. Each request includes the last printed event again, to detect a
+/// restart: a new process numbers its events from the start.
 #[derive(Default)]
 struct Printed {
-    /// The event; `None` before the first.
+    /// The last printed event; `None` before the first.
     last: Option<EventStatus>,
 }
 
 impl Printed {
-    /// Events above this number are asked for.
+    /// Returns the number after which the next request starts.
     fn after(&self) -> u64 {
         self.last.as_ref().map_or(0, |last| last.number.saturating_sub(1))
     }
 
-    /// What is new in an answer, and how many events before it were dropped unseen. `None`: another
-    /// process has answered, and has to be asked from its beginning.
+    /// Returns the new events of an answer, and how many earlier events were missed. Returns `None`
+    /// if a new process has answered; the next request then starts at its first event.
     fn take(&mut self, mut events: Vec<EventStatus>) -> Option<(Vec<EventStatus>, u64)> {
         let mut lost = 0;
         if let Some(last) = &self.last {
@@ -114,7 +115,8 @@ fn print(events: &[EventStatus], as_json: bool) -> std::io::Result<()> {
     out.flush()
 }
 
-/// An event for people. Text from elsewhere cannot move the cursor.
+/// Formats an event as one line. Control characters are escaped, so that untrusted text cannot move
+/// the cursor.
 fn line(event: &EventStatus) -> String {
     let EventStatus { at, level, service, text, .. } = event;
     let service = service.as_ref().map(|name| format!("{name}: ")).unwrap_or_default();
@@ -134,29 +136,29 @@ mod tests {
 
     use super::{Printed, line};
 
-    /// Event number `number` of the process `of`.
-    fn event(number: u64, of: &str) -> EventStatus {
+    /// Returns event `number` of `process`.
+    fn event(number: u64, process: &str) -> EventStatus {
         EventStatus {
             number,
             at: "2026-01-01T00:00:00Z".to_owned(),
             level: "info".to_owned(),
             service: None,
-            text: format!("{of} {number}"),
+            text: format!("{process} {number}"),
         }
     }
 
-    /// What a process with events `from` to `to` answers a request for those after `after`.
-    fn answer(of: &str, from: u64, to: u64, after: u64) -> Vec<EventStatus> {
-        (from.max(after + 1)..=to).map(|number| event(number, of)).collect()
+    /// Returns the events after `after` of a process that holds the events `from` to `to`.
+    fn answer(process: &str, from: u64, to: u64, after: u64) -> Vec<EventStatus> {
+        (from.max(after + 1)..=to).map(|number| event(number, process)).collect()
     }
 
     #[test]
     fn each_event_is_told_once_also_over_a_change_of_the_process() {
         let mut printed = Printed::default();
-        let mut poll = |of: &str, from, to| {
-            let answer = answer(of, from, to, printed.after());
+        let mut poll = |process: &str, from, to| {
+            let answer = answer(process, from, to, printed.after());
             let (new, lost) = printed.take(answer)?;
-            Some((new.iter().map(|one| one.number).collect::<Vec<_>>(), lost))
+            Some((new.iter().map(|event| event.number).collect::<Vec<_>>(), lost))
         };
         assert_eq!(poll("old", 1, 3), Some((vec![1, 2, 3], 0)));
         assert_eq!(poll("old", 1, 3), Some((vec![], 0)));

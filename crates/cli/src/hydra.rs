@@ -1,4 +1,5 @@
-//! `rustbalance hydra`: shows which instances stand by, and replaces one.
+//! `rustbalance hydra`: shows the state of flood detection, and replaces an instance with a
+//! standby.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -31,9 +32,9 @@ fn status(target: &Target, as_json: bool) -> ExitCode {
     })
 }
 
-/// What the status has of each service, by the services' names.
+/// Returns each service's Hydra status, by service name.
 fn by_name(status: &ProcessStatus) -> BTreeMap<&str, &HydraStatus> {
-    status.services.iter().map(|one| (one.name.as_str(), &one.hydra)).collect()
+    status.services.iter().map(|service| (service.name.as_str(), &service.hydra)).collect()
 }
 
 fn human(service: &ServiceStatus) -> String {
@@ -50,21 +51,23 @@ fn human(service: &ServiceStatus) -> String {
     let swaps = swaps(hydra.swaps_total, hydra.last_swap_at.as_deref());
     let mut rows =
         vec![row(["instance", "role", "points", "introductions", "baseline/s", "flooded"])];
-    let here = service.instances.iter().filter(|one| one.role.is_some());
-    rows.extend(here.map(|one| {
+    let local = service.instances.iter().filter(|instance| instance.role.is_some());
+    rows.extend(local.map(|instance| {
         vec![
-            one.id.to_string(),
-            one.role.map_or("-", role).to_owned(),
-            one.intro_points.to_string(),
-            one.introductions_total.unwrap_or(0).to_string(),
-            one.baseline_per_second.map_or_else(|| "-".to_owned(), |usual| format!("{usual:.1}")),
-            if hydra.flooded.contains(&one.id) { "yes" } else { "no" }.to_owned(),
+            instance.id.to_string(),
+            instance.role.map_or("-", role).to_owned(),
+            instance.intro_points.to_string(),
+            instance.introductions_total.unwrap_or(0).to_string(),
+            instance
+                .baseline_per_second
+                .map_or_else(|| "-".to_owned(), |rate| format!("{rate:.1}")),
+            if hydra.flooded.contains(&instance.id) { "yes" } else { "no" }.to_owned(),
         ]
     }));
     format!("{}: {state}; {swaps}\n{}", service.name, table(&rows))
 }
 
-/// How many swaps there were, and when the last one was.
+/// Formats the number of swaps and the time of the last swap.
 pub(crate) fn swaps(total: u64, last_at: Option<&str>) -> String {
     let last = last_at.map(|at| format!(", the last at {at}"));
     format!("{total} swaps{}", last.unwrap_or_default())
@@ -79,7 +82,7 @@ fn role(role: InstanceRole) -> &'static str {
     }
 }
 
-/// Replace an instance, and wait until clients get descriptors without it.
+/// Replaces an instance, and waits until clients get descriptors without its introduction points.
 fn swap(args: &SwapArgs) -> ExitCode {
     let socket = match socket(&args.target) {
         Ok(socket) => socket,
@@ -90,9 +93,9 @@ fn swap(args: &SwapArgs) -> ExitCode {
             println!("{text}");
             return ExitCode::SUCCESS;
         }
-        Err(Failed::Unknown(text)) => (EXIT_USAGE, text),
-        Err(Failed::Asking(error)) => (EXIT_FAILED, error.to_string()),
-        Err(Failed::Not(text)) => (EXIT_FAILED, text),
+        Err(SwapError::Unknown(text)) => (EXIT_USAGE, text),
+        Err(SwapError::Request(error)) => (EXIT_FAILED, error.to_string()),
+        Err(SwapError::Incomplete(text)) => (EXIT_FAILED, text),
     };
     eprintln!("rustbalance: {text}");
     ExitCode::from(code)
@@ -100,87 +103,91 @@ fn swap(args: &SwapArgs) -> ExitCode {
 
 /// Why an instance was not replaced.
 #[derive(Debug)]
-enum Failed {
+enum SwapError {
     /// There is no such instance or service.
     Unknown(String),
     /// The running process refused, or did not answer.
-    Asking(AskError),
+    Request(AskError),
     /// The swap was undone, or took too long.
-    Not(String),
+    Incomplete(String),
 }
 
-impl From<AskError> for Failed {
-    fn from(error: AskError) -> Failed {
-        Failed::Asking(error)
+impl From<AskError> for SwapError {
+    fn from(error: AskError) -> SwapError {
+        SwapError::Request(error)
     }
 }
 
 /// Send the swap and poll until it is done; returns the line to print.
-fn replace(socket: &Path, args: &SwapArgs) -> Result<String, Failed> {
-    let meant = |status: &ProcessStatus| {
-        let named =
-            |one: &&ServiceStatus| args.service.as_ref().is_none_or(|name| one.name == *name);
-        status.services.iter().filter(named).cloned().collect::<Vec<_>>()
+fn replace(socket: &Path, args: &SwapArgs) -> Result<String, SwapError> {
+    let selected_services = |status: &ProcessStatus| {
+        let is_selected = |service: &&ServiceStatus| {
+            args.service.as_ref().is_none_or(|name| service.name == *name)
+        };
+        status.services.iter().filter(is_selected).cloned().collect::<Vec<_>>()
     };
-    let before = meant(&client::status(socket)?.process);
+    let before = selected_services(&client::status(socket)?.process);
     if let (Some(name), true) = (&args.service, before.is_empty()) {
-        return Err(Failed::Unknown(format!("there is no service {name}")));
+        return Err(SwapError::Unknown(format!("there is no service {name}")));
     }
-    if !before.iter().any(|one| instance(one, args.instance).is_some()) {
-        return Err(Failed::Unknown(format!("there is no instance {} here", args.instance)));
+    if !before.iter().any(|service| instance(service, args.instance).is_some()) {
+        return Err(SwapError::Unknown(format!("there is no instance {} here", args.instance)));
     }
     let begun = Instant::now();
     let request = SwapRequest { instance: args.instance, service: args.service.clone() };
     let swapped = client::swap(socket, &request)?.services;
-    let longest = Duration::from_secs(limits::HYDRA_SWAP_SECONDS_WAIT_MAX);
+    let timeout = Duration::from_secs(limits::HYDRA_SWAP_SECONDS_WAIT_MAX);
     loop {
         std::thread::sleep(Duration::from_millis(limits::HYDRA_SWAP_POLL_MS));
         let seconds = begun.elapsed().as_secs_f64();
-        let mut now = client::status(socket)?.process.services;
-        now.retain(|service| swapped.contains(&service.name));
-        match (progress(&now, args.instance), begun.elapsed() < longest) {
+        let mut services = client::status(socket)?.process.services;
+        services.retain(|service| swapped.contains(&service.name));
+        match (progress(&services, args.instance), begun.elapsed() < timeout) {
             (SwapProgress::Done, _) => {
                 return Ok(format!(
                     "instance {} has left the descriptors after {seconds:.1} s",
                     args.instance
                 ));
             }
-            (SwapProgress::Back, _) => {
+            (SwapProgress::Undone, _) => {
                 let text =
                     "the standby has lost its introduction points, so the instance stays published";
-                return Err(Failed::Not(text.to_owned()));
+                return Err(SwapError::Incomplete(text.to_owned()));
             }
-            (SwapProgress::Runs, true) => {}
-            (SwapProgress::Runs, false) => {
+            (SwapProgress::Running, true) => {}
+            (SwapProgress::Running, false) => {
                 let text = format!("the swap is still running after {seconds:.0} s; see the log");
-                return Err(Failed::Not(text));
+                return Err(SwapError::Incomplete(text));
             }
         }
     }
 }
 
 fn instance(service: &ServiceStatus, number: u16) -> Option<&InstanceStatus> {
-    service.instances.iter().find(|one| one.id == number && one.role.is_some())
+    service.instances.iter().find(|instance| instance.id == number && instance.role.is_some())
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SwapProgress {
     /// Clients may still get descriptors that name the instance.
-    Runs,
+    Running,
     /// No descriptor names the instance.
     Done,
     /// The instance is published again.
-    Back,
+    Undone,
 }
 
-/// How far the swap of an instance is at all of these services.
+/// Returns the progress of the swap of instance `number` across these services.
 fn progress(services: &[ServiceStatus], number: u16) -> SwapProgress {
-    let of = |one: &ServiceStatus| match instance(one, number).and_then(|one| one.role) {
-        _ if one.hydra.state == HydraState::Swapping => SwapProgress::Runs,
-        Some(InstanceRole::Named | InstanceRole::Grace) => SwapProgress::Back,
-        _ => SwapProgress::Done,
+    let of_service = |service: &ServiceStatus| {
+        let role = instance(service, number).and_then(|found| found.role);
+        match role {
+            _ if service.hydra.state == HydraState::Swapping => SwapProgress::Running,
+            Some(InstanceRole::Named | InstanceRole::Grace) => SwapProgress::Undone,
+            _ => SwapProgress::Done,
+        }
     };
-    let all: Vec<SwapProgress> = services.iter().map(of).collect();
-    let worst = [SwapProgress::Runs, SwapProgress::Back].into_iter().find(|one| all.contains(one));
-    worst.unwrap_or(SwapProgress::Done)
+    let states: Vec<SwapProgress> = services.iter().map(of_service).collect();
+    let worst_first = [SwapProgress::Running, SwapProgress::Undone];
+    worst_first.into_iter().find(|state| states.contains(state)).unwrap_or(SwapProgress::Done)
 }

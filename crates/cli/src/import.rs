@@ -1,4 +1,4 @@
-//! `rustbalance import`: prints the configuration of another program as one of ours.
+//! `rustbalance import`: converts another program's configuration to RustBalance's, and prints it.
 //! Warnings go to standard error; nothing is written or started.
 
 use std::fmt::Display;
@@ -16,7 +16,7 @@ use rustbalance_vault::{KeyError, KeyFormat, KeyFormatError, MasterKey, OnionAdd
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, ImportArgs, ImportSubcommand};
 use crate::key::GOBALANCE_LEAKS;
 
-/// Run the command: 0, or 78 where the file cannot be read.
+/// Runs the command. Exits with 0, or with 78 if the file cannot be read.
 pub(crate) fn run(args: &ImportArgs) -> ExitCode {
     let mut out = std::io::stdout().lock();
     let mut err = std::io::stderr().lock();
@@ -70,7 +70,7 @@ const GOBALANCE_HEAD: &str = "\
 #
 ";
 
-/// `import onionbalance` and `import gobalance`: both files have the same format.
+/// Runs `import onionbalance` or `import gobalance`: both files have the same format.
 fn onionbalance(file: &Path, is_gobalance: bool) -> Imported {
     let found = OnionBalance::load(file)?;
     let mut warnings: Vec<String> =
@@ -104,6 +104,7 @@ fn onionbalance(file: &Path, is_gobalance: bool) -> Imported {
     Ok((text, warnings))
 }
 
+/// Runs `import rustbalance-v0`.
 fn first_rustbalance(path: &Path) -> Imported {
     let found = FirstRustBalance::load(path)?;
     let file = found.file.display();
@@ -140,7 +141,7 @@ fn first_rustbalance(path: &Path) -> Imported {
     Ok((text, warnings))
 }
 
-/// A warning, if C tor serves a key that `file` names to authorized clients only.
+/// Returns a warning if C tor has authorized clients for `key`, which the imported `file` names.
 fn private_service(file: &Path, key: &Path) -> Option<String> {
     AuthorizedClients::beside(key)
         .map(|clients| format!("{}: {}", file.display(), clients.warning()))

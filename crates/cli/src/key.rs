@@ -32,7 +32,7 @@ use crate::args::{EXIT_FAILED, KeyArgs, KeySubcommand, OpeningArgs, PublishedBy}
 use crate::limits::{CREDENTIALS_FILE_BYTES_MAX, KEY_FILE_BYTES_MAX, LINE_FILE_BYTES_MAX};
 use crate::passphrase;
 
-/// Run the command: 0, or 1 with a sentence on stderr.
+/// Runs the command. Exits with 0, or with 1 after an error message.
 pub(crate) fn run(args: &KeyArgs) -> ExitCode {
     let mut out = std::io::stdout().lock();
     let mut err = std::io::stderr().lock();
@@ -110,7 +110,8 @@ fn unlocker(opening: &OpeningArgs) -> anyhow::Result<Unlocker> {
     passphrase::unlocker(&unlock, opening.passphrase_fd)
 }
 
-/// Returns the key file that the command copies or derives from, without its authorized clients.
+/// Returns the source key file, if the command copies it or derives from it and leaves its
+/// authorized clients behind.
 fn source_file(command: &KeySubcommand) -> Option<&Path> {
     match command {
         // A directory's clients are copied with its key.
@@ -143,14 +144,14 @@ fn new(file: &Path, out: &mut impl Write) -> anyhow::Result<()> {
     print_address(out, &key)
 }
 
-/// `key import`. Returns the source's format, if `run` reads that format too.
+/// Runs `key import`. Returns the source's format, if `rustbalance run` reads that format too.
 fn import(
     source: &Path,
     file: &Path,
     out: &mut impl Write,
     err: &mut impl Write,
 ) -> anyhow::Result<Option<KeyFormat>> {
-    // Any other error would repeat the argument.
+    // Checked first: any other error message would print the argument, and so the key.
     anyhow::ensure!(
         ![source, file]
             .iter()
@@ -185,7 +186,7 @@ pub(crate) fn read_key(source: &Path) -> anyhow::Result<(MasterKey, Option<KeyFo
     let is_input = source == Path::new("-") && source.symlink_metadata().is_err();
     let (bytes, protection) = match is_input {
         true => {
-            // Past the buffer of `Stdin`, which would keep a copy.
+            // Bypass the buffer of `Stdin`, which would keep a copy of the key.
             let input = std::io::stdin().as_fd().try_clone_to_owned().map(std::fs::File::from);
             let bytes = input.and_then(|input| secret::read(input, KEY_FILE_BYTES_MAX + 1));
             (bytes.context("cannot read standard input")?, FileProtection::Permissions)
@@ -235,7 +236,7 @@ fn derive(
     print_window(out, &credentials)
 }
 
-/// Returns the recipients to seal a file to, or without any a passphrase.
+/// Returns the recipients to seal a file to, or a passphrase if there are no recipients.
 fn seal_to(recipients: &[String], fd: Option<RawFd>) -> anyhow::Result<SealTo> {
     Ok(match (recipients, fd) {
         ([], None) => SealTo::Passphrase(passphrase::ask_new()?),
@@ -256,29 +257,32 @@ fn seal(source: &Path, file: &Path, to: &SealTo) -> anyhow::Result<()> {
     create_sealed(file, &bytes, to, address.map_err(one_line)?)
 }
 
-/// Write a sealed file, and the address beside it, for a start that cannot open the file.
+/// Writes a sealed file, and beside it a file with the onion address, which the service reads when
+/// it starts with the key still locked.
 fn create_sealed(
     file: &Path,
     contents: &[u8],
     to: &SealTo,
     address: OnionAddress,
 ) -> anyhow::Result<()> {
-    let beside = file::sealed_address_file(file);
+    let address_file = file::sealed_address_file(file);
     let text = format!("{address}\n");
-    if beside.exists() && read_text(&beside, LINE_FILE_BYTES_MAX).ok().as_ref() != Some(&text) {
-        let beside = beside.display();
+    if address_file.exists()
+        && read_text(&address_file, LINE_FILE_BYTES_MAX).ok().as_ref() != Some(&text)
+    {
+        let address_file = address_file.display();
         anyhow::bail!(
-            "{beside} exists and belongs to another key; remove it, or choose another name"
+            "{address_file} exists and belongs to another key; remove it, or choose another name"
         );
     }
     file::create_new(file, &sealed::seal(contents, to)?).map_err(one_line)?;
-    match beside.exists() {
+    match address_file.exists() {
         true => Ok(()),
-        false => file::create_new(&beside, text.as_bytes()).map_err(one_line),
+        false => file::create_new(&address_file, text.as_bytes()).map_err(one_line),
     }
 }
 
-/// `key show`. Returns the format of a master key, or `None` for credentials.
+/// Runs `key show`. Returns the format of a master key, or `None` for credentials.
 fn show(
     file: &Path,
     unlocker: &Unlocker,
@@ -298,7 +302,7 @@ fn show(
     Ok(Some(format))
 }
 
-/// Prints how the file is protected from other users, unless its permissions do that.
+/// Prints how the file is protected from other users, unless that is by file permissions.
 fn print_protection(
     out: &mut impl Write,
     protection: Option<FileProtection>,

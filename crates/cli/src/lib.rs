@@ -6,9 +6,9 @@
 //! | [`run`], `process`, `signals`, `systemd`, `passed` | the process around `rustbalance_node` |
 //! | `logging`, `log_*`, `journal`, `event_log` | the log |
 //! | `configuration`, `onionbalance` | load the configuration that the arguments name |
-//! | `target`, `procfs` | find the running process that a command means |
+//! | `target`, `procfs` | find the running process that a command addresses |
 //! | [`status`], [`turbo`], `top` and others | one subcommand each; most call the admin socket |
-//! | [`compat`] | released shapes of arguments that have grown since; no other module calls it |
+//! | [`compat`] | argument types of earlier releases; no other module calls it |
 //!
 //! Exit codes: 0, 1 (failed), 64 (wrong command line), 78 (wrong configuration), as in
 //! `sysexits.h`.

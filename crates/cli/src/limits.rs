@@ -14,10 +14,10 @@ pub(crate) use rustbalance_vault::limits::*;
 /// again: longer than systemd's watchdog takes with `WatchdogSec=30`.
 pub const CORE_HUNG_SECONDS_MAX: u64 = 60;
 
-/// Directives of a log's level, in bytes: they come in the body of one request.
+/// The longest log filter, in bytes. It has to fit into the body of one request.
 pub const LOG_DIRECTIVES_BYTES_MAX: usize = 2048;
 
-/// Between two polls of `rustbalance events --follow` and of `rustbalance turbo`.
+/// The poll interval of `rustbalance events --follow` and of `rustbalance turbo`.
 pub const WATCH_MS: u64 = 1000;
 
 /// How long `rustbalance turbo` waits until the wanted number of instances serve.
@@ -26,22 +26,22 @@ pub const TURBO_SECONDS_WAIT_MAX: u64 = 60;
 /// The longest time between two polls of `rustbalance top`.
 pub const TOP_SECONDS_MAX: u64 = 60;
 
-/// Characters of a filter that `rustbalance top` takes.
+/// The longest filter that `rustbalance top` accepts, in characters.
 pub const TOP_FILTER_CHARS_MAX: usize = 64;
 
-/// Answers and signals that wait for the loop of `rustbalance top`.
+/// The capacity of the queue of answers and signals for the event loop of `rustbalance top`.
 pub const TOP_EVENTS_WAITING_MAX: usize = 8;
 
-/// Lines of one picture of `rustbalance top --once`.
+/// The most lines that `rustbalance top --once` prints.
 pub const TOP_ONCE_LINES_MAX: usize = 1000;
 
 /// How long `hydra swap` waits until HSDirs have the descriptor.
 pub const HYDRA_SWAP_SECONDS_WAIT_MAX: u64 = 90;
 
-/// Between two polls of `rustbalance upgrade`.
+/// The poll interval of `rustbalance upgrade`.
 pub(crate) const UPGRADE_POLL_MS: u64 = 100;
 
-/// Between two polls of `rustbalance service add --wait`.
+/// The poll interval of `rustbalance service add --wait`.
 pub(crate) const SERVICE_POLL_MS: u64 = 100;
 
 /// How long `rustbalance upgrade` waits for a new process to appear; then the upgrade has failed.
@@ -50,17 +50,18 @@ pub(crate) const UPGRADE_START_SECONDS_MAX: u64 = 30;
 /// How long `rustbalance upgrade` waits for the old process to notice a failure.
 pub(crate) const UPGRADE_ROLLBACK_SECONDS_MAX: u64 = 5;
 
-/// Reports that `rustbalance upgrade` reads; after these it watches the new process from outside.
+/// Bytes of reports that `rustbalance upgrade` reads from the new process. After that it polls
+/// `/proc` and the admin socket instead.
 pub(crate) const UPGRADE_REPORTS_BYTES_MAX: u64 = 1 << 20;
 
-/// Log lines that wait for the log's reader; lines beyond these are lost.
+/// The capacity of the log thread's queue, in lines. Further lines are dropped.
 pub const LOG_LINES_WAITING_MAX: usize = 1024;
 
 /// Bytes of one field of a journal entry; the rest is cut off. A datagram has several fields, and a
 /// unix socket takes 200 kB at a time by default (`net.core.wmem_default`).
 pub const LOG_FIELD_BYTES_MAX: usize = 32 * 1024;
 
-/// How long an ending process waits for its last lines to be written.
+/// How long an exiting process waits for its last log lines to be written.
 pub const LOG_FLUSH_MS_MAX: u64 = 1000;
 
 const _: () = assert!(CORE_HUNG_POLLS > 1 && CORE_HUNG_SECONDS_MAX > 2 * 30 / 4);

@@ -1,11 +1,11 @@
-//! Translates the log targets of released versions, so that a directive in a configuration, in
-//! `RUSTBALANCE_LOG` or of `rustbalance log` keeps selecting the same area.
+//! Translates the log targets of earlier releases, so that a directive in a configuration, in
+//! `RUSTBALANCE_LOG` or of `rustbalance log` keeps selecting the same modules.
 
-/// The start of every target of ours since the release 9a7d4dd.
+/// The prefix of RustBalance's log targets since release 9a7d4dd.
 const PREFIX: &str = "rustbalance_";
 
-/// A target of the releases before 9a7d4dd without its crate, and the targets that it became in
-/// 9a7d4dd. Beside the areas, it has the modules that log and got another path within their crate.
+/// Maps a target from before release 9a7d4dd, without its crate name, to its targets in 9a7d4dd.
+/// Lists the top-level modules, and the submodules that log and were also renamed.
 const SPLIT: &[(&str, &[&str])] = &[
     ("admin", &["admin"]),
     ("app", &["control", "node", "policy", "host"]),
@@ -42,10 +42,10 @@ const SPLIT: &[(&str, &[&str])] = &[
     ("vault", &["vault"]),
 ];
 
-/// The crates that the released crate `rustbalance_core` has become.
+/// The crates into which `rustbalance_core` was split.
 const CORE: &[&str] = &["types", "runtime", "tor"];
 
-/// A crate or a module that logs, by its path in 9a7d4dd and by its path today.
+/// Maps the path of a crate or module in release 9a7d4dd to its current path.
 const MOVED: &[(&str, &str)] = &[
     ("admin::serving::http::access", "admin::serving::http::guesses"),
     ("admin::serving::succession", "admin::serving::upgrade"),
@@ -66,13 +66,15 @@ const MOVED: &[(&str, &str)] = &[
     ("runtime::rtcompat::creates", "link::creates"),
 ];
 
-/// `directives` with today's targets in place of released ones. All others stay as they are.
+/// Returns `directives` with current targets in place of those of earlier releases. Other
+/// directives are unchanged.
 pub(crate) fn translate(directives: &str) -> String {
     let split = |directive: &str| split_by_crate(directive).unwrap_or_else(|| directive.to_owned());
     follow_moves(&directives.split(',').map(split).collect::<Vec<_>>().join(","))
 }
 
-/// The directives of 9a7d4dd for one of an earlier release; `None` for any other directive.
+/// Translates a directive from before release 9a7d4dd into directives of 9a7d4dd. Returns `None`
+/// for any other directive.
 fn split_by_crate(directive: &str) -> Option<String> {
     let directive = directive.trim_start();
     let (targets, rest) = match directive.strip_prefix("rustbalance_core") {
@@ -87,42 +89,43 @@ fn split_by_crate(directive: &str) -> Option<String> {
     Some(directives.collect::<Vec<_>>().join(","))
 }
 
-/// Gives each target of 9a7d4dd its path of today. A module that has left the target which
-/// selected it gets a directive of its own.
+/// Replaces each target of release 9a7d4dd with its current path. Adds a directive for each module
+/// that has moved out of the target that used to select it.
 fn follow_moves(directives: &str) -> String {
     let rename = |directive: &str| match target_and_rest(directive) {
         Some((target, rest)) => format!("{PREFIX}{}{rest}", path_today(target)),
         None => directive.to_owned(),
     };
     let mut translated: Vec<String> = directives.split(',').map(rename).collect();
-    let ours = || directives.split(',').filter_map(target_and_rest);
+    let own_targets = || directives.split(',').filter_map(target_and_rest);
     for (old, new) in MOVED {
-        let selecting = ours().filter(|(target, _)| after(old, target).is_some());
+        let selecting = own_targets().filter(|(target, _)| after(old, target).is_some());
         let Some((target, rest)) = selecting.max_by_key(|(target, _)| target.len()) else {
             continue;
         };
         let has_left = after(new, &path_today(target)).is_none();
-        if has_left && ours().all(|(target, _)| target != *new) {
+        if has_left && own_targets().all(|(target, _)| target != *new) {
             translated.push(format!("{PREFIX}{new}{rest}"));
         }
     }
     translated.join(",")
 }
 
-/// A directive's target without [`PREFIX`], and what follows it; `None` if it is not ours.
+/// Splits a directive into its target without [`PREFIX`] and the rest. Returns `None` if the prefix
+/// is missing.
 fn target_and_rest(directive: &str) -> Option<(&str, &str)> {
     let directive = directive.trim_start().strip_prefix(PREFIX)?;
     Some(directive.split_at(directive.find(['[', '=']).unwrap_or(directive.len())))
 }
 
-/// Today's path of a module of 9a7d4dd.
+/// Returns the current path of a module of release 9a7d4dd.
 fn path_today(path: &str) -> String {
     let rows = MOVED.iter().filter_map(|(old, new)| Some((*new, after(path, old)?)));
     let (module, rest) = rows.min_by_key(|(_, rest)| rest.len()).unwrap_or((path, ""));
     format!("{module}{rest}")
 }
 
-/// What follows `module` in `path`, if `path` is that module or lies in it.
+/// Returns the rest of `path` after `module`, if `path` is that module or a submodule of it.
 fn after<'a>(path: &'a str, module: &str) -> Option<&'a str> {
     path.strip_prefix(module).filter(|rest| rest.is_empty() || rest.starts_with([':', '[', '=']))
 }

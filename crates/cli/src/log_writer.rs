@@ -1,6 +1,6 @@
 //! Writes the log's lines to standard error or the journal, on a thread of its own: the reader may
 //! have stopped (a full pipe, a terminal with Ctrl-S, a journald that hangs), and no core may wait
-//! for it. While the queue is full, lines are dropped; the log then says how many.
+//! for it. While the queue is full, lines are dropped; the log later reports their number.
 //!
 //! `tracing-appender` does not replace this: it counts dropped lines but writes no line about them,
 //! and it flushes only when its guard is dropped, which `process::exit` does not do.
@@ -24,11 +24,11 @@ enum WriterMessage {
 /// The sending end of the log thread's queue. Each write is one line, or several whole ones.
 pub(crate) struct LogWriter {
     to_thread: SyncSender<WriterMessage>,
-    /// Lines that found no room since the last report of lost lines.
+    /// Lines dropped since the last report of lost lines.
     lost: Arc<AtomicU64>,
 }
 
-/// Makes the line that reports lost lines, in the form of the others.
+/// Formats the report of lost lines in the log's output format.
 type FormatLost = fn(&str) -> Vec<u8>;
 
 /// Formats the report of lost lines for standard error.
@@ -42,7 +42,7 @@ impl LogWriter {
     /// Start the thread, which writes to `out`.
     ///
     /// # Errors
-    /// When it cannot be started.
+    /// When the thread cannot be started.
     pub(crate) fn start(
         out: impl Write + Send + 'static,
         format_lost: FormatLost,
@@ -70,12 +70,12 @@ impl LogWriter {
         Ok(WRITER.get_or_init(|| writer))
     }
 
-    /// Wait until all lines are written, for at most `patience`.
-    pub(crate) fn flush_within(&self, patience: Duration) {
+    /// Wait until all lines are written, for at most `timeout`.
+    pub(crate) fn flush_within(&self, timeout: Duration) {
         let (done, is_done) = sync_channel(1);
         if self.to_thread.try_send(WriterMessage::Flush(done)).is_ok() {
-            // The reader has stopped: the process ends all the same.
-            let _ = is_done.recv_timeout(patience);
+            // If the log's reader has stopped, the process exits anyway.
+            let _ = is_done.recv_timeout(timeout);
         }
     }
 }
@@ -97,20 +97,19 @@ impl Write for &LogWriter {
 /// Queues a message for the operator among the log's lines.
 pub(crate) fn line(text: &dyn std::fmt::Display) {
     if let Some(mut writer) = WRITER.get() {
-        // It never fails.
+        // Writing to a `LogWriter` never fails.
         let _ = writer.write_all(format!("rustbalance: {text}\n").as_bytes());
     }
 }
 
-/// Wait until what the process has logged is written, for at most
-/// [`limits::LOG_FLUSH_MS_MAX`].
+/// Waits until all queued lines are written, for at most [`limits::LOG_FLUSH_MS_MAX`].
 pub(crate) fn flush() {
     if let Some(writer) = WRITER.get() {
         writer.flush_within(Duration::from_millis(limits::LOG_FLUSH_MS_MAX));
     }
 }
 
-/// The thread. An error of a write is ignored: standard error is closed.
+/// The body of the log thread. Ignores write errors, which mean that the output is closed.
 fn write_all(
     messages: &Receiver<WriterMessage>,
     lost: &AtomicU64,
@@ -154,20 +153,20 @@ mod tests {
         let count = limits::LOG_LINES_WAITING_MAX + 200;
         let begun = Instant::now();
         for _ in 0..count {
-            (&log).write_all(&line).expect("it never fails");
+            (&log).write_all(&line).expect("a write never fails");
         }
         log.flush_within(Duration::from_millis(10));
         assert!(begun.elapsed() < Duration::from_secs(10));
         drop(log);
         let read: Vec<String> = BufReader::new(reader).lines().map_while(Result::ok).collect();
-        let whole = read.iter().filter(|one| one.len() == line.len() - 1).count();
-        // Said once, or several times where the reader is slow and has not stopped yet.
-        let said = read.iter().filter_map(|one| {
-            one.strip_prefix("rustbalance: ")?.split(' ').next()?.parse::<usize>().ok()
+        let whole = read.iter().filter(|text| text.len() == line.len() - 1).count();
+        // The loss is reported once, or several times if the reader is slow.
+        let reported = read.iter().filter_map(|text| {
+            text.strip_prefix("rustbalance: ")?.split(' ').next()?.parse::<usize>().ok()
         });
-        let said: Vec<usize> = said.collect();
-        assert!(!said.is_empty(), "it is said");
-        assert_eq!(whole + said.iter().sum::<usize>(), count);
-        assert_eq!(whole + said.len(), read.len(), "no line is torn");
+        let reported: Vec<usize> = reported.collect();
+        assert!(!reported.is_empty(), "the loss is reported");
+        assert_eq!(whole + reported.iter().sum::<usize>(), count);
+        assert_eq!(whole + reported.len(), read.len(), "no line is torn");
     }
 }

@@ -1,13 +1,15 @@
-//! Where the binary's log goes, in which form, and how much of it.
+//! Sets up the binary's log: its destination, format and level.
 //!
-//! It goes to standard error ([`crate::log_writer`]): as lines for people on a terminal, as
-//! journald's fields ([`crate::journal`]) where standard error is the journal's, else as JSON
-//! lines; `[log] format` overrides that. Equal warnings of libraries are logged once a minute
-//! ([`crate::log_repeats`]). By default it has our own lines from `info` up and arti's from `warn`
-//! up. `[log] level` takes tracing's directives, for example `rustbalance=debug,tor_guardmgr=info`;
-//! `RUSTBALANCE_LOG` takes them too, and overrides it; `rustbalance log` sets others while the
-//! process runs. What is logged at `info` and above is in the event log as well
-//! ([`crate::event_log`]). Targets of released versions are translated ([`crate::log_targets`]).
+//! The log goes to standard error ([`crate::log_writer`]): as plain text on a terminal, as
+//! journald's fields ([`crate::journal`]) if standard error is connected to the journal, else as
+//! JSON lines; `[log] format` overrides that. A library's repeated warning is logged once a minute
+//! ([`crate::log_repeats`]).
+//!
+//! By default RustBalance logs from `info` up, and arti from `warn` up. `[log] level` takes
+//! tracing's directives, for example `rustbalance=debug,tor_guardmgr=info`. `RUSTBALANCE_LOG`
+//! overrides that key, and `rustbalance log` changes the directives at run time. Lines at `info`
+//! and above also go to the event log ([`crate::event_log`]). Targets of earlier releases are
+//! translated ([`crate::log_targets`]).
 
 use std::io::{IsTerminal as _, Write};
 use std::os::unix::fs::MetadataExt as _;
@@ -28,15 +30,15 @@ use crate::log_repeats::OneAMinute;
 use crate::log_targets::translate;
 use crate::log_writer::{self, LogWriter};
 
-/// What changes the directives of the log, once there is one.
+/// The handle that replaces the log's filter; unset until the log has started.
 static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
-/// Whether the log is for people; unset before it is started.
-static FOR_PEOPLE: OnceLock<bool> = OnceLock::new();
+/// Whether the log's format is plain text; unset until the log has started.
+static IS_PLAIN_TEXT: OnceLock<bool> = OnceLock::new();
 
-/// Check directives of the configuration.
+/// Checks the directives in `[log] level`.
 ///
 /// # Errors
-/// What is wrong with them, with the key.
+/// A message that names the configuration key and the mistake.
 pub(crate) fn check(log: &Log) -> Result<(), String> {
     let level = &log.level;
     match EnvFilter::try_new(level) {
@@ -48,9 +50,9 @@ pub(crate) fn check(log: &Log) -> Result<(), String> {
 }
 
 fn filter(log: &Log) -> EnvFilter {
-    // `check` has accepted the level; `new` would skip wrong directives. While a node of the
-    // cluster is away, `openraft` warns several times a second, and we report it. A configured
-    // directive overrides that.
+    // `check` has accepted the level; `new` would skip wrong directives. `openraft` is off unless a
+    // directive turns it on: it warns several times a second while a node is absent, and
+    // RustBalance logs the absence itself.
     let configured = || EnvFilter::new(format!("openraft=off,{}", translate(&log.level)));
     let Ok(directives) = std::env::var("RUSTBALANCE_LOG") else { return configured() };
     EnvFilter::try_new(translate(&directives)).unwrap_or_else(|error| {
@@ -59,24 +61,24 @@ fn filter(log: &Log) -> EnvFilter {
     })
 }
 
-/// Standard output.
+/// The file descriptor of standard output.
 pub(crate) const STDOUT: u8 = 1;
 const STDERR: u8 = 2;
 
-/// Whether this descriptor leads to the journal: systemd says so with the socket's device and
-/// inode (systemd.exec(5), `$JOURNAL_STREAM`).
+/// Whether this file descriptor is connected to the journal. systemd puts the device and inode of
+/// the journal's socket in `$JOURNAL_STREAM` (systemd.exec(5)).
 pub(crate) fn is_journal(descriptor: u8) -> bool {
     let Ok(journal) = std::env::var("JOURNAL_STREAM") else { return false };
     let Ok(opened) = std::fs::metadata(format!("/proc/self/fd/{descriptor}")) else { return false };
     journal == format!("{}:{}", opened.dev(), opened.ino())
 }
 
-/// Writes lines of events; without identifying values, unless the lines are for debugging.
+/// Writes log lines, and redacts identifying values except at levels `debug` and `trace`.
 struct LineWriter(&'static LogWriter);
 
 struct LogLine {
     writer: &'static LogWriter,
-    /// Whether it goes through [`scrub`].
+    /// Whether the line is redacted by [`scrub`].
     scrubbed: bool,
 }
 
@@ -107,10 +109,10 @@ impl Write for LogLine {
     }
 }
 
-/// Start the log. Does nothing when there is one already.
+/// Starts the log. Does nothing if a global subscriber is already set.
 ///
 /// # Errors
-/// A sentence, when its thread cannot be started.
+/// A message, if the log thread cannot be started.
 pub(crate) fn init(log: &Log) -> Result<(), String> {
     let format = match log.format {
         LogFormat::Auto if std::io::stderr().is_terminal() => LogFormat::Human,
@@ -123,7 +125,7 @@ pub(crate) fn init(log: &Log) -> Result<(), String> {
         _ => None,
     };
     let for_journal = journal.is_some();
-    let for_people = format == LogFormat::Human;
+    let is_plain_text = format == LogFormat::Human;
     let writer = match journal {
         Some(journal) => LogWriter::of_process(journal, journal::lost),
         None => LogWriter::of_process(std::io::stderr(), log_writer::lost_line),
@@ -132,7 +134,7 @@ pub(crate) fn init(log: &Log) -> Result<(), String> {
     // The layer would print its own errors by `eprintln!`, which panics if standard error is
     // closed.
     let lines = || fmt::layer().with_writer(LineWriter(writer)).log_internal_errors(false);
-    let layer = match (for_journal, for_people) {
+    let layer = match (for_journal, is_plain_text) {
         (true, _) => JournalLayer::new(writer).boxed(),
         (false, true) => lines().boxed(),
         (false, false) => lines().json().boxed(),
@@ -141,7 +143,7 @@ pub(crate) fn init(log: &Log) -> Result<(), String> {
     let registry = tracing_subscriber::registry().with(filter).with(OneAMinute::new());
     if registry.with(layer).with(EventLayer(&ENTRIES)).try_init().is_ok() {
         let _ = FILTER.set(handle);
-        let _ = FOR_PEOPLE.set(for_people);
+        let _ = IS_PLAIN_TEXT.set(is_plain_text);
     }
     Ok(())
 }
@@ -153,7 +155,7 @@ pub(crate) fn set_level(log: &Log) {
     }
 }
 
-/// The directives in force.
+/// Returns the directives in force.
 pub(crate) fn level() -> String {
     let directives = FILTER.get().and_then(|handle| handle.with_current(ToString::to_string).ok());
     directives.unwrap_or_default()
@@ -162,25 +164,25 @@ pub(crate) fn level() -> String {
 /// Apply the directives of `rustbalance log` until the next [`set_level`].
 ///
 /// # Errors
-/// What is wrong with them; nothing has changed then.
+/// A message if the directives are invalid; the filter is then unchanged.
 pub(crate) fn override_level(directives: &str) -> Result<(), String> {
     let filter = parse_directives(directives)?;
     let Some(handle) = FILTER.get() else { return Err("the log has not begun".to_owned()) };
     let text = format!("the operator sets the log's level: {filter}");
     // Log the change under whichever of the two filters lets it through.
-    let is_heard = tracing::enabled!(target: "rustbalance", tracing::Level::INFO);
-    if is_heard {
+    let passes_old_filter = tracing::enabled!(target: "rustbalance", tracing::Level::INFO);
+    if passes_old_filter {
         tell(&text);
     }
     handle.reload(filter).map_err(|error| error.to_string())?;
-    if !is_heard {
+    if !passes_old_filter {
         tell(&text);
     }
     Ok(())
 }
 
-/// Read directives that an operator has typed. A word that is no level would be a target's name
-/// for tracing, and everything else would fall silent: it is refused.
+/// Parses directives that an operator has typed. Refuses a bare word that is not a level: tracing
+/// would read it as a target, and silence all other targets.
 fn parse_directives(directives: &str) -> Result<EnvFilter, String> {
     if directives.len() > limits::LOG_DIRECTIVES_BYTES_MAX {
         return Err(format!("more than {} bytes", limits::LOG_DIRECTIVES_BYTES_MAX));
@@ -197,15 +199,15 @@ fn parse_directives(directives: &str) -> Result<EnvFilter, String> {
             _ => {}
         }
     }
-    // An expression for a field's value could keep the control core busy for good.
+    // A regular expression for a field's value could keep the control core busy indefinitely.
     let filter = EnvFilter::builder().with_regex(false).parse(translate(&parts.join(",")));
     filter.map_err(|error| format!("{error} in {directives:?}"))
 }
 
-/// Tell the operator a fact that is no event: in words on standard error where the log is for
-/// people or has not started, else as an event of the log.
+/// Prints a message for the operator: as a plain line on standard error if the log is plain text or
+/// has not started, else as an `info` event of the log.
 pub(crate) fn tell(text: &dyn std::fmt::Display) {
-    match FOR_PEOPLE.get() {
+    match IS_PLAIN_TEXT.get() {
         Some(false) => tracing::info!(target: "rustbalance", "{text}"),
         Some(true) => {
             log_writer::line(text);
@@ -215,9 +217,9 @@ pub(crate) fn tell(text: &dyn std::fmt::Display) {
     }
 }
 
-/// Warn the operator in the same way.
+/// Prints a warning for the operator, to the same destination as [`tell`].
 pub(crate) fn warn(text: &dyn std::fmt::Display) {
-    match FOR_PEOPLE.get() {
+    match IS_PLAIN_TEXT.get() {
         Some(false) => tracing::warn!(target: "rustbalance", "{text}"),
         Some(true) => {
             log_writer::line(&format_args!("warning: {text}"));
@@ -227,11 +229,11 @@ pub(crate) fn warn(text: &dyn std::fmt::Display) {
     }
 }
 
-/// Tell the operator in words. Standard error may be closed, which is no reason to panic as
-/// `eprintln!` does.
+/// Writes a message directly to standard error. Unlike `eprintln!`, does not panic if standard
+/// error is closed.
 pub(crate) fn say(text: &dyn std::fmt::Display) {
     let text = format!("rustbalance: {text}\n");
-    // A user at a terminal knows the address; the journal is kept, and others read it.
+    // Redact only for the journal, which is stored and which other users read.
     let text = if is_journal(STDERR) { scrub(&text) } else { text.as_str().into() };
     let _ = std::io::stderr().write_all(text.as_bytes());
 }

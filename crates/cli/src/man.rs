@@ -1,7 +1,7 @@
 //! `rustbalance man`: writes the manual pages, one for the program and one for each command.
 //!
-//! Names, options and examples come from the definition of the command line, so a page cannot say
-//! what `--help` does not. Exit codes, files and environment stand here.
+//! Names, options and examples come from the definition of the command line, so the pages agree
+//! with `--help`. Exit codes, files and environment variables are defined in this file.
 
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use rustbalance_types::no_follow;
 
 use crate::args::{Cli, EXIT_FAILED, ManArgs};
 
-/// A term, and what it means.
+/// A term and its description.
 type Meaning = (&'static str, &'static str);
 
 const EXIT_CODES: &[Meaning] = &[
@@ -43,7 +43,7 @@ const FILES: &[Meaning] = &[
     ),
 ];
 
-/// Variables, for these commands, or for all where none is named.
+/// Environment variables, each with the commands that read it; an empty list means all commands.
 const ENVIRONMENT: &[(&[&str], Meaning)] = &[
     (
         &[],
@@ -80,36 +80,36 @@ pub fn run(args: &ManArgs) -> ExitCode {
 /// Write every page; returns their paths.
 ///
 /// # Errors
-/// The file that could not be written, and what the system said.
+/// The path that could not be written, and the I/O error.
 fn write(directory: &Path) -> Result<Vec<PathBuf>, (PathBuf, io::Error)> {
     let mut root = Cli::command().disable_help_subcommand(true);
     root.build();
     let mut paths = Vec::new();
     let mut commands = vec![(root, None)];
-    while let Some((command, above)) = commands.pop() {
+    while let Some((command, parent)) = commands.pop() {
         let path = directory.join(format!("{}.1", name(&command)));
-        let page = page(&command, above.as_deref()).map_err(|error| (path.clone(), error))?;
+        let page = page(&command, parent.as_deref()).map_err(|error| (path.clone(), error))?;
         let written =
             no_follow::create(&path, 0o666).and_then(|mut file| file.write_all(page.as_bytes()));
         written.map_err(|error| (path.clone(), error))?;
         paths.push(path);
-        let above = Some(name(&command).to_owned());
-        commands.extend(shown(&command).map(|one| (one.clone(), above.clone())));
+        let parent = Some(name(&command).to_owned());
+        commands.extend(visible_subcommands(&command).map(|child| (child.clone(), parent.clone())));
     }
     Ok(paths)
 }
 
-/// A command's name as its page has it: `rustbalance-turbo-set`.
+/// Returns the name of a command's page, such as `rustbalance-turbo-set`.
 fn name(command: &Command) -> &str {
     command.get_display_name().unwrap_or_else(|| command.get_name())
 }
 
-fn shown(command: &Command) -> impl Iterator<Item = &Command> {
-    command.get_subcommands().filter(|one| !one.is_hide_set())
+fn visible_subcommands(command: &Command) -> impl Iterator<Item = &Command> {
+    command.get_subcommands().filter(|child| !child.is_hide_set())
 }
 
-/// The page of a command below the one whose page is called `above`.
-fn page(command: &Command, above: Option<&str>) -> io::Result<String> {
+/// Renders a command's page. `parent` is the name of the parent command's page.
+fn page(command: &Command, parent: Option<&str>) -> io::Result<String> {
     let man = Man::new(command.clone())
         .title(name(command).to_uppercase())
         .date(date(std::env::var("SOURCE_DATE_EPOCH").ok().as_deref()))
@@ -121,7 +121,7 @@ fn page(command: &Command, above: Option<&str>) -> io::Result<String> {
     man.render_synopsis_section(&mut page)?;
     man.render_description_section(&mut page)?;
     man.render_options_section(&mut page)?;
-    if shown(command).next().is_some() {
+    if visible_subcommands(command).next().is_some() {
         man.render_subcommands_section(&mut page)?;
     }
     let mut rest = Roff::new();
@@ -129,20 +129,22 @@ fn page(command: &Command, above: Option<&str>) -> io::Result<String> {
     meanings(&mut rest, "EXIT STATUS", EXIT_CODES.iter());
     meanings(&mut rest, "FILES", FILES.iter());
     let words: Vec<&str> = name(command).split('-').collect();
-    let is_meant = |names: &[&str]| names.is_empty() || words.iter().any(|one| names.contains(one));
-    let variables = ENVIRONMENT.iter().filter(|(names, _)| words.len() == 1 || is_meant(names));
+    let applies =
+        |names: &[&str]| names.is_empty() || words.iter().any(|word| names.contains(word));
+    let variables = ENVIRONMENT.iter().filter(|(names, _)| words.len() == 1 || applies(names));
     meanings(&mut rest, "ENVIRONMENT", variables.map(|(_, meaning)| meaning));
-    see_also(&mut rest, command, above);
+    see_also(&mut rest, command, parent);
     rest.to_writer(&mut page)?;
     let page = String::from_utf8_lossy(&page);
-    // Empty lines would be more blank space, and end a line that has just been ended.
+    // Drop empty lines and repeated `.br` requests, which would add blank space.
     let mut lines: Vec<&str> =
         page.lines().map(str::trim_end).filter(|line| !line.is_empty()).collect();
-    lines.dedup_by(|one, before| one == before && *one == ".br");
+    lines.dedup_by(|line, previous| line == previous && *line == ".br");
     Ok(lines.join("\n") + "\n")
 }
 
-/// The day that pages are made on. Builds that can be repeated set `SOURCE_DATE_EPOCH`, in seconds.
+/// Returns the date of the pages: `epoch`, which reproducible builds set in seconds through
+/// `SOURCE_DATE_EPOCH`, or else today.
 fn date(epoch: Option<&str>) -> String {
     let seconds = epoch.and_then(|seconds| seconds.parse().ok()).map(Duration::from_secs);
     let time = seconds.and_then(|seconds| SystemTime::UNIX_EPOCH.checked_add(seconds));
@@ -151,8 +153,7 @@ fn date(epoch: Option<&str>) -> String {
     date
 }
 
-/// What stands below the options in `--help`: examples in a section of their own, the rest as
-/// notes.
+/// Adds the text that follows the options in `--help`: the examples as EXAMPLES, the rest as NOTES.
 fn after_help(page: &mut Roff, command: &Command) {
     let text = command.get_after_long_help().or_else(|| command.get_after_help());
     let text = text.map(ToString::to_string).unwrap_or_default();
@@ -160,18 +161,18 @@ fn after_help(page: &mut Roff, command: &Command) {
         text.split("\n\n").partition(|block| block.starts_with("Examples:"));
     for block in examples {
         page.control("SH", ["EXAMPLES"]);
-        as_it_is(page, block.lines().skip(1));
+        preformatted(page, block.lines().skip(1));
     }
-    // They have a section of their own.
+    // Exit codes have a section of their own.
     let notes = notes.into_iter().filter(|note| !note.starts_with("Exit codes:"));
     for (number, note) in notes.filter(|note| !note.trim().is_empty()).enumerate() {
         match number {
             0 => page.control("SH", ["NOTES"]),
             _ => page.control("PP", []),
         };
-        // Columns are made with blanks.
+        // A run of spaces marks a table, whose lines must not be reflowed.
         match note.contains("   ") {
-            true => as_it_is(page, note.lines()),
+            true => preformatted(page, note.lines()),
             false => {
                 page.text([roman(note)]);
             }
@@ -179,8 +180,8 @@ fn after_help(page: &mut Roff, command: &Command) {
     }
 }
 
-/// Lines that are not joined.
-fn as_it_is<'a>(page: &mut Roff, lines: impl Iterator<Item = &'a str>) {
+/// Adds lines that roff does not reflow.
+fn preformatted<'a>(page: &mut Roff, lines: impl Iterator<Item = &'a str>) {
     page.control("nf", []);
     for line in lines {
         page.text([roman(line.trim())]);
@@ -188,20 +189,20 @@ fn as_it_is<'a>(page: &mut Roff, lines: impl Iterator<Item = &'a str>) {
     page.control("fi", []);
 }
 
-/// A section of terms.
-fn meanings<'a>(page: &mut Roff, title: &str, all: impl Iterator<Item = &'a Meaning>) {
+/// Adds a section of terms and their descriptions.
+fn meanings<'a>(page: &mut Roff, title: &str, entries: impl Iterator<Item = &'a Meaning>) {
     page.control("SH", [title]);
-    for (term, meaning) in all {
+    for (term, meaning) in entries {
         page.control("TP", []);
         page.text([bold(*term)]);
         page.text([roman(*meaning)]);
     }
 }
 
-fn see_also(page: &mut Roff, command: &Command, above: Option<&str>) {
-    let below = shown(command).map(|one| name(one).to_owned());
-    let pages: Vec<String> =
-        above.map(str::to_owned).into_iter().chain(below).map(|one| format!("{one}(1)")).collect();
+fn see_also(page: &mut Roff, command: &Command, parent: Option<&str>) {
+    let subcommands = visible_subcommands(command).map(|child| name(child).to_owned());
+    let titles = parent.map(str::to_owned).into_iter().chain(subcommands);
+    let pages: Vec<String> = titles.map(|title| format!("{title}(1)")).collect();
     if !pages.is_empty() {
         page.control("SH", ["SEE ALSO"]);
         page.text([roman(pages.join(", "))]);
@@ -214,11 +215,11 @@ mod tests {
 
     use super::{date, write};
 
-    /// Proves that groff and mandoc, which show them, have nothing to complain about.
+    /// Proves that groff and mandoc read the pages without a warning.
     #[test]
     fn pages_are_made_for_every_command_and_are_read_without_a_warning() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let pages = write(directory.path()).expect("it is ours");
+        let pages = write(directory.path()).expect("the directory is writable");
         let names: Vec<_> = pages.iter().filter_map(|path| path.file_name()?.to_str()).collect();
         for name in ["rustbalance.1", "rustbalance-turbo.1", "rustbalance-backend-drain.1"] {
             assert!(names.contains(&name), "{name} is not in {names:?}");
@@ -258,9 +259,9 @@ mod tests {
     #[test]
     fn a_page_has_examples_as_they_are_typed_and_its_own_environment() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        write(directory.path()).expect("it is ours");
+        write(directory.path()).expect("the directory is writable");
         let read = |name: &str| {
-            let page = std::fs::read_to_string(directory.path().join(name)).expect("it is there");
+            let page = std::fs::read_to_string(directory.path().join(name)).expect("a page");
             page.replace("\\-", "-")
         };
         let turbo = read("rustbalance-turbo.1");

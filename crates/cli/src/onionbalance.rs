@@ -1,11 +1,11 @@
-//! `run --onionbalance`: OnionBalance's configuration and environment, as this program takes them.
+//! `run --onionbalance`: loads OnionBalance's configuration file and environment variables.
 //!
-//! | variable | here |
+//! | variable | effect |
 //! |---|---|
-//! | `ONIONBALANCE_CONFIG` | the file, where `--onionbalance` has no value |
-//! | `ONIONBALANCE_STATUS_SOCKET_LOCATION` | the status socket, before the file's |
-//! | `ONIONBALANCE_LOG_LEVEL` | the log's level, unless a configuration of ours has one |
-//! | every other one | a warning |
+//! | `ONIONBALANCE_CONFIG` | the configuration file, if `--onionbalance` has no value |
+//! | `ONIONBALANCE_STATUS_SOCKET_LOCATION` | the status socket; overrides the file's setting |
+//! | `ONIONBALANCE_LOG_LEVEL` | the log's level, unless RustBalance's configuration sets it |
+//! | any other `ONIONBALANCE_*` | a warning |
 
 use std::ffi::{OsStr, OsString};
 use std::path::{Path, PathBuf};
@@ -15,14 +15,14 @@ use rustbalance_config::{Config, ConfigError, FullConfig, Log};
 
 use crate::args::RunArgs;
 
-/// What the names of OnionBalance's variables begin with.
+/// The prefix of OnionBalance's environment variables.
 const PREFIX: &str = "ONIONBALANCE_";
 const CONFIG: &str = "ONIONBALANCE_CONFIG";
 const CONFIG_DEFAULT: &str = "config.yaml";
 const STATUS_SOCKET: &str = "ONIONBALANCE_STATUS_SOCKET_LOCATION";
 const LOG_LEVEL: &str = "ONIONBALANCE_LOG_LEVEL";
-/// What has no meaning here, and why.
-const MEANINGLESS: [(&str, &str); 2] = [
+/// Variables that RustBalance ignores, each with the reason.
+const IGNORED: [(&str, &str); 2] = [
     (
         "ONIONBALANCE_TOR_CONTROL_SOCKET",
         "there is no tor beside RustBalance, so that no control port is asked",
@@ -30,18 +30,19 @@ const MEANINGLESS: [(&str, &str); 2] = [
     ("ONIONBALANCE_LOG_LOCATION", "the log goes to standard error, and from there to the journal"),
 ];
 
+/// The names and values of the variables that begin with [`PREFIX`].
 struct Environment(Vec<(String, OsString)>);
 
-/// The configuration of `run --onionbalance FILE`.
+/// Loads the configuration of `run --onionbalance FILE`.
 ///
 /// # Errors
-/// Everything that is wrong, one sentence each.
+/// One sentence for each mistake.
 pub(crate) fn config(file: Option<&Path>, args: &RunArgs) -> Result<FullConfig, Vec<String>> {
-    let ours = |(name, value): (OsString, OsString)| {
+    let with_prefix = |(name, value): (OsString, OsString)| {
         let name = name.into_string().ok().filter(|name| name.starts_with(PREFIX))?;
         Some((name, value))
     };
-    let environment = Environment(std::env::vars_os().filter_map(ours).collect());
+    let environment = Environment(std::env::vars_os().filter_map(with_prefix).collect());
     let in_process = in_process(args)?;
     let lines = |error: ConfigError| -> Vec<String> {
         error.to_string().lines().map(str::to_owned).collect()
@@ -53,7 +54,7 @@ pub(crate) fn config(file: Option<&Path>, args: &RunArgs) -> Result<FullConfig, 
     Ok(full)
 }
 
-/// In-process instances beside those of the file, if the operator has asked for some.
+/// Returns the in-process instances that the command line adds to the file's instances, if any.
 fn in_process(args: &RunArgs) -> Result<Option<InProcess>, Vec<String>> {
     let target = match (args.hello, args.backend.is_empty()) {
         (true, _) => LocalPorts::Hello,
@@ -70,21 +71,21 @@ fn in_process(args: &RunArgs) -> Result<Option<InProcess>, Vec<String>> {
 }
 
 impl Environment {
-    /// The value of a variable; an empty one counts as not set.
+    /// Returns a variable's value; an empty value counts as unset.
     fn value(&self, name: &str) -> Option<&OsStr> {
-        let found = self.0.iter().find(|(other, _)| other == name);
+        let found = self.0.iter().find(|(variable, _)| variable == name);
         found.map(|(_, value)| value.as_os_str()).filter(|value| !value.is_empty())
     }
 
-    fn file(&self, typed: Option<&Path>) -> PathBuf {
-        match (typed, self.value(CONFIG)) {
-            (Some(typed), _) => typed.to_owned(),
-            (None, Some(named)) => PathBuf::from(named),
+    fn file(&self, argument: Option<&Path>) -> PathBuf {
+        match (argument, self.value(CONFIG)) {
+            (Some(argument), _) => argument.to_owned(),
+            (None, Some(path)) => PathBuf::from(path),
             (None, None) => PathBuf::from(CONFIG_DEFAULT),
         }
     }
 
-    /// `config` with what the environment says over it.
+    /// Returns `config` with the environment's overrides applied.
     fn apply(&self, mut config: Config) -> Config {
         if let Some(socket) = self.value(STATUS_SOCKET) {
             let socket = PathBuf::from(socket);
@@ -104,7 +105,7 @@ impl Environment {
         }
         let known = [CONFIG, STATUS_SOCKET, LOG_LEVEL];
         for (name, _) in self.0.iter().filter(|(name, _)| !known.contains(&name.as_str())) {
-            let why = MEANINGLESS.iter().find(|(other, _)| other == name).map(|(_, why)| *why);
+            let why = IGNORED.iter().find(|(ignored, _)| ignored == name).map(|(_, why)| *why);
             let why = why.unwrap_or("neither OnionBalance nor RustBalance reads it");
             config.warnings.push(format!("{name}: it has no effect: {why}"));
         }
@@ -112,7 +113,7 @@ impl Environment {
     }
 }
 
-/// The directives of our log for a level of OnionBalance's.
+/// Translates an OnionBalance log level into tracing directives.
 fn directives(level: &str) -> Option<String> {
     Some(match level.to_lowercase().as_str() {
         "debug" => "warn,rustbalance=debug,tor_netdir=error".to_owned(),
@@ -131,7 +132,6 @@ mod tests {
 
     use super::{CONFIG, Environment, LOG_LEVEL, STATUS_SOCKET};
 
-    /// An environment.
     fn environment(variables: &[(&str, &str)]) -> Environment {
         let own = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).into());
         Environment(variables.iter().map(own).collect())

@@ -1,5 +1,5 @@
-//! Passphrases of sealed keys: typed on the terminal without being shown, or read from a
-//! descriptor. None is ever an argument, in the environment or in the log.
+//! Reads the passphrases of sealed keys: from the terminal without echo, or from a file descriptor.
+//! A passphrase is never in an argument, in the environment or in the log.
 
 use std::fs::File;
 use std::os::fd::RawFd;
@@ -15,8 +15,8 @@ use zeroize::Zeroizing;
 
 use crate::limits::KEY_FILE_BYTES_MAX;
 
-/// Returns an unlocker that opens sealed files as `unlock` says. It reads a passphrase from `fd`,
-/// or without one prompts on the terminal.
+/// Returns an unlocker that opens sealed files as `unlock` specifies. It reads the passphrase from
+/// `fd` if given, and otherwise prompts on the terminal.
 pub(crate) fn unlocker(unlock: &Unlock, fd: Option<RawFd>) -> anyhow::Result<Unlocker> {
     match fd {
         // A wrong passphrase is an error: the calling program cannot answer a prompt.
@@ -42,17 +42,17 @@ pub(crate) fn ask_new() -> anyhow::Result<Passphrase> {
     Ok(Passphrase::from_bytes(first.as_bytes())?)
 }
 
-/// What is typed after a prompt.
+/// Prompts on the terminal, and reads a line without echo.
 pub(crate) fn typed(prompt: &str) -> Result<Zeroizing<String>, SealedError> {
     rpassword::prompt_password(prompt).map(Zeroizing::new).map_err(|_| SealedError::NoTerminal)
 }
 
-/// The passphrase in a descriptor that this process was started with, up to its end.
+/// Reads a passphrase from an inherited file descriptor, up to end of file.
 pub(crate) fn from_fd(fd: RawFd) -> anyhow::Result<Passphrase> {
     Passphrase::from_bytes(&read(fd)?).with_context(|| format!("--passphrase-fd {fd}"))
 }
 
-/// [`from_fd`], as text for the process that runs.
+/// Like [`from_fd`], but returns text that can be sent to the running service.
 pub(crate) fn text_from_fd(fd: RawFd) -> anyhow::Result<SecretText> {
     let bytes = read(fd)?;
     let text = std::str::from_utf8(&bytes).ok().filter(|text| !text.trim_end().is_empty());
@@ -61,7 +61,7 @@ pub(crate) fn text_from_fd(fd: RawFd) -> anyhow::Result<SecretText> {
     Ok(SecretText::new(text.to_owned()))
 }
 
-/// What comes from a descriptor, which is closed then: no child of this process gets it.
+/// Reads a file descriptor to its end, and closes it so that no child process inherits it.
 fn read(fd: RawFd) -> anyhow::Result<Zeroizing<Vec<u8>>> {
     let failed = || format!("--passphrase-fd: cannot read the descriptor {fd}");
     let file = File::open(format!("/proc/self/fd/{fd}")).with_context(failed)?;
@@ -71,7 +71,7 @@ fn read(fd: RawFd) -> anyhow::Result<Zeroizing<Vec<u8>>> {
         "--passphrase-fd {fd}: the passphrase has more than {KEY_FILE_BYTES_MAX} bytes"
     );
     if fd > 2 {
-        // Closed already, at worst.
+        // The descriptor is unusable afterwards even if `close` fails.
         let _ = nix::unistd::close(fd);
     }
     Ok(bytes)

@@ -1,5 +1,6 @@
-//! What the binary does to its own process and a library must not do: it switches core dumps off,
-//! raises the limit of open files, installs a TLS provider, and starts a successor.
+//! Process-wide changes that the binary makes and a library must not: switches core dumps off,
+//! raises the limit of open files, installs a TLS provider, and starts the new process of an
+//! upgrade.
 
 use std::ffi::OsString;
 use std::process::{Command, ExitStatus};
@@ -13,19 +14,20 @@ use tokio::sync::mpsc;
 
 use crate::passed;
 
-/// Switch core dumps off: one would hold the master key. Before any command reads a key.
+/// Switches core dumps off, because a dump would contain the master key. Call this before any
+/// command reads a key.
 ///
 /// # Errors
-/// When the kernel refuses: then no key may be read.
+/// If the kernel refuses; the caller must then not read any key.
 pub(crate) fn no_core_dumps() -> std::io::Result<()> {
-    // The limit stops the kernel's own file; the flag also stops a handler named in core_pattern,
-    // and ptrace by others.
+    // The limit prevents the kernel's core file. The dumpable flag also blocks a handler in
+    // `core_pattern`, and ptrace by other processes.
     setrlimit(Resource::RLIMIT_CORE, 0, 0)?;
     set_dumpable(false)?;
     Ok(())
 }
 
-/// Prepare the process to serve: private files, the limit of open files, a TLS provider.
+/// Sets a private umask, raises the limit of open files, and installs a TLS provider.
 pub(crate) fn prepare() {
     umask(Mode::S_IRWXG | Mode::S_IRWXO);
     if let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE)
@@ -34,13 +36,13 @@ pub(crate) fn prepare() {
     {
         tracing::warn!("cannot raise the limit of open files from {soft} to {hard}: {error}");
     }
-    // An embedding program may have installed its own.
+    // An embedding program may have installed a provider already.
     let _ = rustls::crypto::ring::default_provider().install_default();
 }
 
-/// Start the program that lies at our path now, with the same arguments, to take over from this
-/// process: with the sockets that were passed to this one, and with the sealed keys that are open.
-/// Returns whether `ended` will get its exit status.
+/// Starts the binary that is now installed at this program's path, with the same arguments, to take
+/// over from this process. Passes on the inherited sockets and the unlocked keys. Returns whether
+/// `ended` will receive the new process's exit status.
 pub(crate) fn start_successor(
     running: &Running,
     sockets: &PassedSockets,
@@ -52,7 +54,7 @@ pub(crate) fn start_successor(
     command
         .args(for_successor(arguments))
         .arg(TAKE_OVER)
-        // systemd's watchdog gets its signals from the process that serves.
+        // The new process has to feed systemd's watchdog under its own PID.
         .env_remove("WATCHDOG_PID");
     let given = running.open_keys().and_then(|keys| passed::give(&mut command, sockets, keys));
     let started = given.and_then(|()| with_huge_pages(|| command.spawn()));
@@ -63,7 +65,7 @@ pub(crate) fn start_successor(
             return false;
         }
     };
-    // It outlives this process, unless it fails.
+    // The child outlives this process, unless it fails.
     let waiting = std::thread::Builder::new().name("successor".to_owned()).spawn(move || {
         if let Ok(status) = child.wait() {
             tracing::warn!("{SUCCESSOR_ENDED}: {status}");
@@ -75,13 +77,14 @@ pub(crate) fn start_successor(
         .is_ok()
 }
 
-/// Whether an event is one of [`start_successor`] about a failure. All releases use these words.
+/// Whether `event` is a failure that [`start_successor`] has logged. All releases use these words.
 pub(crate) fn is_successor_failure(event: &str) -> bool {
     event.starts_with(SUCCESSOR_ENDED)
         || event.starts_with("cannot start ") && event.ends_with(NOT_STARTED)
 }
 
-/// The arguments for a successor: without the descriptor of a passphrase, which has been read.
+/// Returns the arguments without `--take-over`, and without `--passphrase-fd`, whose descriptor has
+/// been read already.
 fn for_successor(arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let mut is_value = false;
     let is_wanted = |argument: &OsString| {
@@ -92,7 +95,7 @@ fn for_successor(arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
     arguments.filter(is_wanted).collect()
 }
 
-/// The argument with the descriptor of a passphrase.
+/// The flag that names the file descriptor of a passphrase.
 const PASSPHRASE_FD: &str = "--passphrase-fd";
 const TAKE_OVER: &str = "--take-over";
 const SUCCESSOR_ENDED: &str = "the process that was started to take over has ended";
@@ -106,7 +109,7 @@ mod tests {
     fn a_successor_gets_no_descriptor_of_a_passphrase() {
         let pass = |text: &str| {
             let arguments = for_successor(text.split(' ').map(Into::into));
-            let text = arguments.iter().map(|one| one.to_string_lossy().into_owned());
+            let text = arguments.iter().map(|argument| argument.to_string_lossy().into_owned());
             text.collect::<Vec<_>>().join(" ")
         };
         assert_eq!(pass("run --config a --take-over"), "run --config a");

@@ -1,4 +1,4 @@
-//! Another process of this machine, as `/proc` describes it. Works with a process of any version.
+//! Inspects another process through `/proc`. Works with a process of any RustBalance version.
 
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt as _;
@@ -32,7 +32,7 @@ impl ProcessId {
         self.field("State").is_some_and(|state| !state.starts_with(['Z', 'X']))
     }
 
-    /// Whether the process is the first of its PID namespace, which ends with it.
+    /// Whether the process is PID 1 of its namespace, so that its exit ends the whole namespace.
     pub(crate) fn is_init(self) -> bool {
         self.field("NSpid").is_some_and(|ids| ids.split_whitespace().next_back() == Some("1"))
     }
@@ -51,12 +51,12 @@ impl ProcessId {
     /// Returns the children of all threads.
     pub(crate) fn children(self) -> impl Iterator<Item = ProcessId> {
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-        let all = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-        all.map(ProcessId).filter(move |child| child.field("PPid") == Some(self.to_string()))
+        let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+        pids.map(ProcessId).filter(move |child| child.field("PPid") == Some(self.to_string()))
     }
 
-    /// Returns the arguments, if the command line is one of `rustbalance run`. Their paths stay
-    /// relative if the working directory is hidden, as it is from every user but root.
+    /// Returns the process's arguments, if it is a `rustbalance run`. Paths stay relative if the
+    /// process's working directory is unreadable, as it is for every user but root.
     pub(crate) fn run_args(self) -> Option<RunArgs> {
         let line = fs::read(self.path("cmdline")).ok()?;
         let words = line.strip_suffix(&[0])?.split(|byte| *byte == 0);

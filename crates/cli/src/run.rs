@@ -1,9 +1,8 @@
-//! `rustbalance run`: serve until told to stop.
+//! `rustbalance run`: serves until a signal stops the process.
 //!
-//! Everything that can be refused is refused before anything is written: configuration, key files,
-//! state directory, arti's tables. Standard output carries two facts, a line each: `onion ADDRESS`
-//! and `ready`; where it is the journal, the address is redacted as in the log. Everything else
-//! goes to standard error.
+//! The configuration, key files, state directory and arti's settings are checked before anything is
+//! written. Standard output carries only the lines `onion ADDRESS` and `ready`; if it is the
+//! journal, the address is redacted as in the log. Everything else goes to standard error.
 
 use std::io::Write as _;
 use std::process::{ExitCode, ExitStatus};
@@ -25,17 +24,17 @@ use crate::upgrade::ReportSender;
 use crate::{allocator, configuration, log_book, log_writer, passed, passphrase, target};
 
 enum Failure {
-    /// The configuration is wrong: one sentence each.
+    /// The configuration is wrong: one sentence for each mistake.
     Config(Vec<String>),
     Failed(String),
 }
 
-/// Run the command. Signals are `held` until they can be served.
-pub fn run(args: &RunArgs, held: Option<BlockedSignals>) -> ExitCode {
-    // Before a thread runs, and before a file is opened.
+/// Runs the command. `blocked_signals` is released once the signal handlers are installed.
+pub fn run(args: &RunArgs, blocked_signals: Option<BlockedSignals>) -> ExitCode {
+    // Take the inherited descriptors before any thread starts or any file is opened.
     let passed = passed::take(args.take_over).map_err(Failure::Failed);
     let mut reports = if args.take_over { ReportSender::connect() } else { Default::default() };
-    let end = passed.and_then(|passed| serve(args, held, passed, &mut reports));
+    let end = passed.and_then(|passed| serve(args, blocked_signals, passed, &mut reports));
     log_writer::flush();
     let (errors, code) = match end {
         Ok(()) => return ExitCode::SUCCESS,
@@ -47,10 +46,10 @@ pub fn run(args: &RunArgs, held: Option<BlockedSignals>) -> ExitCode {
     ExitCode::from(code)
 }
 
-/// Check everything, start, and wait for the end.
+/// Checks the configuration, starts the service, and waits until it ends.
 fn serve(
     args: &RunArgs,
-    held: Option<BlockedSignals>,
+    blocked_signals: Option<BlockedSignals>,
     passed: passed::Passed,
     reports: &mut ReportSender,
 ) -> Result<(), Failure> {
@@ -63,7 +62,7 @@ fn serve(
         let _context = driver.enter();
         Signals::new().map_err(failed)?
     };
-    drop(held);
+    drop(blocked_signals);
     let config = configuration::from_run_args(args).map_err(Failure::Config)?;
     logging::check(&config.log).map_err(|error| Failure::Config(vec![error]))?;
     check_predecessor(args, &config).map_err(|error| Failure::Config(vec![error]))?;
@@ -99,8 +98,8 @@ fn serve(
     driver.block_on(following)
 }
 
-/// Refuses to take over from the process of another configuration, unless that process has started
-/// this one or the operator has named its state directory.
+/// Refuses to take over from a process that runs another configuration, unless that process is this
+/// process's parent or the operator has given `--state-dir`.
 fn check_predecessor(args: &RunArgs, config: &FullConfig) -> Result<(), String> {
     let predecessor = || ProcessId::listening_on(&config.admin_socket()).ok();
     if !args.take_over || args.state_dir.is_some() || predecessor() == Some(ProcessId::own_parent())
@@ -111,7 +110,7 @@ fn check_predecessor(args: &RunArgs, config: &FullConfig) -> Result<(), String> 
         .map_err(|error| format!("{error}; name the process to replace with --state-dir"))
 }
 
-/// Report a fact about a start or a change, after `prefix`.
+/// Logs a notice from a start or a reload, after `prefix`.
 fn report(prefix: &str, notice: Notice) {
     match notice {
         Notice::Warning(warning) => warn(&format_args!("{prefix}{warning}")),
@@ -169,19 +168,19 @@ async fn follow(
     let (successor_ended, mut successor_ends) = tokio::sync::mpsc::channel(1);
     let mut watchdog = std::pin::pin!(feed_watchdog(running));
     let mut hung = std::pin::pin!(running.hung_cores(hung_bound()));
-    let mut ends = 0;
+    let mut stop_signals = 0;
     let mut successors = 0_usize;
     loop {
         let now = progress.borrow_and_update().clone();
-        printer.tell(&now);
-        systemd.tell(&now, running);
+        printer.print(&now);
+        systemd.notify(&now, running);
         reports.progress(&now);
         if let Some(ended) = now.ended {
             return if ended.is_empty() { Ok(()) } else { Err(ended) };
         }
-        let needs_poll = printer.owes(&now) || systemd.is_starting();
+        let needs_poll = printer.has_unprinted(&now) || systemd.is_starting();
         tokio::select! {
-            () = tokio::time::sleep(TELL_INTERVAL), if needs_poll => {}
+            () = tokio::time::sleep(PROGRESS_INTERVAL), if needs_poll => {}
             changed = progress.changed() => {
                 changed.map_err(|_| "the control core died".to_owned())?;
             }
@@ -190,24 +189,25 @@ async fn follow(
             Some(status) = successor_ends.recv() => {
                 systemd.forget_status();
                 successors -= 1;
-                // The main process was our child: systemd notices its end only with ours. While a
-                // child runs, the one that has ended was a second one, and was refused.
+                // systemd's main process was our child, so systemd notices its exit only when this
+                // process exits. If another child still runs, the child that has exited was a
+                // second successor whose take-over was refused.
                 if successors == 0 && now.handed_over && is_supervised() {
                     if ExitStatus::success(&status) { running.drain() } else { running.stop() }
                 }
             }
-            asked = signals.next() => {
-                match asked {
+            command = signals.next() => {
+                match command {
                     SignalCommand::End => {}
                     SignalCommand::Reload(request) => {
                         systemd.reloading();
                         let is_applied = reload(running, args);
                         systemd.reloaded();
-                        // The controller may have gone.
+                        // The control port's client may have disconnected.
                         let _ = request.map(|request| request.send(is_applied));
                         continue;
                     }
-                    // The next upgrade is the successor's.
+                    // After the hand-over, only the successor handles upgrades.
                     SignalCommand::Upgrade if now.handed_over => continue,
                     SignalCommand::Upgrade => {
                         let ended = successor_ended.clone();
@@ -215,10 +215,9 @@ async fn follow(
                         continue;
                     }
                 }
-                ends += 1;
-                if ends > 1 {
-                    // The second signal ends the process at once. The descriptors go with the
-                    // process.
+                stop_signals += 1;
+                if stop_signals > 1 {
+                    // The second signal ends the process at once, without waiting for the drain.
                     log_writer::flush();
                     std::process::exit(0);
                 }
@@ -230,8 +229,8 @@ async fn follow(
     }
 }
 
-/// End the process because these cores hang: its supervisor starts it again. A thread that hangs
-/// cannot be ended by itself.
+/// Exits because these cores hang, so that the supervisor restarts the process. A hung thread
+/// cannot be killed on its own.
 fn end_hung(cores: &[String]) -> ! {
     let cores = cores.join(", ");
     let seconds = hung_bound().as_secs();
@@ -244,17 +243,17 @@ fn end_hung(cores: &[String]) -> ! {
 
 /// Prints each address, `ready` and each new progress text once.
 struct ProgressPrinter {
-    /// Whether standard output is the journal, which is kept and read by others.
+    /// Whether standard output is the journal, which is stored and which other users read.
     in_journal: bool,
     started: Instant,
-    told_onions: Vec<String>,
-    told_ready: bool,
-    /// The last text that was told, and when.
+    printed_onions: Vec<String>,
+    printed_ready: bool,
+    /// The last progress text that was printed, and when.
     last: (String, Instant),
 }
 
-/// Progress is told at most this often.
-const TELL_INTERVAL: Duration = Duration::from_secs(2);
+/// The shortest time between two progress lines.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 impl ProgressPrinter {
     fn new() -> ProgressPrinter {
@@ -262,37 +261,37 @@ impl ProgressPrinter {
         ProgressPrinter {
             in_journal: is_journal(STDOUT),
             started: now,
-            told_onions: Vec::new(),
-            told_ready: false,
+            printed_onions: Vec::new(),
+            printed_ready: false,
             last: (String::new(), now),
         }
     }
 
-    /// Whether there is something that was not told yet.
-    fn owes(&self, progress: &Progress) -> bool {
+    /// Whether the current progress text has not been printed yet.
+    fn has_unprinted(&self, progress: &Progress) -> bool {
         !progress.text.is_empty() && self.last.0 != progress.text
     }
 
-    fn tell(&mut self, progress: &Progress) {
-        let mut facts = std::io::stdout().lock();
+    fn print(&mut self, progress: &Progress) {
+        let mut stdout = std::io::stdout().lock();
         for onion in &progress.onions {
-            if !self.told_onions.contains(onion) {
+            if !self.printed_onions.contains(onion) {
                 match self.in_journal {
-                    true => drop(writeln!(facts, "onion {REDACTED}")),
-                    false => drop(writeln!(facts, "onion {onion}")),
+                    true => drop(writeln!(stdout, "onion {REDACTED}")),
+                    false => drop(writeln!(stdout, "onion {onion}")),
                 }
             }
         }
-        self.told_onions.clone_from(&progress.onions);
-        if progress.ready && !self.told_ready {
-            self.told_ready = true;
-            let _ = writeln!(facts, "ready");
+        self.printed_onions.clone_from(&progress.onions);
+        if progress.ready && !self.printed_ready {
+            self.printed_ready = true;
+            let _ = writeln!(stdout, "ready");
             let seconds = self.started.elapsed().as_secs_f32();
             tell(&format_args!("ready after {seconds:.1} s"));
         }
         // Standard output may be closed; that is no reason to stop serving.
-        let _ = facts.flush();
-        if self.owes(progress) && self.last.1.elapsed() >= TELL_INTERVAL {
+        let _ = stdout.flush();
+        if self.has_unprinted(progress) && self.last.1.elapsed() >= PROGRESS_INTERVAL {
             tell(&format_args!("{:?}: {}", progress.state, progress.text));
             self.last = (progress.text.clone(), Instant::now());
         }

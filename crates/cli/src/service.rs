@@ -1,4 +1,4 @@
-//! `rustbalance service`: services that are added to the running process.
+//! `rustbalance service`: adds, removes and lists services of the running process.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -30,13 +30,13 @@ pub(crate) fn run(args: ServiceArgs) -> ExitCode {
             let remove = |socket: &Path| services::remove(socket, &service);
             show(&target, remove, |()| Ok(format!("{service:?} is removed\n")))
         }
-        ServiceSubcommand::List { json: as_json, target } => show(&target, services::list, |all| {
+        ServiceSubcommand::List { json: as_json, target } => show(&target, services::list, |list| {
             let line = |service: &ListedService| {
                 let state = if service.reachable { "reachable" } else { "starting" };
                 row([&*service.name, &service.onion, state])
             };
-            let rows = [row(["NAME", "ADDRESS", "STATE"])].into_iter().chain(all.iter().map(line));
-            if as_json { json(all) } else { Ok(table(&rows.collect())) }
+            let rows = [row(["NAME", "ADDRESS", "STATE"])].into_iter().chain(list.iter().map(line));
+            if as_json { json(list) } else { Ok(table(&rows.collect())) }
         }),
     }
 }
@@ -47,20 +47,21 @@ fn add(socket: &Path, args: &AddServiceArgs) -> Result<()> {
     let request = AddRequest { service: settings(args), key, clients: args.client.clone() };
     let added = services::add(socket, request)?;
     if let Err(error) = print(&added, args.json) {
-        // The key is lost with the output.
+        // The service's key would have been printed only here.
         services::remove(socket, &added.name)?;
         anyhow::bail!("cannot print the address, so the service is removed: {error}");
     }
     if args.wait { wait_until_reachable(socket, &added.onion) } else { Ok(()) }
 }
 
-/// The keys of the service's `[[service]]`.
+/// Returns the service's `[[service]]` table as JSON.
 fn settings(args: &AddServiceArgs) -> Value {
     let mut backends = BTreeMap::<u16, Vec<String>>::new();
     for (port, backend) in &args.port {
         backends.entry(*port).or_default().push(backend.to_string());
     }
-    let ports = backends.iter().map(|(port, all)| json!({ "virtual": port, "backends": all }));
+    let ports =
+        backends.iter().map(|(port, addresses)| json!({ "virtual": port, "backends": addresses }));
     let mut service = json!({ "port": ports.collect::<Value>(), "pow": { "enabled": args.pow } });
     if let Some(name) = &args.name {
         service["name"] = name.as_str().into();

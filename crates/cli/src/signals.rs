@@ -1,8 +1,8 @@
 //! The signals that `run` handles.
 //!
-//! From the first line of the program on, signals that would end it by default are blocked. The
-//! handlers are set before any step that takes time, and signals that have come by then are served
-//! as soon as the main loop runs. So a SIGHUP from a reload that meets a restart ends nothing.
+//! Signals that would end the process by default are blocked from the first line of `main`. The
+//! handlers are installed before any slow step, and pending signals are handled as soon as the main
+//! loop runs. So a SIGHUP that arrives during a restart does not kill the new process.
 
 use std::io;
 
@@ -14,11 +14,11 @@ use tokio::sync::mpsc;
 /// Keeps signals blocked until it is dropped.
 pub struct BlockedSignals(SigSet);
 
-/// Block SIGHUP, SIGTERM and SIGUSR2. Called before there is a second thread, as threads that are
-/// started meanwhile would never get them.
+/// Blocks SIGHUP, SIGTERM and SIGUSR2. Call this before a second thread exists. A thread that
+/// starts while the signals are blocked inherits the mask, and never receives them.
 pub(crate) fn hold() -> BlockedSignals {
     let set: SigSet = [Number::SIGHUP, Number::SIGTERM, Number::SIGUSR2].into_iter().collect();
-    // A kernel that refuses this refuses everything: then signals act as by default.
+    // If blocking fails, the signals keep their default actions.
     let _ = set.thread_block();
     BlockedSignals(set)
 }
@@ -33,7 +33,7 @@ pub(crate) struct Signals {
     terminate: Signal,
     hangup: Signal,
     upgrade: Signal,
-    /// SIGINT, once the main loop serves it: until then Ctrl-C ends a start.
+    /// SIGINT; `None` until the main loop runs, so that Ctrl-C aborts the start.
     interrupt: Option<Signal>,
     /// `SIGNAL RELOAD` at the control port.
     reloads: Option<mpsc::Receiver<ReloadRequest>>,
@@ -44,6 +44,7 @@ pub(crate) enum SignalCommand {
     End,
     /// SIGHUP, or a request of the control port.
     Reload(Option<ReloadRequest>),
+    /// SIGUSR2.
     Upgrade,
 }
 
@@ -51,7 +52,7 @@ impl Signals {
     /// Install the handlers; needs tokio's context.
     ///
     /// # Errors
-    /// What `sigaction(2)` says.
+    /// The error of `sigaction(2)`.
     pub(crate) fn new() -> io::Result<Signals> {
         Ok(Signals {
             terminate: signal(SignalKind::terminate())?,
@@ -71,7 +72,7 @@ impl Signals {
         Ok(Signals { interrupt, ..self })
     }
 
-    /// Take these requests of the control port as SIGHUP.
+    /// Treats these reload requests from the control port like SIGHUP.
     pub(crate) fn with_reloads(self, reloads: mpsc::Receiver<ReloadRequest>) -> Signals {
         Signals { reloads: Some(reloads), ..self }
     }

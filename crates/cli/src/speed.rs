@@ -15,13 +15,13 @@ use serde::Serialize;
 
 use crate::args::{EXIT_FAILED, SpeedArgs};
 
-/// The time of all measurements of bytes together, and that of all of introductions.
-const ALL_TIME: Duration = Duration::from_secs(4);
+/// The total duration of the throughput measurements; the introduction measurements take as long.
+const TOTAL_TIME: Duration = Duration::from_secs(4);
 
 /// Relays of a circuit: with full vanguards, and in single onion mode.
 const RELAYS: [u8; 2] = [5, 1];
 
-/// What a service pays for besides.
+/// Costs of a real service that the measurement leaves out.
 const LEFT_OUT: [&str; 5] =
     ["TLS", "the kernel", "backends", "handshakes", "the relays' bandwidth"];
 
@@ -32,19 +32,20 @@ struct SpeedReport {
     /// CPUs that the process may use.
     cpus: usize,
     physical_cores: usize,
-    /// The CPU time that the cgroup grants, if that is less.
+    /// The cgroup's CPU quota, if it is less than `cpus`.
     quota_cpus: Option<f64>,
     runs: Vec<SpeedRun>,
     left_out: [&'static str; 5],
     introductions: Vec<IntroductionRun>,
 }
 
-/// Each rate is the sum of each thread's count by its time in the service.
+/// One measurement of introductions. Each rate is the sum over all threads of a thread's count
+/// divided by the time that it spent in the service's code.
 #[derive(Debug, Serialize)]
 struct IntroductionRun {
     /// Threads that ran at once, as instances of one service.
     threads: usize,
-    /// Unpaid introductions that a full queue has refused.
+    /// Introductions without proof of work that a full queue has refused.
     refusals_per_s: f64,
     /// Clients that were accepted and answered, with the handshakes of full vanguards.
     clients_per_s: f64,
@@ -57,9 +58,9 @@ struct SpeedRun {
     threads: usize,
     /// Bytes of payload that the clients have decrypted and compared.
     bytes: u64,
-    /// The sum of each thread's bits by its time in the engine.
+    /// The sum over all threads of a thread's gigabits divided by its time in the engine.
     gbit_per_s: f64,
-    /// That rate by the rate of one thread.
+    /// `gbit_per_s` divided by the rate of a single thread.
     speedup: f64,
 }
 
@@ -79,26 +80,28 @@ pub(crate) fn run(args: &SpeedArgs) -> ExitCode {
 }
 
 fn report() -> anyhow::Result<SpeedReport> {
-    let (backend, topology) = (Backend::detect(), available_topology());
+    let backend = Backend::detect();
+    let topology = available_topology();
     let cpus = topology.order();
     let quota_cpus = quota_cpus().filter(|quota| *quota < cpus.len() as f64);
     let usable = quota_cpus.map_or(cpus.len(), |quota| quota.ceil() as usize);
     let counts = thread_counts(usable, topology.physical_cores());
-    let time = ALL_TIME.div_f64((RELAYS.len() * counts.len()) as f64);
+    let time = TOTAL_TIME.div_f64((RELAYS.len() * counts.len()) as f64);
     let cpus_of = |threads: usize| -> Vec<Option<usize>> {
-        // As the service does, under a quota.
+        // Under a CPU quota threads are not pinned, as in the service.
         let cpu = |thread: usize| cpus.get(thread).copied().filter(|_| quota_cpus.is_none());
         (0..threads).map(cpu).collect()
     };
     let mut runs = Vec::new();
     for relays in RELAYS {
-        let mut of_one = None;
+        let mut single_thread_rate = None;
         for &threads in &counts {
-            let all = measure_bytes(backend, relays, &cpus_of(threads), time)?;
-            let rate = |one: &Throughput| one.bytes as f64 * 8e-9 / one.engine_time.as_secs_f64();
-            let gbit_per_s: f64 = all.iter().map(rate).sum();
-            let speedup = gbit_per_s / *of_one.get_or_insert(gbit_per_s);
-            let bytes = all.iter().map(|one| one.bytes).sum();
+            let results = measure_bytes(backend, relays, &cpus_of(threads), time)?;
+            let rate =
+                |result: &Throughput| result.bytes as f64 * 8e-9 / result.engine_time.as_secs_f64();
+            let gbit_per_s: f64 = results.iter().map(rate).sum();
+            let speedup = gbit_per_s / *single_thread_rate.get_or_insert(gbit_per_s);
+            let bytes = results.iter().map(|result| result.bytes).sum();
             runs.push(SpeedRun { relays, threads, bytes, gbit_per_s, speedup });
         }
     }
@@ -115,7 +118,7 @@ fn report() -> anyhow::Result<SpeedReport> {
     })
 }
 
-/// 1, 2, 4 ... `usable`, and the number of physical cores.
+/// Returns the thread counts to measure: 1, 2, 4 ... `usable`, and the number of physical cores.
 fn thread_counts(usable: usize, physical_cores: usize) -> Vec<usize> {
     let is_shown =
         |count: &usize| count.is_power_of_two() || [usable, physical_cores].contains(count);
@@ -130,37 +133,39 @@ fn measure_bytes(
     time: Duration,
 ) -> anyhow::Result<Vec<Throughput>> {
     let begun = Instant::now();
-    // In the first fifth the threads start and build their circuits.
-    let (from, until) = (begun + time / 5, begun + time);
-    on_each(cpus, |_| {
+    // The first fifth of the time is not measured: the threads start and build their circuits.
+    let from = begun + time / 5;
+    let until = begun + time;
+    run_on_cpus(cpus, |_| {
         speed::measure(backend, relays, from, until).context("the circuit engine failed")
     })
 }
 
-/// Refuse a flood on all these CPUs at once, and then serve new clients, each for this `time`.
+/// Measures on all these CPUs at once how fast a flood is refused, and then how fast new clients
+/// are served. Each of the two measurements lasts for `time`.
 fn measure_introductions(
     backend: Backend,
     cpus: &[Option<usize>],
     time: Duration,
 ) -> anyhow::Result<IntroductionRun> {
     let threads = u16::try_from(cpus.len()).context("there are too many CPUs")?;
-    let rate = |all: Vec<IntroductionCount>| -> f64 {
-        all.iter().map(|thread| thread.count as f64 / thread.time.as_secs_f64()).sum()
+    let rate = |counts: Vec<IntroductionCount>| -> f64 {
+        counts.iter().map(|thread| thread.count as f64 / thread.time.as_secs_f64()).sum()
     };
     let service = MeasuredService::flooded(threads)?;
     let until = Instant::now() + time;
-    let refusals_per_s = rate(on_each(cpus, |thread| Ok(service.refuse(thread, until)?))?);
+    let refusals_per_s = rate(run_on_cpus(cpus, |thread| Ok(service.refuse(thread, until)?))?);
     let service = MeasuredService::unlimited(threads);
     let until = Instant::now() + time;
     let build_circuit = || speed::handshakes(backend, RELAYS[0]);
     let clients_per_s =
-        rate(on_each(cpus, |thread| Ok(service.serve(thread, until, build_circuit)?))?);
+        rate(run_on_cpus(cpus, |thread| Ok(service.serve(thread, until, build_circuit)?))?);
     Ok(IntroductionRun { threads: cpus.len(), refusals_per_s, clients_per_s })
 }
 
-/// Run `work` with the number of each of these CPUs at once; `None` leaves a thread to the
-/// scheduler.
-fn on_each<T: Send>(
+/// Runs `work` on one thread for each entry of `cpus`, with the entry's index as its argument. The
+/// thread is pinned to that CPU, or unpinned for `None`.
+fn run_on_cpus<T: Send>(
     cpus: &[Option<usize>],
     work: impl Fn(usize) -> anyhow::Result<T> + Sync,
 ) -> anyhow::Result<Vec<T>> {
@@ -190,15 +195,16 @@ fn table(report: &SpeedReport) -> String {
          CPUs: {cpus} (physical cores: {physical_cores}{quota})\n"
     );
     // Writing to a string does not fail.
-    for runs in report.runs.chunk_by(|one, next| one.relays == next.relays) {
+    for runs in report.runs.chunk_by(|run, next| run.relays == next.relays) {
         let _ = match runs[0].relays {
             1 => writeln!(text, "\nCircuits of 1 relay (single onion mode)"),
             relays => writeln!(text, "\nCircuits of {relays} relays (full vanguards, the default)"),
         };
         text.push_str("threads    Gbit/s  per thread  speedup\n");
         for SpeedRun { threads, gbit_per_s, speedup, .. } in runs {
-            let each = gbit_per_s / *threads as f64;
-            let _ = writeln!(text, "{threads:>7}{gbit_per_s:>10.2}{each:>12.2}{speedup:>9.2}");
+            let per_thread = gbit_per_s / *threads as f64;
+            let _ =
+                writeln!(text, "{threads:>7}{gbit_per_s:>10.2}{per_thread:>12.2}{speedup:>9.2}");
         }
     }
     let _ = writeln!(

@@ -1,5 +1,5 @@
-//! `rustbalance status`: asks the running service, and shows its answer. The other commands that
-//! ask it show their answers in the same way.
+//! `rustbalance status`: prints the status of the running service. Also has the output helpers of
+//! the other commands that use the admin socket.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -24,7 +24,7 @@ pub fn run(args: &StatusArgs) -> ExitCode {
     })
 }
 
-/// A line for each service that is not ready, or `ready`: what a health probe shows.
+/// Formats the output for a health probe: `ready`, or a line for each service that is not ready.
 fn readiness(status: &FullStatus) -> String {
     if status.is_ready() {
         return "ready\n".to_owned();
@@ -38,12 +38,12 @@ fn readiness(status: &FullStatus) -> String {
     cluster_problems(status) + &lines.collect::<String>()
 }
 
-/// A line for each thing that keeps this node from serving.
+/// Formats a line for each cluster problem that keeps this node from serving.
 fn cluster_problems(status: &ProcessStatus) -> String {
     status.cluster.iter().flat_map(ClusterStatus::problems).map(|text| text + "\n").collect()
 }
 
-/// Ask, and print what `render` makes of the answer.
+/// Calls `ask` with the target's admin socket, and prints the answer as `render` formats it.
 pub(crate) fn show<T>(
     target: &Target,
     ask: impl FnOnce(&Path) -> Result<T, AskError>,
@@ -52,7 +52,7 @@ pub(crate) fn show<T>(
     show_and_judge(target, ask, render, |_| true)
 }
 
-/// As [`show`]; the exit code says whether the answer is good.
+/// Like [`show`], but exits with 1 unless `is_good` accepts the answer.
 pub(crate) fn show_and_judge<T>(
     target: &Target,
     ask: impl FnOnce(&Path) -> Result<T, AskError>,
@@ -71,7 +71,7 @@ pub(crate) fn show_and_judge<T>(
         }
     };
     let text = render(&answer).unwrap_or_else(|error| error.to_string());
-    // A reader that has gone (`| head`) wants no more.
+    // A closed standard output, as with `| head`, is not an error.
     let _ = write!(std::io::stdout(), "{text}");
     match is_good(&answer) {
         true => ExitCode::SUCCESS,
@@ -84,6 +84,7 @@ pub(crate) fn json(value: &impl serde::Serialize) -> serde_json::Result<String> 
     serde_json::to_string_pretty(value).map(|text| text + "\n")
 }
 
+/// Formats the whole status as text.
 fn human(status: &FullStatus) -> String {
     let mut text = cluster_problems(status);
     if status.services.is_empty() && text.is_empty() {
@@ -97,8 +98,9 @@ fn human(status: &FullStatus) -> String {
             Some(reason) => text.push_str(&format!("{}: {state} ({reason})\n\n", service.name)),
             None => text.push_str(&format!("{}: {state}\n\n", service.name)),
         }
-        let is_told = |text: &&String| service.reason.as_ref().is_some_and(|it| it.contains(*text));
-        if let Some(reason) = service.vault.reason.as_ref().filter(|text| !is_told(text)) {
+        let is_in_reason =
+            |text: &&String| service.reason.as_ref().is_some_and(|reason| reason.contains(*text));
+        if let Some(reason) = service.vault.reason.as_ref().filter(|text| !is_in_reason(text)) {
             text.push_str(&format!("keys: {reason}\n\n"));
         }
         if let Some(error) = &extension.hostname_file_error {
@@ -131,7 +133,7 @@ fn human(status: &FullStatus) -> String {
     text
 }
 
-/// How far the clock is off, and what to do.
+/// Formats the clock skew, with advice if it is large.
 fn clock_skew(skew_ms: Option<i64>) -> String {
     let Some(skew) = skew_ms else { return "not known".to_owned() };
     match skew {
@@ -141,15 +143,15 @@ fn clock_skew(skew_ms: Option<i64>) -> String {
     }
 }
 
-/// Rows of a table; the first is the head.
+/// Rows of a table; the first is the header.
 pub(crate) type Rows = Vec<Vec<String>>;
 
-/// A number that may not be known.
+/// Formats a number, or `-` if it is unknown.
 pub(crate) fn number(value: Option<u64>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
 }
 
-/// An amount of bytes for people.
+/// Formats a byte count with a decimal unit, or `-` if it is unknown.
 pub(crate) fn bytes(value: Option<u64>) -> String {
     let Some(value) = value else { return "-".to_owned() };
     let units = ["B", "kB", "MB", "GB", "TB", "PB"];
@@ -185,20 +187,20 @@ fn instances(service: &ServiceStatus) -> Rows {
         "handed off",
     ];
     let mut rows = vec![row(head)];
-    rows.extend(service.instances.iter().map(|one| {
+    rows.extend(service.instances.iter().map(|instance| {
         vec![
-            one.id.to_string(),
-            format!("{:?}", one.engine).to_lowercase(),
-            number(one.core.map(u64::from)),
-            format!("{:?}", one.state).to_lowercase(),
-            one.intro_points.to_string(),
-            number(one.introductions_total),
-            number(one.rendezvous_total),
-            number(one.rendezvous_open),
-            number(one.streams_total),
-            bytes(one.bytes_in_total),
-            bytes(one.bytes_out_total),
-            number(one.handed_off_total),
+            instance.id.to_string(),
+            format!("{:?}", instance.engine).to_lowercase(),
+            number(instance.core.map(u64::from)),
+            format!("{:?}", instance.state).to_lowercase(),
+            instance.intro_points.to_string(),
+            number(instance.introductions_total),
+            number(instance.rendezvous_total),
+            number(instance.rendezvous_open),
+            number(instance.streams_total),
+            bytes(instance.bytes_in_total),
+            bytes(instance.bytes_out_total),
+            number(instance.handed_off_total),
         ]
     }));
     rows
@@ -207,39 +209,39 @@ fn instances(service: &ServiceStatus) -> Rows {
 fn descriptors(service: &ServiceStatus) -> String {
     let head = ["period", "revision", "points", "size", "HSDirs", "published"];
     let mut rows = vec![row(head)];
-    rows.extend(service.descriptors.iter().map(|one| {
+    rows.extend(service.descriptors.iter().map(|descriptor| {
         vec![
-            one.period.to_string(),
-            one.revision.to_string(),
-            one.intro_points.to_string(),
-            bytes(Some(one.size_bytes)),
-            format!("{}/{}", one.hsdirs_ok, one.hsdirs_total),
-            one.published_at.clone(),
+            descriptor.period.to_string(),
+            descriptor.revision.to_string(),
+            descriptor.intro_points.to_string(),
+            bytes(Some(descriptor.size_bytes)),
+            format!("{}/{}", descriptor.hsdirs_ok, descriptor.hsdirs_total),
+            descriptor.published_at.clone(),
         ]
     }));
     table(&rows)
 }
 
-/// What another node has published of a service, as a table.
+/// Formats a table of the descriptors that another node has published for a service.
 fn published_by(status: &ProcessStatus, service: &ServiceStatus, node: &str) -> String {
-    let all = status.cluster.iter().flat_map(|cluster| &cluster.published);
+    let published = status.cluster.iter().flat_map(|cluster| &cluster.published);
     let mut rows = vec![row(["period", "revision", "published by"])];
-    for one in all.filter(|one| one.service == service.name) {
-        rows.push(vec![one.period.to_string(), one.revision.to_string(), node.to_owned()]);
+    for round in published.filter(|round| round.service == service.name) {
+        rows.push(vec![round.period.to_string(), round.revision.to_string(), node.to_owned()]);
     }
     table(&rows)
 }
 
 pub(crate) fn backends(service: &ServiceStatus) -> Rows {
     let mut rows = vec![row(["port", "backend", "state", "open", "failed", "check"])];
-    rows.extend(service.backends.iter().map(|one| {
+    rows.extend(service.backends.iter().map(|backend| {
         vec![
-            one.virtual_port.to_string(),
-            one.address.clone(),
-            format!("{:?}", one.state).to_lowercase(),
-            one.open.to_string(),
-            one.failed_total.to_string(),
-            one.check.clone().unwrap_or_else(|| "-".to_owned()),
+            backend.virtual_port.to_string(),
+            backend.address.clone(),
+            format!("{:?}", backend.state).to_lowercase(),
+            backend.open.to_string(),
+            backend.failed_total.to_string(),
+            backend.check.clone().unwrap_or_else(|| "-".to_owned()),
         ]
     }));
     rows
@@ -247,29 +249,29 @@ pub(crate) fn backends(service: &ServiceStatus) -> Rows {
 
 fn links(status: &ProcessStatus) -> Rows {
     let mut rows = vec![row(["link to guard", "stack", "core", "in", "out"])];
-    rows.extend(status.links.iter().map(|one| {
+    rows.extend(status.links.iter().map(|link| {
         vec![
-            one.guard.to_string(),
-            one.stack.to_string(),
-            one.core.map_or_else(|| "control".to_owned(), |core| core.to_string()),
-            bytes(Some(one.bytes_in_total)),
-            bytes(Some(one.bytes_out_total)),
+            link.guard.to_string(),
+            link.stack.to_string(),
+            link.core.map_or_else(|| "control".to_owned(), |core| core.to_string()),
+            bytes(Some(link.bytes_in_total)),
+            bytes(Some(link.bytes_out_total)),
         ]
     }));
     rows
 }
 
-/// The guards of the daemons that the process runs.
+/// Returns a row for each managed C tor daemon, with its guards.
 fn daemons(status: &ProcessStatus) -> Rows {
     let mut rows = vec![row(["daemon", "links to its guards"])];
-    rows.extend(status.daemons.iter().map(|one| {
-        let guards: Vec<String> = one.guards.iter().map(u64::to_string).collect();
-        vec![one.name.clone(), guards.join(" ")]
+    rows.extend(status.daemons.iter().map(|daemon| {
+        let guards: Vec<String> = daemon.guards.iter().map(u64::to_string).collect();
+        vec![daemon.name.clone(), guards.join(" ")]
     }));
     rows
 }
 
-/// Columns as wide as their widest cell.
+/// Formats rows as a table, each column as wide as its widest cell.
 pub(crate) fn table(rows: &Rows) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
     let width = |column: usize| {

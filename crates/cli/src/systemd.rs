@@ -1,15 +1,15 @@
-//! What the process reports to systemd (`sd_notify(3)`); without `NOTIFY_SOCKET`, nothing.
+//! Reports the process's state to systemd (`sd_notify(3)`). Does nothing without `NOTIFY_SOCKET`.
 //!
-//! * `STATUS=` the present step, or the present obstacle, in words.
+//! * `STATUS=` the current step or problem, as text.
 //! * `READY=1` once every service's descriptor has been on its HSDirs, or waits only for the
-//!   cluster or for `vault unlock`; with `MAINPID=` where this process took over from another,
-//!   which reports nothing more from then on. Until then the other one may go on, and systemd would
-//!   end it with a main process that has died.
+//!   cluster or for `vault unlock`. After an upgrade it comes with `MAINPID=`, and the old process
+//!   stops reporting. `MAINPID=` is not sent earlier: if the new process then failed, systemd would
+//!   stop the old process too.
 //! * `RELOADING=1` at SIGHUP, and `READY=1` when the configuration was read again.
 //! * `STOPPING=1` when the main process's drain begins, with the time that it may take.
 //! * `WATCHDOG=1` three times in `WatchdogSec=`, if every core has run a task since the last time.
-//!   If a core hangs, it is not sent, and systemd starts the whole process again. For a core that
-//!   died it is sent: the process itself starts that core again.
+//!   A core that hangs stops the message, so systemd restarts the whole process. A core that has
+//!   died does not: the process restarts that core itself.
 
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ use sd_notify::NotifyState;
 
 use crate::limits;
 
-/// How much longer than a drain the end may take.
+/// The time that stopping may take beyond the drain.
 const STOP_MARGIN: Duration = Duration::from_secs(10);
 
 /// Sends each state to systemd once.
@@ -46,7 +46,8 @@ impl Notifier {
         !self.ready && !self.is_successor && is_supervised()
     }
 
-    pub(crate) fn tell(&mut self, progress: &Progress, running: &Running) {
+    /// Sends `STATUS=` if it has changed, and `READY=1` once the start is complete.
+    pub(crate) fn notify(&mut self, progress: &Progress, running: &Running) {
         self.handed_over = progress.handed_over;
         if self.handed_over {
             return;
@@ -56,27 +57,27 @@ impl Notifier {
             ("", false) => "starting".to_owned(),
             (text, _) => text.to_owned(),
         };
-        // It is in the journal as well.
+        // Redact the status, because it ends up in the journal too.
         let status = scrub(&status).into_owned();
         if status != self.status {
             send(&[NotifyState::Status(&status)]);
             self.status = status;
         }
-        let is_there = has_started(progress) || self.is_starting() && waits_for_unlock(running);
-        if is_there && !self.ready {
+        let is_ready = has_started(progress) || self.is_starting() && waits_for_unlock(running);
+        if is_ready && !self.ready {
             self.ready = true;
             let main = self.is_successor.then(|| NotifyState::MainPid(std::process::id()));
             send(&main.into_iter().chain([NotifyState::Ready]).collect::<Vec<_>>());
         }
     }
 
-    /// Send `STATUS=` again at the next [`Notifier::tell`]: a successor has overwritten it.
+    /// Send `STATUS=` again at the next [`Notifier::notify`]: a successor has overwritten it.
     pub(crate) fn forget_status(&mut self) {
         self.status.clear();
     }
 
-    /// The configuration is about to be read again. During the start systemd is told nothing of
-    /// that: the end of a reload would be taken for the end of the start.
+    /// Reports the beginning of a reload. Sends nothing during the start, because systemd would
+    /// take the reload's `READY=1` for the end of the start.
     pub(crate) fn reloading(&self) {
         if !self.ready {
             return;
@@ -93,8 +94,8 @@ impl Notifier {
         }
     }
 
-    /// A drain begins, which may last for `drain`. Only the main process reports it: systemd would
-    /// stop the whole unit.
+    /// Reports a drain that may last for `drain`. Only the unit's main process reports this,
+    /// because systemd then stops the whole unit.
     pub(crate) fn stopping(&mut self, drain: Duration) {
         if self.handed_over || self.is_successor && !self.ready {
             return;
@@ -119,7 +120,8 @@ pub(crate) fn is_supervised() -> bool {
     std::env::var_os("NOTIFY_SOCKET").is_some()
 }
 
-/// Whether a key is locked, and all other services are ready. The operator may come hours later.
+/// Whether a service's key is locked and all other services are ready. This counts as started,
+/// because the operator may unlock the key hours later.
 fn waits_for_unlock(running: &Running) -> bool {
     let configured = running.services();
     let mut services = running.status().services;
@@ -136,21 +138,22 @@ pub(crate) async fn feed_watchdog(running: &Running) {
         let stuck = running.stuck_cores(period / 4).await;
         match stuck.as_slice() {
             [] => send(&[NotifyState::Watchdog]),
-            // systemd says in its own log what follows.
+            // systemd logs the restart that follows.
             stuck => tracing::error!("not alive for {:?}: {}", period / 4, stuck.join(", ")),
         }
         tokio::time::sleep(period / 3).await;
     }
 }
 
-/// How long a core may hang before the process ends by itself; systemd's watchdog, where there is
-/// one, comes first.
+/// Returns how long a core may hang before the process exits. This is longer than the period of
+/// systemd's watchdog, if that is enabled.
 pub(crate) fn hung_bound() -> Duration {
     let own = Duration::from_secs(limits::CORE_HUNG_SECONDS_MAX);
     sd_notify::watchdog_enabled().map_or(own, |period| own.max(period * 2))
 }
 
-/// Tell systemd something. It may have been restarted or be gone: no reason to stop serving.
+/// Sends states to systemd. A failure does not stop the service: systemd may be restarting or
+/// absent.
 fn send(states: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(states) {
         tracing::debug!("systemd cannot be told: {error}");

@@ -1,9 +1,9 @@
-//! Finds the running process that a command means.
+//! Finds the running process that a command addresses.
 //!
-//! Every configuration without `state_dir` leads to the default state directory, but only one of
-//! them runs there: `rustbalance@NAME.service` gives `NAME.toml` its directory by `--state-dir`. So
-//! a command first asks the process for its configuration file. It never searches the list of
-//! processes, where any user could pose as the service and receive a passphrase.
+//! All configurations without `state_dir` share the default state directory, but only one can run
+//! there: `rustbalance@NAME.service` gives `NAME.toml` another directory with `--state-dir`. So a
+//! command first asks the process which configuration file it runs. A command never searches the
+//! list of processes, where any user could pose as the service and receive a passphrase.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -28,7 +28,7 @@ impl TargetError {
         TargetError { text: error.to_string(), exit_code: EXIT_CONFIG }
     }
 
-    /// Makes the whole message, which ends with `advice`.
+    /// Adds the program's name before the message, and `advice` after it.
     pub(crate) fn advising(self, advice: &str) -> TargetError {
         TargetError { text: format!("rustbalance: {self}; {advice}"), ..self }
     }
@@ -79,15 +79,15 @@ pub(crate) fn locate(config: Config) -> Result<Config, TargetError> {
     }
 }
 
-/// Fails if only the default state directory leads from `config` to a process, and that process
-/// runs another configuration.
+/// Fails if `config` uses the default admin socket without naming it, and the process on that
+/// socket runs another configuration.
 pub(crate) fn refuse_other_process(config: &Config) -> Result<(), TargetError> {
     let file = file_with_default_socket(config).filter(|file| !names_its_socket(config, file));
     let Some(file) = file else { return Ok(()) };
     let socket = config.admin_socket();
     let (path, file_name) = (socket.display(), file.display());
     match runs(&socket, file) {
-        // The command meets these errors too, and reports them.
+        // The command's own request will fail with the same errors, and report them.
         Ok(Some(true) | None)
         | Err(AskError::NotListening { .. } | AskError::NotAllowed { .. }) => Ok(()),
         Ok(Some(false)) => Err(TargetError::of_configuration(format!(
@@ -100,11 +100,12 @@ pub(crate) fn refuse_other_process(config: &Config) -> Result<(), TargetError> {
     }
 }
 
+/// Returns the configuration's file, if the admin socket is under the default state directory.
 fn file_with_default_socket(config: &Config) -> Option<&Path> {
     config.file.as_deref().filter(|_| config.admin_socket().starts_with(default_state_dir()))
 }
 
-/// Whether the file itself has the state directory, or the whole path of the socket.
+/// Whether the file itself sets `state_dir`, or an absolute path for the admin socket.
 fn names_its_socket(config: &Config, file: &Path) -> bool {
     let table = std::fs::read_to_string(file).ok().and_then(|text| text.parse().ok());
     config.admin.socket.is_absolute()

@@ -1,7 +1,7 @@
-//! `rustbalance top`: the running service, live on a terminal.
+//! `rustbalance top`: a live view of the running service on a terminal.
 //!
-//! The loop takes events, has `view::View` apply them, and draws what has changed. It asks the
-//! admin socket alone, as `rustbalance status` does, so it costs a data core nothing.
+//! The event loop passes events to `view::View`, and redraws after a change. It uses only the admin
+//! socket, as `rustbalance status` does, so it adds no load to the data cores.
 
 mod cells;
 mod draw;
@@ -36,13 +36,14 @@ use crate::args::{EXIT_FAILED, TopArgs};
 use crate::limits;
 use crate::target::socket;
 
-/// How long a sample waits for the loop, which waits for keys.
+/// How long the event loop waits for a key press before it checks for a new status sample.
 const TICK: Duration = Duration::from_millis(200);
 
-/// How old a picture may be: it tells how long the service has been silent.
-const PICTURE_AGE_MAX: Duration = Duration::from_secs(1);
+/// The longest time between two redraws, because the screen shows how long ago the service
+/// answered.
+const REDRAW_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-/// Columns of `--once` where standard output is no terminal.
+/// The width of `--once` if standard output is not a terminal.
 const COLUMNS: u16 = 120;
 
 /// Run the command.
@@ -51,11 +52,11 @@ pub fn run(args: &TopArgs) -> ExitCode {
         Ok(socket) => socket,
         Err(error) => return error.report(),
     };
-    let every = Duration::from_secs(args.every);
+    let interval = Duration::from_secs(args.every);
     let palette = Palette::of(|name| std::env::var(name).ok());
     let done = match args.once {
-        true => once(&socket, every, palette).map_err(|error| error.to_string()),
-        false => watch(&socket, every, palette),
+        true => once(&socket, interval, palette).map_err(|error| error.to_string()),
+        false => watch(&socket, interval, palette),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
@@ -66,36 +67,36 @@ pub fn run(args: &TopArgs) -> ExitCode {
     }
 }
 
-/// Print one picture with every row.
-fn once(socket: &Path, every: Duration, palette: Palette) -> Result<(), AskError> {
+/// Prints the screen once, with every row.
+fn once(socket: &Path, interval: Duration, palette: Palette) -> Result<(), AskError> {
     let mut poller = StatusPoller::new(socket);
     let mut view = View::new();
     view.apply(TopEvent::Polled(Ok(Box::new(poller.poll()?))));
     // Rates need two samples.
-    std::thread::sleep(every);
+    std::thread::sleep(interval);
     view.apply(TopEvent::Polled(Ok(Box::new(poller.poll()?))));
     let columns = match io::stdout().is_terminal() {
         true => terminal::size().map_or(COLUMNS, |(columns, _)| columns),
         false => COLUMNS,
     };
-    // A reader that has gone wants no more.
+    // A closed standard output is not an error.
     let _ = io::stdout().write_all(picture(&mut view, palette, columns).as_bytes());
     Ok(())
 }
 
-/// The state as text, with every row.
+/// Renders the view as text, with every row.
 fn picture(view: &mut View, palette: Palette, columns: u16) -> String {
     let lines = draw::lines_of_all(view).min(limits::TOP_ONCE_LINES_MAX);
     let area = Rect::new(0, 0, columns, u16::try_from(lines).unwrap_or(u16::MAX));
     let mut buffer = Buffer::empty(area);
     draw::draw(view, palette, Instant::now(), &mut buffer);
-    // The last line has the keys.
+    // Leave out the last line, which lists the key bindings.
     let lines = buffer.content().chunks(usize::from(columns).max(1)).take(lines - 1);
     let line = |cells: &[ratatui_core::buffer::Cell]| {
         let mut text = String::new();
         let mut hidden = 0;
         for cell in cells {
-            // What follows a wide letter belongs to it.
+            // Skip the cells that a wide character covers.
             if hidden == 0 {
                 text.push_str(cell.symbol());
                 hidden = text::width(cell.symbol()).max(1);
@@ -109,7 +110,7 @@ fn picture(view: &mut View, palette: Palette, columns: u16) -> String {
 }
 
 /// Run the interactive screen until the user quits.
-fn watch(socket: &Path, every: Duration, palette: Palette) -> Result<(), String> {
+fn watch(socket: &Path, interval: Duration, palette: Palette) -> Result<(), String> {
     if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
         return Err("top needs a terminal; use --once to print one screen as text".to_owned());
     }
@@ -119,7 +120,7 @@ fn watch(socket: &Path, every: Duration, palette: Palette) -> Result<(), String>
     let failed = |error: io::Error| format!("the terminal fails: {error}");
     let (sender, events) = sync_channel(limits::TOP_EVENTS_WAITING_MAX);
     screen::catch_signals(sender.clone()).map_err(failed)?;
-    let commands = poller::start(StatusPoller::new(socket), every, sender).map_err(failed)?;
+    let commands = poller::start(StatusPoller::new(socket), interval, sender).map_err(failed)?;
     let mut screen = Screen::take().map_err(failed)?;
     let ended = follow(&mut screen, palette, &events, &commands);
     drop(screen);
@@ -137,7 +138,7 @@ fn follow(
     let mut has_changed = true;
     loop {
         let now = Instant::now();
-        if has_changed || drawn.is_none_or(|drawn| now - drawn >= PICTURE_AGE_MAX) {
+        if has_changed || drawn.is_none_or(|drawn| now - drawn >= REDRAW_INTERVAL_MAX) {
             let frame = |frame: &mut ratatui_core::terminal::Frame<'_>| {
                 draw::draw(&mut view, palette, now, frame.buffer_mut());
             };
@@ -159,7 +160,7 @@ fn follow(
     }
 }
 
-/// The next event, if one comes soon. Sets whether there is something new to draw.
+/// Returns the next event, waiting at most [`TICK`]. Sets `has_changed` if a redraw is needed.
 fn next(events: &Receiver<TopEvent>, has_changed: &mut bool) -> io::Result<Option<TopEvent>> {
     *has_changed = true;
     match events.try_recv() {
@@ -170,7 +171,7 @@ fn next(events: &Receiver<TopEvent>, has_changed: &mut bool) -> io::Result<Optio
     if event::poll(TICK)? {
         return Ok(match event::read()? {
             event::Event::Key(key) if key.kind != KeyEventKind::Release => Some(TopEvent::Key(key)),
-            // The next picture has the new size.
+            // After a resize, the next redraw uses the new size.
             _ => None,
         });
     }

@@ -41,7 +41,7 @@ pub fn run(args: &TuneArgs) -> ExitCode {
         }
     };
     let text = if args.json { show::json(&lines) } else { show::human(command, &lines) };
-    // A reader that has gone wants no more.
+    // A closed standard output is not an error.
     let _ = std::io::stdout().lock().write_all(text.as_bytes());
     let is_wrong = |line: &PlanLine| match command {
         TuneSubcommand::Plan | TuneSubcommand::Apply => false,
@@ -55,7 +55,8 @@ fn profile(args: &TuneArgs) -> Result<Profile, ConfigError> {
     args.profile.as_deref().map_or_else(|| Ok(Profile::built_in()), Profile::load)
 }
 
-/// The machine below `--root`. `rollback` reads no configuration, so a wrong one cannot stop it.
+/// Describes the machine whose files are under `--root`. `rollback` reads no configuration, so an
+/// invalid configuration cannot prevent it.
 fn machine(args: &TuneArgs, command: TuneSubcommand) -> Result<Machine, ConfigError> {
     let installed = args.root.join(CONFIGURATION);
     let file = args.config.clone().or_else(|| installed.exists().then_some(installed));
@@ -64,7 +65,7 @@ fn machine(args: &TuneArgs, command: TuneSubcommand) -> Result<Machine, ConfigEr
     Ok(Machine::at(&args.root, config.as_deref()))
 }
 
-/// Do what is asked; a line for each attribute.
+/// Runs the subcommand. Returns a line of the report for each kernel attribute.
 fn lines(
     args: &TuneArgs,
     command: TuneSubcommand,
@@ -74,10 +75,10 @@ fn lines(
     match command {
         TuneSubcommand::Plan | TuneSubcommand::Verify => {
             let mut lines = plan(profile, machine, args.nic);
-            let originals = inspected(machine, &args.root)?;
+            let originals = read_originals(machine, &args.root)?;
             let refused = |line: &&mut PlanLine| {
                 line.step == TuneStep::Change
-                    && originals.as_ref().is_some_and(|all| all.was_refused(&line.attribute))
+                    && originals.as_ref().is_some_and(|saved| saved.was_refused(&line.attribute))
             };
             for line in lines.iter_mut().filter(refused) {
                 line.step = TuneStep::Skipped;
@@ -98,8 +99,9 @@ fn lines(
     }
 }
 
-/// The originals, read only. A user who may not read them sees the plan without them.
-fn inspected(machine: &Machine, root: &Path) -> Result<Option<Originals>, OriginalsError> {
+/// Reads the saved values from before the first `apply`, without locking them. Returns `None` if
+/// they are unreadable, for example for this user; fails only if a later version has written them.
+fn read_originals(machine: &Machine, root: &Path) -> Result<Option<Originals>, OriginalsError> {
     match Originals::inspect(machine, root) {
         Err(error @ OriginalsError::Later { .. }) => Err(error),
         found => Ok(found.ok()),

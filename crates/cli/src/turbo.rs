@@ -34,6 +34,7 @@ fn status(target: &Target, as_json: bool) -> ExitCode {
     })
 }
 
+/// Returns the number of instances that should serve.
 fn wanted(turbo: &TurboStatus) -> u16 {
     if turbo.enabled { turbo.instances } else { 1 }
 }
@@ -42,7 +43,7 @@ fn human(turbo: &TurboStatus) -> String {
     if turbo.instances_max == 0 {
         return "this process runs no instance that Turbo controls\n".to_owned();
     }
-    let mut text = format!("{}\n{}\n", choice(turbo), reached(turbo));
+    let mut text = format!("{}\n{}\n", choice(turbo), progress_text(turbo));
     text.push_str(match turbo.chosen_by {
         ChosenBy::Configuration => "chosen by the configuration\n",
         ChosenBy::Operator => {
@@ -52,7 +53,7 @@ fn human(turbo: &TurboStatus) -> String {
     text
 }
 
-/// What was chosen, and what it leads to.
+/// Formats the Turbo setting, and the resulting instances and cores.
 fn choice(turbo: &TurboStatus) -> String {
     let TurboStatus { enabled, instances, cores, .. } = *turbo;
     match (enabled, instances) {
@@ -65,9 +66,10 @@ fn choice(turbo: &TurboStatus) -> String {
     }
 }
 
-/// The progress of a change.
-fn reached(turbo: &TurboStatus) -> String {
-    let (serving, wanted) = (turbo.serving, wanted(turbo));
+/// Formats the progress of a change.
+fn progress_text(turbo: &TurboStatus) -> String {
+    let serving = turbo.serving;
+    let wanted = wanted(turbo);
     let mut text = match (serving == wanted, serving) {
         (true, 1) => "1 serves".to_owned(),
         (true, _) => format!("{serving} serve"),
@@ -95,17 +97,17 @@ fn send(command: TurboCommand, change: &TurboChange) -> ExitCode {
             return ExitCode::from(EXIT_FAILED);
         }
     };
-    let patience = match change.no_wait {
+    let timeout = match change.no_wait {
         true => Duration::ZERO,
         false => Duration::from_secs(limits::TURBO_SECONDS_WAIT_MAX),
     };
-    let mut wait = Wait::new(&answered, Instant::now() + patience);
+    let mut wait = Wait::new(&answered, Instant::now() + timeout);
     let end = wait_for(&socket, &mut wait);
     let text = match change.json {
         true => json(&wait.last).unwrap_or_else(|error| error.to_string()),
         false => human(&wait.last),
     };
-    // A reader that has gone wants no more.
+    // A closed standard output is not an error.
     let _ = write!(std::io::stdout(), "{text}");
     match end {
         Ok(()) => ExitCode::SUCCESS,
@@ -120,35 +122,35 @@ fn send(command: TurboCommand, change: &TurboChange) -> ExitCode {
 fn wait_for(socket: &Path, wait: &mut Wait) -> Result<(), String> {
     let mut polled = Ok(wait.last.clone());
     loop {
-        let before = wait.told.clone();
+        let before = wait.progress.clone();
         if let Some(end) = wait.apply(polled, Instant::now()) {
             return end;
         }
-        if wait.told != before {
-            eprintln!("{}", wait.told);
+        if wait.progress != before {
+            eprintln!("{}", wait.progress);
         }
         std::thread::sleep(Duration::from_millis(limits::WATCH_MS));
         polled = client::status(socket).map(|status| status.process.turbo_status);
     }
 }
 
-/// A wait until a command is done.
+/// The state of waiting for a command to take effect.
 struct Wait {
     wanted: u16,
     deadline: Instant,
     /// The result of the last poll.
     last: TurboStatus,
     /// The last line of progress.
-    told: String,
+    progress: String,
 }
 
 impl Wait {
     /// `answered` is the status that the command returned.
     fn new(answered: &TurboStatus, deadline: Instant) -> Wait {
-        Wait { wanted: wanted(answered), deadline, last: answered.clone(), told: String::new() }
+        Wait { wanted: wanted(answered), deadline, last: answered.clone(), progress: String::new() }
     }
 
-    /// Take the result of a poll; says how the wait ends, if it does.
+    /// Applies the result of a poll. Returns the outcome of the wait, or `None` to keep waiting.
     fn apply(
         &mut self,
         polled: Result<TurboStatus, AskError>,
@@ -156,11 +158,11 @@ impl Wait {
     ) -> Option<Result<(), String>> {
         match polled {
             Ok(turbo) => {
-                self.told = reached(&turbo);
+                self.progress = progress_text(&turbo);
                 self.last = turbo;
             }
-            // It may be restarting: the choice holds in the new process as well.
-            Err(error) => self.told = error.to_string(),
+            // The service may be restarting; the new process keeps the setting.
+            Err(error) => self.progress = error.to_string(),
         }
         let now_wanted = wanted(&self.last);
         if now_wanted != self.wanted {
@@ -172,8 +174,9 @@ impl Wait {
             return Some(Ok(()));
         }
         let seconds = limits::TURBO_SECONDS_WAIT_MAX;
-        (now >= self.deadline)
-            .then(|| Err(format!("the change is still running after {seconds} s: {}", self.told)))
+        (now >= self.deadline).then(|| {
+            Err(format!("the change is still running after {seconds} s: {}", self.progress))
+        })
     }
 }
 
@@ -186,7 +189,7 @@ mod tests {
 
     use super::{Wait, human};
 
-    /// `serving` of `instances` on two cores.
+    /// Returns a status in which `serving` of `instances` instances serve, on two cores.
     fn turbo(instances: u16, serving: u16) -> TurboStatus {
         TurboStatus {
             enabled: true,
@@ -205,10 +208,10 @@ mod tests {
         let begun = Instant::now();
         let mut wait = Wait::new(&turbo(4, 1), begun + Duration::from_secs(60));
         assert_eq!(wait.apply(Ok(turbo(4, 1)), begun), None);
-        assert_eq!(wait.told, "1 serving, 4 wanted; the descriptors are not updated yet");
+        assert_eq!(wait.progress, "1 serving, 4 wanted; the descriptors are not updated yet");
         let silent = AskError::Silent { path: "s".into(), seconds: 10 };
         assert_eq!(wait.apply(Err(silent), begun), None);
-        assert!(wait.told.contains("no answer"), "{}", wait.told);
+        assert!(wait.progress.contains("no answer"), "{}", wait.progress);
         assert_eq!(wait.apply(Ok(turbo(4, 4)), begun), Some(Ok(())));
     }
 
@@ -217,10 +220,11 @@ mod tests {
         let begun = Instant::now();
         let mut wait = Wait::new(&turbo(4, 1), begun + Duration::from_secs(60));
         let late = wait.apply(Ok(turbo(4, 3)), begun + Duration::from_secs(60));
-        let late = late.expect("it ends").expect_err("it is not so");
+        let late = late.expect("the wait ends").expect_err("the deadline has passed");
         assert!(late.contains("3 serving, 4 wanted"), "{late}");
-        let other = wait.apply(Ok(turbo(2, 2)), begun).expect("it ends").expect_err("not ours");
-        assert!(other.contains("another command"), "{other}");
+        let conflict =
+            wait.apply(Ok(turbo(2, 2)), begun).expect("the wait ends").expect_err("a conflict");
+        assert!(conflict.contains("another command"), "{conflict}");
     }
 
     #[test]

@@ -30,7 +30,7 @@ use crate::{configuration, limits, logging, process, target};
 
 const POLL: Duration = Duration::from_millis(limits::UPGRADE_POLL_MS);
 
-/// An upgrade that has been asked for.
+/// An upgrade in progress.
 struct Upgrade {
     old: ProcessId,
     new: Option<ProcessId>,
@@ -63,7 +63,7 @@ pub(crate) fn run(args: &UpgradeArgs) -> ExitCode {
 }
 
 impl Upgrade {
-    /// Sends the signal, unless it would harm the process.
+    /// Sends SIGUSR2 to the old process, unless the signal would harm that process.
     fn start(old: ProcessId, socket: Option<PathBuf>) -> anyhow::Result<Upgrade> {
         ensure!(old.0 > 0, "the service runs outside of this PID namespace; run the command there");
         ensure!(old.is_alive(), "there is no process {old}, or /proc hides it from this user");
@@ -108,7 +108,8 @@ impl Upgrade {
                      the service's log"
                 ),
                 Err(reason) => {
-                    // Until then the next command could find the new process, or no socket.
+                    // Wait for the rollback: before it, the operator's next command could reach the
+                    // new process, or find no socket.
                     wait_briefly(|| self.is_rolled_back().then_some(()));
                     let fate = if old.is_alive() { "continues" } else { "has ended too" };
                     bail!("the upgrade has failed, and process {old} {fate}: {reason}");
@@ -150,8 +151,8 @@ impl Upgrade {
             |service: &Value| service["state"] == "ready" || service["added"] == true;
         let all_published = |status: Value| {
             let services = status["services"].as_array();
-            let has_any = |all: &[Value]| !all.is_empty() || status["ready"] == true;
-            services.is_some_and(|all| has_any(all) && all.iter().all(is_published))
+            let has_any = |services: &[Value]| !services.is_empty() || status["ready"] == true;
+            services.is_some_and(|services| has_any(services) && services.iter().all(is_published))
         };
         ProcessId::listening_on(socket).ok() == Some(new)
             && (!self.old.is_alive()
@@ -180,7 +181,8 @@ fn successor(old: ProcessId) -> Option<ProcessId> {
     old.children().find(|child| child.run_args().is_some_and(|args| args.take_over))
 }
 
-/// Waits for the old process to react to a failure.
+/// Polls `check` until it returns a value, for as long as the old process may need to react to a
+/// failure.
 fn wait_briefly<T>(mut check: impl FnMut() -> Option<T>) -> Option<T> {
     let started = Instant::now();
     loop {
@@ -193,6 +195,6 @@ fn wait_briefly<T>(mut check: impl FnMut() -> Option<T>) -> Option<T> {
 }
 
 fn print(line: &str) {
-    // A reader that has gone changes nothing about the outcome.
+    // A closed standard output does not affect the upgrade.
     let _ = writeln!(std::io::stdout(), "{line}");
 }

@@ -1,4 +1,4 @@
-//! `rustbalance vault`: the keys of a running service.
+//! `rustbalance vault`: shows, locks, unlocks and wipes the keys of a running service.
 
 use std::os::fd::RawFd;
 use std::path::Path;
@@ -37,7 +37,8 @@ pub(crate) fn run(args: &VaultArgs) -> ExitCode {
     }
 }
 
-/// Lock or wipe all nodes, or approve a node's request. Fails unless every node has obeyed.
+/// Locks or wipes the keys on all nodes, or approves a node's request for keys. Fails unless every
+/// node has carried out the command.
 pub(crate) fn send_to_cluster(target: &Target, command: &ClusterVaultCommand) -> ExitCode {
     let outcome = match command {
         ClusterVaultCommand::Lock { .. } => "locked",
@@ -104,8 +105,8 @@ fn changed(state: &str, answer: &VaultAnswer) -> String {
 
 /// Lists the removed files, and warns that the disk may keep their bytes.
 fn wiped(answer: &VaultAnswer) -> String {
-    let gone = answer.files.iter().map(|file| format!("removed {}\n", file.display()));
-    let mut text: String = gone.collect();
+    let removed = answer.files.iter().map(|file| format!("removed {}\n", file.display()));
+    let mut text: String = removed.collect();
     text.push_str(
         "The files were overwritten first. SSDs, and file systems that copy on write, may keep the \
          old bytes: they are worth as much as the passphrase.\n",
@@ -117,10 +118,10 @@ fn status(target: &Target, as_json: bool) -> ExitCode {
     show(target, client::status, |status| match as_json {
         true => {
             let services = status.services.iter();
-            let all: serde_json::Map<_, _> = services
+            let by_name: serde_json::Map<_, _> = services
                 .map(|service| Ok((service.name.clone(), serde_json::to_value(&service.vault)?)))
                 .collect::<serde_json::Result<_>>()?;
-            json(&all)
+            json(&by_name)
         }
         false => Ok(human(&keys(status))),
     })

@@ -1,12 +1,12 @@
-//! Who may send each message between nodes. Every request passes [`access`] before it is handled,
-//! on a member and on a machine in rediscovery. `docs/cluster.md` has the same table by effect, and
-//! the tests run that table row by row.
+//! Access control for requests between nodes. Every request passes [`access`] before it is handled,
+//! on a member and on a machine in rediscovery. `docs/cluster.md` has the same table, arranged by
+//! the requests' effects, and the tests check that table row by row.
 //!
 //! A link proves only a machine's key, and a copy of the machine's state directory has that key
 //! too. So a request changes something only if it is tied to the machine's address:
 //!
-//! * A member's process names itself on each link by a random token. The receiver has asked for
-//!   that token at the member's address.
+//! * A member's process identifies itself on each link by a random token. The receiver confirms
+//!   the token by asking for it at the member's address.
 //! * A vault's report counts only as the answer to a call to the machine's stored address.
 
 use crate::protocol::Request;
@@ -17,10 +17,10 @@ use crate::protocol::vault::VaultCall;
 pub(crate) enum Caller {
     /// A machine that was never admitted, or was evicted.
     Unknown,
-    /// A process with the key of one of the cluster's machines, which is no member: a node that has
-    /// restarted, or a copy. A member's vault calls in this way too.
+    /// A process that has the key of one of the cluster's machines but is not a member: a restarted
+    /// node, or a copy of a node. Calls from a member's vault are in this class too.
     Known,
-    /// The process that was admitted under the number in the frame, with or without service keys.
+    /// The process that was admitted under the frame's member ID, with or without service keys.
     Member,
 }
 
@@ -29,22 +29,23 @@ pub(crate) enum Caller {
 pub(crate) enum Access {
     /// Closes the link.
     Refused,
-    /// Answers, and changes nothing on the caller's word.
+    /// Answers, but does not trust the request enough to change any state.
     Answered,
     /// Carries the request out.
     Granted,
 }
 
-/// Returns what a request of this caller may do.
+/// Returns how the receiver handles this request from this caller.
 pub(crate) fn access(request: &Request, caller: Caller) -> Access {
     use Access::{Answered, Granted, Refused};
     let [unknown, known, member] = match request {
         Request::Meet => [Answered, Answered, Answered],
-        // An unknown machine needs a ticket; a known one is refused while its member still runs.
+        // An unknown machine needs a ticket; a known machine is refused while its member still
+        // runs.
         Request::Join(_) => [Granted, Granted, Granted],
         // The answer tells an evicted member of its eviction.
         Request::Report { .. } => [Answered, Answered, Granted],
-        // The new address is tried only while the machine does not answer at the stored one.
+        // The new address is tried only while the machine does not answer at its stored address.
         Request::Moved(_) => [Refused, Answered, Answered],
         // The receiver calls the stored address back.
         Request::Vault(VaultCall::Report(_)) => [Refused, Answered, Answered],

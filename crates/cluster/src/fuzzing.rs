@@ -1,7 +1,8 @@
-//! Entries of the fuzz targets for the frames of strangers and the tickets that operators paste.
+//! Entry points of the fuzz targets for frames from unknown peers and for tickets that operators
+//! paste.
 //!
-//! Called by `fuzz/` and by the tests that replay its corpora. Each entry panics when an invariant
-//! is broken, and returns whether the input was accepted. No entry opens a socket or a file.
+//! Called by `fuzz/` and by the tests that replay its corpora. Each entry point panics when an
+//! invariant is broken, and returns whether the input was accepted. None opens a socket or a file.
 
 use std::pin::Pin;
 use std::sync::LazyLock;
@@ -27,7 +28,7 @@ use crate::raft::{
 use crate::state::State;
 use crate::ticket::{Grant, Ticket};
 
-/// Where the frames of the entries belong.
+/// The route of the frames that the fuzz targets build.
 const ROUTE: Route = Route { cluster: [7; 16], from: 3, to: 9 };
 
 /// The machine that was evicted by the third entry of the log.
@@ -67,11 +68,10 @@ static STATE: LazyLock<State> = LazyLock::new(|| {
     state
 });
 
-/// A stream that gives at most so many bytes to each read.
+/// A stream that returns at most `piece_bytes` bytes for each read.
 struct PieceStream<'a> {
-    /// What was not read yet.
+    /// The unread bytes.
     rest: &'a [u8],
-    /// Bytes of a read at most.
     piece_bytes: usize,
 }
 
@@ -86,8 +86,8 @@ impl AsyncRead for PieceStream<'_> {
     }
 }
 
-/// The input as a stranger's bytes on a link, as the text of every request and answer, and as
-/// commands of the log, one in each line.
+/// Fuzzes the input in three ways: as an unknown peer's bytes on a link, as the body of each type
+/// of request and answer, and as Raft log commands, one per line.
 pub fn cluster_frame(data: &[u8]) -> bool {
     let [whole, cut] = [usize::MAX, 1 + data.len() % 7].map(|piece_bytes| {
         let mut stream = PieceStream { rest: data, piece_bytes };
@@ -97,37 +97,37 @@ pub fn cluster_frame(data: &[u8]) -> bool {
     });
     assert_eq!(whole, cut, "the answer depends on how the bytes are split");
 
-    // The text of a frame is its end, and the length stands before the text.
+    // Wrap the input in a frame: the header ends with the length, and the body follows.
     let empty = frame(ROUTE, &0).expect("the frame is short");
     let length = u32::try_from(data.len()).expect("an input is short").to_be_bytes();
     let framed = [&empty[..empty.len() - 1 - length.len()], &length, data].concat();
-    let grant = carried::<MasterSigned<NodeGrant>>(&framed);
+    let grant = round_trip::<MasterSigned<NodeGrant>>(&framed);
     assert!(!grant.as_ref().is_some_and(MasterSigned::is_authentic), "a grant is forged");
-    let snapshot = carried::<State>(&framed);
+    let snapshot = round_trip::<State>(&framed);
     assert!(snapshot.as_ref().is_none_or(|state| state.lost_names().len() == state.lost().len()));
     let accepted = [
         whole.0.is_ok(),
         grant.is_some(),
         snapshot.is_some(),
-        carried::<Request>(&framed).is_some(),
-        carried::<Answer>(&framed).is_some(),
-        carried::<Standing>(&framed).is_some(),
-        carried::<Met>(&framed).is_some(),
-        carried::<Vec<bool>>(&framed).is_some(),
-        carried::<Option<Committed>>(&framed).is_some(),
-        carried::<Option<VaultReport>>(&framed).is_some(),
-        carried::<Result<Vec<Result<Sealed, NotGiven>>, NotGiven>>(&framed).is_some(),
-        carried::<AppendEntriesResponse<Types>>(&framed).is_some(),
-        carried::<VoteResponse<Types>>(&framed).is_some(),
-        carried::<SnapshotResponse<Types>>(&framed).is_some(),
-        carried::<TransferLeaderResponse<Types>>(&framed).is_some(),
-        follows_commands(&String::from_utf8_lossy(data)),
+        round_trip::<Request>(&framed).is_some(),
+        round_trip::<Answer>(&framed).is_some(),
+        round_trip::<Standing>(&framed).is_some(),
+        round_trip::<Met>(&framed).is_some(),
+        round_trip::<Vec<bool>>(&framed).is_some(),
+        round_trip::<Option<Committed>>(&framed).is_some(),
+        round_trip::<Option<VaultReport>>(&framed).is_some(),
+        round_trip::<Result<Vec<Result<Sealed, NotGiven>>, NotGiven>>(&framed).is_some(),
+        round_trip::<AppendEntriesResponse<Types>>(&framed).is_some(),
+        round_trip::<VoteResponse<Types>>(&framed).is_some(),
+        round_trip::<SnapshotResponse<Types>>(&framed).is_some(),
+        round_trip::<TransferLeaderResponse<Types>>(&framed).is_some(),
+        apply_commands(&String::from_utf8_lossy(data)),
     ];
     accepted.contains(&true)
 }
 
-/// The input as a ticket's text, as contents that a member has signed, and as a change to the text
-/// of those contents.
+/// Fuzzes the input in three ways: as a pasted ticket, as ticket contents that a member has signed,
+/// and as that signed ticket with one byte changed.
 pub fn ticket(data: &[u8]) -> bool {
     let pasted = String::from_utf8_lossy(data);
     assert_eq!(Ticket::read(&pasted), Ticket::read(&Ticket::unwrapped(&pasted)));
@@ -159,7 +159,7 @@ pub fn ticket(data: &[u8]) -> bool {
     true
 }
 
-/// Read a frame. An error has to be fit for the log.
+/// Reads a frame. Asserts that an error message has no control characters, since it is logged.
 fn read<T: DeserializeOwned>(
     stream: &mut (impl AsyncRead + Unpin),
     bytes_max: u32,
@@ -168,22 +168,24 @@ fn read<T: DeserializeOwned>(
     read.inspect_err(|error| assert!(!error.to_string().contains(char::is_control), "{error:?}"))
 }
 
-/// The message in a frame, if it is of this type. Passing the message on must not change it.
-fn carried<T: Serialize + DeserializeOwned>(mut framed: &[u8]) -> Option<T> {
+/// Returns the message in a frame, if it has type `T`. Asserts that the message survives being
+/// written and read again.
+fn round_trip<T: Serialize + DeserializeOwned>(mut framed: &[u8]) -> Option<T> {
     let (route, message) = read::<T>(&mut framed, u32::MAX).ok()?;
     assert!(route == ROUTE && framed.is_empty());
-    let written = frame(route, &message).expect("what was read can be written");
-    let (route, again) = read::<T>(&mut &written[..], u32::MAX).expect("it was just written");
-    assert_eq!(frame(route, &again).expect("it was written before"), written);
+    let written = frame(route, &message).expect("a parsed message can be written");
+    let (route, again) = read::<T>(&mut &written[..], u32::MAX).expect("the frame is valid");
+    assert_eq!(frame(route, &again).expect("the message was written before"), written);
     Some(message)
 }
 
-/// Apply each line as an entry of the log; returns whether one was carried out.
-fn follows_commands(text: &str) -> bool {
+/// Applies each line as an entry of the Raft log. Returns whether any command was carried out.
+fn apply_commands(text: &str) -> bool {
     let written = |line: &str| -> Written {
         serde_json::from_value(line.into()).expect("any text is an entry")
     };
-    let (mut state, mut is_changed) = (STATE.clone(), false);
+    let mut state = STATE.clone();
+    let mut is_changed = false;
     for (index, line) in (STATE.last() + 1..).zip(text.lines()) {
         let mut unchanged = state.clone();
         unchanged.apply(index, &written(""));
@@ -223,7 +225,7 @@ mod tests {
     #[test]
     fn a_strangers_text_is_escaped_in_the_error() {
         let sent = frame(ROUTE, &"\u{1b}[2J\nforged line").expect("the frame is short");
-        let error = read::<Request>(&mut &sent[..], u32::MAX).err().expect("it is no request");
+        let error = read::<Request>(&mut &sent[..], u32::MAX).err().expect("not a request");
         assert!(error.to_string().contains(r"\u{1b}[2J\nforged line"), "{error}");
     }
 
@@ -252,10 +254,10 @@ mod tests {
             let route =
                 Route { cluster: random.random(), from: random.random(), to: random.random() };
             let addresses = texts(&mut random);
-            let mut sent = frame(route, &Request::Moved(addresses.clone())).expect("it is short");
+            let mut sent = frame(route, &Request::Moved(addresses.clone())).expect("a short frame");
             sent.extend(b"next");
             let mut stream = PieceStream { rest: &sent, piece_bytes: random.random_range(1..64) };
-            let (found, request) = read(&mut stream, u32::MAX).expect("it was just written");
+            let (found, request) = read(&mut stream, u32::MAX).expect("the frame is valid");
             assert!(matches!(request, Request::Moved(found) if found == addresses));
             assert_eq!((found, stream.rest), (route, &b"next"[..]));
         }
@@ -277,7 +279,7 @@ mod tests {
                 signer: FOUNDER.public(),
                 after: random.random(),
             };
-            assert_eq!(Ticket::read(&ticket.sign(&FOUNDER).expect("it can sign")), Ok(ticket));
+            assert_eq!(Ticket::read(&ticket.sign(&FOUNDER).expect("the key can sign")), Ok(ticket));
         }
     }
 }

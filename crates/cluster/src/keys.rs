@@ -1,11 +1,11 @@
-//! The hand-over of services' keys between nodes: who may have them, and how they travel.
+//! Transfers services' keys between nodes, and decides which nodes may have them.
 //!
-//! | a node | gets its keys from |
+//! | when a node | it gets its keys from |
 //! |---|---|
 //! | joins | the node that has made its ticket: [`join`] |
 //! | restarts | any node whose keys are open: [`vault`], which also locks and wipes all nodes |
 //!
-//! This file has the types that both use.
+//! This file has the types that both modules use.
 
 pub mod join;
 pub mod vault;

@@ -1,5 +1,5 @@
-//! Several machines that serve one onion address. One member publishes the descriptors; the
-//! publisher changes every few minutes, and when it dies.
+//! Lets several machines serve one onion address. One member publishes the descriptors; another
+//! member takes over every few minutes, and when the publisher fails.
 //!
 //! ```text
 //!   leader: rotation, draw ---Assign--> log (raft) --> state, the same on every member

@@ -43,40 +43,40 @@ use crate::limits::{CLUSTER_FRAME_BYTES_MAX, CLUSTER_HANDSHAKE_SECONDS_MAX};
 /// The version of frames that is read and written.
 const VERSION: u8 = 1;
 
-/// Bytes of a frame before its text.
+/// Bytes of a frame before its JSON body.
 const HEADER_BYTES: usize = 1 + 16 + 8 + 8 + 4;
 
-/// What stands before the 32 bytes of an Ed25519 key as a SubjectPublicKeyInfo (RFC 8410).
+/// The DER prefix of a 32-byte Ed25519 key in a SubjectPublicKeyInfo (RFC 8410).
 const ED25519_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 3, 0x21, 0];
 
-/// The name of a cluster: random, and drawn anew when it is founded anew.
+/// A cluster's random identifier. A refounded cluster gets a new identifier.
 pub type ClusterId = [u8; 16];
 
 /// Why a link could not be made, or has ended.
 #[derive(Debug, thiserror::Error)]
 pub enum LinkError {
-    /// The machine's own key.
+    /// This machine's key is invalid.
     #[error("the machine's key is no Ed25519 key in PKCS#8")]
     Key,
-    /// The system, the other side, or TLS.
+    /// A socket or TLS error.
     #[error("{0}")]
     Io(#[from] io::Error),
     /// The other side took too long.
     #[error("the other side does not answer within {CLUSTER_HANDSHAKE_SECONDS_MAX} s")]
     Silent,
-    /// Another key.
+    /// The peer's key is not the expected key.
     #[error("another machine answers at this address")]
     OtherMachine,
-    /// A frame.
+    /// A frame has an unsupported version.
     #[error("a frame of version {0}: one of the two nodes runs a RustBalance that is too old")]
     Version(u8),
-    /// A frame.
+    /// A frame is misaddressed.
     #[error("a frame of another cluster, or for another member")]
     Astray,
-    /// A frame.
+    /// A frame exceeds the size limit.
     #[error("a frame of {0} bytes, which is too long")]
     TooLong(u32),
-    /// A frame. The parser's message quotes the other side's text.
+    /// A frame's body is invalid. The message is escaped, because it quotes the peer's text.
     #[error("a frame that cannot be read: {}", .0.to_string().escape_debug())]
     Text(#[from] serde_json::Error),
 }
@@ -94,12 +94,13 @@ impl LinkError {
 pub struct Identity {
     key: Arc<CertifiedKey>,
     public: Name32,
-    /// Random, and on no disk: it tells this process from others that have read the same key.
+    /// A random value that is never stored. It distinguishes this process from other processes with
+    /// the same key.
     token: Arc<str>,
 }
 
 impl Identity {
-    /// The identity with this key, in PKCS#8.
+    /// Creates an identity from a key in PKCS#8.
     ///
     /// # Errors
     /// [`LinkError::Key`].
@@ -114,12 +115,12 @@ impl Identity {
         Ok(Identity { key: Arc::new(CertifiedKey::new(vec![certificate], key)), public, token })
     }
 
-    /// The token of this process.
+    /// Returns the token of this process.
     pub(crate) fn token(&self) -> &str {
         &self.token
     }
 
-    /// The public half.
+    /// Returns the public key.
     pub fn public(&self) -> Name32 {
         self.public
     }
@@ -127,7 +128,7 @@ impl Identity {
     /// Sign a message.
     ///
     /// # Errors
-    /// When the key cannot, which no Ed25519 key does.
+    /// If the key cannot sign, which does not happen with an Ed25519 key.
     pub fn sign(&self, message: &[u8]) -> io::Result<Vec<u8>> {
         let signer = self.key.key.choose_scheme(&[SignatureScheme::ED25519]);
         let signer = signer.ok_or(io::ErrorKind::Unsupported)?;
@@ -135,18 +136,18 @@ impl Identity {
     }
 }
 
-/// An Ed25519 key as PKCS#8 (RFC 8410, section 7).
+/// Encodes an Ed25519 seed as PKCS#8 (RFC 8410, section 7).
 pub(crate) fn pkcs8(seed: &[u8; 32]) -> Zeroizing<Vec<u8>> {
     let prefix = [0x30, 0x2e, 2, 1, 0, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 4, 0x22, 4, 0x20];
     Zeroizing::new([&prefix[..], seed].concat())
 }
 
-/// Whether this machine has signed the message.
+/// Whether `signature` is a valid signature of `message` by the key `machine`.
 pub fn is_signed(machine: Name32, message: &[u8], signature: &[u8]) -> bool {
-    let all = ring::default_provider().signature_verification_algorithms.mapping;
-    let ed25519 = all.iter().filter(|(scheme, _)| *scheme == SignatureScheme::ED25519);
-    let mut ways = ed25519.flat_map(|(_, ways)| ways.iter());
-    ways.any(|way| way.verify_signature(&machine.0, message, signature).is_ok())
+    let mapping = ring::default_provider().signature_verification_algorithms.mapping;
+    let ed25519 = mapping.iter().filter(|(scheme, _)| *scheme == SignatureScheme::ED25519);
+    let mut algorithms = ed25519.flat_map(|(_, algorithms)| algorithms.iter());
+    algorithms.any(|algorithm| algorithm.verify_signature(&machine.0, message, signature).is_ok())
 }
 
 impl fmt::Debug for Identity {
@@ -155,13 +156,13 @@ impl fmt::Debug for Identity {
     }
 }
 
-/// The key that the other side has shown; `None` for anything but an Ed25519 key.
-fn key_of(shown: &CertificateDer<'_>) -> Option<Name32> {
-    let key = shown.strip_prefix(&ED25519_PREFIX)?;
+/// Returns the raw public key that the peer has presented, or `None` if it is not Ed25519.
+fn key_of(certificate: &CertificateDer<'_>) -> Option<Name32> {
+    let key = certificate.strip_prefix(&ED25519_PREFIX)?;
     key.try_into().ok().map(Name32)
 }
 
-/// Takes any Ed25519 key, and proves that the other side has its secret half.
+/// A TLS verifier that accepts any Ed25519 key, and checks that the peer has the secret key.
 #[derive(Debug)]
 struct AnyMachine(CryptoProvider);
 
@@ -170,19 +171,19 @@ impl AnyMachine {
         Arc::new(AnyMachine(ring::default_provider()))
     }
 
-    fn check(&self, shown: &CertificateDer<'_>) -> Result<(), Error> {
+    fn check(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
         let refusal = Error::InvalidCertificate(CertificateError::BadEncoding);
-        key_of(shown).map(|_| ()).ok_or(refusal)
+        key_of(certificate).map(|_| ()).ok_or(refusal)
     }
 
-    /// Whether the key has signed the handshake.
+    /// Verifies the peer's signature of the handshake.
     fn check_signature(
         &self,
         message: &[u8],
-        shown: &CertificateDer<'_>,
+        certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let key = SubjectPublicKeyInfoDer::from(shown.as_ref());
+        let key = SubjectPublicKeyInfoDer::from(certificate.as_ref());
         let algorithms = &self.0.signature_verification_algorithms;
         verify_tls13_signature_with_raw_key(message, &key, signature, algorithms)
     }
@@ -195,13 +196,13 @@ fn no_tls12<T>() -> Result<T, Error> {
 impl ServerCertVerifier for AnyMachine {
     fn verify_server_cert(
         &self,
-        shown: &CertificateDer<'_>,
+        certificate: &CertificateDer<'_>,
         _: &[CertificateDer<'_>],
         _: &ServerName<'_>,
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.check(shown).map(|()| ServerCertVerified::assertion())
+        self.check(certificate).map(|()| ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -216,10 +217,10 @@ impl ServerCertVerifier for AnyMachine {
     fn verify_tls13_signature(
         &self,
         message: &[u8],
-        shown: &CertificateDer<'_>,
+        certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.check_signature(message, shown, signature)
+        self.check_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -238,11 +239,11 @@ impl ClientCertVerifier for AnyMachine {
 
     fn verify_client_cert(
         &self,
-        shown: &CertificateDer<'_>,
+        certificate: &CertificateDer<'_>,
         _: &[CertificateDer<'_>],
         _: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.check(shown).map(|()| ClientCertVerified::assertion())
+        self.check(certificate).map(|()| ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -257,10 +258,10 @@ impl ClientCertVerifier for AnyMachine {
     fn verify_tls13_signature(
         &self,
         message: &[u8],
-        shown: &CertificateDer<'_>,
+        certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.check_signature(message, shown, signature)
+        self.check_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -278,7 +279,7 @@ pub struct Link {
     peer: Name32,
 }
 
-/// Where a frame belongs.
+/// The addressing fields of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Route {
     /// The cluster.
@@ -302,7 +303,7 @@ impl Link {
         Link::connect_showing(address, identity, machine, None).await
     }
 
-    /// [`Link::connect`], which shows the other side a token of this process.
+    /// Like [`Link::connect`], but also presents this process's `token` to the peer.
     pub(crate) async fn connect_showing(
         address: &str,
         identity: &Identity,
@@ -318,20 +319,20 @@ impl Link {
                 Arc::clone(&identity.key),
             )));
         let connected = async {
-            // A name would have to be looked up, which tells others of it.
+            // Host names are not accepted: a DNS lookup would reveal the name to third parties.
             let address: SocketAddr = address.parse().map_err(io::Error::other)?;
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;
             let name = match token {
                 Some(token) => ServerName::try_from(token.to_owned()).map_err(io::Error::other)?,
-                // No name is sent for an address.
+                // TLS sends no server name for an IP address.
                 None => ServerName::from(std::net::IpAddr::from([0, 0, 0, 0])),
             };
             let connector = TlsConnector::from(Arc::new(config));
             let stream = connector.connect(name, stream.compat()).await?;
             Link::new(TlsStream::Client(stream))
         };
-        let link = patiently(connected).await?;
+        let link = with_handshake_timeout(connected).await?;
         if link.peer == machine { Ok(link) } else { Err(LinkError::OtherMachine) }
     }
 
@@ -351,23 +352,23 @@ impl Link {
             let acceptor = TlsAcceptor::from(Arc::new(config));
             Link::new(TlsStream::Server(acceptor.accept(stream.compat()).await?))
         };
-        patiently(accepted).await
+        with_handshake_timeout(accepted).await
     }
 
-    /// The link on this stream, once the handshake is done.
+    /// Creates the link from a stream whose handshake is complete.
     fn new(stream: TlsStream<Compat<TcpStream>>) -> Result<Link, LinkError> {
         let (_, state) = stream.get_ref();
-        let shown = state.peer_certificates().and_then(|all| all.first());
-        let peer = shown.and_then(key_of).ok_or(LinkError::OtherMachine)?;
+        let certificate = state.peer_certificates().and_then(|chain| chain.first());
+        let peer = certificate.and_then(key_of).ok_or(LinkError::OtherMachine)?;
         Ok(Link { stream, peer })
     }
 
-    /// The machine at the other end.
+    /// Returns the key of the machine at the other end.
     pub fn peer(&self) -> Name32 {
         self.peer
     }
 
-    /// The token that the calling process has shown, if any.
+    /// Returns the token that the calling process has presented, if any.
     pub(crate) fn token(&self) -> Option<&str> {
         match &self.stream {
             TlsStream::Server(stream) => stream.get_ref().1.server_name(),
@@ -384,7 +385,7 @@ impl Link {
         Ok(self.stream.flush().await?)
     }
 
-    /// Read a frame, and where it belongs. After an error the link is of no use.
+    /// Reads a frame, and returns its route and body. After an error the link is unusable.
     ///
     /// # Errors
     /// [`LinkError`].
@@ -392,7 +393,7 @@ impl Link {
         self.read_up_to(CLUSTER_FRAME_BYTES_MAX).await
     }
 
-    /// [`Link::read`], for a machine that may send only so many bytes.
+    /// Like [`Link::read`], but refuses a body of more than `bytes_max` bytes.
     ///
     /// # Errors
     /// [`LinkError`].
@@ -420,7 +421,7 @@ pub(crate) fn frame(route: Route, body: &impl Serialize) -> Result<Vec<u8>, Link
     Ok(frame)
 }
 
-/// Read a frame whose text has at most so many bytes.
+/// Reads a frame whose body has at most `bytes_max` bytes.
 pub(crate) async fn read_frame<T: DeserializeOwned>(
     stream: &mut (impl AsyncRead + Unpin),
     bytes_max: u32,
@@ -436,7 +437,7 @@ pub(crate) async fn read_frame<T: DeserializeOwned>(
     Ok((route, serde_json::from_slice(&body)?))
 }
 
-/// Where a frame belongs, and how long its text is.
+/// Parses a header into the frame's route and the length of its body.
 fn parse(header: &[u8; HEADER_BYTES]) -> Result<(Route, u32), LinkError> {
     let (version, rest) = header.split_first().unwrap_or((&0, &[]));
     if *version != VERSION {
@@ -456,9 +457,11 @@ fn parse(header: &[u8; HEADER_BYTES]) -> Result<(Route, u32), LinkError> {
 }
 
 /// Apply the handshake's timeout.
-async fn patiently<T>(work: impl Future<Output = Result<T, LinkError>>) -> Result<T, LinkError> {
-    let longest = Duration::from_secs(CLUSTER_HANDSHAKE_SECONDS_MAX);
-    tokio::time::timeout(longest, work).await.unwrap_or(Err(LinkError::Silent))
+async fn with_handshake_timeout<T>(
+    work: impl Future<Output = Result<T, LinkError>>,
+) -> Result<T, LinkError> {
+    let timeout = Duration::from_secs(CLUSTER_HANDSHAKE_SECONDS_MAX);
+    tokio::time::timeout(timeout, work).await.unwrap_or(Err(LinkError::Silent))
 }
 
 #[cfg(test)]
@@ -470,14 +473,14 @@ pub(crate) mod tests {
 
     /// The identity of a machine with this number.
     pub fn identity(number: u8) -> Identity {
-        Identity::from_pkcs8(&pkcs8(&[number; 32])).expect("it is a key")
+        Identity::from_pkcs8(&pkcs8(&[number; 32])).expect("any seed is a key")
     }
 
     /// Run this with a listener.
     fn run<F: Future<Output = ()>>(test: impl FnOnce(TcpListener) -> F) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         runtime.expect("there is a runtime").block_on(async {
-            test(TcpListener::bind("127.0.0.1:0").await.expect("loopback is there")).await;
+            test(TcpListener::bind("127.0.0.1:0").await.expect("loopback has a port")).await;
         });
     }
 
@@ -490,16 +493,16 @@ pub(crate) mod tests {
             let (ours, theirs) = (identity(1), identity(2));
             let server = async {
                 let (stream, _) = listener.accept().await.expect("it comes");
-                let mut link = Link::accept(stream, &theirs).await.expect("it has a key");
+                let mut link = Link::accept(stream, &theirs).await.expect("a handshake");
                 assert_eq!(link.peer(), ours.public());
-                let (route, text): (Route, String) = link.read().await.expect("it is a frame");
+                let (route, text): (Route, String) = link.read().await.expect("a valid frame");
                 link.write(route, &format!("{text}!")).await.expect("it reads");
             };
             let client = async {
                 let mut link =
-                    Link::connect(&address, &ours, theirs.public()).await.expect("it is the one");
+                    Link::connect(&address, &ours, theirs.public()).await.expect("the right key");
                 link.write(ROUTE, &"hello").await.expect("it reads");
-                let (route, text): (Route, String) = link.read().await.expect("it answers");
+                let (route, text): (Route, String) = link.read().await.expect("an answer");
                 assert_eq!((route, text.as_str()), (ROUTE, "hello!"));
             };
             futures::future::join(server, client).await;

@@ -1,9 +1,10 @@
-//! A member: founds a cluster or is let into one, answers the others, and has commands committed.
+//! A member of a cluster: founds or joins the cluster, answers the other members, and proposes
+//! commands for the Raft log.
 //!
 //! ```text
 //!   joiner --Join{ticket}--> any member --Admit--> leader: member 17
 //!          <--- 17, the cluster's members --'
-//!          --Ready--> leader: it listens, then it votes in the place of those that are gone
+//!          --Ready--> leader: replicates the log to the joiner, and makes it a voter if it can
 //! ```
 
 pub(crate) mod answers;
@@ -45,6 +46,7 @@ use crate::ticket::{PeerEndpoint, TicketError};
 /// The timeout of a request between members.
 const PATIENCE: Duration = Duration::from_secs(5);
 
+/// The pause before a failed request is repeated.
 pub(crate) const RETRY: Duration = Duration::from_millis(100);
 
 /// The longest frame from a non-member: a ticket, the machine's details and its services.
@@ -56,10 +58,10 @@ pub enum MemberError {
     /// A link to another member failed.
     #[error(transparent)]
     Link(#[from] LinkError),
-    /// The ticket.
+    /// The ticket is invalid.
     #[error(transparent)]
     Ticket(#[from] TicketError),
-    /// The members have refused it.
+    /// The cluster has rejected the command.
     #[error(transparent)]
     Refused(#[from] Rejection),
     /// Another running process has this machine's key.
@@ -72,10 +74,10 @@ pub enum MemberError {
     /// The machine's services differ from the cluster's, and it could be drawn to publish them.
     #[error("{0}: all nodes have to have the same services")]
     OtherServices(String),
-    /// The members do not let the machine in.
+    /// The cluster does not admit the machine.
     #[error("{0}")]
     NotLetIn(String),
-    /// It gets no keys.
+    /// The member's request for keys has failed.
     #[error("keys have not come: {0}")]
     NoKeys(String),
     /// The members cannot decide now.
@@ -93,36 +95,37 @@ pub enum MemberError {
     /// No member leads.
     #[error("the cluster has no leader: more than half of its members do not answer")]
     NoLeader,
-    /// The log.
+    /// The Raft engine has failed.
     #[error(transparent)]
     Engine(#[from] EngineError),
 }
 
 /// Another member's last report.
-struct Heard {
-    /// When, by our clock.
+struct ReceivedReport {
+    /// The time of arrival, by our clock.
     at: Duration,
     report: Report,
-    /// How far its clock is ahead of ours, in milliseconds.
+    /// How far the member's clock is ahead of ours, in milliseconds.
     skew_ms: i64,
+    /// The number of clients that the member serves.
     clients: u64,
-    /// Bytes a second from them and to them.
+    /// Bytes per second from and to the member's clients.
     traffic: Option<(u64, u64)>,
 }
 
-/// What another member serves.
+/// The onion addresses and introduction points that a member serves.
 pub type Serves = Arc<Vec<Served>>;
 
 /// The local machine, as it joins a cluster.
 #[derive(Clone, Debug)]
 pub struct Host {
-    /// Its key.
+    /// The machine's identity key.
     pub identity: Identity,
-    /// What it says of itself.
+    /// The details that the machine sends when it asks to join.
     pub arrival: Arrival,
-    /// The scale of its cluster's timeouts.
+    /// The scale of the cluster's timeouts.
     pub pace: Pace,
-    /// Its services' keys.
+    /// Access to the machine's services and their keys.
     pub keeper: Arc<dyn Keeper>,
     /// Invalid or misaddressed frames so far. Each has ended its link.
     pub wrong_frames: Arc<AtomicU64>,
@@ -133,8 +136,8 @@ impl Host {
         peer(self.identity.public(), &self.arrival.addresses)
     }
 
-    /// A client for a machine that may admit this one.
-    fn line_to(&self, endpoint: &PeerEndpoint) -> MemberClient {
+    /// Returns a client for requests to `endpoint` that need no membership.
+    fn client_for(&self, endpoint: &PeerEndpoint) -> MemberClient {
         let asker = Asker { identity: self.identity.clone(), cluster: [0; 16], id: 0 };
         MemberClient::new(Arc::new(asker), 0, peer(endpoint.machine, &endpoint.addresses))
     }
@@ -143,13 +146,14 @@ impl Host {
     pub(crate) async fn tell_address(&self, endpoint: &PeerEndpoint) {
         let moved = Request::Moved(self.arrival.addresses.clone());
         // The next poll repeats the request.
-        let _ = self.line_to(endpoint).ask::<()>(&moved, self.pace.ms(CLUSTER_GATHER_MS)).await;
+        let _ = self.client_for(endpoint).ask::<()>(&moved, self.pace.ms(CLUSTER_GATHER_MS)).await;
     }
 
-    /// Remove the member that was admitted and could not start. Only the leader can, so each
-    /// endpoint is asked.
+    /// Removes this machine's member, which was admitted but could not start. Only the leader can
+    /// commit that, so each endpoint is tried.
     async fn withdraw(&self, endpoints: &[PeerEndpoint], welcome: &Welcome) {
-        let (cluster, member) = (welcome.cluster, welcome.id);
+        let cluster = welcome.cluster;
+        let member = welcome.id;
         let command = match self.arrival.ticket {
             Some(_) => Command::Evict { member },
             None => Command::Remove { member },
@@ -161,9 +165,9 @@ impl Host {
             else {
                 continue;
             };
-            let mut line =
+            let mut client =
                 MemberClient::new(Arc::clone(&asker), *id, peer(*machine, &endpoint.addresses));
-            if let Ok(Some(_)) = line.ask::<Option<Committed>>(&request, PATIENCE).await {
+            if let Ok(Some(_)) = client.ask::<Option<Committed>>(&request, PATIENCE).await {
                 return;
             }
         }
@@ -171,23 +175,23 @@ impl Host {
 
     /// Ask a peer which cluster it is in.
     pub(crate) async fn meet(&self, endpoint: &PeerEndpoint) -> Result<Met, LinkError> {
-        let patience = self.pace.ms(CLUSTER_GATHER_MS);
-        self.line_to(endpoint).ask(&Request::Meet, patience).await
+        let timeout = self.pace.ms(CLUSTER_GATHER_MS);
+        self.client_for(endpoint).ask(&Request::Meet, timeout).await
     }
 }
 
 /// The terms of a refounding, after more than half of the members were lost at once.
 #[derive(Clone, Debug, Default)]
 pub struct Founding {
-    /// Machines that come without a ticket: those of the cluster before.
+    /// Machines of the previous cluster, which may join without a ticket.
     pub known: Vec<Name32>,
-    /// Nothing is published until there are so many members.
+    /// Nothing is published until the cluster has this many members.
     pub members_min: u16,
     /// Former voters that may still form a cluster.
     pub lost: Vec<Away>,
 }
 
-/// A handle of this process's member: its log, and what it has heard of the others.
+/// A handle to this process's member: its Raft log, and the other members' reports.
 #[derive(Clone)]
 pub struct Member {
     log: RaftLog,
@@ -195,8 +199,9 @@ pub struct Member {
     pace: Pace,
     keeper: Arc<dyn Keeper>,
     /// The member list to use while the log is behind, and the member that sent it.
-    told: Arc<Mutex<(MemberList, Option<MemberId>)>>,
-    heard: Arc<Mutex<BTreeMap<MemberId, Heard>>>,
+    peer_list: Arc<Mutex<(MemberList, Option<MemberId>)>>,
+    /// Each other member's last report.
+    heard: Arc<Mutex<BTreeMap<MemberId, ReceivedReport>>>,
     /// Members at whose address no process listens any more.
     gone: Arc<Mutex<BTreeSet<MemberId>>>,
     /// When each other member has answered last.
@@ -209,44 +214,43 @@ pub struct Member {
     tokens: Arc<Mutex<BTreeMap<MemberId, MemberToken>>>,
     /// Aborts the task that answers other machines.
     endpoint: Arc<Mutex<Option<AbortHandle>>>,
+    /// The number of clients that this member serves.
     clients: Arc<AtomicU64>,
-    /// Bytes a second from them and to them.
+    /// Bytes per second from and to this member's clients.
     traffic: Arc<Mutex<Option<(u64, u64)>>>,
     /// The connection by which the last command went to the leader.
     to_leader: Arc<Mutex<Option<(MemberId, MemberClient)>>>,
     /// Connections to members that were asked to serve clients.
-    referring: Arc<tokio::sync::Mutex<BTreeMap<MemberId, MemberClient>>>,
+    referral_links: Arc<tokio::sync::Mutex<BTreeMap<MemberId, MemberClient>>>,
     wrong_frames: Arc<AtomicU64>,
 }
 
 impl Member {
-    async fn start(asker: Asker, host: &Host, told: MemberList) -> Result<Member, MemberError> {
+    async fn start(asker: Asker, host: &Host, members: MemberList) -> Result<Member, MemberError> {
         let Host { pace, keeper, wrong_frames, .. } = host;
-        let (asker, told) = (Arc::new(asker), Arc::new(Mutex::new((told, None))));
+        let asker = Arc::new(asker);
+        let peer_list = Arc::new(Mutex::new((members, None)));
         let log = RaftLog::start(&asker, *pace).await?;
-        let (heard, gone, reached) = (Arc::default(), Arc::default(), Arc::default());
         let served = Arc::new(watch::Sender::default());
-        let (endpoint, clients) = (Arc::default(), Arc::default());
-        let (to_leader, referring) = (Arc::default(), Arc::default());
         Ok(Member {
             log,
             asker,
             pace: *pace,
             keeper: Arc::clone(keeper),
             wrong_frames: Arc::clone(wrong_frames),
-            told,
-            heard,
-            gone,
-            reached,
+            peer_list,
+            heard: Arc::default(),
+            gone: Arc::default(),
+            reached: Arc::default(),
             served,
             protections: Arc::default(),
             accepted_points: Arc::default(),
             tokens: Arc::default(),
-            endpoint,
-            clients,
+            endpoint: Arc::default(),
+            clients: Arc::default(),
             traffic: Arc::default(),
-            to_leader,
-            referring,
+            to_leader: Arc::default(),
+            referral_links: Arc::default(),
         })
     }
 
@@ -259,7 +263,8 @@ impl Member {
         founding: Founding,
         listener: TcpListener,
     ) -> Result<Member, MemberError> {
-        let (peer, machine) = (host.peer(), host.identity.public());
+        let peer = host.peer();
+        let machine = host.identity.public();
         let identity = host.identity.clone();
         let asker = Asker { identity, cluster: rand::random(), id: 0 };
         let member = Member::start(asker, &host, MemberList::default()).await?;
@@ -303,7 +308,7 @@ impl Member {
         let others = endpoints.iter().filter(|endpoint| endpoint.machine != host.identity.public());
         for endpoint in others {
             let request = Request::Join(host.arrival.clone());
-            match host.line_to(endpoint).ask(&request, PATIENCE * 2).await {
+            match host.client_for(endpoint).ask(&request, PATIENCE * 2).await {
                 Ok(Answer::Welcome(welcome)) => {
                     let entered =
                         Member::enter(host.clone(), endpoint, welcome.clone(), listener).await;
@@ -328,19 +333,19 @@ impl Member {
         welcome: Welcome,
         listener: TcpListener,
     ) -> Result<Member, MemberError> {
-        let Welcome { id, cluster, told } = welcome;
-        let of_it = |(_, machine): &(&MemberId, &Name32)| **machine == endpoint.machine;
-        let there = told.members.iter().find(of_it).map_or(0, |(id, _)| *id);
-        let here = host.peer();
+        let Welcome { id, cluster, told: list } = welcome;
+        let is_endpoint = |(_, machine): &(&MemberId, &Name32)| **machine == endpoint.machine;
+        let admitter_id = list.members.iter().find(is_endpoint).map_or(0, |(id, _)| *id);
+        let own_peer = host.peer();
         let asker = Asker { identity: host.identity.clone(), cluster, id };
-        let member = Member::start(asker, &host, told).await?;
+        let member = Member::start(asker, &host, list).await?;
         member.open(listener);
         // If the caller drops this future, the member must stop answering.
-        let unfinished = Unfinished(Some(member.clone()));
-        let line = member.line(there, peer(endpoint.machine, &endpoint.addresses));
-        match member.be_ready(line, here).await {
+        let guard = JoinGuard(Some(member.clone()));
+        let client = member.line(admitter_id, peer(endpoint.machine, &endpoint.addresses));
+        match member.announce_ready(client, own_peer).await {
             Ok(()) => {
-                unfinished.finish();
+                guard.finish();
                 Ok(member)
             }
             Err(error) => {
@@ -350,14 +355,18 @@ impl Member {
         }
     }
 
-    /// Tell the cluster that this member listens, until it has the log.
-    async fn be_ready(&self, mut line: MemberClient, here: Peer) -> Result<(), MemberError> {
-        let ready = Request::Ready { id: self.asker.id, peer: here, passed_on: false };
+    /// Announces that this member listens, and repeats that until the leader has sent it the log.
+    async fn announce_ready(
+        &self,
+        mut client: MemberClient,
+        own_peer: Peer,
+    ) -> Result<(), MemberError> {
+        let ready = Request::Ready { id: self.asker.id, peer: own_peer, passed_on: false };
         let begun = clock::now();
         // The log may be long, and the leader far away.
-        let longest = self.pace.ms(CLUSTER_SNAPSHOT_MS_MAX) * 3;
-        while clock::now().saturating_sub(begun) < longest {
-            if line.ask(&ready, PATIENCE * 2).await? {
+        let timeout = self.pace.ms(CLUSTER_SNAPSHOT_MS_MAX) * 3;
+        while clock::now().saturating_sub(begun) < timeout {
+            if client.ask(&ready, PATIENCE * 2).await? {
                 return Ok(());
             }
             tokio::time::sleep(RETRY * 2).await;
@@ -367,23 +376,24 @@ impl Member {
         Err(MemberError::Later(why.to_owned()))
     }
 
-    /// Its number.
+    /// Returns this member's ID.
     pub fn id(&self) -> MemberId {
         self.asker.id
     }
 
-    /// The scale of its timeouts.
+    /// Returns the scale of the cluster's timeouts.
     pub fn pace(&self) -> Pace {
         self.pace
     }
 
-    /// The replicated state as it is now; the caller holds no lock.
+    /// Returns the current replicated state. The result holds no lock.
     pub fn current(&self) -> Arc<State> {
         self.log.current()
     }
 
-    /// Notifies when the replicated state changes. To read it, use [`Member::current`]: a thread
-    /// that borrows twice waits for ever if the log applies an entry in between.
+    /// Returns a receiver that signals changes of the replicated state. To read the state, use
+    /// [`Member::current`]: a thread that borrows the receiver twice deadlocks if the log applies
+    /// an entry in between.
     pub fn state(&self) -> watch::Receiver<Arc<State>> {
         self.log.state().clone()
     }
@@ -397,23 +407,23 @@ impl Member {
         &self.log
     }
 
-    /// What other members have said within this time.
-    pub fn heard(&self, lately: Duration) -> BTreeMap<MemberId, Report> {
+    /// Returns the other members' reports that are younger than `max_age`.
+    pub fn heard(&self, max_age: Duration) -> BTreeMap<MemberId, Report> {
         let (mut heard, now) = (lock(&self.heard), clock::now());
         let state = self.log.current();
         heard.retain(|id, _| !state.has_removed(*id));
-        let recent = heard.iter().filter(|(_, said)| now.saturating_sub(said.at) < lately);
-        recent.map(|(id, said)| (*id, said.report.clone())).collect()
+        let recent = heard.iter().filter(|(_, received)| now.saturating_sub(received.at) < max_age);
+        recent.map(|(id, received)| (*id, received.report.clone())).collect()
     }
 
-    /// How long ago each other member was heard, and how far its clock is ahead of ours, in
-    /// milliseconds.
+    /// Returns for each other member the age of its last report, and how many milliseconds its
+    /// clock is ahead of ours.
     pub fn clocks(&self) -> BTreeMap<MemberId, (Duration, i64)> {
         let (heard, now) = (lock(&self.heard), clock::now());
-        heard.iter().map(|(id, said)| (*id, (now.saturating_sub(said.at), said.skew_ms))).collect()
+        heard.iter().map(|(id, last)| (*id, (now.saturating_sub(last.at), last.skew_ms))).collect()
     }
 
-    /// Members at whose address no process listens: theirs have ended.
+    /// Returns the members whose process has ended, because their address refuses connections.
     pub(crate) fn gone(&self) -> BTreeSet<MemberId> {
         lock(&self.gone).clone()
     }
@@ -425,22 +435,24 @@ impl Member {
         last.is_some_and(|at| clock::now().saturating_sub(at) < silence)
     }
 
-    /// Whether a majority of voters is heard, and acknowledges this member if it leads.
+    /// Whether a majority of voters has reported recently and, if this member leads, acknowledges
+    /// it.
     pub fn has_quorum(&self) -> bool {
-        let (voters, lately) = (self.log.voters(), self.pace.ms(CLUSTER_POINTS_SILENCE_MS));
-        let heard = self.heard(lately);
-        let there = voters.iter().filter(|id| **id == self.id() || heard.contains_key(id));
-        // One that votes alone asks no other.
-        let is_followed = voters.len() < 2 || self.log.is_answered(lately);
-        there.count() * 2 > voters.len() && is_followed
+        let voters = self.log.voters();
+        let max_age = self.pace.ms(CLUSTER_POINTS_SILENCE_MS);
+        let heard = self.heard(max_age);
+        let present = voters.iter().filter(|id| **id == self.id() || heard.contains_key(id));
+        // A single voter needs no acknowledgement.
+        let is_acknowledged = voters.len() < 2 || self.log.is_answered(max_age);
+        present.count() * 2 > voters.len() && is_acknowledged
     }
 
-    /// What other members serve, also those that are silent now.
+    /// Returns a receiver of each other member's services, including members that are silent now.
     pub fn served(&self) -> watch::Receiver<BTreeMap<MemberId, Serves>> {
         self.served.subscribe()
     }
 
-    /// The protections that this member or another one has reported last.
+    /// Returns the protections that member `id`, which may be this member, has reported last.
     pub fn protections(&self, id: MemberId) -> Arc<ServiceProtections> {
         lock(&self.protections).get(&id).cloned().unwrap_or_default()
     }
@@ -450,8 +462,8 @@ impl Member {
         self.note_of_member(&self.protections, id, protections)
     }
 
-    /// The accepted points that this member or another one has reported last. A member of an
-    /// earlier release reports no address.
+    /// Returns the accepted points that member `id`, which may be this member, has reported last.
+    /// The result is empty for a member of an earlier release.
     #[doc(hidden)]
     pub fn accepted_points(&self, id: MemberId) -> Arc<AcceptedPointNames> {
         lock(&self.accepted_points).get(&id).cloned().unwrap_or_default()
@@ -462,25 +474,27 @@ impl Member {
         self.note_of_member(&self.accepted_points, id, names)
     }
 
-    /// Set a member's entry, and drop those of removed members; returns whether it has changed.
+    /// Sets a member's entry, and drops the entries of removed members. Returns whether the entry
+    /// has changed.
     fn note_of_member<T: Default + PartialEq>(
         &self,
-        all: &Mutex<BTreeMap<MemberId, Arc<T>>>,
+        entries: &Mutex<BTreeMap<MemberId, Arc<T>>>,
         id: MemberId,
         value: T,
     ) -> bool {
         let state = self.log.current();
-        let mut all = lock(all);
-        all.retain(|id, _| !state.has_removed(*id));
+        let mut entries = lock(entries);
+        entries.retain(|id, _| !state.has_removed(*id));
         let value = Arc::new(value);
-        all.insert(id, Arc::clone(&value)).unwrap_or_default() != value
+        entries.insert(id, Arc::clone(&value)).unwrap_or_default() != value
     }
 
+    /// Returns a client for requests to member `id`.
     pub(crate) fn line(&self, id: MemberId, peer: Peer) -> MemberClient {
         MemberClient::new(Arc::clone(&self.asker), id, peer)
     }
 
-    /// The endpoints of all members, for a ticket.
+    /// Returns the endpoints of all members, for a ticket.
     pub fn doors(&self) -> Vec<PeerEndpoint> {
         let state = self.log.current();
         let endpoint = |member: &MemberRecord| PeerEndpoint {
@@ -492,30 +506,30 @@ impl Member {
 
     pub(crate) fn voters(&self) -> Vec<Name32> {
         let state = self.log.current();
-        let all = self.log.voters().into_iter();
-        all.filter_map(|id| Some(state.members().get(&id)?.machine)).collect()
+        let ids = self.log.voters().into_iter();
+        ids.filter_map(|id| Some(state.members().get(&id)?.machine)).collect()
     }
 
-    /// The cluster, and this machine's key.
+    /// Returns the cluster's ID and this machine's key.
     pub fn whose(&self) -> (ClusterId, Name32) {
         (self.asker.cluster, self.asker.identity.public())
     }
 
-    /// Have a command committed, by the leader wherever it is.
+    /// Commits a command through the leader, which may be another member.
     ///
     /// # Errors
-    /// [`MemberError`]. After [`MemberError::Link`] it may have been committed all the same.
+    /// [`MemberError`]. After [`MemberError::Link`] the command may still have been committed.
     pub async fn propose(&self, command: &Command) -> Result<Committed, MemberError> {
         let written = Written::new(command).map_err(LinkError::from)?;
         let committed = match self.write(written.clone()).await? {
             Wrote::Committed(index, outcome) => Some((index, outcome)),
             Wrote::Elsewhere(Some((leader, peer))) => {
                 // A concurrent command may hold the connection: then this command opens another.
-                let kept = lock(&self.to_leader).take().filter(|(id, _)| *id == leader);
-                let (_, mut line) = kept.unwrap_or_else(|| (leader, self.line(leader, peer)));
-                let asked = Request::Propose(written);
-                let committed = line.ask::<Option<Committed>>(&asked, PATIENCE).await?;
-                *lock(&self.to_leader) = Some((leader, line));
+                let cached = lock(&self.to_leader).take().filter(|(id, _)| *id == leader);
+                let (_, mut client) = cached.unwrap_or_else(|| (leader, self.line(leader, peer)));
+                let request = Request::Propose(written);
+                let committed = client.ask::<Option<Committed>>(&request, PATIENCE).await?;
+                *lock(&self.to_leader) = Some((leader, client));
                 committed
             }
             Wrote::Elsewhere(None) => None,
@@ -526,8 +540,8 @@ impl Member {
         }
     }
 
-    /// Have a command committed if this member leads. A leader that has lost the others would wait
-    /// for ever.
+    /// Commits a command if this member leads. Has a timeout, because a leader without a majority
+    /// would wait for ever.
     async fn write(&self, command: Written) -> Result<Wrote, MemberError> {
         let wrote = tokio::time::timeout(PATIENCE, self.log.write(command)).await;
         Ok(wrote.map_err(|_| MemberError::NoLeader)??)
@@ -535,15 +549,15 @@ impl Member {
 }
 
 /// Closes a member that is dropped before it has fully joined. Its log ends with its last handle.
-struct Unfinished(Option<Member>);
+struct JoinGuard(Option<Member>);
 
-impl Unfinished {
+impl JoinGuard {
     fn finish(mut self) {
         self.0 = None;
     }
 }
 
-impl Drop for Unfinished {
+impl Drop for JoinGuard {
     fn drop(&mut self) {
         if let Some(member) = &self.0 {
             member.close();

@@ -1,5 +1,5 @@
 //! A machine's membership over time. The machine becomes a new member after each restart, and each
-//! time it has lost the others.
+//! time it has lost contact with the other nodes.
 //!
 //! ```text
 //!   outside --init, join--> member --the others are lost--> rediscovery --found--> member
@@ -33,12 +33,12 @@ use crate::ticket::{Grant, PeerEndpoint, Ticket, TicketError};
 /// The stage of a machine's membership.
 #[derive(Clone, Default)]
 pub enum MembershipStage {
-    /// In no cluster: the operator founds one, or lets it into one.
+    /// The machine is in no cluster, and waits for the operator's `init` or `join`.
     #[default]
     Outside,
     /// The machine searches for the other nodes.
     Gathering,
-    /// It is a member.
+    /// The machine is a member.
     Member(Arc<Node>),
 }
 
@@ -75,13 +75,13 @@ pub enum CommandError {
     /// The argument of `--for` is no identity.
     #[error("{0}: `rustbalance cluster identity` prints it on the other machine")]
     NoIdentity(crate::command::NotHex32),
-    /// The ticket.
+    /// The ticket is invalid.
     #[error(transparent)]
     Ticket(#[from] TicketError),
-    /// The members.
+    /// A request to the cluster has failed.
     #[error(transparent)]
     Member(#[from] MemberError),
-    /// What is kept.
+    /// A state file cannot be read or written.
     #[error(transparent)]
     File(#[from] FileError),
     /// No descriptors were published after the change.
@@ -90,10 +90,10 @@ pub enum CommandError {
          the node: `rustbalance cluster status` shows which node publishes"
     )]
     NotPublished,
-    /// It takes too long.
+    /// The command has timed out.
     #[error("the command timed out: see the log of this node")]
     TooLong,
-    /// The process ends.
+    /// The process is shutting down.
     #[error("this process is about to end")]
     Ending,
 }
@@ -121,23 +121,25 @@ pub struct Membership {
     stage: watch::Sender<MembershipStage>,
     commands: mpsc::Sender<PendingCommand>,
     receiver: tokio::sync::Mutex<mpsc::Receiver<PendingCommand>>,
-    /// How often the other nodes were lost.
-    islands: AtomicU64,
-    /// Whether the operator takes the machine out.
-    leaves: AtomicBool,
-    /// What was published lately, for the next cluster; written by [`Membership::run`].
+    /// How often this machine has lost contact with the majority.
+    isolations: AtomicU64,
+    /// Whether the operator's `leave` is in progress.
+    is_leaving: AtomicBool,
+    /// The recently published rounds of descriptors, for the next cluster; written by
+    /// [`Membership::run`].
     rounds: watch::Sender<Rounds>,
     /// The names of machines that are away.
     names: KeptNames,
 }
 
 impl Membership {
-    /// Nothing is done before [`Membership::run`].
+    /// Creates the membership, which does nothing until [`Membership::run`] is polled.
     pub fn new(host: Host, waits: Waits, state_dir: PathBuf) -> Membership {
         let (commands, receiver) = mpsc::channel(1);
-        let (stage, islands) = (watch::Sender::default(), AtomicU64::new(0));
+        let stage = watch::Sender::default();
+        let isolations = AtomicU64::new(0);
         let receiver = tokio::sync::Mutex::new(receiver);
-        let leaves = AtomicBool::new(false);
+        let is_leaving = AtomicBool::new(false);
         let rounds = watch::Sender::default();
         let names = KeptNames::default();
         Membership {
@@ -147,21 +149,21 @@ impl Membership {
             stage,
             commands,
             receiver,
-            islands,
-            leaves,
+            isolations,
+            is_leaving,
             rounds,
             names,
         }
     }
 
-    /// The current stage.
+    /// Returns a receiver of the current stage.
     pub fn stage(&self) -> watch::Receiver<MembershipStage> {
         self.stage.subscribe()
     }
 
-    /// How often the others were lost.
+    /// Returns how often this machine has lost contact with the majority.
     pub fn islands_total(&self) -> u64 {
-        self.islands.load(Ordering::Relaxed)
+        self.isolations.load(Ordering::Relaxed)
     }
 
     /// Invalid or misaddressed frames so far. Each has ended its link.
@@ -179,16 +181,17 @@ impl Membership {
         &self.host.arrival.name
     }
 
-    /// Be a member whenever that is possible. `listener` is where the host is reached.
+    /// Keeps the machine in its cluster, rejoining whenever necessary. `listener` accepts the other
+    /// machines' links.
     ///
     /// # Errors
-    /// [`CommandError`], where it cannot go on.
+    /// [`CommandError`] if the machine cannot continue.
     pub async fn run(&self, listener: &std::net::TcpListener) -> Result<(), CommandError> {
         // Another process of this machine may have been a member until now.
-        let kept = Rounds::load(&self.state_dir);
-        self.rounds.send_modify(|rounds| rounds.join(kept));
+        let stored = Rounds::load(&self.state_dir);
+        self.rounds.send_modify(|rounds| rounds.join(stored));
         tokio::select! {
-            end = self.be_member(listener) => end,
+            end = self.run_members(listener) => end,
             () = self.write_rounds() => Ok(()),
         }
     }
@@ -198,31 +201,33 @@ impl Membership {
         let mut rounds = self.rounds.subscribe();
         while rounds.changed().await.is_ok() {
             let (now, state_dir) = (rounds.borrow_and_update().clone(), self.state_dir.clone());
-            // A slow disk holds up no heartbeat.
+            // Write on another thread, so that a slow disk delays no heartbeat.
             let _ = tokio::task::spawn_blocking(move || now.write(&state_dir)).await;
         }
     }
 
-    async fn be_member(&self, listener: &std::net::TcpListener) -> Result<(), CommandError> {
+    async fn run_members(&self, listener: &std::net::TcpListener) -> Result<(), CommandError> {
         let mut receiver = self.receiver.lock().await;
         loop {
             let member = match StoredMembership::load(&self.state_dir)? {
                 None => {
                     self.stage.send_replace(MembershipStage::Outside);
                     let Some(command) = receiver.recv().await else { return Ok(()) };
-                    self.begin(command, listener).await
+                    self.run_command(command, listener).await
                 }
                 Some(membership) => {
                     self.stage.send_replace(MembershipStage::Gathering);
                     let place = (listener, self.waits.refound);
                     tokio::select! {
                         found = gather(&self.host, &membership, place) => self.found(found)?,
-                        Some(command) = receiver.recv() => self.begin(command, listener).await,
+                        Some(command) = receiver.recv() => {
+                            self.run_command(command, listener).await
+                        }
                     }
                 }
             };
             if let Some(member) = member {
-                Box::pin(self.live(member, &mut receiver)).await?;
+                Box::pin(self.run_member(member, &mut receiver)).await?;
             }
         }
     }
@@ -246,26 +251,26 @@ impl Membership {
     }
 
     /// Run a command that may start a member.
-    async fn begin(
+    async fn run_command(
         &self,
-        (command, told): PendingCommand,
+        (command, reply): PendingCommand,
         listener: &std::net::TcpListener,
     ) -> Option<Member> {
-        if told.is_closed() {
+        if reply.is_closed() {
             // The caller has given up.
             return None;
         }
-        let (member, answer) = match self.make(command, listener).await {
+        let (member, answer) = match self.execute(command, listener).await {
             Ok(member) => (member, Ok(())),
             Err(error) => (None, Err(error)),
         };
-        if let Err(Err(error)) = told.send(answer) {
+        if let Err(Err(error)) = reply.send(answer) {
             tracing::warn!("{error} (the command is no longer waiting for this result)");
         }
         member
     }
 
-    async fn make(
+    async fn execute(
         &self,
         command: MembershipCommand,
         listener: &std::net::TcpListener,
@@ -281,7 +286,7 @@ impl Membership {
                 let before =
                     StoredMembership::load(&self.state_dir)?.ok_or(CommandError::Outside)?;
                 let me = self.identity();
-                let founding = without_the_others(&before, |one| one.machine == me);
+                let founding = without_the_others(&before, |away| away.machine == me);
                 Member::found(self.host.clone(), founding, share(listener)?).await?
             }
             MembershipCommand::Join(ticket) => self.join(ticket, listener).await?,
@@ -312,7 +317,7 @@ impl Membership {
     }
 
     /// Run this member until it ends.
-    async fn live(
+    async fn run_member(
         &self,
         member: Member,
         receiver: &mut mpsc::Receiver<PendingCommand>,
@@ -321,8 +326,8 @@ impl Membership {
         tracing::info!("this node is member {} of its cluster", node.member().id());
         self.stage.send_replace(MembershipStage::Member(Arc::clone(&node)));
         let refuse = async {
-            while let Some((_, told)) = receiver.recv().await {
-                let _ = told.send(Err(CommandError::Inside));
+            while let Some((_, reply)) = receiver.recv().await {
+                let _ = reply.send(Err(CommandError::Inside));
             }
             std::future::pending().await
         };
@@ -338,13 +343,13 @@ impl Membership {
         *closed.lock().unwrap_or_else(PoisonError::into_inner) = true;
         keep_last(&node, &self.state_dir);
         node.member().end().await;
-        if self.leaves.swap(false, Ordering::Relaxed) && end == End::Removed {
+        if self.is_leaving.swap(false, Ordering::Relaxed) && end == End::Removed {
             StoredMembership::forget(&self.state_dir)?;
         }
         match end {
             End::Removed => tracing::info!("this node is no longer a member of its cluster"),
             End::Alone => {
-                self.islands.fetch_add(1, Ordering::Relaxed);
+                self.isolations.fetch_add(1, Ordering::Relaxed);
                 tracing::warn!("more than half of the cluster's nodes do not answer");
             }
             End::Resumed => {
@@ -360,12 +365,13 @@ impl Membership {
         Ok(())
     }
 
-    /// All machines of the cluster that are known, also those that are away.
+    /// Returns the endpoints of all known machines of the cluster, including machines that are
+    /// away.
     fn endpoints(&self) -> Vec<PeerEndpoint> {
         StoredMembership::load(&self.state_dir)
             .ok()
             .flatten()
-            .map(|one| one.doors)
+            .map(|stored| stored.doors)
             .unwrap_or_default()
     }
 
@@ -374,21 +380,22 @@ impl Membership {
         self.rounds.send_modify(|rounds| rounds.note(key, counter, documents));
     }
 
-    /// The machine's position, from 0, among the last voters; among all machines if it was no
-    /// voter.
+    /// Returns the machine's position, from 0 and in the order of keys, among the last stored
+    /// voters, or among all machines if it was not a voter.
     pub fn rank(&self) -> u64 {
-        let Ok(Some(kept)) = StoredMembership::load(&self.state_dir) else { return 0 };
+        let Ok(Some(stored)) = StoredMembership::load(&self.state_dir) else { return 0 };
         let me = self.identity();
-        let machines = kept.doors.iter().map(|endpoint| endpoint.machine);
-        let all = if kept.voters.contains(&me) { kept.voters.clone() } else { machines.collect() };
-        all.iter().filter(|machine| **machine < me).count() as u64
+        let machines = stored.doors.iter().map(|endpoint| endpoint.machine);
+        let ranked =
+            if stored.voters.contains(&me) { stored.voters.clone() } else { machines.collect() };
+        ranked.iter().filter(|machine| **machine < me).count() as u64
     }
 
     /// Send a command to [`Membership::run`], and wait for its result.
     async fn command(&self, command: MembershipCommand) -> Result<(), CommandError> {
-        let (tell, told) = oneshot::channel();
-        self.commands.send((command, tell)).await.map_err(|_| CommandError::Ending)?;
-        told.await.unwrap_or(Err(CommandError::Ending))
+        let (reply, result) = oneshot::channel();
+        self.commands.send((command, reply)).await.map_err(|_| CommandError::Ending)?;
+        result.await.unwrap_or(Err(CommandError::Ending))
     }
 
     /// Found a cluster, with this machine as its only member.
@@ -408,7 +415,7 @@ impl Membership {
         self.command(MembershipCommand::Refound).await
     }
 
-    /// Enter the cluster of this ticket.
+    /// Joins the cluster that issued this ticket.
     ///
     /// # Errors
     /// [`CommandError`].
@@ -443,7 +450,7 @@ impl Membership {
         Ok(self.new_node().await?.member().ask_for_keys(ticket, services).await?)
     }
 
-    /// [`Self::node`], for a machine that has just joined.
+    /// Like [`Self::node`], but waits briefly for the member of a machine that has just joined.
     pub async fn new_node(&self) -> Result<Arc<Node>, CommandError> {
         let mut stage = self.stage.subscribe();
         let member = stage.wait_for(|stage| matches!(stage, MembershipStage::Member(_)));
@@ -451,7 +458,7 @@ impl Membership {
         self.node()
     }
 
-    /// The member that this machine is now.
+    /// Returns the node that runs this machine's current member.
     ///
     /// # Errors
     /// [`CommandError::Outside`], [`CommandError::Gathering`].
@@ -482,7 +489,8 @@ impl Membership {
         signed.map_err(|error| CommandError::Member(MemberError::Link(error.into())))
     }
 
-    /// Take this machine out of its cluster. Another one publishes first, if one can.
+    /// Takes this machine out of its cluster. Another member becomes the publisher first, if
+    /// possible.
     ///
     /// # Errors
     /// [`CommandError`].
@@ -492,18 +500,18 @@ impl Membership {
             Err(CommandError::Gathering) => return self.command(MembershipCommand::Forget).await,
             Err(error) => return Err(error),
         };
-        self.leaves.store(true, Ordering::Relaxed);
+        self.is_leaving.store(true, Ordering::Relaxed);
         let left = node.leave(false).await;
         if left.is_err() {
-            self.leaves.store(false, Ordering::Relaxed);
+            self.is_leaving.store(false, Ordering::Relaxed);
         }
         Ok(left?)
     }
 
-    /// Leave so that the machine's next process can rejoin without a ticket. Another machine
-    /// publishes meanwhile, if one can. If the others would lack a majority, this member just ends,
-    /// as in a crash: the others refound the cluster with the next process, and need its vote for
-    /// that.
+    /// Leaves so that the machine's next process can rejoin without a ticket. Another machine
+    /// publishes meanwhile, if possible. If the other nodes would lack a majority, this member just
+    /// ends, as in a crash: they then refound the cluster together with the next process, whose
+    /// vote they need.
     pub async fn make_room(&self) {
         let Ok(node) = self.node() else { return };
         if node.member().current().members().len() < 2 {
@@ -518,21 +526,23 @@ impl Membership {
         let soon = node.member().pace().ms(CLUSTER_SILENCE_MS);
         if tokio::time::timeout(soon, is_spared).await.is_ok() {
             match node.leave(true).await {
-                // An absent voter would count against the remaining ones.
+                // An absent voter would still count towards the size of the majority.
                 Ok(()) => node.be_voted_out().await,
                 Err(error) => tracing::debug!("the other nodes were not told: {error}"),
             }
         }
     }
 
-    /// End the member, if there is one: nothing is answered any more. [`Membership::run`] is over.
+    /// Ends the current member, if any, so that it answers no more requests. Call this after
+    /// [`Membership::run`] has ended.
     pub async fn end(&self) {
         if let MembershipStage::Member(node) = self.stage.send_replace(MembershipStage::Gathering) {
             node.member().end().await;
         }
     }
 
-    /// Machines that are away, not lost, and may rejoin: by names that [`Self::evict`] accepts.
+    /// Returns the names, as [`Self::evict`] accepts them, of the machines that are away and may
+    /// rejoin. Leaves out the machines that a refounding has recorded as lost.
     pub fn away(&self, state: &State) -> Vec<String> {
         self.names.away(&self.state_dir, state)
     }
@@ -544,9 +554,9 @@ impl Membership {
     pub async fn replace(&self, name: &str) -> Result<u64, CommandError> {
         let node = self.node()?;
         let state = node.member().current();
-        let mut named = state.members().iter().filter(|(_, one)| one.name == name);
+        let mut by_name = state.members().iter().filter(|(_, member)| member.name == name);
         let by_number = name.parse().ok().filter(|id| state.members().contains_key(id));
-        let id = match (named.next(), named.next()) {
+        let id = match (by_name.next(), by_name.next()) {
             (Some((id, _)), None) => *id,
             (None, _) => by_number.ok_or_else(|| CommandError::NoNode(name.to_owned()))?,
             (Some(_), Some(_)) => return Err(CommandError::SeveralNodes(name.to_owned())),

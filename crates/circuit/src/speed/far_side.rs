@@ -1,5 +1,5 @@
-//! The relays and the client of one circuit, in memory. Each has the engine's own layer with the
-//! keys of the two directions exchanged. No key here is secret.
+//! Simulates the relays and the client of one circuit in memory. Each uses the engine's own cipher
+//! layer, with the forward and backward keys swapped. No key here is secret.
 
 use std::slice;
 use std::time::Instant;
@@ -21,7 +21,7 @@ const STREAM: u16 = 1;
 /// Bytes of `htype | hlen`, before a handshake's data.
 pub(super) const HANDSHAKE_AT: usize = 4;
 
-/// The far side of a circuit.
+/// The simulated relays and client of a circuit.
 pub(super) struct FarCircuit {
     /// The circuit's ID.
     pub(super) id: u32,
@@ -29,16 +29,16 @@ pub(super) struct FarCircuit {
     relays: Vec<RelayLayer>,
     /// The client's side of the virtual hop.
     client: Run,
-    /// The place in the payload's period of the byte that comes next.
+    /// The offset of the next expected byte in the payload, which repeats every `PERIOD_BYTES`.
     expected_at: usize,
     /// DATA cells since the last SENDME.
     unacknowledged: u32,
-    /// For keys and padding.
+    /// Generates keys and padding.
     rng: StdRng,
 }
 
 impl FarCircuit {
-    /// Have `engine` build a circuit, meet its client and accept the client's stream.
+    /// Makes `engine` build a circuit, complete the rendezvous and accept the client's stream.
     pub(super) fn build(
         engine: &mut Engine,
         link: LinkKey,
@@ -61,7 +61,7 @@ impl FarCircuit {
         let id = cell::circuit_id(&create);
         let mut rng = StdRng::seed_from_u64(id.into());
         let keys: [u8; 128] = rng.random();
-        let client = Box::new(VirtualHop::new(backend, &exchanged(keys, 64)));
+        let client = Box::new(VirtualHop::new(backend, &swap_directions(keys, 64)));
         let client = Run { hop: client, cells: 0..0, recognized: 0 };
         let mut far =
             FarCircuit { id, relays: Vec::new(), client, expected_at: 0, unacknowledged: 0, rng };
@@ -71,14 +71,15 @@ impl FarCircuit {
         for _ in 1..relays {
             engine.extend(circuit, &hop).ok()?;
             let mut extend = next_cell(engine)?;
-            let request = &far.for_last_relay(&mut extend)?.data[hop.link_specifiers.len()..];
+            let request = &far.decrypt_at_relay(&mut extend)?.data[hop.link_specifiers.len()..];
             engine.receive(link, &[far.add_relay(backend, &onion_secret, request)?], now);
         }
         let parameters = Parameters { fixed_window: 1000, vegas: Some(VEGAS) };
-        let (cookie, answer) = (&[0; 20], &[0; 64]);
+        let cookie = &[0; 20];
+        let answer = &[0; 64];
         let rendezvous = Rendezvous { cookie, answer, keys: &keys, parameters, streams_max: 1 };
         engine.meet(circuit, &rendezvous, now).ok()?;
-        far.for_last_relay(&mut next_cell(engine)?)?;
+        far.decrypt_at_relay(&mut next_cell(engine)?)?;
 
         let begin = Message { command: command::BEGIN, stream: STREAM, data: b":80\0" };
         engine.receive(link, &[far.client_cell(&begin)], now);
@@ -91,15 +92,17 @@ impl FarCircuit {
         Some((far, stream))
     }
 
-    /// Decrypt DATA cells of one batch, and append the SENDMEs that are due. Returns the bytes of
-    /// payload; `None` if a cell is not authentic or has other bytes than `payload`.
+    /// Decrypts the DATA cells of one batch, and appends the SENDMEs that are due to `answers`.
+    /// Returns the number of payload bytes, or `None` if a cell is not authentic or its data
+    /// differs from `payload`.
     pub(super) fn receive(
         &mut self,
         cells: &mut [Cell],
         payload: &[u8],
         answers: &mut Vec<Cell>,
     ) -> Option<usize> {
-        let (mut tags, mut bytes) = ([Tag::default(); BATCH_CELLS], 0);
+        let mut tags = [Tag::default(); BATCH_CELLS];
+        let mut bytes = 0;
         self.open(cells, &mut tags)?;
         for (cell, tag) in cells.iter().zip(&tags) {
             let message = Message::of_tor1(cell)?;
@@ -123,7 +126,7 @@ impl FarCircuit {
         Some(bytes)
     }
 
-    /// Answer a request for one more relay, with CREATED2 or EXTENDED2.
+    /// Adds a relay, and returns its answer to the handshake `request`: CREATED2 or EXTENDED2.
     fn add_relay(&mut self, backend: Backend, secret: &[u8; 32], request: &[u8]) -> Option<Cell> {
         let request = &request[HANDSHAKE_AT..];
         let (reply, keys) =
@@ -137,17 +140,17 @@ impl FarCircuit {
             last.originate(&mut cell);
             before.iter_mut().rev().for_each(|relay| relay.encrypt(slice::from_mut(&mut cell)));
         }
-        self.relays.push(RelayLayer::tor1(backend, &exchanged(keys, 40)));
+        self.relays.push(RelayLayer::tor1(backend, &swap_directions(keys, 40)));
         Some(cell)
     }
 
-    /// The message of a cell, if a relay recognizes it.
-    fn for_last_relay<'a>(&mut self, cell: &'a mut Cell) -> Option<Message<'a>> {
+    /// Decrypts a cell hop by hop, and returns its message if a relay recognizes the cell.
+    fn decrypt_at_relay<'a>(&mut self, cell: &'a mut Cell) -> Option<Message<'a>> {
         self.relays.iter_mut().find_map(|relay| relay.decrypt(slice::from_mut(&mut *cell)))?;
         Message::of_tor1(cell)
     }
 
-    /// Remove all layers from cells for the client; `None` unless all cells are authentic.
+    /// Removes all layers from cells for the client. Returns `None` unless all cells are authentic.
     fn open(&mut self, cells: &mut [Cell], tags: &mut [Tag]) -> Option<()> {
         if self.relays.iter_mut().any(|relay| relay.decrypt(cells).is_some()) {
             return None;
@@ -157,7 +160,7 @@ impl FarCircuit {
         (self.client.recognized == cells.len()).then_some(())
     }
 
-    /// A message of the client, as it arrives at the service.
+    /// Encrypts a message of the client into the cell that the service receives.
     fn client_cell(&mut self, message: &Message<'_>) -> Cell {
         let mut cells = [message.cell(self.id, false, &mut self.rng)];
         self.client.cells = 0..1;
@@ -167,8 +170,9 @@ impl FarCircuit {
     }
 }
 
-/// `Db | Df | Kb | Kf` from `Df | Db | Kf | Kb`, whose two digest seeds have `seeds_bytes`.
-fn exchanged<const N: usize>(mut keys: [u8; N], seeds_bytes: usize) -> [u8; N] {
+/// Turns `Df | Db | Kf | Kb` into `Db | Df | Kb | Kf`. The digest seeds `Df` and `Db` are
+/// `seeds_bytes` long together.
+fn swap_directions<const N: usize>(mut keys: [u8; N], seeds_bytes: usize) -> [u8; N] {
     let (seeds, ciphers) = keys.split_at_mut(seeds_bytes);
     seeds.rotate_left(seeds_bytes / 2);
     ciphers.rotate_left((N - seeds_bytes) / 2);

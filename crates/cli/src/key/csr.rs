@@ -1,4 +1,5 @@
-//! `rustbalance key csr`: prints the request that proves an onion name to a certificate authority.
+//! `rustbalance key csr`: prints a certificate signing request that proves control of an onion
+//! address to a certificate authority.
 
 use std::io::Write;
 use std::path::Path;
@@ -17,7 +18,7 @@ pub(super) fn print_request(
     unlocker: &Unlocker,
     out: &mut impl Write,
 ) -> anyhow::Result<()> {
-    // The limit is that of credentials, so that they get the error below and not "too large".
+    // Use the size limit of credentials, so that such a file gets the error below, not "too large".
     let read = unlocker.read(key_file, CREDENTIALS_FILE_BYTES_MAX);
     let (bytes, protection) = read.map_err(one_line)?;
     ensure!(

@@ -1,4 +1,4 @@
-//! Turns an error of the vault into one of `rustbalance key`.
+//! Converts the vault's errors for `rustbalance key`.
 
 use rustbalance_vault::KeyError;
 

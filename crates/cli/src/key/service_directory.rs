@@ -1,5 +1,5 @@
-//! `key import` of C tor's `HiddenServiceDir`: its key, and its authorized clients beside the copy,
-//! so that the copy of a private service's key is not taken for a public one's.
+//! `key import` of C tor's `HiddenServiceDir`. Copies the key and also the authorized clients, so
+//! that a private service is not mistaken for a public service afterwards.
 //!
 //! The directory may belong to tor's user. Its key then has to belong to that user too, so root
 //! copies no key that tor could not read. Nothing in the directory is changed.
@@ -22,11 +22,12 @@ use crate::limits::KEY_FILE_BYTES_MAX;
 
 pub(super) const KEY_FILE: &str = "hs_ed25519_secret_key";
 
-/// What to do where the directory is closed.
+/// The advice for a "permission denied" error.
 const AS_ROOT: &str = "import as root, or as tor's user";
 
+/// The contents of a `HiddenServiceDir` that are copied.
 pub(super) struct ServiceDirectory {
-    /// The key.
+    /// The service's master key.
     pub key: MasterKey,
     /// The authorized clients.
     pub clients: Vec<ClientFile>,
@@ -36,9 +37,11 @@ impl ServiceDirectory {
     /// Read and check everything that is copied.
     pub(super) fn read(directory: &Path) -> anyhow::Result<ServiceDirectory> {
         let key = key(directory)?;
-        let listed = directory.join(AUTHORIZED_CLIENTS);
+        let clients_dir = directory.join(AUTHORIZED_CLIENTS);
         let clients = client_files(directory).map_err(|error| match error.unlisted() {
-            Some(cause) => anyhow!("cannot list {}: {cause}; {AS_ROOT}", shown_path(&listed)),
+            Some(cause) => {
+                anyhow!("cannot list {}: {cause}; {AS_ROOT}", shown_path(&clients_dir))
+            }
             None => anyhow!("{error}"),
         })?;
         Ok(ServiceDirectory { key, clients })
@@ -59,7 +62,8 @@ impl ServiceDirectory {
             let fix = "give the key of each private service a directory of its own";
             anyhow!("cannot make {}: {error}; {fix}", shown_path(&directory))
         })?;
-        // Only the key is written, so a link cannot make root copy another file's contents.
+        // Only the client's parsed key is written, so a symbolic link cannot make root copy another
+        // file's contents.
         let write_client = |client: &ClientFile| {
             let path = directory.join(format!("{}.auth", client.name));
             file::create_new(&path, format!("{}\n", client.key).as_bytes())
@@ -67,14 +71,15 @@ impl ServiceDirectory {
         let written = self.clients.iter().try_for_each(write_client);
         let written = written.and_then(|()| self.key.create_new(key_file));
         if written.is_err() && key_file.symlink_metadata().is_err() {
-            // It holds only copies; one that stays makes the next import say so.
+            // The directory holds only copies. If it cannot be removed, the next import reports it.
             let _ = std::fs::remove_dir_all(&directory);
         }
         written.map_err(one_line)
     }
 }
 
-/// The key, if only the directory's owner can read it, and if tor serves its address.
+/// Reads the master key. Fails unless only the directory's owner can read the key, and the
+/// `hostname` file, if any, has the key's address.
 fn key(directory: &Path) -> anyhow::Result<MasterKey> {
     let path = directory.join(KEY_FILE);
     let (shown_directory, shown_key) = (shown_path(directory), shown_path(&path));
@@ -84,18 +89,18 @@ fn key(directory: &Path) -> anyhow::Result<MasterKey> {
             false => bail!("{shown_directory} has no {KEY_FILE}; give a HiddenServiceDir of tor"),
         }
     }
-    let of_directory = directory.metadata().with_context(|| shown_directory.clone())?;
-    let (bytes, of_key) = read(&path)?;
+    let directory_metadata = directory.metadata().with_context(|| shown_directory.clone())?;
+    let (bytes, key_metadata) = read(&path)?;
     ensure!(
-        of_directory.mode() & 0o022 == 0,
+        directory_metadata.mode() & 0o022 == 0,
         "{shown_directory}: other users can write to it; see what they changed, and chmod 700 it"
     );
     ensure!(
-        of_key.uid() == of_directory.uid(),
+        key_metadata.uid() == directory_metadata.uid(),
         "key {shown_key}: it has another owner than its directory; give both to tor's user"
     );
     ensure!(
-        of_key.mode() & 0o077 == 0,
+        key_metadata.mode() & 0o077 == 0,
         "key {shown_key}: other users have access to it; chmod 600 it"
     );
     let key = MasterKey::from_tor_file_bytes(&bytes).with_context(|| format!("key {shown_key}"))?;
@@ -112,11 +117,11 @@ fn key(directory: &Path) -> anyhow::Result<MasterKey> {
     Ok(key)
 }
 
-/// The contents of a small regular file.
+/// Returns the contents and the metadata of a small regular file.
 fn read(path: &Path) -> anyhow::Result<(Zeroizing<Vec<u8>>, Metadata)> {
     let failed = |error: std::io::Error| {
-        let is_closed = error.kind() == std::io::ErrorKind::PermissionDenied;
-        let fix = if is_closed { AS_ROOT } else { "correct that, or move it away" };
+        let is_denied = error.kind() == std::io::ErrorKind::PermissionDenied;
+        let fix = if is_denied { AS_ROOT } else { "correct that, or move it away" };
         anyhow!("cannot read {}: {error}; {fix}", shown_path(path))
     };
     let file = bounded_file::open_regular(path).map_err(failed)?;

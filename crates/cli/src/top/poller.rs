@@ -1,4 +1,4 @@
-//! Asks the service, on a thread of its own: an answer may take seconds, and keys shall not wait.
+//! Polls the service on a thread of its own, so that a slow answer does not delay key presses.
 //!
 //! ```text
 //!   poller  -- samples, results of commands -->  loop of `top`  <--  signal thread
@@ -30,28 +30,29 @@ impl StatusPoller {
         StatusPoller { socket: socket.to_owned(), newest: 0 }
     }
 
-    /// Ask now.
+    /// Fetches the status and the newest events.
     ///
     /// # Errors
     /// [`AskError`].
     pub(super) fn poll(&mut self) -> Result<StatusSample, AskError> {
         let status = client::status(&self.socket)?.process;
-        // A service of an earlier version has none.
+        // An earlier version of the service has no event log.
         let events = self.events().unwrap_or_default();
         Ok(StatusSample { at: Instant::now(), status, events })
     }
 
-    /// The newest events. None where the numbers have begun anew: the next sample has them.
+    /// Fetches the newest events. The list is empty if the service has restarted its numbering; the
+    /// next poll then gets the events.
     fn events(&mut self) -> Result<Vec<EventStatus>, AskError> {
         let events = client::events(&self.socket, self.newest.saturating_sub(EVENTS))?;
         self.newest = events.last().map_or(0, |last| last.number);
         Ok(events)
     }
 
-    /// Poll every `every`, and at once after a command, until nothing listens any more.
+    /// Polls once per `interval`, and at once after a command, until either queue is closed.
     pub(super) fn run(
         mut self,
-        every: Duration,
+        interval: Duration,
         commands: &Receiver<BackendRequest>,
         events: &SyncSender<TopEvent>,
     ) {
@@ -61,7 +62,7 @@ impl StatusPoller {
             if events.send(TopEvent::Polled(sample)).is_err() {
                 return;
             }
-            match commands.recv_timeout(every.saturating_sub(begun.elapsed())) {
+            match commands.recv_timeout(interval.saturating_sub(begun.elapsed())) {
                 Ok(command) => {
                     if events.send(TopEvent::Answered(self.send(&command))).is_err() {
                         return;
@@ -73,7 +74,7 @@ impl StatusPoller {
         }
     }
 
-    /// Have the service carry out a command; says what came of it.
+    /// Sends a backend command to the service. Returns a message about the result.
     fn send(&self, request: &BackendRequest) -> Result<String, String> {
         client::order_backend(&self.socket, request).map_err(|error| error.to_string())?;
         let state = match request.order {
@@ -91,11 +92,11 @@ impl StatusPoller {
 /// When no thread can be started.
 pub(super) fn start(
     poller: StatusPoller,
-    every: Duration,
+    interval: Duration,
     events: SyncSender<TopEvent>,
 ) -> std::io::Result<SyncSender<BackendRequest>> {
     let (command, commands) = sync_channel(1);
     let thread = std::thread::Builder::new().name("poller".to_owned());
-    thread.spawn(move || poller.run(every, &commands, &events))?;
+    thread.spawn(move || poller.run(interval, &commands, &events))?;
     Ok(command)
 }

@@ -68,7 +68,7 @@ impl ReportSender {
             return;
         };
         if stream.write_all((line + "\n").as_bytes()).is_err() {
-            // The command, if it still runs, then watches the process from outside.
+            // The command, if it still runs, falls back to `/proc` and the admin socket.
             self.stream = None;
         }
     }
@@ -76,7 +76,7 @@ impl ReportSender {
 
 /// The command's side.
 pub(super) struct ReportReceiver {
-    /// `None` if the name is taken.
+    /// `None` if another process has bound the name, and once the new process has connected.
     listener: Option<UnixListener>,
     /// The user of both processes.
     uid: Option<u32>,
@@ -86,8 +86,8 @@ pub(super) struct ReportReceiver {
 }
 
 impl ReportReceiver {
-    /// Listens for the successor of `old`. Any user can take the name first, which must not prevent
-    /// an upgrade: no report arrives then.
+    /// Listens for the successor of `old`. Any user can bind the socket's name first; the upgrade
+    /// then proceeds without reports.
     pub(super) fn listen(old: ProcessId) -> ReportReceiver {
         let bind = || {
             let listener = UnixListener::bind_addr(&SocketAddr::from_abstract_name(name(old))?)?;
@@ -129,6 +129,7 @@ impl ReportReceiver {
     }
 }
 
+/// Returns the name of the abstract socket.
 fn name(old: ProcessId) -> String {
     format!("rustbalance/upgrade/{old}")
 }

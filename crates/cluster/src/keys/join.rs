@@ -5,9 +5,9 @@
 //!          <------------ each service's keys, sealed to that public key ------------'
 //! ```
 //!
-//! Keys are never in a ticket, in the log or in a snapshot. Only the node that made a ticket gives
-//! keys for it, and only over a link to the machine that the ticket names. So a member without keys
-//! gains none by making a ticket or by writing to the log.
+//! Keys are never in a ticket, in the Raft log or in a snapshot. Only the node that made a ticket
+//! gives keys for it, and only over a link to the machine that the ticket names. So a member
+//! without keys gains none by making a ticket or by writing to the log.
 
 use std::fmt;
 use std::sync::Arc;
@@ -32,23 +32,23 @@ use crate::ticket::{Grant, Ticket, TicketError};
 
 /// A member's access to its services and their keys.
 pub trait Keeper: fmt::Debug + Send + Sync {
-    /// The configured services, including those that wait for keys.
+    /// Returns the configured services, including services that still wait for keys.
     fn services(&self) -> Vec<Configured>;
 
-    /// The keys of a service that `grant` allows. May take some seconds.
+    /// Returns the keys of a service that `grant` allows. May take some seconds.
     ///
     /// # Errors
     /// [`NotGiven`].
     fn give(&self, service: &str, grant: Grant) -> Result<Handed, NotGiven>;
 
-    /// Serve a client that another member has introduced. Returns whether the client is served, now
-    /// or already. By default it is not.
+    /// Serves a client whose introduction another member has received. Returns whether this member
+    /// serves the client, by this call or an earlier call. The default returns `false`.
     fn serve(&self, onion: &str, client: &str) -> bool {
         let _ = (onion, client);
         false
     }
 
-    /// The member's part in the vaults of its cluster. By default it has none.
+    /// Returns the member's [`ClusterVault`]. The default returns `None`.
     #[doc(hidden)]
     fn vault(&self) -> Option<Arc<ClusterVault>> {
         None
@@ -62,7 +62,7 @@ pub(crate) enum NotHanded {
     Ticket(#[from] TicketError),
     #[error("only the node that made this ticket can give the keys")]
     OtherSigner,
-    /// It lets the machine in, and no more.
+    /// The ticket admits the machine, but grants no keys.
     #[error("this ticket grants no keys: make one with `--grant` and `--for`")]
     NoGrant,
     #[error("more than {SERVICES_MAX} services are asked for")]
@@ -76,12 +76,12 @@ pub(crate) struct Sealed {
     kind: KeysKind,
     /// The sealed contents, in Base64.
     sealed: String,
-    /// How they are to be kept.
+    /// How the receiver has to store the keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) terms: Option<GrantTerms>,
 }
 
-/// What both sides bind the sealed keys to.
+/// Returns the context to which sender and receiver bind the sealed keys.
 fn purpose<'a>(
     cluster: &'a ClusterId,
     sender: &'a Name32,
@@ -98,16 +98,18 @@ fn purpose<'a>(
     }
 }
 
+/// The joiner's state for opening the answer to its [`KeyRequest`].
 pub(crate) struct PendingKeyRequest {
     cluster: ClusterId,
-    /// The node that has made the ticket, and this machine.
+    /// The sender of the keys (the ticket's signer) and their receiver (this machine).
     between: [Name32; 2],
     nonce: Name32,
     key: ReceiverKey,
 }
 
 impl PendingKeyRequest {
-    /// A request of `machine` for the keys of these services. `text` is the signed `ticket`.
+    /// Creates the request of `machine` for the keys of these services. `text` is the signed
+    /// `ticket`.
     pub(crate) fn new(
         cluster: ClusterId,
         machine: Name32,
@@ -115,11 +117,12 @@ impl PendingKeyRequest {
         ticket: &Ticket,
         services: Vec<String>,
     ) -> (PendingKeyRequest, KeyRequest) {
-        let (key, nonce) = (ReceiverKey::generate(), Name32(rand::random()));
+        let key = ReceiverKey::generate();
+        let nonce = Name32(rand::random());
         let to = Name32(*key.public());
         let between = [ticket.signer, machine];
-        let asked = KeyRequest { ticket: text.to_owned(), to, nonce, services, asker: None };
-        (PendingKeyRequest { cluster, between, nonce, key }, asked)
+        let request = KeyRequest { ticket: text.to_owned(), to, nonce, services, asker: None };
+        (PendingKeyRequest { cluster, between, nonce, key }, request)
     }
 
     /// Open the keys of one service.
@@ -135,20 +138,21 @@ impl PendingKeyRequest {
     }
 }
 
-/// Answer `machine` as the node `me`: for each service its sealed keys, or the reason to refuse.
+/// Answers the key request of `machine`; `me` is this node. Returns for each service its sealed
+/// keys, or the reason for refusing them.
 ///
 /// # Errors
-/// [`NotHanded`]: it gets none at all.
+/// [`NotHanded`] if the whole request is refused.
 pub(crate) fn hand_out(
     keeper: &dyn Keeper,
     cluster: ClusterId,
     me: Name32,
     machine: Name32,
     state: &State,
-    asked: &KeyRequest,
+    request: &KeyRequest,
     now: SystemTime,
 ) -> Result<Vec<Result<Sealed, NotGiven>>, NotHanded> {
-    let ticket = Ticket::read(&asked.ticket)?;
+    let ticket = Ticket::read(&request.ticket)?;
     ticket.check(cluster, state, machine, now)?;
     if ticket.signer != me {
         return Err(NotHanded::OtherSigner);
@@ -156,18 +160,18 @@ pub(crate) fn hand_out(
     if ticket.grant == Grant::None || ticket.holder != Some(machine) {
         return Err(NotHanded::NoGrant);
     }
-    if asked.services.len() > SERVICES_MAX {
+    if request.services.len() > SERVICES_MAX {
         return Err(NotHanded::TooMany);
     }
     let give = |service: &String| {
         let given = keeper.give(service, ticket.grant)?;
-        let purpose = purpose(&cluster, &me, &machine, service, &asked.nonce);
-        let sealed = seal(&asked.to.0, &purpose, &given.contents);
+        let purpose = purpose(&cluster, &me, &machine, service, &request.nonce);
+        let sealed = seal(&request.to.0, &purpose, &given.contents);
         let sealed = STANDARD.encode(sealed.map_err(|error| NotGiven(error.to_string()))?);
-        let terms = keeper.vault().map(|vault| vault.terms(&given, machine, asked.asker));
+        let terms = keeper.vault().map(|vault| vault.terms(&given, machine, request.asker));
         Ok(Sealed { service: service.clone(), kind: given.kind, sealed, terms: terms.transpose()? })
     };
-    Ok(asked.services.iter().map(give).collect())
+    Ok(request.services.iter().map(give).collect())
 }
 
 #[cfg(test)]
@@ -204,8 +208,8 @@ pub(crate) mod tests {
         }
     }
 
-    /// What comes of a ticket that this machine has signed, which grants that to machine 2, when
-    /// that machine shows it.
+    /// Requests keys from machine 1 as machine `by`, after `later` seconds, with a ticket that
+    /// `signer` has signed and that gives `grant` to machine 2.
     fn ask(signer: u8, grant: Grant, by: u8, later: u64) -> Result<Handed, NotHanded> {
         let (cluster, now) = ([7; 16], SystemTime::now());
         let (me, machine) = (identity(1).public(), identity(by).public());
@@ -217,18 +221,18 @@ pub(crate) mod tests {
         let holder = Some(identity(2).public());
         let lifetime = Duration::from_secs(60);
         let ticket = Ticket::new(whose, lifetime, (grant, holder), (Vec::new(), 0), now)?;
-        let text = ticket.sign(&identity(signer)).expect("it can sign");
+        let text = ticket.sign(&identity(signer)).expect("the key can sign");
         let services = vec!["shop".to_owned(), "blog".to_owned()];
-        let (question, asked) = PendingKeyRequest::new(cluster, machine, &text, &ticket, services);
+        let (pending, request) = PendingKeyRequest::new(cluster, machine, &text, &ticket, services);
         let at = now + Duration::from_secs(later);
-        let mut answer = hand_out(&Shop, cluster, me, machine, &state, &asked, at)?;
+        let mut answer = hand_out(&Shop, cluster, me, machine, &state, &request, at)?;
         assert!(answer.pop().expect("there are two").is_err_and(|why| why.0.contains("blog")));
-        let shop = answer.pop().expect("there are two").expect("it has this one");
-        // For another question, or as another service's, it does not open.
-        let (other, _) = PendingKeyRequest::new(cluster, machine, &text, &ticket, Vec::new());
-        assert!(other.open(shop.clone()).is_err());
-        assert!(question.open(Sealed { service: "blog".to_owned(), ..shop.clone() }).is_err());
-        Ok(question.open(shop).expect("it is for this question"))
+        let shop = answer.pop().expect("there are two").expect("the shop has keys");
+        // The keys do not open for another request, or under another service's name.
+        let (second, _) = PendingKeyRequest::new(cluster, machine, &text, &ticket, Vec::new());
+        assert!(second.open(shop.clone()).is_err());
+        assert!(pending.open(Sealed { service: "blog".to_owned(), ..shop.clone() }).is_err());
+        Ok(pending.open(shop).expect("the keys are sealed to this request"))
     }
 
     #[test]
@@ -236,7 +240,7 @@ pub(crate) mod tests {
         for (grant, kind) in
             [(Grant::Master, KeysKind::Master), (Grant::Credentials, KeysKind::Credentials)]
         {
-            let handed = ask(1, grant, 2, 0).expect("it is granted");
+            let handed = ask(1, grant, 2, 0).expect("the ticket grants the keys");
             assert_eq!((handed.kind, &handed.contents[..]), (kind, &b"the key"[..]));
         }
     }

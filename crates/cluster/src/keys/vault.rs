@@ -1,5 +1,5 @@
-//! The vaults of a cluster's nodes: one unlock opens all, and a node that restarts gets its keys
-//! from one that is open.
+//! Connects the vaults of a cluster's nodes: unlocking one node unlocks all, and a restarted node
+//! gets its keys from an *open* node, whose keys are unlocked.
 //!
 //! ```text
 //!   locked node --report, with a request and its grant--> open node
@@ -7,9 +7,14 @@
 //!               <-- keys, sealed to the request ------------'
 //! ```
 //!
-//! A report counts only as the answer to a call to the address under which the cluster has admitted
-//! the machine, and keys go only there: a copy of the machine's disk can call, and is not called.
-//! None of this uses the cluster's log: it works without a majority, and no member can forge it.
+//! A *report* is the state of a node's vault. A *grant* is a statement, signed by the master key,
+//! that a machine at an address may have a service's keys. A *strict* node has
+//! `[vault] rejoin = "approve"`.
+//!
+//! A report is trusted only as the answer to a call to the address under which the cluster has
+//! admitted the machine, and keys are sent only there. So a copy of the machine's disk can call
+//! other nodes, but is never called back. This module does not use the Raft log: it works without a
+//! majority, and a member cannot obtain keys by writing to the log.
 
 mod commands;
 mod exchange;
@@ -45,22 +50,23 @@ use crate::ticket::Grant;
 
 /// A service of this node.
 pub struct LocalService {
-    /// Its name.
+    /// The service's name.
     pub name: String,
-    /// Its address, with `.onion`.
+    /// The onion address, with `.onion`.
     pub onion: String,
-    /// Its keys.
+    /// The service's keys.
     pub keys: Arc<ServiceKeys>,
-    /// Whether they are from a sealed file.
+    /// Whether the keys come from a sealed file.
     pub is_sealed: bool,
-    /// Whether it needs keys from another node: they are locked, or credentials that end soon.
+    /// Whether the service needs keys from another node: its keys are locked, or its credentials
+    /// expire soon.
     pub needs_keys: bool,
-    /// Its authorized clients; `None` for a public service.
+    /// The authorized clients; `None` for a public service.
     pub clients: Option<ClientEntries>,
 }
 
 impl LocalService {
-    /// Its master key, if that is open.
+    /// Returns the master key, if it is unlocked.
     fn master(&self) -> Option<&MasterKey> {
         match &*self.keys {
             ServiceKeys::Master(master) => Some(master),
@@ -69,21 +75,22 @@ impl LocalService {
     }
 }
 
-/// The keys of this node. All methods but the first two may block. An error is a sentence.
+/// Access to this node's keys. All methods but `local_services` and `is_strict` may block.
 pub trait LocalKeys: Send + Sync {
-    /// The services that all nodes have.
+    /// Returns this node's copy of the services that all nodes have.
     fn local_services(&self) -> Vec<LocalService>;
 
     /// Whether the configuration has `[vault] rejoin = "approve"`.
     fn is_strict(&self) -> bool;
 
-    /// What a grant gives of a service's keys.
+    /// Returns the keys of a service that `grant` allows.
     fn keys_for(&self, service: &str, grant: Grant) -> Result<Handed, NotGiven>;
 
-    /// The sealed file that a service's master key is from.
+    /// Returns the contents of the sealed file that holds a service's master key.
     fn sealed_file(&self, service: &str) -> Result<Vec<u8>, NotGiven>;
 
-    /// Install received keys if `is_wanted`, which is called while no lock command can intervene.
+    /// Installs received keys if `is_wanted` returns `true`. No lock command can run between that
+    /// call and the installation.
     fn accept(
         &self,
         handed: &Handed,
@@ -91,27 +98,27 @@ pub trait LocalKeys: Send + Sync {
         is_wanted: &dyn Fn() -> bool,
     ) -> Result<(), NotGiven>;
 
-    /// Take in the authorized clients that another node has for an onion address.
+    /// Merges the authorized clients that another node has for an onion address.
     fn merge_clients(&self, onion: &str, theirs: &ClientEntries);
 
-    /// Lock or wipe the keys that are sealed, if there are any; `false` where they are locked and a
-    /// file is left.
+    /// Locks or wipes the sealed keys, if there are any. Returns `false` if the keys are locked but
+    /// a file could not be removed.
     fn obey(&self, command: ClosingCommand) -> Result<bool, NotGiven>;
 }
 
 /// This node's identity, address and files.
 pub struct VaultHost {
-    /// Its key.
+    /// The machine's identity key.
     pub identity: Identity,
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Where it is reached.
+    /// The address at which other nodes reach this node.
     pub address: SocketAddr,
-    /// Where its files are.
+    /// The state directory.
     pub state_dir: PathBuf,
 }
 
-/// This node's part in the vaults of its cluster.
+/// This node's side of the protocol between the vaults of a cluster.
 pub struct ClusterVault {
     host: VaultHost,
     /// Never called while `state` is locked.
@@ -121,21 +128,22 @@ pub struct ClusterVault {
     stored: Mutex<VaultRecord>,
     /// Notified when the keys may have changed.
     poll_again: Notify,
-    /// Tells that another node's report has come.
+    /// Signals that another node's report has arrived.
     heard: watch::Sender<()>,
 }
 
 #[derive(Default)]
 struct VaultState {
-    /// What outlives the process.
+    /// The state that is stored on disk.
     record: VaultRecord,
     peers: BTreeMap<Name32, VaultPeer>,
-    /// This node's request, and the key that opens the answer.
+    /// This node's request for keys, and the key that decrypts the answer.
     request: Option<(KeysRequest, Arc<ReceiverKey>)>,
-    /// The advice for that request that was logged last.
+    /// The last advice that was logged about a refusal of `request`.
     advised: Option<String>,
+    /// This node's recent hand-overs of keys: the time, and the receiver's name.
     hand_overs: VecDeque<(u64, String)>,
-    /// The latest time that another node has reported.
+    /// The latest timestamp that this node has issued or another node has reported.
     latest_ms: u64,
     /// When the membership was last read.
     polled_ms: Option<u64>,
@@ -143,40 +151,41 @@ struct VaultState {
     has_files_left: bool,
 }
 
-/// What a node knows of another machine.
+/// This node's information about another machine.
 #[derive(Default)]
 struct VaultPeer {
     name: String,
     /// The address in the stored membership.
     address: Option<SocketAddr>,
-    /// Its last answer at that address.
+    /// The machine's last answer at `address`.
     report: Option<VaultReport>,
     /// Whether the last call has failed.
     is_silent: bool,
+    /// Why this node refuses the machine's request for keys.
     refusal: Option<KeysRefusal>,
-    /// The code of its request that the operator has approved.
+    /// The code of the machine's request that the operator has approved.
     approved: Option<String>,
-    /// The code of its request that was served last, and when.
+    /// The code of the machine's request that was served last, and when.
     served: Option<(String, Duration)>,
     /// Triggers an immediate call.
     call: Arc<Notify>,
 }
 
 impl VaultState {
-    /// A timestamp for a new event: now, or later than every known timestamp.
+    /// Returns a timestamp for a new event: the current time, raised above every known timestamp.
     fn stamp(&mut self) -> u64 {
         let latest_ms = self.record.latest_ms().max(self.latest_ms);
         self.latest_ms = clock::wall_ms().max(latest_ms.saturating_add(1));
         self.latest_ms
     }
 
-    /// Forget what the others have reported: this node may have missed an eviction.
+    /// Discards the peers' reports, because this node may have missed an eviction.
     fn forget_reports(&mut self) {
         self.record.is_informed = false;
         self.peers.values_mut().for_each(|peer| peer.report = None);
     }
 
-    /// This node knows of all evictions once every other machine has reported.
+    /// Marks this node as informed of all evictions, if every other machine has reported.
     fn note_all_heard(&mut self) {
         let has_heard_all = self.peers.values().all(|peer| peer.report.is_some());
         if has_heard_all && !self.record.known.is_empty() && !self.record.is_informed {
@@ -185,12 +194,13 @@ impl VaultState {
         }
     }
 
-    /// Have every other machine called at once.
+    /// Triggers an immediate call to every other machine.
     fn call_all(&self) {
         self.peers.values().for_each(|peer| peer.call.notify_one());
     }
 
-    /// This node sends keys to another one. The event does not depend on the other one's answer.
+    /// Logs and records that this node sends keys to `machine`, whether or not that machine
+    /// answers.
     fn note_hand_over(&mut self, machine: Name32, kind: KeysKind) {
         let to = self.peers.get(&machine).map(|peer| peer.name.clone());
         let to = to.unwrap_or_else(|| String::from(machine));
@@ -206,7 +216,7 @@ impl VaultState {
 }
 
 impl ClusterVault {
-    /// Nothing is done before [`ClusterVault::run`].
+    /// Loads the record. The vault does nothing until [`ClusterVault::run`] is polled.
     ///
     /// # Errors
     /// As [`VaultRecord::load`].
@@ -215,7 +225,8 @@ impl ClusterVault {
         let stored = Mutex::new(record.clone());
         let record = VaultRecord { is_informed: false, ..record };
         let state = Mutex::new(VaultState { record, ..VaultState::default() });
-        let (poll_again, heard) = (Notify::new(), watch::Sender::default());
+        let poll_again = Notify::new();
+        let heard = watch::Sender::default();
         Ok(ClusterVault { host, keys, state, stored, poll_again, heard })
     }
 
@@ -227,15 +238,18 @@ impl ClusterVault {
         self.host.identity.public()
     }
 
-    /// Exchange reports with the other machines, for as long as the future is polled. A process
-    /// that `takes_over` from another one knows what that one knew.
+    /// Exchanges reports with the other machines, for as long as the future is polled. With
+    /// `takes_over`, in an upgrade, this process stays informed of all evictions if its predecessor
+    /// was.
     pub async fn run(self: &Arc<Self>, takes_over: bool) {
         self.begin(takes_over);
-        let (mut tasks, mut calls) = (JoinSet::new(), BTreeMap::<Name32, AbortHandle>::new());
+        let mut tasks = JoinSet::new();
+        let mut calls = BTreeMap::<Name32, AbortHandle>::new();
         let mut reported = None;
         loop {
             let machines = self.follow_membership();
-            calls.extract_if(.., |one, _| !machines.contains(one)).for_each(|(_, it)| it.abort());
+            let removed = calls.extract_if(.., |machine, _| !machines.contains(machine));
+            removed.for_each(|(_, task)| task.abort());
             while tasks.try_join_next().is_some() {}
             for machine in machines {
                 let call = || tasks.spawn(Arc::clone(self).keep_calling(machine));
@@ -247,7 +261,7 @@ impl ClusterVault {
                 reported = report;
                 self.state().call_all();
             }
-            self.store_apart().await;
+            self.store_in_background().await;
             let pause = clock::until_next(Duration::from_millis(VAULT_POLL_MS));
             let _ = tokio::time::timeout(pause, self.poll_again.notified()).await;
         }
@@ -255,15 +269,16 @@ impl ClusterVault {
 
     /// Read the record again: another process of this machine may have been the node until now.
     fn begin(&self, takes_over: bool) {
-        let is_open = |one: &LocalService| one.is_sealed && one.master().is_some();
+        let is_open = |service: &LocalService| service.is_sealed && service.master().is_some();
         let was_opened = self.keys.local_services().iter().any(is_open);
         let (record, mut state) = (VaultRecord::load(&self.host.state_dir), self.state());
         match record {
             Ok(record) => state.record = record,
             Err(error) => tracing::warn!("{error}"),
         }
-        // It has been a member with a release that kept no record: all commands are for it.
-        if StoredMembership::load(&self.host.state_dir).is_ok_and(|kept| kept.is_some()) {
+        // A member from a release without this record has no join time, so all commands apply to
+        // it.
+        if StoredMembership::load(&self.host.state_dir).is_ok_and(|stored| stored.is_some()) {
             state.record.joined_ms.get_or_insert(0);
         }
         if !takes_over {
@@ -276,14 +291,15 @@ impl ClusterVault {
 
     /// Read the cluster's machines from the stored membership; returns the peers.
     fn follow_membership(&self) -> BTreeSet<Name32> {
-        let (kept, me) = (StoredMembership::load(&self.host.state_dir), self.me());
+        let stored = StoredMembership::load(&self.host.state_dir);
+        let me = self.me();
         let state = &mut *self.state();
         let now_ms = clock::wall_ms();
         let before_ms = state.polled_ms.replace(now_ms).unwrap_or(now_ms);
         if now_ms.abs_diff(before_ms) > 1000 * VAULT_PAUSE_SECONDS_MAX {
             state.forget_reports();
         }
-        match kept {
+        match stored {
             Ok(Some(membership)) => {
                 let known = membership.known();
                 if state.record.joined_ms.is_none() {
@@ -295,19 +311,19 @@ impl ClusterVault {
                 }
                 state.peers.retain(|machine, _| known.contains(machine));
                 state.record.protections.retain(|machine, _| known.contains(machine));
-                for machine in known.into_iter().filter(|one| *one != me) {
+                for machine in known.into_iter().filter(|machine| *machine != me) {
                     state.peers.entry(machine).or_default().follow(machine, &membership);
                 }
                 state.note_all_heard();
             }
-            // This node has left, or was evicted: that says nothing of the others.
+            // This node has left or was evicted. Do not record the other machines as evicted.
             Ok(None) => {
                 state.forget_reports();
                 state.peers.clear();
                 let record = &mut state.record;
                 (record.joined_ms, record.known, record.strict, record.commands) =
                     Default::default();
-                record.grants.retain(|one| one.says.machine == me.0);
+                record.grants.retain(|grant| grant.says.machine == me.0);
                 record.protections.clear();
             }
             // `Membership` reports the error.
@@ -318,28 +334,35 @@ impl ClusterVault {
 
     /// Sign a grant for each master key that is open here, and ask for the keys that are needed.
     fn follow_keys(&self) {
-        let (services, is_strict) = (self.keys.local_services(), self.keys.is_strict());
+        let services = self.keys.local_services();
+        let is_strict = self.keys.is_strict();
         let (machine, address, state) = (self.me(), self.host.address, &mut *self.state());
         if state.record.known.is_empty() {
             state.request = None;
             return;
         }
-        for (service, master) in services.iter().filter_map(|one| Some((one, one.master()?))) {
-            let (record, kind) = (&state.record, KeysKind::Master);
-            let holds = record.grant(machine, &service.onion).is_some_and(|grant| {
+        let open = services.iter().filter_map(|service| Some((service, service.master()?)));
+        for (service, master) in open {
+            let record = &state.record;
+            let kind = KeysKind::Master;
+            let has_valid_grant = record.grant(machine, &service.onion).is_some_and(|grant| {
                 (grant.kind, grant.address, grant.is_strict) == (kind, address, is_strict)
                     && !record.is_void(grant)
             });
-            if !holds {
+            if !has_valid_grant {
                 let at_ms = state.stamp();
                 let grant = NodeGrant { machine: machine.0, kind, address, is_strict, at_ms };
                 state.record.note_grant(&MasterSigned::new(master, grant));
             }
         }
-        let asks =
-            |one: &&LocalService| one.needs_keys && !state.record.is_locked_by_command(&one.onion);
-        let wanted: BTreeMap<String, KeysKind> =
-            services.iter().filter(asks).map(|one| (one.onion.clone(), one.keys.kind())).collect();
+        let wants_keys = |service: &&LocalService| {
+            service.needs_keys && !state.record.is_locked_by_command(&service.onion)
+        };
+        let wanted: BTreeMap<String, KeysKind> = services
+            .iter()
+            .filter(wants_keys)
+            .map(|service| (service.onion.clone(), service.keys.kind()))
+            .collect();
         state.request = (!wanted.is_empty()).then(|| {
             let key = state.request.take().map(|(_, key)| key);
             let key = key.unwrap_or_else(|| Arc::new(ReceiverKey::generate()));
@@ -352,12 +375,12 @@ impl ClusterVault {
         state.advised = advice;
     }
 
-    /// What the operator can do about this node's request, if an open node refuses it.
+    /// Returns advice for the operator, if an open node refuses this node's request for keys.
     fn refusal_advice(&self, state: &VaultState) -> Option<String> {
         let (request, _) = state.request.as_ref()?;
-        let heard = state.peers.values().filter(|peer| !peer.is_silent);
-        let refusals = heard.filter_map(|peer| peer.report.as_ref()?.refusal);
-        let refusal = refusals.max_by_key(|one| one.yields_to_approval())?;
+        let reachable = state.peers.values().filter(|peer| !peer.is_silent);
+        let refusals = reachable.filter_map(|peer| peer.report.as_ref()?.refusal);
+        let refusal = refusals.max_by_key(|refusal| refusal.yields_to_approval())?;
         Some(match refusal.yields_to_approval() {
             true => {
                 let code = request.code(self.me(), self.host.address);
@@ -367,29 +390,32 @@ impl ClusterVault {
         })
     }
 
-    /// Why this node does not have the keys that it needs of an onion address, and what to do.
+    /// Returns why this node lacks the keys of an onion address, and what the operator can do.
     pub fn advice(&self, onion: &str) -> Option<String> {
         const UNLOCK: &str = "run `rustbalance vault unlock` on a node that has the sealed key";
-        let is_it =
-            |one: &LocalService| one.onion == onion && matches!(*one.keys, ServiceKeys::Locked(_));
-        let (is_locked, state) = (self.keys.local_services().iter().any(is_it), self.state());
-        let asks = state.request.as_ref().is_some_and(|(one, _)| one.wanted.contains_key(onion));
+        let is_locked_service = |service: &LocalService| {
+            service.onion == onion && matches!(*service.keys, ServiceKeys::Locked(_))
+        };
+        let (is_locked, state) =
+            (self.keys.local_services().iter().any(is_locked_service), self.state());
+        let is_requested =
+            state.request.as_ref().is_some_and(|(request, _)| request.wanted.contains_key(onion));
         match self.refusal_advice(&state) {
             _ if is_locked && state.record.is_locked_by_command(onion) => {
                 Some(format!("a command has locked the keys; {UNLOCK}"))
             }
-            _ if !asks => None,
+            _ if !is_requested => None,
             Some(advice) => Some(format!("this node gets no keys: {advice}")),
             None => Some(format!("this node waits for keys from an open node; {UNLOCK}")),
         }
     }
 
-    /// Whether another machine has last reported that keys are locked there.
+    /// Whether the last report of another machine shows locked keys; `None` without a report.
     pub fn is_locked_at(&self, machine: Name32) -> Option<bool> {
         Some(self.state().peers.get(&machine)?.report.as_ref()?.is_locked)
     }
 
-    /// Remember another machine's protections, also for the time in which it is away.
+    /// Stores another machine's protections, so that they are still known while it is away.
     pub fn note_protections(&self, machine: Name32, protections: &ServiceProtections) {
         let record = &mut self.state().record;
         if record.known.contains(&machine) && record.protections.get(&machine) != Some(protections)
@@ -399,21 +425,21 @@ impl ClusterVault {
         }
     }
 
-    /// The other machines of the cluster, each with its last protections for an onion address, and
-    /// without points.
+    /// Returns the other machines of the cluster, each with its last reported protections for an
+    /// onion address, and with no supply of introduction points.
     pub fn remembered_nodes(&self, onion: &str) -> BTreeMap<Name32, ComparedNode> {
         let state = self.state();
         let node = |machine: &Name32| {
             let name = state.peers.get(machine).map(|peer| peer.name.clone());
             let name = name.unwrap_or_else(|| String::from(*machine));
             let protections = state.record.protections.get(machine);
-            let protections = protections.and_then(|all| all.get(onion)).copied();
+            let protections = protections.and_then(|by_onion| by_onion.get(onion)).copied();
             (*machine, ComparedNode { name, protections, supply: PointSupply::None })
         };
         state.record.known.iter().filter(|machine| **machine != self.me()).map(node).collect()
     }
 
-    /// The operator has evicted a machine on this node.
+    /// Records an eviction that the operator has ordered on this node.
     pub(crate) fn note_evicted(&self, machine: Name32) {
         let mut state = self.state();
         let at_ms = state.stamp();
@@ -421,8 +447,8 @@ impl ClusterVault {
         self.poll_again.notify_one();
     }
 
-    /// The terms for keys that a ticket grants to `machine`. `asker` has the machine's address, and
-    /// whether it is strict. Blocks.
+    /// Returns the terms for keys that a ticket grants to `machine`, and records the hand-over.
+    /// `asker` has the machine's address, and whether the machine is strict. Blocks.
     ///
     /// # Errors
     /// [`NotGiven`]: the keys must not be sent.
@@ -432,8 +458,9 @@ impl ClusterVault {
         machine: Name32,
         asker: Option<(SocketAddr, bool)>,
     ) -> Result<GrantTerms, NotGiven> {
-        let (name, kind) = (&handed.service, handed.kind);
-        let service = self.keys.local_services().into_iter().find(|one| one.name == *name);
+        let name = &handed.service;
+        let kind = handed.kind;
+        let service = self.keys.local_services().into_iter().find(|service| service.name == *name);
         let service =
             service.ok_or_else(|| NotGiven(format!("service {name:?} has just stopped")))?;
         if matches!(*service.keys, ServiceKeys::Locked(_)) {
@@ -460,16 +487,17 @@ impl ClusterVault {
         });
         grant.iter().for_each(|grant| state.record.note_grant(grant));
         state.note_hand_over(machine, kind);
-        let (is_from_sealed, is_informed) = (service.is_sealed, state.record.is_informed);
+        let is_from_sealed = service.is_sealed;
+        let is_informed = state.record.is_informed;
         Ok(GrantTerms { grant, is_from_sealed, sealed_file, is_informed })
     }
 
-    /// Where this node is reached, and whether it is strict: what its grant is to say.
+    /// Returns the values for this node's grant: its address, and whether it is strict.
     pub(crate) fn as_asker(&self) -> (SocketAddr, bool) {
         (self.host.address, self.keys.is_strict())
     }
 
-    /// Keys have come for a ticket. Blocks.
+    /// Records the terms of keys that this node has received for its ticket. Blocks.
     pub fn note_granted(&self, terms: &GrantTerms) {
         self.follow_membership();
         let mut state = self.state();
@@ -497,8 +525,8 @@ impl ClusterVault {
         }
     }
 
-    /// [`Self::store`], on another thread: a slow disk holds up no heartbeat.
-    async fn store_apart(self: &Arc<Self>) {
+    /// Runs [`Self::store`] on another thread, so that a slow disk delays no heartbeat.
+    async fn store_in_background(self: &Arc<Self>) {
         let is_stored = self.stored.try_lock().is_ok_and(|stored| *stored == self.state().record);
         if !is_stored {
             let vault = Arc::clone(self);
@@ -516,8 +544,8 @@ impl VaultPeer {
             self.call.notify_one();
         }
         if self.report.is_none() {
-            let named = membership.names.iter().find(|away| away.machine == machine);
-            self.name = named.map_or_else(|| String::from(machine), |away| away.name.clone());
+            let stored_name = membership.names.iter().find(|away| away.machine == machine);
+            self.name = stored_name.map_or_else(|| String::from(machine), |away| away.name.clone());
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a member answers other machines.
+//! Accepts links from other machines, and handles their requests to a member.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -15,7 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 
-use super::{Heard, Member, MemberError, PATIENCE, RETRY, STRANGERS_BYTES_MAX, lock};
+use super::{Member, MemberError, PATIENCE, RETRY, ReceivedReport, STRANGERS_BYTES_MAX, lock};
 use crate::access::{Access, Caller, access};
 use crate::clock;
 use crate::command::{Command, MemberId, Name32, Outcome, Rejection, Written};
@@ -39,24 +39,25 @@ use crate::services::{Configured, difference};
 use crate::state::State;
 use crate::ticket::Ticket;
 
-/// A link on which nothing comes for so long is closed.
+/// A link that receives nothing for this long is closed.
 const IDLE: Duration = Duration::from_secs(CLUSTER_LINK_IDLE_SECONDS_MAX);
 
 /// Limits incoming links. Members have slots of their own. Until the handshake identifies a
 /// machine, its address decides which kind of slot it gets.
 struct LinkSlots {
     members: Arc<Semaphore>,
-    strangers: Arc<Semaphore>,
-    /// Slots per address and kind that are held without proof of membership. One address cannot
-    /// take all slots, not even another program on a member's machine.
+    non_members: Arc<Semaphore>,
+    /// The number of slots held without proof of membership, by IP address and by whether they are
+    /// member slots. A cap on each count keeps one address from taking all slots, even if it is a
+    /// member's address that another program uses.
     by_address: Mutex<BTreeMap<(IpAddr, bool), usize>>,
 }
 
 impl LinkSlots {
     fn new() -> Arc<LinkSlots> {
-        let [members, strangers] =
+        let [members, non_members] =
             [CLUSTER_LINKS_MAX, CLUSTER_STRANGERS_MAX].map(|links| Arc::new(Semaphore::new(links)));
-        Arc::new(LinkSlots { members, strangers, by_address: Mutex::default() })
+        Arc::new(LinkSlots { members, non_members, by_address: Mutex::default() })
     }
 }
 
@@ -65,34 +66,34 @@ pub(crate) struct LinkSlot {
     slots: Arc<LinkSlots>,
     _permit: OwnedSemaphorePermit,
     address: IpAddr,
-    is_members: bool,
+    is_member_slot: bool,
     /// Whether the slot counts in `by_address`.
     is_counted: bool,
 }
 
 impl LinkSlot {
-    /// A slot for another link from this address, if one is free.
+    /// Takes a slot for a new link from this address, if one is free.
     fn take(slots: &Arc<LinkSlots>, address: IpAddr, is_member: bool) -> Option<LinkSlot> {
-        let (kind, most) = match is_member {
+        let (semaphore, per_address_max) = match is_member {
             true => (&slots.members, CLUSTER_LINKS_MAX / 4),
-            false => (&slots.strangers, CLUSTER_STRANGERS_MAX / 8),
+            false => (&slots.non_members, CLUSTER_STRANGERS_MAX / 8),
         };
-        let permit = Arc::clone(kind).try_acquire_owned().ok()?;
-        let mut all = lock(&slots.by_address);
-        let links = all.entry((address, is_member)).or_default();
-        if *links >= most {
+        let permit = Arc::clone(semaphore).try_acquire_owned().ok()?;
+        let mut by_address = lock(&slots.by_address);
+        let links = by_address.entry((address, is_member)).or_default();
+        if *links >= per_address_max {
             return None;
         }
         *links += 1;
-        drop(all);
+        drop(by_address);
         let slots = Arc::clone(slots);
         let is_counted = true;
-        Some(LinkSlot { slots, _permit: permit, address, is_members: is_member, is_counted })
+        Some(LinkSlot { slots, _permit: permit, address, is_member_slot: is_member, is_counted })
     }
 
     /// Move the link to the kind of slot that its key entitles it to, whatever its address.
-    fn proved(self, is_member: bool) -> Result<LinkSlot, LinkError> {
-        let mut slot = match self.is_members == is_member {
+    fn authenticated(self, is_member: bool) -> Result<LinkSlot, LinkError> {
+        let mut slot = match self.is_member_slot == is_member {
             true => self,
             false => {
                 let full = || LinkError::Io(io::ErrorKind::QuotaExceeded.into());
@@ -100,21 +101,22 @@ impl LinkSlot {
             }
         };
         if is_member {
-            slot.count_no_more();
+            slot.release_address_count();
         }
         Ok(slot)
     }
 
-    /// Leave room for others from the same address.
-    fn count_no_more(&mut self) {
+    /// Stops counting this slot against its address's cap.
+    fn release_address_count(&mut self) {
         if !std::mem::take(&mut self.is_counted) {
             return;
         }
-        let (mut all, key) = (lock(&self.slots.by_address), (self.address, self.is_members));
-        if let Some(links) = all.get_mut(&key) {
+        let (mut by_address, key) =
+            (lock(&self.slots.by_address), (self.address, self.is_member_slot));
+        if let Some(links) = by_address.get_mut(&key) {
             *links -= 1;
             if *links == 0 {
-                all.remove(&key);
+                by_address.remove(&key);
             }
         }
     }
@@ -122,15 +124,16 @@ impl LinkSlot {
 
 impl Drop for LinkSlot {
     fn drop(&mut self) {
-        self.count_no_more();
+        self.release_address_count();
     }
 }
 
-/// Run `attend` for each connection. `is_member` says whether a member has an address.
+/// Runs `handle` for each connection. `is_member` returns whether an IP address belongs to a
+/// member.
 pub(crate) async fn answer_each<F>(
     listener: TcpListener,
     is_member: impl Fn(IpAddr) -> bool,
-    attend: impl Fn(TcpStream, LinkSlot) -> F,
+    handle: impl Fn(TcpStream, LinkSlot) -> F,
 ) -> Infallible
 where
     F: Future<Output = Result<(), LinkError>> + Send + 'static,
@@ -146,16 +149,16 @@ where
             tracing::debug!("a link is closed: there are as many as there may be");
             continue;
         };
-        let attended = attend(stream, slot);
+        let handling = handle(stream, slot);
         links.spawn(async move {
-            if let Err(error) = attended.await {
+            if let Err(error) = handling.await {
                 tracing::debug!("a link to another machine ends: {error}");
             }
         });
     }
 }
 
-/// The longest frame that is read from a machine.
+/// Returns the size limit for frames from a machine.
 pub(crate) fn frame_bytes_max(keeper: &dyn Keeper, machine: Name32, is_member: bool) -> u32 {
     match is_member || keeper.vault().is_some_and(|vault| vault.knows(machine)) {
         true => CLUSTER_FRAME_BYTES_MAX,
@@ -163,7 +166,7 @@ pub(crate) fn frame_bytes_max(keeper: &dyn Keeper, machine: Name32, is_member: b
     }
 }
 
-/// Answer a call for the vault on the link that it came by.
+/// Answers a call to the vault, on the link on which the call arrived.
 pub(crate) async fn answer_vault(
     keeper: &dyn Keeper,
     call: VaultCall,
@@ -177,40 +180,40 @@ pub(crate) async fn answer_vault(
 impl Member {
     /// Answer other machines, for as long as the future is polled.
     pub(super) async fn serve(self, listener: TcpListener) -> Infallible {
-        let attend = |stream, slot| {
+        let handle = |stream, slot| {
             let member = self.clone();
             async move {
-                member.attend(stream, slot).await.inspect_err(|error| {
+                member.handle(stream, slot).await.inspect_err(|error| {
                     if error.is_of_frame() {
                         member.wrong_frames.fetch_add(1, Ordering::Relaxed);
                     }
                 })
             }
         };
-        answer_each(listener, |address| self.is_at(address), attend).await
+        answer_each(listener, |address| self.has_member_at(address), handle).await
     }
 
-    fn is_at(&self, address: IpAddr) -> bool {
+    fn has_member_at(&self, address: IpAddr) -> bool {
         let state = self.log.current();
-        let mut all = state.members().values().flat_map(|member| &member.addresses);
+        let mut addresses = state.members().values().flat_map(|member| &member.addresses);
         // An IPv6 socket reports IPv4 addresses in mapped form.
         let address = address.to_canonical();
-        all.any(|one| one.parse().is_ok_and(|one: SocketAddr| one.ip() == address))
+        addresses.any(|text| text.parse().is_ok_and(|parsed: SocketAddr| parsed.ip() == address))
     }
 
-    async fn attend(&self, stream: TcpStream, mut slot: LinkSlot) -> Result<(), LinkError> {
+    async fn handle(&self, stream: TcpStream, mut slot: LinkSlot) -> Result<(), LinkError> {
         let mut link = Link::accept(stream, &self.asker.identity).await?;
         loop {
             let peer = link.peer();
-            let is_members = self.has_member(|_, machine| machine == peer);
-            slot = slot.proved(is_members)?;
-            let bytes_max = frame_bytes_max(&*self.keeper, peer, is_members);
+            let is_member_key = self.has_member(|_, machine| machine == peer);
+            slot = slot.authenticated(is_member_key)?;
+            let bytes_max = frame_bytes_max(&*self.keeper, peer, is_member_key);
             let read = tokio::time::timeout(IDLE, link.read_up_to(bytes_max)).await;
             let (route, request): (Route, Request) = read.unwrap_or(Err(LinkError::Silent))?;
             let back = Route { from: route.to, to: route.from, ..route };
             let is_ours = route.cluster == self.asker.cluster && route.to == self.asker.id;
             if !is_ours && request.is_for_a_member() {
-                return Err(match is_members && route.cluster == self.asker.cluster {
+                return Err(match is_member_key && route.cluster == self.asker.cluster {
                     // The peer does not know yet that this machine has restarted.
                     true => LinkError::Io(io::ErrorKind::NotConnected.into()),
                     false => LinkError::Astray,
@@ -242,7 +245,8 @@ impl Member {
                 Request::Report { report, last, clock_ms, clients, traffic } => {
                     if is_granted {
                         let skew_ms = clock_ms.cast_signed() - clock::wall_ms().cast_signed();
-                        let heard = Heard { at: clock::now(), report, skew_ms, clients, traffic };
+                        let heard =
+                            ReceivedReport { at: clock::now(), report, skew_ms, clients, traffic };
                         lock(&self.heard).insert(route.from, heard);
                     }
                     link.write(back, &self.standing(route.from, last, is_granted)).await?;
@@ -261,16 +265,16 @@ impl Member {
                 Request::Clients { onion, clients } => {
                     link.write(back, &self.serve_clients(&onion, &clients)).await?;
                 }
-                Request::Keys(asked) => {
-                    link.write(back, &self.hand_out(link.peer(), asked).await).await?;
+                Request::Keys(key_request) => {
+                    link.write(back, &self.hand_out(link.peer(), key_request).await).await?;
                 }
             }
         }
     }
 
-    /// Let a machine in, or say why not.
+    /// Admits a machine, or returns the reason for refusing it.
     async fn answer_join(&self, machine: Name32, arrival: Arrival) -> Answer {
-        match self.let_in(machine, arrival).await {
+        match self.admit_node(machine, arrival).await {
             Ok(welcome) => Answer::Welcome(welcome),
             Err(MemberError::Refused(Rejection::Stranger)) => Answer::Stranger,
             Err(
@@ -297,28 +301,30 @@ impl Member {
         })
     }
 
-    /// Serve clients that another member has introduced; whether each is served.
+    /// Serves clients whose introductions another member has received. Returns for each client
+    /// whether it is served.
     fn serve_clients(&self, onion: &str, clients: &[String]) -> Vec<bool> {
         let served = clients.iter().take(REFERRALS_AT_ONCE);
         served.map(|client| self.keeper.serve(onion, client)).collect()
     }
 
-    /// Give a machine the keys that its ticket grants, or say why not.
+    /// Returns the keys that a machine's ticket grants, or the reason for refusing them.
     async fn hand_out(
         &self,
         machine: Name32,
-        asked: KeyRequest,
+        key_request: KeyRequest,
     ) -> Result<Vec<Result<Sealed, NotGiven>>, NotGiven> {
-        let (keeper, (cluster, me)) = (Arc::clone(&self.keeper), self.whose());
+        let keeper = Arc::clone(&self.keeper);
+        let (cluster, me) = self.whose();
         let state = self.log.current();
         // Deriving credentials would delay this thread's heartbeats.
         let handed = tokio::task::spawn_blocking(move || {
-            hand_out(&*keeper, cluster, me, machine, &state, &asked, SystemTime::now())
+            hand_out(&*keeper, cluster, me, machine, &state, &key_request, SystemTime::now())
         });
         let handed = handed.await.map_err(|error| NotGiven(error.to_string()))?;
         match &handed {
             Ok(keys) => {
-                let count = keys.iter().filter(|one| one.is_ok()).count();
+                let count = keys.iter().filter(|key| key.is_ok()).count();
                 tracing::info!("another node got the keys of {count} services");
             }
             Err(error) => tracing::warn!("another node got no keys: {error}"),
@@ -326,12 +332,13 @@ impl Member {
         handed.map_err(|error| NotGiven(error.to_string()))
     }
 
-    /// This member's answer to a machine that was a member.
+    /// Answers `Request::Meet`, by which a former member searches for its cluster.
     async fn met(&self, machine: Name32) -> Met {
         // While its own log is behind, its list of members may be incomplete.
-        let is_able = self.log.leader().await.is_some() && self.has_quorum() && !self.is_behind();
+        let can_answer =
+            self.log.leader().await.is_some() && self.has_quorum() && !self.is_behind();
         let state = self.log.current();
-        match (is_able, state.is_known(machine)) {
+        match (can_answer, state.is_known(machine)) {
             (true, true) => {
                 let members = state.members().len() as u64;
                 Met::Member { cluster: self.asker.cluster, members }
@@ -361,33 +368,33 @@ impl Member {
         self.note_accepted_points(id, accepted.collect());
         let served = services.into_iter().map(|service| service.served).collect();
         let state = self.log.current();
-        self.served.send_modify(|all| {
+        self.served.send_modify(|by_member| {
             // Keep members whose admission has not reached this log yet.
-            all.retain(|id, _| !state.has_removed(*id));
-            all.insert(id, Arc::new(served));
+            by_member.retain(|id, _| !state.has_removed(*id));
+            by_member.insert(id, Arc::new(served));
         });
         Ok(())
     }
 
-    /// Whether there is such a member: by the log, or by what another member has told while the log
-    /// is behind.
-    pub(super) fn has_member(&self, is_meant: impl Fn(MemberId, Name32) -> bool) -> bool {
-        let (state, told) = (self.log.current(), lock(&self.told));
-        let (told, by) = &*told;
+    /// Whether any member satisfies `is_match`. Uses the member list from another member while the
+    /// local log is behind that list.
+    pub(super) fn has_member(&self, is_match: impl Fn(MemberId, Name32) -> bool) -> bool {
+        let (state, peer_list) = (self.log.current(), lock(&self.peer_list));
+        let (peer_list, sender) = &*peer_list;
         // The list of an evicted member is ignored.
-        let is_believed = by.is_none_or(|by| !state.has_removed(by));
-        match told.at > state.last() && is_believed {
-            true => told.members.iter().any(|(id, machine)| is_meant(*id, *machine)),
-            false => state.members().iter().any(|(id, one)| is_meant(*id, one.machine)),
+        let is_trusted = sender.is_none_or(|sender| !state.has_removed(sender));
+        match peer_list.at > state.last() && is_trusted {
+            true => peer_list.members.iter().any(|(id, machine)| is_match(*id, *machine)),
+            false => state.members().iter().any(|(id, member)| is_match(*id, member.machine)),
         }
     }
 
-    /// Whether this member's log is behind what others have told.
+    /// Whether this member's log is behind the member list that another member has sent.
     fn is_behind(&self) -> bool {
-        lock(&self.told).0.at > self.log.current().last()
+        lock(&self.peer_list).0.at > self.log.current().last()
     }
 
-    /// The answer to a report from member `id`, whose log is at index `last`.
+    /// Returns the answer to a report from member `id`, whose log is at index `last`.
     fn standing(&self, id: MemberId, last: u64, is_member: bool) -> Standing {
         let state = self.log.current();
         match () {
@@ -398,10 +405,10 @@ impl Member {
     }
 
     /// Admit a machine. Waits while the members elect a leader.
-    async fn let_in(&self, machine: Name32, arrival: Arrival) -> Result<Welcome, MemberError> {
+    async fn admit_node(&self, machine: Name32, arrival: Arrival) -> Result<Welcome, MemberError> {
         let Arrival { ticket, name, addresses, weight, services } = arrival;
         let cluster = self.asker.cluster;
-        let lives = |state: &State| -> Vec<MemberId> {
+        let member_ids = |state: &State| -> Vec<MemberId> {
             let same = state.members().iter().filter(|(_, member)| member.machine == machine);
             same.map(|(id, _)| *id).collect()
         };
@@ -425,7 +432,7 @@ impl Member {
             None if state.is_known(machine) => None,
             None => return Err(Rejection::Stranger.into()),
         };
-        let replaces = lives(&state);
+        let replaces = member_ids(&state);
         self.check_joiner(&state, &replaces, ticket.is_some(), &services).await?;
         self.check_move(&state, machine, &addresses).await?;
         let admit =
@@ -437,9 +444,9 @@ impl Member {
                 Ok(_) => MemberError::NoLeader,
                 Err(error) => error,
             };
-            // It was committed before, and the answer was lost.
+            // The admission may have been committed although its answer was lost.
             let now = self.log.current();
-            if let Some(id) = lives(&now).into_iter().find(|id| !replaces.contains(id)) {
+            if let Some(id) = member_ids(&now).into_iter().find(|id| !replaces.contains(id)) {
                 break id;
             }
             let is_final = matches!(error, MemberError::Refused(_) | MemberError::Engine(_));
@@ -455,9 +462,9 @@ impl Member {
         Ok(Welcome { id, cluster, told: MemberList::of(&now) })
     }
 
-    /// Whether a machine may join and replace its ended members. With a ticket it must have the
-    /// cluster's services. A former member need not: the operator may be reconfiguring node by
-    /// node.
+    /// Checks that a machine may join and replace its earlier members, which must have ended. A
+    /// machine with a ticket must have the cluster's services. A former member need not, because
+    /// the operator may be reconfiguring node by node.
     async fn check_joiner(
         &self,
         state: &State,
@@ -471,25 +478,25 @@ impl Member {
         {
             return Err(MemberError::OtherServices(why));
         }
-        // A member that was not heard lately counts as ended.
-        let lately = self.pace.ms(CLUSTER_SILENCE_MS);
-        let heard = self.heard(lately);
+        // A member without a recent report counts as ended.
+        let max_age = self.pace.ms(CLUSTER_SILENCE_MS);
+        let heard = self.heard(max_age);
         for id in replaces {
-            let Some(there) = state.members().get(id) else { continue };
-            let lives = *id == self.asker.id
+            let Some(member) = state.members().get(id) else { continue };
+            let is_alive = *id == self.asker.id
                 || heard.contains_key(id) && {
-                    let mut line = self.line(*id, super::peer(there.machine, &there.addresses));
-                    line.ask::<()>(&Request::Lives, lately).await.is_ok()
+                    let mut client = self.line(*id, super::peer(member.machine, &member.addresses));
+                    client.ask::<()>(&Request::Lives, max_age).await.is_ok()
                 };
-            if lives {
-                return Err(MemberError::Cloned(there.name.clone()));
+            if is_alive {
+                return Err(MemberError::Cloned(member.name.clone()));
             }
         }
         Ok(())
     }
 
-    /// Refuse a machine at new `addresses` while its key answers at an old one. The process there
-    /// need not be a member that was heard: it may be overloaded, or in rediscovery.
+    /// Refuses a machine at new `addresses` while its key answers at an old address. The process at
+    /// the old address counts even without recent reports: it may be overloaded, or in rediscovery.
     async fn check_move(
         &self,
         state: &State,
@@ -515,11 +522,11 @@ impl Member {
         let Some(leader) = self.log.leader().await else { return false };
         if leader != self.asker.id {
             let known = self.log.current().members().get(&leader).cloned();
-            let Some(there) = known.filter(|_| !passed_on) else { return false };
-            let there = super::peer(there.machine, &there.addresses);
-            let mut line = self.line(leader, there);
+            let Some(record) = known.filter(|_| !passed_on) else { return false };
+            let leader_peer = super::peer(record.machine, &record.addresses);
+            let mut client = self.line(leader, leader_peer);
             let ready = Request::Ready { id, peer, passed_on: true };
-            return line.ask(&ready, PATIENCE).await.unwrap_or(false);
+            return client.ask(&ready, PATIENCE).await.unwrap_or(false);
         }
         self.log.take_in(id, peer, PATIENCE).await
     }
@@ -535,17 +542,17 @@ mod tests {
     #[test]
     fn a_program_on_one_members_machine_does_not_take_the_places_of_all() {
         let slots = LinkSlots::new();
-        let [one, other] = [[192, 0, 2, 1], [192, 0, 2, 2]].map(IpAddr::from);
+        let [first, second] = [[192, 0, 2, 1], [192, 0, 2, 2]].map(IpAddr::from);
         let take = |address| LinkSlot::take(&slots, address, true);
-        let silent: Vec<LinkSlot> = std::iter::from_fn(|| take(one)).collect();
+        let silent: Vec<LinkSlot> = std::iter::from_fn(|| take(first)).collect();
         assert_eq!(silent.len(), CLUSTER_LINKS_MAX / 4);
-        let prove = |slot: LinkSlot| slot.proved(true).expect("it has a place");
-        let proved: Vec<LinkSlot> =
-            std::iter::from_fn(|| take(other)).take(CLUSTER_LINKS_MAX / 2).map(prove).collect();
-        assert_eq!(proved.len(), CLUSTER_LINKS_MAX / 2, "members have as many as they need");
+        let prove = |slot: LinkSlot| slot.authenticated(true).expect("a slot is free");
+        let authenticated: Vec<LinkSlot> =
+            std::iter::from_fn(|| take(second)).take(CLUSTER_LINKS_MAX / 2).map(prove).collect();
+        assert_eq!(authenticated.len(), CLUSTER_LINKS_MAX / 2, "members have as many as they need");
         drop(silent);
-        assert!(take(one).is_some());
-        drop(proved);
+        assert!(take(first).is_some());
+        drop(authenticated);
         assert!(slots.by_address.lock().expect("no panic").is_empty());
     }
 }

@@ -1,4 +1,4 @@
-//! A member reports its status to the others, and tracks when it last heard them.
+//! Sends a member's status to the other members, and tracks when each of them last answered.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -16,8 +16,8 @@ use crate::link::LinkError;
 use crate::protocol::{Report, Request, Served, ServedWith, Standing};
 
 impl Member {
-    /// Report this member's status and services to member `id`: at once, on each change, and
-    /// periodically. Returns when one of the two is removed, `true` if it is this member.
+    /// Reports this member's status and services to member `id`: at once, on each change, and
+    /// periodically. Returns `true` when this member is removed, and `false` when member `id` is.
     pub(crate) async fn tell(
         self,
         id: MemberId,
@@ -25,44 +25,45 @@ impl Member {
         mut serves: watch::Receiver<Serves>,
     ) -> bool {
         let mut state = self.log.state().clone();
-        let there = state.borrow().members().get(&id).cloned();
-        let Some(there) = there else { return false };
-        let mut line = self.line(id, peer(there.machine, &there.addresses));
-        let each = self.pace.ms(CLUSTER_REPORT_MS);
-        let mut told: Option<Serves> = None;
+        let member = state.borrow().members().get(&id).cloned();
+        let Some(member) = member else { return false };
+        let mut client = self.line(id, peer(member.machine, &member.addresses));
+        let interval = self.pace.ms(CLUSTER_REPORT_MS);
+        let mut sent_serves: Option<Serves> = None;
         loop {
             let last = state.borrow().last();
             let report_now = report.borrow_and_update().clone();
             let clients = self.clients.load(Ordering::Relaxed);
-            let (clock_ms, traffic) = (clock::wall_ms(), *lock(&self.traffic));
+            let clock_ms = clock::wall_ms();
+            let traffic = *lock(&self.traffic);
             let request = Request::Report { report: report_now, last, clock_ms, clients, traffic };
-            let said = line.ask(&request, each).await;
-            self.note_gone(id, said.as_ref().err());
-            let mut pause = match said {
+            let answer = client.ask(&request, interval).await;
+            self.note_gone(id, answer.as_ref().err());
+            let mut pause = match answer {
                 Ok(Standing::Removed) => return true,
-                Ok(Standing::Behind(told)) => {
-                    *lock(&self.told) = (told, Some(id));
-                    each
+                Ok(Standing::Behind(members)) => {
+                    *lock(&self.peer_list) = (members, Some(id));
+                    interval
                 }
-                Ok(Standing::Member) => each,
+                Ok(Standing::Member) => interval,
                 Err(_) => {
-                    told = None;
+                    sent_serves = None;
                     RETRY
                 }
             };
-            if pause == each {
-                self.confirm_token(id, &mut line).await;
+            if pause == interval {
+                self.confirm_token(id, &mut client).await;
             }
             let now = Arc::clone(&serves.borrow_and_update());
-            let is_told = told.as_ref().is_some_and(|told| Arc::ptr_eq(told, &now));
-            if pause == each && !is_told {
-                match line.ask::<()>(&self.serves_request(&now), PATIENCE).await {
-                    Ok(()) => told = Some(now),
+            let is_sent = sent_serves.as_ref().is_some_and(|sent| Arc::ptr_eq(sent, &now));
+            if pause == interval && !is_sent {
+                match client.ask::<()>(&self.serves_request(&now), PATIENCE).await {
+                    Ok(()) => sent_serves = Some(now),
                     Err(_) => pause = RETRY,
                 }
             }
-            if pause == each {
-                pause = clock::until_next(each);
+            if pause == interval {
+                pause = clock::until_next(interval);
             }
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
@@ -74,7 +75,7 @@ impl Member {
         }
     }
 
-    /// The request that tells what this member serves, and under which protections.
+    /// Builds the request that announces this member's services and their protections.
     fn serves_request(&self, serves: &Serves) -> Request {
         let own = self.protections(self.id());
         let accepted = self.accepted_points(self.id());
@@ -86,8 +87,8 @@ impl Member {
         Request::Serves(serves.iter().map(with_protections).collect())
     }
 
-    /// Note whether a process listens at a member's address. Where the kernel refuses a connection,
-    /// the process has ended.
+    /// Records the outcome of a request to a member. A refused connection means that the member's
+    /// process has ended.
     fn note_gone(&self, id: MemberId, error: Option<&LinkError>) {
         let mut gone = lock(&self.gone);
         match error {
@@ -103,30 +104,35 @@ impl Member {
         }
     }
 
-    /// Log the members that have fallen silent since those `before` were heard.
+    /// Logs each member in `before` that has fallen silent, and sets `before` to the members that
+    /// report now.
     pub(crate) fn log_silence(&self, before: &mut BTreeSet<MemberId>) {
         let now = self.heard(self.pace.ms(CLUSTER_POINTS_SILENCE_MS)).into_keys().collect();
         let state = self.log.current();
         for member in before.difference(&now).filter_map(|id| state.members().get(id)) {
-            let (heard, all) = (now.len() + 1, state.members().len());
-            tracing::warn!("node {:?} does not answer; {heard} of {all} nodes do", member.name);
+            let answering = now.len() + 1;
+            let total = state.members().len();
+            tracing::warn!(
+                "node {:?} does not answer; {answering} of {total} nodes do",
+                member.name
+            );
         }
         *before = now;
     }
 
-    /// For how long another member has neither called nor answered, if it ever has.
+    /// Returns the time since another member last reported or answered, or `None` if it never has.
     pub fn silence(&self, id: MemberId) -> Option<Duration> {
-        let heard = lock(&self.heard).get(&id).map(|said| said.at);
+        let heard = lock(&self.heard).get(&id).map(|received| received.at);
         let last = heard.or_else(|| lock(&self.reached).get(&id).copied());
         last.map(|at| clock::now().saturating_sub(at))
     }
 
-    /// Say how many bytes a second come from this member's clients and go to them.
+    /// Records the bytes per second from and to this member's clients.
     pub fn note_traffic(&self, traffic: (u64, u64)) {
         *lock(&self.traffic) = Some(traffic);
     }
 
-    /// The traffic that this member or another one has reported last.
+    /// Returns the traffic that member `id`, which may be this member, has reported last.
     pub fn traffic(&self, id: MemberId) -> Option<(u64, u64)> {
         match id == self.id() {
             true => *lock(&self.traffic),

@@ -1,8 +1,8 @@
-//! Tells a member's process from another process that has the same machine key.
+//! Distinguishes a member's process from another process that has the same machine key.
 //!
-//! Each process shows a random token on its links to members. The receiver asks the member for that
-//! token at the member's address, and from then on refuses the member's number on any link without
-//! it. A process of an earlier release shows no token and is never asked.
+//! Each process presents a random token on its links to members. The receiver asks the member for
+//! that token at the member's address, and from then on refuses the member's ID on any link without
+//! the token. A process of an earlier release presents no token and is never asked.
 
 use super::{Member, PATIENCE, lock};
 use crate::access::Caller;
@@ -13,19 +13,19 @@ use crate::raft::network::MemberClient;
 
 /// The state of a member's token on this node.
 pub(super) enum MemberToken {
-    /// A link in the member's name has shown one.
+    /// A link with the member's ID has presented a token, which is not confirmed yet.
     Shown,
-    /// The member has answered with this one at its address.
+    /// The member has returned this token at its own address.
     Confirmed(String),
 }
 
 impl Member {
-    /// Returns who has sent a frame with this route on this link.
+    /// Classifies the sender of a frame with this route on this link.
     pub(super) fn caller(&self, route: Route, link: &Link) -> Caller {
         let peer = link.peer();
         let is_for_us = route.cluster == self.asker.cluster && route.to == self.asker.id;
-        let is_named = self.has_member(|id, machine| (id, machine) == (route.from, peer));
-        if is_for_us && is_named && self.accepts_token(route.from, link.token()) {
+        let is_listed = self.has_member(|id, machine| (id, machine) == (route.from, peer));
+        if is_for_us && is_listed && self.accepts_token(route.from, link.token()) {
             return Caller::Member;
         }
         match self.log.current().is_known(peer) || self.has_member(|_, machine| machine == peer) {
@@ -34,7 +34,7 @@ impl Member {
         }
     }
 
-    /// Whether a link that shows this token may be one of member `id`.
+    /// Whether a link that presents the token `shown` may belong to member `id`.
     fn accepts_token(&self, id: MemberId, shown: Option<&str>) -> bool {
         if id == self.asker.id {
             return shown == Some(self.asker.identity.token());
@@ -52,12 +52,13 @@ impl Member {
         true
     }
 
-    /// Ask member `id` for its token, if one was shown. `line` leads to the member's address.
-    pub(crate) async fn confirm_token(&self, id: MemberId, line: &mut MemberClient) {
+    /// Asks member `id` for its token, if a link has presented one. `client` connects to the
+    /// member's address.
+    pub(crate) async fn confirm_token(&self, id: MemberId, client: &mut MemberClient) {
         if !matches!(lock(&self.tokens).get(&id), Some(MemberToken::Shown)) {
             return;
         }
-        match line.ask(&Request::Token, PATIENCE).await {
+        match client.ask(&Request::Token, PATIENCE).await {
             Ok(token) => lock(&self.tokens).insert(id, MemberToken::Confirmed(token)),
             // The member's next request shows the token again.
             Err(_) => lock(&self.tokens).remove(&id),

@@ -1,8 +1,8 @@
 //! The operator's commands for the vaults of all nodes: lock, wipe, unlock and approve.
 //!
-//! Any node that answers at its address, and has no grant for another one, may lock the others. A
-//! wipe cannot be undone, so it also needs a grant of each master key for that address. Only a
-//! master key signs an unlock.
+//! Any node that answers at its address, and has no grant for a different address, may lock the
+//! other nodes. A wipe cannot be undone, so the node also needs a grant of each master key for its
+//! address. An unlock has to be signed by the master key.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::keys::NotGiven;
 use crate::limits::{VAULT_CALL_SECONDS_MAX, VAULT_REPORT_SECONDS};
 use crate::protocol::vault::{Commands, KeysRefusal, VaultReport};
 
-/// A command that closes keys.
+/// A command that makes keys unavailable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClosingCommand {
     /// `vault lock`, and whether it has `--all`.
@@ -28,20 +28,20 @@ pub enum ClosingCommand {
     Wipe,
 }
 
-/// What a command has done on the nodes, by their names.
+/// The names of the nodes, grouped by the result of a command.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Reached {
-    /// These have obeyed.
+    /// Nodes that have carried out the command.
     pub obeyed: Vec<String>,
-    /// These have not, and will when they hear of it.
+    /// Nodes that have not carried out the command yet, and will when they receive it.
     pub unreached: Vec<String>,
-    /// These have keys that are not sealed, which stay as they are.
+    /// Nodes with unsealed keys, which the command does not affect.
     pub plain: Vec<String>,
-    /// These are locked, and could not remove a file.
+    /// Nodes that are locked, but could not remove a file.
     pub files_left: Vec<String>,
 }
 
-/// Why an approval has led to nothing.
+/// Why an approval has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ApprovalError {
     /// No request has the code.
@@ -49,10 +49,10 @@ pub enum ApprovalError {
         "no node asks with this code; `rustbalance status` on that node prints its current one"
     )]
     Unknown,
-    /// This node has nothing to give.
+    /// The master key is not unlocked on this node.
     #[error("the master key is not open on this node; approve on a node where it is")]
     Closed,
-    /// No approval helps.
+    /// The request is refused for a reason that an approval cannot override.
     #[error("{0}; give the node a ticket of `cluster ticket --grant`")]
     Refused(String),
     /// The node did not answer.
@@ -61,6 +61,7 @@ pub enum ApprovalError {
 }
 
 impl Commands {
+    /// Returns the time of the last command of this kind.
     fn last(&self, command: ClosingCommand) -> Option<u64> {
         match command {
             ClosingCommand::Lock(false) => self.lock,
@@ -73,14 +74,14 @@ impl Commands {
 impl VaultState {
     /// Whether a machine at this address holds a grant for the master key of each service.
     fn may_wipe(&self, machine: Name32, address: SocketAddr, services: &[LocalService]) -> bool {
-        let holds = |LocalService { onion, .. }: &LocalService| {
+        let has_grant = |LocalService { onion, .. }: &LocalService| {
             let applicant = Applicant { machine, address, onion, kind: KeysKind::Master };
             self.record.check_grant(applicant).is_ok()
         };
-        !services.is_empty() && services.iter().all(holds)
+        !services.is_empty() && services.iter().all(has_grant)
     }
 
-    /// Record a command, and so report it to the others.
+    /// Records a command, so that this node's reports pass it on to the other nodes.
     fn note_command(&mut self, command: ClosingCommand, at_ms: u64) {
         let Commands { lock, lock_all, wipe, .. } = &mut self.record.commands;
         *match command {
@@ -90,7 +91,7 @@ impl VaultState {
         } = Some(at_ms);
     }
 
-    /// This node asks for no keys until an unlock that is later than this.
+    /// Records a lock: this node requests no keys until an unlock that is later than `at_ms`.
     fn note_locked(&mut self, at_ms: u64) {
         self.record.locked_ms = self.record.locked_ms.max(Some(at_ms));
         self.request = None;
@@ -98,8 +99,8 @@ impl VaultState {
 }
 
 impl ClusterVault {
-    /// The operator locks this node alone. If it `wipes`, its grants end too: its disk would get
-    /// the keys again. Blocks.
+    /// Records that the operator has locked only this node. With `wipes`, also voids the node's
+    /// grants, or else the other nodes would send it the keys again. Blocks.
     pub fn note_lock(&self, wipes: bool) {
         let mut state = self.state();
         let at_ms = state.stamp();
@@ -112,13 +113,13 @@ impl ClusterVault {
         self.poll_again.notify_one();
     }
 
-    /// When a command has last locked this node, unless it was opened since.
+    /// Returns when a command last locked this node, or `None` if it was unlocked since.
     pub fn locked_ms(&self) -> Option<u64> {
         self.state().record.locked_ms
     }
 
-    /// The operator has unlocked this node, which ends the locks of all. Returns whether another
-    /// node was locked.
+    /// Records that the operator has unlocked this node, which lifts the locks of all nodes.
+    /// Returns whether another node was locked.
     pub fn note_unlock(&self) -> bool {
         let (services, mut state) = (self.keys.local_services(), self.state());
         state.record.locked_ms = None;
@@ -127,10 +128,10 @@ impl ClusterVault {
             state.record.note_unlock(&MasterSigned::new(master, Unlocked { at_ms }));
         }
         self.poll_again.notify_one();
-        state.peers.values().any(|peer| peer.report.as_ref().is_some_and(|it| it.is_locked))
+        state.peers.values().any(|peer| peer.report.as_ref().is_some_and(|report| report.is_locked))
     }
 
-    /// Obey the commands in a machine's report that are new here.
+    /// Carries out the commands in a machine's report that this node has not recorded yet.
     pub(super) async fn obey_commands(
         self: &Arc<Self>,
         machine: Name32,
@@ -146,7 +147,8 @@ impl ClusterVault {
                 if at_ms <= record.commands.last(command).max(record.joined_ms) {
                     continue;
                 }
-                let is_unlocked = |one: &LocalService| record.unlocked_ms(&one.onion) > at_ms;
+                let is_unlocked =
+                    |service: &LocalService| record.unlocked_ms(&service.onion) > at_ms;
                 (at_ms, !services.is_empty() && services.iter().all(is_unlocked))
             };
             let Some(at_ms) = at_ms.filter(|at_ms| is_credible(*at_ms)) else { continue };
@@ -158,7 +160,7 @@ impl ClusterVault {
         }
     }
 
-    /// Carry out a command on this node. It is recorded, and so reported, once it is done.
+    /// Carries out a command on this node, and only then records it for this node's reports.
     async fn obey(self: &Arc<Self>, command: ClosingCommand, at_ms: u64) -> Result<(), NotGiven> {
         let locked_before = self.locked_ms();
         self.state().note_locked(at_ms);
@@ -167,9 +169,9 @@ impl ClusterVault {
             let obeyed = vault.keys.obey(command);
             let mut state = vault.state();
             match obeyed {
-                Ok(is_whole) => {
-                    state.has_files_left = !is_whole;
-                    // Again: a second attempt at this command may have failed meanwhile.
+                Ok(is_complete) => {
+                    state.has_files_left = !is_complete;
+                    // Record the lock again: a concurrent attempt may have failed and undone it.
                     state.note_locked(at_ms);
                     state.note_command(command, at_ms);
                 }
@@ -190,10 +192,10 @@ impl ClusterVault {
         obeyed.await.unwrap_or_else(|error| Err(NotGiven(error.to_string())))
     }
 
-    /// Lock or wipe all nodes, and wait some seconds for them.
+    /// Locks or wipes the keys on all nodes, and waits some seconds for their confirmations.
     ///
     /// # Errors
-    /// Where this node cannot; then no other is told.
+    /// If this node cannot carry out the command; the other nodes then do not receive it.
     pub async fn command(self: &Arc<Self>, command: ClosingCommand) -> Result<Reached, NotGiven> {
         self.follow_membership();
         self.follow_keys();
@@ -221,7 +223,7 @@ impl ClusterVault {
             report.commands.last(command).min(report.locked_ms) >= Some(at_ms)
         };
         let is_done = |peer: &VaultPeer| peer.report.as_ref().is_some_and(has_obeyed);
-        self.until(VAULT_REPORT_SECONDS, |state| state.peers.values().all(is_done)).await;
+        self.wait_until(VAULT_REPORT_SECONDS, |state| state.peers.values().all(is_done)).await;
         let (ours, state, mut reached) = (self.report(self.me()), self.state(), Reached::default());
         let others = state.peers.values().map(|peer| (&peer.name, peer.report.as_ref()));
         for (name, report) in [(&ours.name, Some(&ours))].into_iter().chain(others) {
@@ -236,53 +238,56 @@ impl ClusterVault {
         Ok(reached)
     }
 
-    /// Serve the one request with this code; returns the name of its node.
+    /// Approves the request for keys that has this code. Returns the name of the requesting node.
     ///
     /// # Errors
     /// [`ApprovalError`].
     pub async fn approve(&self, code: &str) -> Result<String, ApprovalError> {
-        let (code, services) = (code.trim().to_lowercase(), self.keys.local_services());
-        let asks = |machine: Name32, peer: &VaultPeer| {
+        let code = code.trim().to_lowercase();
+        let services = self.keys.local_services();
+        let request_of = |machine: Name32, peer: &VaultPeer| {
             let report = peer.report.as_ref()?;
             report.request.clone().filter(|request| request.code(machine, report.address) == code)
         };
         let (machine, name) = {
             let mut state = self.state();
             let mut peers = state.peers.iter_mut();
-            let found =
-                peers.find_map(|(machine, peer)| Some((*machine, asks(*machine, peer)?, peer)));
+            let found = peers
+                .find_map(|(machine, peer)| Some((*machine, request_of(*machine, peer)?, peer)));
             let (machine, request, peer) = found.ok_or(ApprovalError::Unknown)?;
-            let mut open = services.iter().filter(|one| one.master().is_some());
-            if !open.any(|one| request.wanted.contains_key(&one.onion)) {
+            let mut open = services.iter().filter(|service| service.master().is_some());
+            if !open.any(|service| request.wanted.contains_key(&service.onion)) {
                 return Err(ApprovalError::Closed);
             }
             (peer.approved, peer.served) = (Some(code.clone()), None);
             peer.call.notify_one();
             (machine, peer.name.clone())
         };
-        let refusal =
-            |peer: &VaultPeer| peer.refusal.filter(|it| !KeysRefusal::yields_to_approval(*it));
+        let refusal = |peer: &VaultPeer| {
+            peer.refusal.filter(|reason| !KeysRefusal::yields_to_approval(*reason))
+        };
         let is_over = |state: &VaultState| {
             let peer = state.peers.get(&machine);
             peer.is_none_or(|peer| {
-                asks(machine, peer).is_none() || peer.approved.is_none() && refusal(peer).is_some()
+                request_of(machine, peer).is_none()
+                    || peer.approved.is_none() && refusal(peer).is_some()
             })
         };
-        self.until(2 * VAULT_CALL_SECONDS_MAX, is_over).await;
+        self.wait_until(2 * VAULT_CALL_SECONDS_MAX, is_over).await;
         let mut state = self.state();
         let peer = state.peers.get_mut(&machine).ok_or(ApprovalError::Unknown)?;
         peer.approved = None;
         match refusal(peer) {
-            _ if peer.served.is_some() && asks(machine, peer).is_none() => Ok(name),
+            _ if peer.served.is_some() && request_of(machine, peer).is_none() => Ok(name),
             Some(refusal) => Err(ApprovalError::Refused(refusal.to_string())),
             None => Err(ApprovalError::Silent),
         }
     }
 
-    /// Wait until the peers' reports make `is_so` true, for `seconds` at most.
-    async fn until(&self, seconds: u64, is_so: impl Fn(&VaultState) -> bool) {
+    /// Wait until the peers' reports make `condition` true, for `seconds` at most.
+    async fn wait_until(&self, seconds: u64, condition: impl Fn(&VaultState) -> bool) {
         let mut heard = self.heard.subscribe();
-        let waited = heard.wait_for(|()| is_so(&self.state()));
+        let waited = heard.wait_for(|()| condition(&self.state()));
         let _ = tokio::time::timeout(Duration::from_secs(seconds), waited).await;
     }
 }

@@ -30,11 +30,12 @@ use crate::raft::Peer;
 use crate::raft::network::{Asker, MemberClient};
 use crate::ticket::Grant;
 
-const PATIENCE: Duration = Duration::from_secs(VAULT_CALL_SECONDS_MAX);
-/// Between two calls while a node waits for something.
-const SOON: Duration = Duration::from_millis(VAULT_POLL_MS);
-/// The pause between calls to a release without vault calls, and before a request is served again.
-const SELDOM: Duration = Duration::from_secs(VAULT_PAUSE_SECONDS_MAX);
+const CALL_TIMEOUT: Duration = Duration::from_secs(VAULT_CALL_SECONDS_MAX);
+/// The pause between calls after a failed call, or while this node waits for keys.
+const SHORT_PAUSE: Duration = Duration::from_millis(VAULT_POLL_MS);
+/// The pause between calls to a node whose release has no vault calls, and before the same request
+/// is served again.
+const LONG_PAUSE: Duration = Duration::from_secs(VAULT_PAUSE_SECONDS_MAX);
 
 /// Whether a time that another node states is not too far ahead of our clock.
 pub(super) fn is_credible(at_ms: u64) -> bool {
@@ -49,41 +50,51 @@ fn can_serve(report: &VaultReport, services: &[LocalService]) -> bool {
 }
 
 impl ClusterVault {
+    /// Builds this node's report for `machine`.
     pub(super) fn report(&self, machine: Name32) -> VaultReport {
-        let (services, is_strict) = (self.keys.local_services(), self.keys.is_strict());
+        let services = self.keys.local_services();
+        let is_strict = self.keys.is_strict();
         let (me, state) = (self.me(), self.state());
         let record = &state.record;
         VaultReport {
             name: self.host.name.clone(),
             address: self.host.address,
             is_strict,
-            is_locked: services.iter().any(|one| matches!(*one.keys, ServiceKeys::Locked(_))),
-            has_plain_keys: services.iter().any(|one| !one.is_sealed),
+            is_locked: services
+                .iter()
+                .any(|service| matches!(*service.keys, ServiceKeys::Locked(_))),
+            has_plain_keys: services.iter().any(|service| !service.is_sealed),
             has_files_left: state.has_files_left,
             latest_ms: record.latest_ms(),
-            grants: record.grants.iter().filter(|one| one.says.machine == me.0).cloned().collect(),
+            grants: record
+                .grants
+                .iter()
+                .filter(|grant| grant.says.machine == me.0)
+                .cloned()
+                .collect(),
             evicted: record.evicted.clone(),
             commands: record.commands.clone(),
             locked_ms: record.locked_ms,
             hand_overs: state.hand_overs.iter().cloned().collect(),
             clients: services
                 .iter()
-                .filter_map(|it| Some((it.onion.clone(), it.clients.clone()?)))
+                .filter_map(|service| Some((service.onion.clone(), service.clients.clone()?)))
                 .collect(),
             request: state.request.as_ref().map(|(request, _)| request.clone()),
             refusal: state.peers.get(&machine).and_then(|peer| peer.refusal),
         }
     }
 
-    /// Whether a machine is one of the cluster's.
+    /// Whether a machine belongs to the cluster.
     pub(crate) fn knows(&self, machine: Name32) -> bool {
         self.state().peers.contains_key(&machine)
     }
 
-    /// Answer a machine's call. The caller may be a copy of the machine, so its report is not used.
+    /// Answers a machine's call. The caller may be a copy of the machine, so its report only
+    /// triggers a call back.
     ///
     /// # Errors
-    /// Where the machine is none of the cluster's, or has joined a moment ago.
+    /// If the machine does not belong to the cluster, or has only just joined.
     pub(crate) async fn answer(
         self: &Arc<Self>,
         machine: Name32,
@@ -106,29 +117,31 @@ impl ClusterVault {
         }
     }
 
+    /// Calls a machine periodically and on demand, until the task is aborted.
     pub(super) async fn keep_calling(self: Arc<Self>, machine: Name32) {
-        let (mut line, mut hung_up) = (None, 0);
+        let mut client = None;
+        let mut hang_ups = 0;
         loop {
             let call = self.state().peers.get(&machine).map(|peer| Arc::clone(&peer.call));
             let call = call.unwrap_or_default();
-            let called = self.call(machine, &mut line).await;
-            let is_end = |error: &io::Error| error.kind() == io::ErrorKind::UnexpectedEof;
-            let has_hung_up = matches!(&called, Err(LinkError::Io(error)) if is_end(error));
-            hung_up = if has_hung_up { hung_up + 1_u64 } else { 0 };
+            let called = self.call(machine, &mut client).await;
+            let is_eof = |error: &io::Error| error.kind() == io::ErrorKind::UnexpectedEof;
+            let has_hung_up = matches!(&called, Err(LinkError::Io(error)) if is_eof(error));
+            hang_ups = if has_hung_up { hang_ups + 1_u64 } else { 0 };
             let pause = {
                 let mut state = self.state();
                 state.peers.entry(machine).and_modify(|peer| peer.is_silent = called.is_err());
-                match hung_up {
-                    // The link was one to an earlier process, or to an earlier member.
+                match hang_ups {
+                    // Reconnect at once: the link led to an earlier process or member.
                     1 => Duration::ZERO,
-                    4.. => SELDOM,
-                    _ if called.is_err() || state.request.is_some() => SOON,
+                    4.. => LONG_PAUSE,
+                    _ if called.is_err() || state.request.is_some() => SHORT_PAUSE,
                     _ => clock::until_next(Duration::from_secs(VAULT_REPORT_SECONDS)),
                 }
             };
             let _ = tokio::time::timeout(pause, call.notified()).await;
-            // No other node can make this one call without a pause.
-            tokio::time::sleep(SOON / 20).await;
+            // A minimum pause, so that another node cannot trigger calls in a tight loop.
+            tokio::time::sleep(SHORT_PAUSE / 20).await;
         }
     }
 
@@ -136,17 +149,17 @@ impl ClusterVault {
     pub(super) async fn call(
         self: &Arc<Self>,
         machine: Name32,
-        line: &mut Option<(SocketAddr, MemberClient)>,
+        client: &mut Option<(SocketAddr, MemberClient)>,
     ) -> Result<(), LinkError> {
         let address = self.address_of(machine).ok_or(LinkError::Silent)?;
-        line.take_if(|(to, _)| *to != address);
-        let (_, line) = line.get_or_insert_with(|| {
+        client.take_if(|(to, _)| *to != address);
+        let (_, client) = client.get_or_insert_with(|| {
             let asker = Asker { identity: self.host.identity.clone(), cluster: [0; 16], id: 0 };
             let peer = Peer { machine, addresses: vec![address.to_string()] };
             (address, MemberClient::new(Arc::new(asker), 0, peer))
         });
         let ours = Request::Vault(VaultCall::Report(Box::new(self.report(machine))));
-        let theirs: Option<VaultReport> = line.ask(&ours, PATIENCE).await?;
+        let theirs: Option<VaultReport> = client.ask(&ours, CALL_TIMEOUT).await?;
         let theirs = theirs.ok_or(LinkError::Astray)?;
         if self.state().is_new(machine, &theirs) {
             // The machine may have been evicted or replaced since the last poll.
@@ -155,8 +168,8 @@ impl ClusterVault {
         if self.address_of(machine) != Some(address) {
             return Err(LinkError::Silent);
         }
-        self.hear(machine, &theirs, address).await;
-        // Its grant and its code name the address that it reports.
+        self.process_report(machine, &theirs, address).await;
+        // The machine's grant and approval code are bound to the address that it reports.
         if theirs.request.is_none() || theirs.address != address {
             return Ok(());
         }
@@ -164,18 +177,18 @@ impl ClusterVault {
         let keys = tokio::task::spawn_blocking(move || vault.give(machine, &theirs)).await;
         if let Ok(Some(keys)) = keys {
             let keys = Request::Vault(VaultCall::Keys(keys));
-            line.ask::<Option<VaultReport>>(&keys, PATIENCE).await?;
+            client.ask::<Option<VaultReport>>(&keys, CALL_TIMEOUT).await?;
         }
         Ok(())
     }
 
-    /// The address under which the cluster has admitted a machine, also one that is away.
+    /// Returns the address under which the cluster has admitted a machine, even if it is away.
     pub(crate) fn address_of(&self, machine: Name32) -> Option<SocketAddr> {
         self.state().peers.get(&machine)?.address
     }
 
-    /// Take in the report with which a machine has answered our call.
-    async fn hear(
+    /// Processes the report with which a machine has answered our call.
+    async fn process_report(
         self: &Arc<Self>,
         machine: Name32,
         report: &VaultReport,
@@ -197,7 +210,7 @@ impl ClusterVault {
         self.heard.send_replace(());
     }
 
-    /// Follow the commands and clients in a machine's report.
+    /// Carries out the commands in a machine's report, and merges its authorized clients.
     async fn follow_changes(
         self: &Arc<Self>,
         machine: Name32,
@@ -221,7 +234,9 @@ impl ClusterVault {
         let request = theirs.request.as_ref()?;
         self.follow_membership();
         let mut services = self.keys.local_services();
-        services.retain(|one| one.master().is_some() && request.wanted.contains_key(&one.onion));
+        services.retain(|service| {
+            service.master().is_some() && request.wanted.contains_key(&service.onion)
+        });
         let is_strict = self.keys.is_strict();
         self.state().decide(machine, theirs, &mut services, is_strict)?;
         let seal = |service: &LocalService| {
@@ -230,15 +245,16 @@ impl ClusterVault {
         };
         let keys: Vec<SealedKeys> = services.iter().filter_map(seal).collect();
         let mut state = self.state();
-        let has_master = keys.iter().any(|one| one.grant.says.kind == KeysKind::Master);
+        let has_master = keys.iter().any(|sealed| sealed.grant.says.kind == KeysKind::Master);
         let kind = if has_master { KeysKind::Master } else { keys.first()?.grant.says.kind };
         state.note_hand_over(machine, kind);
         let record = &state.record;
-        let (grants, strict) = (record.grants.clone(), record.strict.clone());
+        let grants = record.grants.clone();
+        let strict = record.strict.clone();
         Some(HandOver { keys, is_informed: record.is_informed, grants, strict })
     }
 
-    /// The keys of one service, sealed to a request, with a new grant. Blocks.
+    /// Seals the keys of one service to a request, and signs a new grant. Blocks.
     fn seal(
         &self,
         machine: Name32,
@@ -247,7 +263,8 @@ impl ClusterVault {
         service: &LocalService,
     ) -> Result<SealedKeys, NotGiven> {
         let closed = || NotGiven(format!("service {:?} is locked", service.name));
-        let (master, onion) = (service.master().ok_or_else(closed)?, &service.onion);
+        let master = service.master().ok_or_else(closed)?;
+        let onion = &service.onion;
         let kind = *request.wanted.get(onion).ok_or_else(closed)?;
         let grant = if kind == KeysKind::Master { Grant::Master } else { Grant::Credentials };
         let handed = self.keys.keys_for(&service.name, grant)?;
@@ -255,7 +272,8 @@ impl ClusterVault {
         let sealed = seal(&request.to.0, &request.purpose(&me, &machine, onion), &handed.contents);
         let sealed = STANDARD.encode(sealed.map_err(|error| NotGiven(error.to_string()))?);
         let mut state = self.state();
-        // Deriving credentials takes time, and the new grant would outdate an eviction.
+        // Check again: the machine may have been evicted while the credentials were derived, and a
+        // new grant would override that eviction.
         let applicant = Applicant { machine, address: theirs.address, onion, kind };
         if let Err(refusal) = state.record.check_grant(applicant)
             && !refusal.yields_to_approval()
@@ -269,18 +287,20 @@ impl ClusterVault {
         Ok(SealedKeys { grant, is_from_sealed: service.is_sealed, sealed })
     }
 
-    /// Use the keys that a machine has sent for this node's request. Blocks.
+    /// Installs the keys that a machine has sent for this node's request. Blocks.
     fn take(&self, machine: Name32, sent: &HandOver) {
         let Some((request, key)) = self.state().request.clone() else { return };
-        let (me, services) = (self.me(), self.keys.local_services());
+        let me = self.me();
+        let services = self.keys.local_services();
         for SealedKeys { grant, is_from_sealed, sealed } in &sent.keys {
-            let (onion, kind) = (&grant.onion, grant.says.kind);
+            let onion = &grant.onion;
+            let kind = grant.says.kind;
             let before = self.state().record.grant(me, onion).map(|before| before.at_ms);
             // Only a new signature shows that the sender has the master key.
             let is_new = before < Some(grant.says.at_ms) && grant.says.machine == me.0;
             let is_asked = request.wanted.get(onion) == Some(&kind);
             let open = || {
-                let service = services.iter().find(|one| one.onion == *onion)?.name.clone();
+                let service = services.iter().find(|service| service.onion == *onion)?.name.clone();
                 let purpose = request.purpose(&machine, &me, onion);
                 let contents = key.open(&purpose, &STANDARD.decode(sealed).ok()?).ok()?;
                 Some(Handed { service, kind, contents })
@@ -296,7 +316,7 @@ impl ClusterVault {
             let mut state = self.state();
             state.request = None;
             state.note_grants(sent.grants.iter().chain([grant]), &services);
-            let strict = sent.strict.iter().filter(|one| state.peers.contains_key(one));
+            let strict = sent.strict.iter().filter(|node| state.peers.contains_key(node));
             let strict: Vec<Name32> = strict.copied().collect();
             state.record.strict.extend(strict);
             state.record.is_informed |= sent.is_informed;
@@ -312,7 +332,8 @@ impl VaultState {
         grants: impl Iterator<Item = &'a MasterSigned<NodeGrant>>,
         services: &[LocalService],
     ) {
-        for grant in grants.filter(|grant| services.iter().any(|one| one.onion == grant.onion)) {
+        let is_served = |onion: &str| services.iter().any(|service| service.onion == onion);
+        for grant in grants.filter(|grant| is_served(&grant.onion)) {
             if self.record.known.contains(&Name32(grant.says.machine)) {
                 self.record.note_grant(grant);
             }
@@ -324,15 +345,16 @@ impl VaultState {
         self.peers.get(&machine).is_some_and(|peer| peer.report.as_ref() != Some(report))
     }
 
-    /// Whether a machine answers at another address than its newest grant of a sealed key names. A
-    /// copy that was admitted while its node was off does.
+    /// Whether `address` differs from the address in the machine's newest grant of a sealed key.
+    /// This detects a copy of a node that was admitted while the original was off.
     fn has_moved(&self, machine: Name32, address: SocketAddr, services: &[LocalService]) -> bool {
         let sealed = services.iter().filter(|service| service.is_sealed);
         let grants = sealed.filter_map(|service| self.record.grant(machine, &service.onion));
         grants.max_by_key(|grant| grant.at_ms).is_some_and(|grant| grant.address != address)
     }
 
-    /// A caller with a machine's key has sent a report: call the machine if there is a reason.
+    /// Handles a report from a caller that has a machine's key: calls the machine back if it was
+    /// unreachable, the report is new, or this node can serve the report's request.
     fn call_back(&self, machine: Name32, report: &VaultReport, services: &[LocalService]) {
         let Some(peer) = self.peers.get(&machine) else { return };
         if peer.is_silent || self.is_new(machine, report) || can_serve(report, services) {
@@ -340,7 +362,8 @@ impl VaultState {
         }
     }
 
-    /// Take in all of a report but its locks, wipes and clients; returns whether it has changed.
+    /// Records a report, except its locks, wipes and clients. Returns whether the report has
+    /// changed.
     fn note_report(
         &mut self,
         machine: Name32,
@@ -371,7 +394,8 @@ impl VaultState {
             record.evict(*evicted, *at_ms);
         }
         for service in services {
-            let unlock = report.commands.unlocks.iter().find(|one| one.onion == service.onion);
+            let unlock =
+                report.commands.unlocks.iter().find(|unlock| unlock.onion == service.onion);
             unlock.into_iter().for_each(|unlock| record.note_unlock(unlock));
         }
         record.note_strict(machine, report.is_strict);
@@ -388,7 +412,8 @@ impl VaultState {
         true
     }
 
-    /// Keep the `services` whose keys the machine gets now; `None` if it gets none.
+    /// Reduces `services` to those whose keys the machine gets now. Returns `None` if it gets no
+    /// keys.
     fn decide(
         &mut self,
         machine: Name32,
@@ -396,16 +421,20 @@ impl VaultState {
         services: &mut Vec<LocalService>,
         is_strict: bool,
     ) -> Option<()> {
-        let (request, address) = (theirs.request.as_ref()?, theirs.address);
-        let (peer, now) = (self.peers.get_mut(&machine)?, clock::now());
+        let request = theirs.request.as_ref()?;
+        let address = theirs.address;
+        let peer = self.peers.get_mut(&machine)?;
+        let now = clock::now();
         let code = request.code(machine, address);
-        let pause = |served: &String| if *served == code { SELDOM } else { SOON };
+        let pause = |served: &String| if *served == code { LONG_PAUSE } else { SHORT_PAUSE };
         if peer.served.as_ref().is_some_and(|(served, at)| now < *at + pause(served)) {
             return None;
         }
-        let (is_approved, mut refused) = (peer.approved.as_ref() == Some(&code), None);
+        let is_approved = peer.approved.as_ref() == Some(&code);
+        let mut refused = None;
         services.retain(|service| {
-            let (onion, kind) = (&service.onion, request.wanted[&service.onion]);
+            let onion = &service.onion;
+            let kind = request.wanted[&service.onion];
             match self.record.decide(Applicant { machine, address, onion, kind }, is_strict) {
                 Err(refusal) if !(is_approved && refusal.yields_to_approval()) => {
                     refused = Some(refusal);

@@ -1,6 +1,6 @@
-//! What a node keeps on disk to decide who gets keys (`grants.json`), and that decision. No secret
-//! is in it. Times are milliseconds from 1970, raised where needed so that each is later than all
-//! that its node had heard of.
+//! The record in `grants.json`, from which a node decides which machines get keys. It contains no
+//! secret. Times are milliseconds since 1970, raised where needed so that each is later than every
+//! time that its node knew of.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -21,15 +21,17 @@ use crate::protocol::vault::{Commands, KeysRefusal};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct VaultRecord {
-    /// When this node entered its cluster. Earlier commands are not for it.
+    /// When this node joined its cluster. Earlier commands do not apply to this node.
     pub(super) joined_ms: Option<u64>,
-    /// The machines of the cluster, this one too.
+    /// The machines of the cluster, including this machine.
     pub(super) known: BTreeSet<Name32>,
     /// The newest grant of each machine for each onion address.
     pub(super) grants: Vec<MasterSigned<NodeGrant>>,
-    /// When machines were evicted. A new ticket does not undo that: any member can make one.
+    /// When machines were evicted. A new ticket does not undo an eviction, because any member can
+    /// make a ticket.
     pub(super) evicted: BTreeMap<Name32, u64>,
-    /// The latest eviction for which there was no room. It ends the earlier grants of all machines.
+    /// The time of the latest eviction that was dropped from the full `evicted` map. All machines'
+    /// grants up to this time are void.
     pub(super) forgotten_ms: Option<u64>,
     /// The machines that have last reported `[vault] rejoin = "approve"`.
     pub(super) strict: BTreeSet<Name32>,
@@ -39,7 +41,7 @@ pub struct VaultRecord {
     pub(super) commands: Commands,
     /// When a command has locked this node.
     pub(super) locked_ms: Option<u64>,
-    /// The last hand-over of each machine that this node has logged.
+    /// For each machine, the time of its last hand-over of keys that this node has logged.
     pub(super) logged: BTreeMap<Name32, u64>,
     /// Whether this process knows of all evictions; only its successor in an upgrade reads this.
     pub is_informed: bool,
@@ -49,14 +51,14 @@ pub struct VaultRecord {
 #[derive(Clone, Copy)]
 pub(super) struct Applicant<'a> {
     pub(super) machine: Name32,
-    /// Where it has answered our call.
+    /// The address at which the node has answered our call.
     pub(super) address: SocketAddr,
     pub(super) onion: &'a str,
     pub(super) kind: KeysKind,
 }
 
 impl VaultRecord {
-    /// Where it is kept.
+    /// Returns the path of the file.
     pub fn path(state_dir: &Path) -> PathBuf {
         state_dir.join("grants.json")
     }
@@ -64,7 +66,8 @@ impl VaultRecord {
     /// Read the file; an empty record if there is none.
     ///
     /// # Errors
-    /// A sentence that names the file. Without the file a node would forget evictions.
+    /// A message that names the file. An unreadable file is an error, because the node would
+    /// otherwise forget evictions.
     pub fn load(state_dir: &Path) -> io::Result<VaultRecord> {
         let path = VaultRecord::path(state_dir);
         let read = file_version::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?));
@@ -82,35 +85,38 @@ impl VaultRecord {
         file_version::replace(&VaultRecord::path(state_dir), &serde_json::to_vec_pretty(self)?)
     }
 
+    /// Returns the latest timestamp in the record.
     pub(super) fn latest_ms(&self) -> u64 {
         let Commands { lock, lock_all, wipe, unlocks } = &self.commands;
         let single = [self.joined_ms, self.locked_ms, self.forgotten_ms, *lock, *lock_all, *wipe];
-        let signed = self.grants.iter().map(|one| one.says.at_ms);
-        let signed = signed.chain(unlocks.iter().map(|one| one.says.at_ms));
-        let all = single.into_iter().flatten().chain(signed).chain(self.evicted.values().copied());
-        all.max().unwrap_or(0)
+        let signed = self.grants.iter().map(|grant| grant.says.at_ms);
+        let signed = signed.chain(unlocks.iter().map(|unlock| unlock.says.at_ms));
+        let times =
+            single.into_iter().flatten().chain(signed).chain(self.evicted.values().copied());
+        times.max().unwrap_or(0)
     }
 
-    /// The newest grant of a machine for an onion address.
+    /// Returns the newest grant of a machine for an onion address.
     pub(super) fn grant(&self, machine: Name32, onion: &str) -> Option<&NodeGrant> {
-        let mut all = self.grants.iter();
-        all.find(|one| one.says.machine == machine.0 && one.onion == onion).map(|one| &one.says)
+        let mut grants = self.grants.iter();
+        let found = grants.find(|grant| grant.says.machine == machine.0 && grant.onion == onion);
+        found.map(|grant| &grant.says)
     }
 
-    /// Whether an eviction has ended a grant.
+    /// Whether an eviction has voided a grant.
     pub(super) fn is_void(&self, grant: &NodeGrant) -> bool {
         self.evicted.get(&Name32(grant.machine)).copied().max(self.forgotten_ms)
             >= Some(grant.at_ms)
     }
 
-    /// Keep a grant, if it is newer than the one that is known, and authentic.
+    /// Stores a grant, if it is authentic and newer than the stored grant.
     pub(super) fn note_grant(&mut self, grant: &MasterSigned<NodeGrant>) {
         let before = self.grant(Name32(grant.says.machine), &grant.onion);
         if before.is_none_or(|before| before.at_ms < grant.says.at_ms) && grant.is_authentic() {
-            let is_same = |one: &MasterSigned<NodeGrant>| {
-                (one.says.machine, &one.onion) == (grant.says.machine, &grant.onion)
+            let is_same = |stored: &MasterSigned<NodeGrant>| {
+                (stored.says.machine, &stored.onion) == (grant.says.machine, &grant.onion)
             };
-            self.grants.retain(|one| !is_same(one));
+            self.grants.retain(|stored| !is_same(stored));
             self.grants.push(grant.clone());
             if !grant.says.is_strict {
                 self.strict.remove(&Name32(grant.says.machine));
@@ -118,60 +124,64 @@ impl VaultRecord {
         }
     }
 
-    /// When the operator has last unlocked the key of an onion address.
+    /// Returns when the operator last unlocked the key of an onion address.
     pub(super) fn unlocked_ms(&self, onion: &str) -> Option<u64> {
-        self.commands.unlocks.iter().find(|one| one.onion == onion).map(|one| one.says.at_ms)
+        let found = self.commands.unlocks.iter().find(|unlock| unlock.onion == onion);
+        found.map(|unlock| unlock.says.at_ms)
     }
 
-    /// Keep an unlock, if it is newer than the one that is known, and authentic.
+    /// Stores an unlock, if it is authentic and newer than the stored unlock.
     pub(super) fn note_unlock(&mut self, unlock: &MasterSigned<Unlocked>) {
         if self.unlocked_ms(&unlock.onion) < Some(unlock.says.at_ms) && unlock.is_authentic() {
-            self.commands.unlocks.retain(|one| one.onion != unlock.onion);
+            self.commands.unlocks.retain(|stored| stored.onion != unlock.onion);
             self.commands.unlocks.push(unlock.clone());
         }
     }
 
-    /// Whether a command has locked this node, and no later unlock has ended that for an address.
+    /// Whether a command has locked this node since the last unlock of an onion address.
     pub(super) fn is_locked_by_command(&self, onion: &str) -> bool {
         self.locked_ms > self.unlocked_ms(onion)
     }
 
-    /// A machine was evicted at this time.
+    /// Records that a machine was evicted at `at_ms`.
     pub(super) fn evict(&mut self, machine: Name32, at_ms: u64) {
         let known = self.evicted.entry(machine).or_default();
         *known = at_ms.max(*known);
         if self.evicted.len() > VAULT_EVICTIONS_MAX {
-            let oldest = self.evicted.iter().map(|(one, at_ms)| (*at_ms, *one)).min();
-            let forgotten = oldest.and_then(|(_, one)| self.evicted.remove(&one));
+            let oldest = self.evicted.iter().map(|(machine, at_ms)| (*at_ms, *machine)).min();
+            let forgotten = oldest.and_then(|(_, machine)| self.evicted.remove(&machine));
             self.forgotten_ms = self.forgotten_ms.max(forgotten);
         }
     }
 
-    /// A machine reports whether it is strict. A stolen disk can report too, so for a machine with
-    /// a grant only a newer grant ends that.
+    /// Records whether a machine reports being strict. A stolen disk can send reports too, so a
+    /// machine with a grant stops being strict only by a newer grant.
     pub(super) fn note_strict(&mut self, machine: Name32, is_strict: bool) {
         if is_strict {
             self.strict.insert(machine);
-        } else if self.grants.iter().all(|one| one.says.machine != machine.0) {
+        } else if self.grants.iter().all(|grant| grant.says.machine != machine.0) {
             self.strict.remove(&machine);
         }
     }
 
-    /// The cluster has these machines now. Those that it has lost were evicted, at `at_ms` unless
-    /// another node has told when.
+    /// Sets the cluster's machines. Each machine that is no longer among them counts as evicted at
+    /// `at_ms`, unless another node has reported the time of its eviction.
     pub(super) fn follow(&mut self, known: BTreeSet<Name32>, at_ms: u64) {
-        for gone in std::mem::replace(&mut self.known, known.clone()).difference(&known) {
-            let mut grants = self.grants.iter().filter(|one| one.says.machine == gone.0);
-            if !self.evicted.contains_key(gone) || grants.any(|one| !self.is_void(&one.says)) {
-                self.evict(*gone, at_ms);
+        for removed in std::mem::replace(&mut self.known, known.clone()).difference(&known) {
+            let mut grants = self.grants.iter().filter(|grant| grant.says.machine == removed.0);
+            if !self.evicted.contains_key(removed)
+                || grants.any(|grant| !self.is_void(&grant.says))
+            {
+                self.evict(*removed, at_ms);
             }
-            self.grants.retain(|one| one.says.machine != gone.0);
-            self.strict.remove(gone);
-            self.logged.remove(gone);
+            self.grants.retain(|grant| grant.says.machine != removed.0);
+            self.strict.remove(removed);
+            self.logged.remove(removed);
         }
     }
 
-    /// Whether a node holds a grant for what it asks for, at the address where it has answered.
+    /// Checks that a node holds a grant for the requested keys, at the address where it has
+    /// answered.
     pub(super) fn check_grant(&self, applicant: Applicant<'_>) -> Result<(), KeysRefusal> {
         let Applicant { machine, address, onion, kind } = applicant;
         if !self.known.contains(&machine) {
@@ -188,17 +198,18 @@ impl VaultRecord {
         }
     }
 
-    /// Whether a node gets keys without an approval from this one, which may be strict itself.
+    /// Decides whether a node gets keys without an approval. `is_strict` is this node's own
+    /// setting.
     pub(super) fn decide(
         &self,
         applicant: Applicant<'_>,
         is_strict: bool,
     ) -> Result<(), KeysRefusal> {
         self.check_grant(applicant)?;
-        // A stolen disk can report another setting than its node had, and cannot sign one.
-        let has_signed = self.grants.iter().any(|one| one.says.is_strict);
+        // A stolen disk can misreport its node's setting, but cannot sign a grant.
+        let signed_strict = self.grants.iter().any(|grant| grant.says.is_strict);
         match () {
-            () if is_strict || has_signed || !self.strict.is_empty() => Err(KeysRefusal::Strict),
+            () if is_strict || signed_strict || !self.strict.is_empty() => Err(KeysRefusal::Strict),
             () if !self.is_informed => Err(KeysRefusal::Uninformed),
             () => Ok(()),
         }
@@ -300,7 +311,7 @@ mod tests {
         assert!(!record.is_locked_by_command(&onion));
         record.evict(NODE, 7);
         record.store(directory.path()).expect("there is room");
-        assert_eq!(VaultRecord::load(directory.path()).expect("it was just written"), record);
+        assert_eq!(VaultRecord::load(directory.path()).expect("the file is valid"), record);
         std::fs::write(VaultRecord::path(directory.path()), "{").expect("there is room");
         assert!(VaultRecord::load(directory.path()).is_err());
     }
