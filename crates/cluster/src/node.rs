@@ -1,9 +1,9 @@
-//! A running member. It reports its status to the others, assigns the publish permit while it
-//! leads, and renews the permit while it holds it.
+//! A running member. It reports its status to the other members, assigns the publish permit while
+//! it leads, and renews the permit while it holds it.
 //!
 //! ```text
-//!   every member --Report--> every other one
-//!   the leader:    who is heard and able --> Rotation --Assign--> log
+//!   every member --Report--> every other member
+//!   the leader:    live members that can publish --> Rotation --Assign--> log
 //!   the publisher: Renew --> log --> Tenure: the permit, until the lease ends by its own clock
 //!                                       '--> Publish{counter, digests} --> log --> upload
 //! ```
@@ -38,7 +38,7 @@ const POLL: Duration = Duration::from_millis(CLUSTER_POLL_MS);
 /// How long each step of leaving may take.
 const LEAVE: Duration = Duration::from_secs(CLUSTER_LEAVE_SECONDS_MAX);
 
-/// What the operator has configured.
+/// The configured timeouts and selection rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Waits {
     /// How long one member publishes.
@@ -68,19 +68,19 @@ impl Default for Waits {
 /// Why a member has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// The others have removed it, or it has left.
+    /// The member was removed, or has left.
     Removed,
-    /// More than half of the members that vote are not heard any more.
+    /// The member no longer hears a majority of the voters.
     Alone,
     /// Another cluster of the same machines has more members.
     Merges,
     /// The machine was resumed, and its memory may be older than the cluster's.
     Resumed,
-    /// Its log has failed.
+    /// The member's Raft log has failed.
     Failed,
 }
 
-/// The publisher as it was seen last, by this machine's clocks.
+/// The last observed publish permit, and when this machine first saw it.
 #[derive(Clone, Copy, Debug)]
 struct SeenPublisher {
     token: FencingToken,
@@ -97,7 +97,7 @@ pub struct Node {
     times: Times,
     report: watch::Sender<Report>,
     serves: watch::Sender<Serves>,
-    /// Whether it may publish.
+    /// This member's lease on the publish permit.
     tenure: watch::Sender<Tenure>,
     seen: Mutex<Option<SeenPublisher>>,
     seen_selection: Mutex<SeenSelection>,
@@ -106,7 +106,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// The node is idle until [`Node::run`].
+    /// Create a node, which is idle until [`Node::run`].
     pub fn new(member: Member, waits: Waits) -> Node {
         let times = Times { lease: member.pace().lease(), rotation: waits.rotation };
         Node {
@@ -122,12 +122,13 @@ impl Node {
         }
     }
 
-    /// The member.
+    /// The member that this node runs.
     pub fn member(&self) -> &Member {
         &self.member
     }
 
-    /// Report why this member cannot publish, so that another does. [`Unable::Leaves`] is kept.
+    /// Report why this member cannot publish, so that another member takes over. [`Unable::Leaves`]
+    /// is never overwritten.
     pub fn note_unable(&self, why: Option<Unable>) {
         self.report.send_if_modified(|report| {
             let before = report.cannot_publish;
@@ -139,11 +140,11 @@ impl Node {
     }
 
     /// Set a field of the report. A change is sent to the other members.
-    fn note<T: Copy + PartialEq>(&self, field: impl FnOnce(&mut Report) -> &mut T, now: T) {
-        self.report.send_if_modified(|report| std::mem::replace(field(report), now) != now);
+    fn note<T: Copy + PartialEq>(&self, field: impl FnOnce(&mut Report) -> &mut T, value: T) {
+        self.report.send_if_modified(|report| std::mem::replace(field(report), value) != value);
     }
 
-    /// Say for how many services this member can sign descriptors of this time.
+    /// Report the number of services for which this member can sign current descriptors.
     pub fn note_signs(&self, services: u16) {
         self.note(|report| &mut report.signs, services);
     }
@@ -153,8 +154,8 @@ impl Node {
         if id == self.member.id() {
             return self.report.borrow().clone();
         }
-        let lately = self.member.pace().ms(CLUSTER_SILENCE_MS);
-        self.member.heard(lately).remove(&id).unwrap_or_default()
+        let silence_max = self.member.pace().ms(CLUSTER_SILENCE_MS);
+        self.member.heard(silence_max).remove(&id).unwrap_or_default()
     }
 
     /// Report whether this member's introduction points are flooded, so that a standby replaces it.
@@ -162,43 +163,43 @@ impl Node {
         self.note(|report| &mut report.flooded, flooded);
     }
 
-    /// Say what this member serves.
+    /// Report the services that this member serves.
     pub fn note_serves(&self, served: Vec<Served>) {
-        self.serves.send_if_modified(|now| {
-            let changed = **now != served;
+        self.serves.send_if_modified(|current| {
+            let changed = **current != served;
             if changed {
-                *now = Arc::new(served);
+                *current = Arc::new(served);
             }
             changed
         });
     }
 
-    /// What this member serves.
+    /// The services that this member serves.
     pub fn serves(&self) -> Serves {
         Arc::clone(&self.serves.borrow())
     }
 
-    /// Whether it leads the log.
+    /// Whether this member is the Raft leader.
     pub fn leads(&self) -> bool {
         self.member.log().is_leader()
     }
 
-    /// Whether it votes.
+    /// Whether this member is a Raft voter.
     pub fn votes(&self) -> bool {
         self.member.log().votes(self.member.id())
     }
 
-    /// What the live peers serve.
+    /// The services that each live peer serves.
     pub fn sisters(&self) -> BTreeMap<MemberId, Serves> {
-        let lately = self.member.pace().ms(CLUSTER_POINTS_SILENCE_MS);
-        let heard = self.member.heard(lately);
-        let all = self.member.served();
-        let all = all.borrow();
-        let live = all.iter().filter(|(id, _)| heard.contains_key(id));
+        let silence_max = self.member.pace().ms(CLUSTER_POINTS_SILENCE_MS);
+        let heard = self.member.heard(silence_max);
+        let served = self.member.served();
+        let served = served.borrow();
+        let live = served.iter().filter(|(id, _)| heard.contains_key(id));
         live.map(|(id, serves)| (*id, Arc::clone(serves))).collect()
     }
 
-    /// This member has reported what it published in an earlier cluster.
+    /// Record that this member has reported all rounds that it published in an earlier cluster.
     pub fn note_handed_in(&self) {
         self.note(|report| &mut report.hands_in, false);
     }
@@ -206,14 +207,15 @@ impl Node {
     /// Whether every member is heard and has reported its earlier rounds, and no machine is lost.
     /// Then a descriptor that no member knows was made with a stolen key.
     pub fn hears_all(&self) -> bool {
-        let lately = self.member.pace().ms(CLUSTER_POINTS_SILENCE_MS);
-        let (heard, state) = (self.member.heard(lately), self.member.current());
-        let is_known = |report: &Report| !report.hands_in;
-        let is_here = |id: &MemberId| match *id == self.member.id() {
-            true => is_known(&self.report.borrow()),
-            false => heard.get(id).is_some_and(is_known),
+        let silence_max = self.member.pace().ms(CLUSTER_POINTS_SILENCE_MS);
+        let heard = self.member.heard(silence_max);
+        let state = self.member.current();
+        let has_reported_rounds = |report: &Report| !report.hands_in;
+        let is_up_to_date = |id: &MemberId| match *id == self.member.id() {
+            true => has_reported_rounds(&self.report.borrow()),
+            false => heard.get(id).is_some_and(has_reported_rounds),
         };
-        state.lost().is_empty() && state.members().keys().all(is_here)
+        state.lost().is_empty() && state.members().keys().all(is_up_to_date)
     }
 
     /// When the publisher's turn ends, and how often a publisher was replaced early.
@@ -223,22 +225,23 @@ impl Node {
         (next, seen.map_or(0, |seen| seen.takeovers))
     }
 
-    /// Whether more than half of the members that vote are heard.
+    /// Whether this member hears a majority of the voters.
     pub fn has_quorum(&self) -> bool {
         self.member.has_quorum()
     }
 
     /// Whether a majority of the other voters is heard.
     pub fn can_be_spared(&self) -> bool {
-        let (mut others, state) = (self.member.log().voters(), self.member.current());
-        others.remove(&self.member.id());
+        let mut voters = self.member.log().voters();
+        let state = self.member.current();
+        voters.remove(&self.member.id());
         // A member that has left cleanly is about to lose its vote.
-        others.retain(|id| state.members().contains_key(id));
+        voters.retain(|id| state.members().contains_key(id));
         let heard = self.member.heard(self.member.pace().ms(CLUSTER_SILENCE_MS));
-        others.iter().filter(|id| heard.contains_key(id)).count() * 2 > others.len()
+        voters.iter().filter(|id| heard.contains_key(id)).count() * 2 > voters.len()
     }
 
-    /// Wait until the others go on without this member's vote, if they do so soon.
+    /// Wait until this member is no longer a voter, within a time limit.
     pub async fn be_voted_out(&self) {
         let votes = async {
             while self.member.log().votes(self.member.id()) {
@@ -248,7 +251,8 @@ impl Node {
         let _ = tokio::time::timeout(LEAVE, votes).await;
     }
 
-    /// Whether this member may publish now, as far as it knows: [`Node::announce`] is what counts.
+    /// Whether this member may publish now, by its local state. Only [`Node::announce`] is
+    /// authoritative.
     pub fn is_publisher(&self) -> bool {
         self.tenure.borrow().token(clock::now()).is_some()
     }
@@ -258,7 +262,8 @@ impl Node {
         self.tenure.subscribe()
     }
 
-    /// Whether machines were lost that may be a cluster of their own, and publish.
+    /// Whether the cluster has lost machines, which may have formed their own cluster and may be
+    /// publishing.
     pub fn has_lost_some(&self) -> bool {
         !self.member.current().lost().is_empty()
     }
@@ -267,7 +272,7 @@ impl Node {
     /// announced for this blinded key; a repeated call for the same documents is a success.
     ///
     /// # Errors
-    /// [`MemberError`]: upload nothing.
+    /// [`MemberError`]; the caller must not upload the documents then.
     pub async fn announce(
         &self,
         key: Name32,
@@ -282,11 +287,12 @@ impl Node {
             {
                 Ok(())
             }
-            done => done.map(drop),
+            result => result.map(drop),
         }
     }
 
-    /// Whether documents were announced: the answer to that may have been lost.
+    /// Whether the log already has this announcement. The reply to an earlier attempt may have been
+    /// lost.
     fn has_announced(&self, key: Name32, counter: u64, document: Option<DocumentName>) -> bool {
         let state = self.member.current();
         let known = state.published().of(key);
@@ -295,13 +301,13 @@ impl Node {
         })
     }
 
-    /// Run until this member is removed and voted out, or has lost the others.
+    /// Run until this member is removed and voted out, or has lost contact with the other members.
     pub async fn run(&self) -> End {
         let end = tokio::select! {
-            end = self.tell() => end,
+            end = self.report_to_members() => end,
             () = self.lead() => End::Failed,
-            () = self.hold() => End::Failed,
-            () = self.be_alone() => End::Alone,
+            () = self.hold_permit() => End::Failed,
+            () = self.wait_for_isolation() => End::Alone,
             () = clock::jumped() => End::Resumed,
         };
         self.tenure.send_modify(Tenure::lost);
@@ -313,7 +319,7 @@ impl Node {
 
     /// Returns after [`Waits::island`] without a majority of voters, or with too few members to
     /// publish.
-    async fn be_alone(&self) {
+    async fn wait_for_isolation(&self) {
         let mut since = None;
         loop {
             tokio::time::sleep(clock::until_next(POLL)).await;
@@ -329,18 +335,18 @@ impl Node {
     }
 
     /// Report to every other member, until this member is removed.
-    async fn tell(&self) -> End {
+    async fn report_to_members(&self) -> End {
         let mut state = self.member.state();
-        let mut told = BTreeSet::from([self.member.id()]);
-        // A task ends when its member, or this one, is removed.
-        let mut tellers = JoinSet::new();
+        let mut reported_to = BTreeSet::from([self.member.id()]);
+        // A task ends when its receiver or this member is removed.
+        let mut reporters = JoinSet::new();
         loop {
-            let now = Arc::clone(&state.borrow_and_update());
-            if now.has_removed(self.member.id()) {
+            let current = Arc::clone(&state.borrow_and_update());
+            if current.has_removed(self.member.id()) {
                 return End::Removed;
             }
-            for id in now.members().keys().filter(|id| told.insert(**id)) {
-                tellers.spawn(self.member.clone().tell(
+            for id in current.members().keys().filter(|id| reported_to.insert(**id)) {
+                reporters.spawn(self.member.clone().tell(
                     *id,
                     self.report.subscribe(),
                     self.serves.subscribe(),
@@ -348,18 +354,20 @@ impl Node {
             }
             tokio::select! {
                 changed = state.changed() => if changed.is_err() { return End::Failed },
-                Some(ended) = tellers.join_next() => if ended.is_ok_and(|removed| removed) {
+                Some(ended) = reporters.join_next() => if ended.is_ok_and(|removed| removed) {
                     return End::Removed;
                 },
             }
         }
     }
 
-    /// As the leader, keep the publish permit with an able member, and the votes with live members.
+    /// As the leader, keep the publish permit with a member that can publish, and the votes with
+    /// live members.
     async fn lead(&self) {
         let mut rotation = Rotation::new(self.times);
         let me = self.member.id();
-        let (mut silent, mut heard_before) = (BTreeMap::new(), BTreeSet::new());
+        let mut silent = BTreeMap::new();
+        let mut heard_before = BTreeSet::new();
         loop {
             tokio::time::sleep(clock::until_next(POLL)).await;
             self.check_epoch();
@@ -387,7 +395,8 @@ impl Node {
 
     /// Remove a member after [`Waits::evict`] of silence. `silent` has the start of each silence.
     async fn remove_silent(&self, silent: &mut BTreeMap<MemberId, Duration>) {
-        let (now, me) = (clock::now(), self.member.id());
+        let now = clock::now();
+        let me = self.member.id();
         let heard = self.member.heard(self.waits.evict);
         let state = self.member.current();
         silent.retain(|id, _| state.members().contains_key(id) && !heard.contains_key(id));
@@ -402,6 +411,7 @@ impl Node {
         }
     }
 
+    /// Give votes to reachable members, and take them from members that have long been silent.
     async fn settle_voters(&self, heard: &BTreeMap<MemberId, Report>) {
         let silence = Duration::from_secs(CLUSTER_VOTER_SILENCE_SECONDS);
         let alive = self.member.heard(silence);
@@ -413,33 +423,35 @@ impl Node {
         self.member.log().settle_voters(&reached, &lost).await;
     }
 
+    /// Returns the command that assigns the publish permit anew, if a change is due.
     fn decide(
         &self,
         rotation: &mut Rotation,
         state: &State,
         heard: &BTreeMap<MemberId, Report>,
     ) -> Option<Command> {
-        // A cluster that was founded anew needs its votes as well.
+        // A refounded cluster also needs its minimum number of voters.
         if self.member.log().voters().len() < state.members_min() {
             return None;
         }
-        let (now, me) = (clock::now(), self.member.id());
+        let now = clock::now();
+        let me = self.member.id();
         let (mut able, mut given_up): (BTreeSet<MemberId>, BTreeSet<MemberId>) =
             heard.keys().partition(|id| heard[id].cannot_publish.is_none());
         // An unreachable member would not learn that it was drawn.
-        let is_told = |id: &MemberId| *id == me || self.member.reaches(*id);
-        able.retain(is_told);
+        let is_reachable = |id: &MemberId| *id == me || self.member.reaches(*id);
+        able.retain(is_reachable);
         if able.is_empty() {
-            // A slow clock disqualifies a member only beside one with a good clock.
+            // A slow clock disqualifies a member only if another member can publish.
             let is_behind = |id: &MemberId| heard[id].cannot_publish == Some(Unable::Behind);
-            able = given_up.extract_if(.., |id| is_told(id) && is_behind(id)).collect();
+            able = given_up.extract_if(.., |id| is_reachable(id) && is_behind(id)).collect();
         }
         if able.is_empty() {
             // The remaining keys still sign some descriptors, and only a publisher finds out
             // whether its disk has room again.
             let may_try = |id: &MemberId| {
                 use Unable::{Disk, NoCredentials, NoKeys};
-                is_told(id)
+                is_reachable(id)
                     && heard[id].signs > 0
                     && matches!(heard[id].cannot_publish, Some(NoCredentials | Disk | NoKeys))
             };
@@ -448,15 +460,15 @@ impl Node {
             let is_best = |id: &MemberId| may_try(id) && Some(signs(id)) == most;
             able = given_up.extract_if(.., |id| is_best(id)).collect();
         }
-        given_up.extend(self.take_unprotecting(&mut able, state));
+        given_up.extend(self.take_lacking_protections(&mut able, state));
         given_up.extend(self.member.gone());
         rotation.decide(now, state, (&able, &given_up), me, &mut rand::rng())
     }
 
     /// Renew the publish permit three times per lease, while this member holds it.
-    async fn hold(&self) {
+    async fn hold_permit(&self) {
         let mut state = self.member.state();
-        let holder = |now: &State| now.publisher().map(|grant| (grant.token, grant.holder));
+        let holder = |current: &State| current.publisher().map(|grant| (grant.token, grant.holder));
         loop {
             let seen = holder(&state.borrow_and_update());
             if let Some((token, _)) = seen {
@@ -471,7 +483,7 @@ impl Node {
                     self.times.lease
                 }
             };
-            let has_changed = state.wait_for(|now| holder(now) != seen);
+            let has_changed = state.wait_for(|current| holder(current) != seen);
             if let Ok(Err(_)) = tokio::time::timeout(pause, has_changed).await {
                 // The log has ended.
                 return;
@@ -479,7 +491,7 @@ impl Node {
         }
     }
 
-    /// Record the permit that the log shows.
+    /// Record the publish permit that is in the log, and count an early change of publisher.
     fn note_publisher(&self, token: FencingToken) {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         if seen.is_some_and(|seen| seen.token == token) {
@@ -496,9 +508,10 @@ impl Node {
 
     /// Renew the permit once; returns whether that succeeded.
     async fn renew(&self, token: FencingToken) -> bool {
-        let (asked, renew) = (clock::now(), Command::Renew { token });
+        let asked = clock::now();
+        let renew = Command::Renew { token };
         let renewed = self.member.propose(&renew);
-        // If another member has the permit, the state will say so.
+        // If another member has the permit, the replicated state will show that.
         let done = tokio::time::timeout(self.times.lease / 3, renewed).await;
         let is_done = done.is_ok_and(|done| done.is_ok());
         let is_new = self.tenure.send_if_modified(|tenure| {
@@ -514,14 +527,14 @@ impl Node {
         is_done
     }
 
-    /// Have other members serve clients of an onion address, which this one has introduced. Returns
-    /// those that none has taken.
+    /// Refer clients of an onion address, whose introductions this member has received, to other
+    /// members. Returns the clients that no member has accepted.
     pub async fn refer(&self, onion: &str, clients: Vec<String>) -> Vec<String> {
-        let serves = |all: &Serves| {
-            let mut all = all.iter();
-            all.any(|one| one.onion == onion && one.percent > 0 && !one.points.is_empty())
+        let can_serve = |served: &Served| {
+            served.onion == onion && served.percent > 0 && !served.points.is_empty()
         };
-        let able = self.sisters().into_iter().filter(|(_, all)| serves(all)).map(|(id, _)| id);
+        let peers = self.sisters().into_iter();
+        let able = peers.filter(|(_, serves)| serves.iter().any(can_serve)).map(|(id, _)| id);
         self.member.refer(&able.collect(), onion, clients).await
     }
 
@@ -529,25 +542,27 @@ impl Node {
     /// machine `returns`, it needs a new ticket to rejoin.
     ///
     /// # Errors
-    /// [`MemberError`]: this is a member still.
+    /// [`MemberError`]; this node is still a member then.
     pub async fn leave(&self, returns: bool) -> Result<(), MemberError> {
         self.note_unable(Some(Unable::Leaves));
-        let left = self.be_removed(returns).await;
+        let left = self.commit_removal(returns).await;
         if left.is_err() {
             self.report.send_modify(|report| report.cannot_publish = None);
         }
         left
     }
 
-    async fn be_removed(&self, returns: bool) -> Result<(), MemberError> {
-        let (me, log) = (self.member.id(), self.member.log());
+    async fn commit_removal(&self, returns: bool) -> Result<(), MemberError> {
+        let me = self.member.id();
+        let log = self.member.log();
         let command = match returns {
             true => Command::Remove { member: me },
             false => Command::Evict { member: me },
         };
         let mut state = self.member.state();
-        let publishes = |now: &Arc<State>| now.publisher().is_some_and(|grant| grant.holder == me);
-        let _ = tokio::time::timeout(LEAVE, state.wait_for(|now| !publishes(now))).await;
+        let publishes =
+            |state: &Arc<State>| state.publisher().is_some_and(|grant| grant.holder == me);
+        let _ = tokio::time::timeout(LEAVE, state.wait_for(|state| !publishes(state))).await;
         if let Some(next) = self
             .member
             .heard(self.member.pace().ms(CLUSTER_SILENCE_MS))
@@ -560,7 +575,7 @@ impl Node {
         let begun = clock::now();
         loop {
             match self.member.propose(&command).await {
-                // An answer was lost.
+                // `NoMember`: an earlier attempt succeeded, and its reply was lost.
                 Ok(_) | Err(MemberError::Refused(Rejection::NoMember)) => return Ok(()),
                 Err(error) if clock::now().saturating_sub(begun) > LEAVE => return Err(error),
                 // The next leader is not known yet.

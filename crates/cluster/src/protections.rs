@@ -1,6 +1,6 @@
-//! The protections that each node has for an onion address, and what follows where nodes differ.
+//! The protections that each node has for an onion address, and the rules for nodes that differ.
 //!
-//! Descriptors have every protection that any node has, also a node that is away. They list the
+//! Descriptors have every protection that any node has, even a node that is away. They list the
 //! points of the best protected nodes that have points: anonymity counts first, then authorization,
 //! then proof of work. A node of an earlier release does not report its protections, and its points
 //! are always listed.
@@ -53,7 +53,7 @@ pub struct ComparedNode {
 pub struct Comparison(pub Vec<ComparedNode>);
 
 impl Protections {
-    /// The protections in the order of their weight.
+    /// The protections as a sort key, the most important first.
     fn rank(self) -> [bool; 3] {
         [self.anonymity, self.authorization, self.pow]
     }
@@ -98,7 +98,8 @@ impl Comparison {
         })
     }
 
-    /// How a node with these protections falls short of others, and what becomes of its points.
+    /// Returns a clause on which protections a node lacks compared with other nodes, and on whether
+    /// its points are published. Returns `None` if it lacks none.
     pub fn shortfall(&self, protections: Protections) -> Option<String> {
         let wordings = [
             ("is in single onion mode", "is not"),
@@ -106,27 +107,28 @@ impl Comparison {
             ("lacks [service.pow]", "has it"),
         ];
         let lacking = |(index, (lacks, has)): (usize, (&str, &str))| {
-            let mut better = self.reported().filter(|(_, other)| other.rank()[index]);
+            let mut better = self.reported().filter(|(_, theirs)| theirs.rank()[index]);
             let (node, _) = better.next().filter(|_| !protections.rank()[index])?;
             Some(format!("{lacks} while {} {has}", node.name))
         };
-        let all: Vec<String> = wordings.into_iter().enumerate().filter_map(lacking).collect();
+        let clauses: Vec<String> = wordings.into_iter().enumerate().filter_map(lacking).collect();
         let points = match self.is_left_out(Some(protections)) {
             true => "so its introduction points are left out",
             false => {
                 "but its introduction points are published, as no better protected node serves"
             }
         };
-        (!all.is_empty()).then(|| format!("{}, {points}", all.join(" and ")))
+        (!clauses.is_empty()).then(|| format!("{}, {points}", clauses.join(" and ")))
     }
 
-    /// A sentence on each node that falls short of others, if there is one.
+    /// Returns a sentence for each node that lacks a protection of another node, or `None` if the
+    /// nodes do not differ.
     pub fn difference(&self) -> Option<String> {
         let sentence = |(node, protections): (&ComparedNode, Protections)| {
             Some(format!("{} {}", node.name, self.shortfall(protections)?))
         };
-        let all: Vec<String> = self.reported().filter_map(sentence).collect();
-        (!all.is_empty()).then(|| all.join("; "))
+        let sentences: Vec<String> = self.reported().filter_map(sentence).collect();
+        (!sentences.is_empty()).then(|| sentences.join("; "))
     }
 }
 
@@ -159,9 +161,10 @@ mod tests {
             ..PLAIN
         });
         let supplies = [PointSupply::None, PointSupply::WithoutShare, PointSupply::WithShare];
-        let all: Vec<_> = kinds.flat_map(|kind| supplies.map(|it| (Some(kind), it))).collect();
-        for number in 0..all.len().pow(3) {
-            let nodes = [0, 1, 2].map(|digit| all[number / all.len().pow(digit) % all.len()]);
+        let cases: Vec<_> =
+            kinds.flat_map(|kind| supplies.map(|supply| (Some(kind), supply))).collect();
+        for number in 0..cases.len().pow(3) {
+            let nodes = [0, 1, 2].map(|digit| cases[number / cases.len().pow(digit) % cases.len()]);
             let comparison = compare(&nodes);
             let listed = nodes.iter().filter(|(protections, supply)| {
                 *supply != PointSupply::None && !comparison.is_left_out(*protections)

@@ -1,4 +1,4 @@
-//! What machines say to each other on a [`Link`](crate::link): a request, and an answer.
+//! The requests and answers that machines exchange on a [`Link`](crate::link).
 
 pub(crate) mod key_request;
 pub mod vault;
@@ -21,15 +21,15 @@ use crate::state::State;
 /// A member's own status.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// Why it could not publish, if it could not.
+    /// Why the member cannot publish; `None` if it can.
     pub cannot_publish: Option<Unable>,
-    /// For how many services it can sign descriptors of this time.
+    /// The number of services for which the member can sign current descriptors.
     #[serde(default)]
     pub signs: u16,
     /// Whether its introduction points are flooded.
     #[serde(default)]
     pub flooded: bool,
-    /// Whether it still reports what it published in an earlier cluster.
+    /// Whether the member is still reporting the rounds that it published in an earlier cluster.
     #[serde(default)]
     pub hands_in: bool,
     /// From the leader: why a flooded member that should be replaced is still published.
@@ -40,55 +40,56 @@ pub struct Report {
     pub puts_off: bool,
 }
 
-/// Why a member could not publish.
+/// Why a member cannot publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Unable {
-    /// It is about to leave.
+    /// The member is about to leave.
     Leaves,
-    /// Its clock is proven to be fast, and further than a publisher's may be.
+    /// The member's clock is proven to be fast by more than the limit for a publisher.
     Clock,
-    /// Its clock is slow by more than that limit.
+    /// The member's clock is slow by more than the limit for a publisher.
     Behind,
-    /// It has no timely Tor directory.
+    /// The member has no timely Tor directory.
     Offline,
-    /// It has no keys for the live time periods.
+    /// The member has no keys for the live time periods.
     NoCredentials,
-    /// The keys of a service have not come yet.
+    /// The keys of a service have not arrived yet.
     NoKeys,
-    /// It cannot write revision counters.
+    /// The member cannot write revision counters.
     Disk,
-    /// A reason of a later version.
+    /// A reason that only a later version knows.
     #[serde(other)]
     Other,
 }
 
-/// What a member serves of one onion address.
+/// A member's instances and introduction points for one onion address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Served {
     /// The address, with `.onion`.
     pub onion: String,
-    /// Instances that serve.
+    /// The number of serving instances.
     pub instances: u16,
-    /// How much of their share of the points they get, in percent: less while backends are down.
+    /// The percentage of their share of the points that the instances get. It is lower while
+    /// backends are down.
     pub percent: u8,
-    /// Whether all of them do congestion control.
+    /// Whether all instances support congestion control.
     pub congestion_control: bool,
-    /// Introductions a second that are usual for one of its instances, as a power of two; 0 for
-    /// fewer than one.
+    /// The baseline of one instance in introductions a second, rounded down to a power of two; 0 if
+    /// it is below 1.
     #[serde(default)]
     pub usual_introductions: u32,
-    /// From the last publisher: the log index of the selection whose descriptors half of the HSDirs
-    /// that clients ask have accepted.
+    /// From the last publisher: the log index of the selection whose descriptors were accepted by
+    /// half of the HSDirs that clients ask.
     #[serde(default)]
     pub accepted: Option<u64>,
-    /// Whether too many of their introduction points are still being set up.
+    /// Whether too many of the introduction points are still being set up.
     #[serde(default)]
     pub lacks_points: bool,
-    /// The effort of proof of work that its load asks for, if it is above 0.
+    /// The proof-of-work effort that the member's load requires, if it is above 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pow_effort: Option<u32>,
-    /// Their introduction points, which only the publisher parses.
+    /// The instances' introduction points, which only the publisher parses.
     pub points: Vec<String>,
 }
 
@@ -120,22 +121,23 @@ impl ServedWith {
     }
 }
 
-/// What a machine asks a member. [`crate::access`] says who may send each request.
+/// A request from a machine to a member. [`crate::access`] defines which callers may send each
+/// request.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Request {
     Raft(RaftQuestion),
-    /// Have this committed; answered with what was [`Committed`], or nothing.
+    /// Commit this command; answered with [`Committed`], or with `None` if it was not committed.
     Propose(Written),
     /// The sender's status; answered with a [`Standing`].
     Report {
         report: Report,
         /// The log index of the last command that the sender has applied.
         last: u64,
-        /// Its clock, in milliseconds from 1970.
+        /// The sender's clock, in milliseconds since the Unix epoch.
         clock_ms: u64,
         #[serde(default)]
         clients: u64,
-        /// Bytes a second from them and to them.
+        /// Bytes a second from and to the sender's clients.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         traffic: Option<(u64, u64)>,
     },
@@ -143,27 +145,29 @@ pub(crate) enum Request {
     Lives,
     /// Which token does this member's process show on its links? Answered with the token.
     Token,
-    /// What the sender serves; answered with `()`.
+    /// The services that the sender serves; answered with `()`.
     Serves(Vec<ServedWith>),
     /// Which machine is at this address? The answer is a [`Met`].
     Meet,
-    /// Let this machine in; answered with an [`Answer`].
+    /// Admit the sender; answered with an [`Answer`].
     Join(Arrival),
-    /// A new member listens now: let it have the log, and vote. Answered with whether it was done.
+    /// A new member is listening: replicate the log to it, and let it vote. Answered with whether
+    /// that was done.
     Ready {
         id: MemberId,
         peer: Peer,
-        /// Whether another member passes this on: then it is not passed on again.
+        /// Whether another member has forwarded this request. It is forwarded only once.
         passed_on: bool,
     },
-    /// Keys of services, for a member whose ticket grants them; answered with them, or with a
-    /// sentence that says why not.
+    /// Send the service keys that the sender's ticket grants; answered with the keys, or with the
+    /// reason for the refusal.
     Keys(KeyRequest),
-    /// Serve clients that the sender has introduced; answered with whether each is served.
+    /// Serve clients whose introductions the sender has received; answered with whether each is
+    /// served.
     Clients {
-        /// The onion address that they have come to.
+        /// The onion address that the clients are connecting to.
         onion: String,
-        /// The clients, as text that the node which serves the address can read.
+        /// The clients' requests, encoded as text for the serving node.
         clients: Vec<String>,
     },
     /// The sender has moved to these addresses; answered with `()`.
@@ -173,13 +177,13 @@ pub(crate) enum Request {
 }
 
 impl Request {
-    /// Whether it is for one member of one cluster, and not for whatever runs on the machine.
+    /// Whether the request is addressed to one member of one cluster, rather than to the machine.
     pub(crate) fn is_for_a_member(&self) -> bool {
         !matches!(self, Request::Join(_) | Request::Meet | Request::Moved(_) | Request::Vault(_))
     }
 }
 
-/// What a member hears of itself.
+/// The answer to [`Request::Report`]: whether the sender is still a member.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Standing {
     Member,
@@ -198,23 +202,24 @@ pub(crate) struct MemberList {
 
 impl MemberList {
     pub(crate) fn of(state: &State) -> MemberList {
-        let members = state.members().iter().map(|(id, one)| (*id, one.machine));
+        let members = state.members().iter().map(|(id, member)| (*id, member.machine));
         MemberList { at: state.last(), members: members.collect() }
     }
 }
 
-/// A machine that wants to be a member.
+/// A machine's request to become a member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Arrival {
     /// The ticket; a machine that was a member needs none.
     pub ticket: Option<String>,
-    /// The operator's name for it.
+    /// The operator's name for the machine.
     pub name: String,
-    /// Where it is reached.
+    /// The addresses at which other nodes reach the machine.
     pub addresses: Vec<String>,
-    /// Its weight in the draw of the publisher.
+    /// The machine's weight in the draw of the publisher.
     pub weight: u16,
-    /// Its services, where it comes with a ticket; none from a version that does not tell.
+    /// The machine's services, if it joins with a ticket. Empty from a version that does not send
+    /// them.
     #[serde(default)]
     pub services: Vec<Configured>,
 }
@@ -224,7 +229,7 @@ pub struct Arrival {
 pub(crate) struct Welcome {
     pub(crate) id: MemberId,
     pub(crate) cluster: ClusterId,
-    /// The members: it listens to no other machine.
+    /// The current members. The new member accepts requests from no other machine.
     pub(crate) told: MemberList,
 }
 
@@ -233,13 +238,13 @@ pub(crate) struct Welcome {
 pub(crate) enum Answer {
     Welcome(Welcome),
     Refused(String),
-    /// It was never a member, or was evicted: it needs a ticket.
+    /// The sender was never a member, or was evicted: it needs a ticket.
     Stranger,
-    /// Why the members cannot decide now: it is to ask again.
+    /// The members cannot decide now, for this reason. The sender should retry.
     Later(String),
 }
 
-/// The machine at an address.
+/// The answer to [`Request::Meet`]: the state of the machine at an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Met {
     /// A member of a cluster that has a leader.

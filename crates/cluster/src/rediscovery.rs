@@ -1,16 +1,16 @@
 //! Former members of a cluster find each other again.
 //!
 //! ```text
-//!   a member that has a leader answers -------------------> join it, without a ticket
-//!   none does, and more than half of the machines that
-//!   voted wait as this one does: the one that knows most
-//!   of the cluster founds it anew ------------------------> the others join it
-//!   fewer wait -------------------------------------------> go on looking, for a time
+//!   a member that has a leader answers -------------------> join its cluster, without a ticket
+//!   no such member answers, and a majority of the former
+//!   voters is in rediscovery: the machine with the newest
+//!   state refounds the cluster ---------------------------> the other machines join it
+//!   fewer voters are in rediscovery ----------------------> keep polling, until a timeout
 //! ```
 //!
-//! After that time the waiting machines refound the cluster anyway ([`Founding::lost`]). The others
-//! may be gone for good or may still be a cluster, so the new cluster publishes only what HSDirs do
-//! not have.
+//! After the timeout the waiting machines refound the cluster anyway ([`Founding::lost`]). The
+//! absent machines may be gone for good or may still be a cluster, so the new cluster publishes
+//! only if the HSDirs have no usable descriptor.
 //!
 //! A waiting machine is no member, and later joins at most one cluster. A refounded cluster
 //! publishes nothing until a majority of the former voters has joined ([`Founding::members_min`]).
@@ -52,56 +52,59 @@ impl Moves {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(machine, addresses);
     }
 
-    /// Where to look for a machine, in order. A copy of the machine can report addresses too, so
-    /// the stored ones come first.
-    fn endpoints(&self, kept: &PeerEndpoint) -> Vec<PeerEndpoint> {
-        let told = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let moved = told.get(&kept.machine).cloned();
-        let moved = moved.map(|addresses| PeerEndpoint { machine: kept.machine, addresses });
-        [kept.clone()].into_iter().chain(moved).collect()
+    /// The endpoints at which to try a machine, in order. A clone of the machine can report
+    /// addresses too, so the stored addresses come first.
+    fn endpoints(&self, stored: &PeerEndpoint) -> Vec<PeerEndpoint> {
+        let reported = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let moved = reported.get(&stored.machine).cloned();
+        let moved = moved.map(|addresses| PeerEndpoint { machine: stored.machine, addresses });
+        [stored.clone()].into_iter().chain(moved).collect()
     }
 }
 
-/// What a machine that waits does next.
+/// The next step of a machine in rediscovery.
 enum Step {
-    /// Ask this member to let it in.
+    /// Ask this member for admission.
     Join(PeerEndpoint),
     /// Refound the cluster.
     Found(Founding),
-    /// The members do not know this machine any more.
+    /// Stay outside the cluster: the members no longer know this machine.
     Stay,
 }
 
 /// Rejoin the cluster of `membership` or its successor; tries until the future is dropped.
-/// `listener` has the host's address. After `refound` the waiting machines go on alone.
+/// `listener` is bound to the host's address. After `refound`, the waiting machines refound the
+/// cluster without the absent machines.
 ///
 /// # Errors
-/// [`Rejection::Stranger`]: the others have evicted this machine, and it needs a ticket. What the
-/// system says about the listener.
+/// [`Rejection::Stranger`] if this machine was evicted and needs a ticket. An I/O error if the
+/// listener cannot be duplicated.
 pub async fn gather(
     host: &Host,
     membership: &StoredMembership,
     (listener, refound): (&std::net::TcpListener, Duration),
 ) -> Result<Member, MemberError> {
-    let (refound_at, mut told, moves) = (clock::now() + refound, None, Moves::default());
+    let refound_at = clock::now() + refound;
+    let mut logged = None;
+    let moves = Moves::default();
     let me = host.identity.public();
-    let others: Vec<&PeerEndpoint> =
+    let peers: Vec<&PeerEndpoint> =
         membership.doors.iter().filter(|endpoint| endpoint.machine != me).collect();
     loop {
         let shared = share(listener)?;
         // The machine stops answering once the step is known.
         let step = tokio::select! {
-            step = poll(host, membership, &others, &moves, refound_at) => step,
-            never = wait_for_others(host, membership, &moves, shared) => match never {},
+            step = poll(host, membership, &peers, &moves, refound_at) => step,
+            never = answer_peers(host, membership, &moves, shared) => match never {},
         };
         match step {
             Step::Join(endpoint) => {
                 match Member::join(host.clone(), &[endpoint], share(listener)?).await {
                     Ok(member) => return Ok(member),
                     Err(error @ MemberError::Refused(Rejection::Stranger)) => return Err(error),
-                    Err(MemberError::NotLetIn(why)) if told.as_ref() != Some(&why) => {
+                    Err(MemberError::NotLetIn(why)) if logged.as_ref() != Some(&why) => {
                         tracing::warn!("the cluster does not let this node in: {why}");
-                        told = Some(why);
+                        logged = Some(why);
                     }
                     Err(error) => tracing::debug!("this machine is not let in yet: {error}"),
                 }
@@ -118,7 +121,7 @@ pub async fn gather(
 async fn poll(
     host: &Host,
     membership: &StoredMembership,
-    others: &[&PeerEndpoint],
+    peers: &[&PeerEndpoint],
     moves: &Moves,
     refound_at: Duration,
 ) -> Step {
@@ -138,7 +141,7 @@ async fn poll(
     };
     loop {
         tokio::time::sleep(POLL).await;
-        let met = join_all(others.iter().map(|kept| meet(moves.endpoints(kept)))).await;
+        let met = join_all(peers.iter().map(|peer| meet(moves.endpoints(peer)))).await;
         let met: Vec<(&PeerEndpoint, Met)> =
             met.iter().flatten().map(|(endpoint, met)| (endpoint, *met)).collect();
         if let Some(step) = decide(me, membership, &met, clock::now() >= refound_at) {
@@ -147,24 +150,24 @@ async fn poll(
     }
 }
 
-/// The next step, given the machines that were `met`; `None`: poll again. `is_over`: whether the
-/// wait for absent machines has ended.
+/// Returns the next step, given the answers in `met`, or `None` to poll again. `is_timed_out`:
+/// whether the wait for absent machines has ended.
 fn decide(
     me: Name32,
     membership: &StoredMembership,
     met: &[(&PeerEndpoint, Met)],
-    is_over: bool,
+    is_timed_out: bool,
 ) -> Option<Step> {
     let found = met.iter().filter_map(|(endpoint, met)| match met {
         Met::Member { cluster, members } => Some((*members, Reverse(*cluster), *endpoint)),
         _ => None,
     });
-    // More members win, then the lower number of the cluster.
+    // Prefer the cluster with more members, then the lower cluster ID.
     if let Some((_, _, endpoint)) = found.max_by_key(|(members, cluster, _)| (*members, *cluster)) {
         return Some(Step::Join(endpoint.clone()));
     }
-    // Another cluster that does not know this machine says nothing of the one that it was in,
-    // unless most of those that voted there are in it by now.
+    // A refusal by a different cluster does not prove an eviction from this machine's own cluster,
+    // unless most of the former voters have joined that different cluster.
     let refuses = |(endpoint, met): &&(&PeerEndpoint, Met)| {
         matches!(met, Met::Stranger(_)) && membership.voters.contains(&endpoint.machine)
     };
@@ -185,46 +188,48 @@ fn decide(
     if waiting.last().is_none_or(|(_, best)| best.0 != me) {
         return None;
     }
-    let is_there = |voter: &&Name32| waiting.iter().any(|(_, there)| there.0 == **voter);
-    let voted = membership.voters.iter().filter(is_there).count();
+    let is_waiting = |voter: &&Name32| waiting.iter().any(|(_, machine)| machine.0 == **voter);
+    let voted = membership.voters.iter().filter(is_waiting).count();
     let majority = membership.voters.len() / 2 + 1;
     if voted >= majority {
         let known = membership.known().into_iter().collect();
         let members_min = u16::try_from(majority).unwrap_or(u16::MAX);
         return Some(Step::Found(Founding { known, members_min, lost: membership.lost.clone() }));
     }
-    let is_there = |one: &Away| waiting.iter().any(|(_, there)| there.0 == one.machine);
-    is_over.then(|| Step::Found(without_the_others(membership, is_there)))
+    let is_waiting = |away: &Away| waiting.iter().any(|(_, machine)| machine.0 == away.machine);
+    is_timed_out.then(|| Step::Found(without_the_others(membership, is_waiting)))
 }
 
-/// Found the cluster anew without those of its machines that are not there.
+/// Returns the founding of a new cluster in which every machine that is not `is_waiting` counts as
+/// lost.
 pub(crate) fn without_the_others(
     membership: &StoredMembership,
-    is_there: impl Fn(&Away) -> bool,
+    is_waiting: impl Fn(&Away) -> bool,
 ) -> Founding {
     Founding {
         known: membership.known().into_iter().collect(),
         members_min: 0,
-        lost: known_and_lost(membership).filter(|one| !is_there(one)).collect(),
+        lost: known_and_lost(membership).filter(|away| !is_waiting(away)).collect(),
     }
 }
 
-/// Machines that may form another cluster: all that rejoin without a ticket, voters or not, and
-/// those that were lost earlier.
+/// Machines that may form another cluster: all machines that may rejoin without a ticket, voters or
+/// not, and the machines that were lost earlier.
 fn known_and_lost(membership: &StoredMembership) -> impl Iterator<Item = Away> {
     let StoredMembership { names, lost, .. } = membership;
-    let all = membership.known();
-    let before = lost.iter().filter(|one| !all.contains(&one.machine)).cloned().collect::<Vec<_>>();
-    let known = all.into_iter().map(|machine| {
-        let named = names.iter().find(|one| one.machine == machine);
-        // An earlier version has kept no names.
-        named.cloned().unwrap_or_else(|| Away { machine, name: String::from(machine) })
+    let machines = membership.known();
+    let lost_earlier =
+        lost.iter().filter(|away| !machines.contains(&away.machine)).cloned().collect::<Vec<_>>();
+    let known = machines.into_iter().map(|machine| {
+        let stored = names.iter().find(|away| away.machine == machine);
+        // Earlier versions stored no names.
+        stored.cloned().unwrap_or_else(|| Away { machine, name: String::from(machine) })
     });
-    known.chain(before)
+    known.chain(lost_earlier)
 }
 
 /// Returns when one of `endpoints` is in a cluster that this machine should join: one with more
-/// members, or with as many and a lower number.
+/// members, or with as many members and a lower cluster ID.
 pub(crate) async fn find_better(
     host: &Host,
     member: &Member,
@@ -233,7 +238,7 @@ pub(crate) async fn find_better(
     loop {
         tokio::time::sleep(Duration::from_secs(CLUSTER_OTHERS_SECONDS)).await;
         let machines: BTreeSet<Name32> =
-            member.current().members().values().map(|one| one.machine).collect();
+            member.current().members().values().map(|record| record.machine).collect();
         let ours = (member.whose().0, machines.len() as u64);
         let away: Vec<PeerEndpoint> = endpoints()
             .into_iter()
@@ -247,11 +252,11 @@ pub(crate) async fn find_better(
     }
 }
 
-/// Whether `met` is in a better cluster than `cluster`, which has so many `members`.
+/// Whether `met` is in a better cluster than `cluster`, whose size is `members`.
 fn is_better(met: &Met, (cluster, members): (ClusterId, u64)) -> bool {
     match *met {
-        Met::Member { cluster: other, members: more } if other != cluster => {
-            (more, Reverse(other)) > (members, Reverse(cluster))
+        Met::Member { cluster: their_id, members: their_size } if their_id != cluster => {
+            (their_size, Reverse(their_id)) > (members, Reverse(cluster))
         }
         _ => false,
     }
@@ -260,14 +265,15 @@ fn is_better(met: &Met, (cluster, members): (ClusterId, u64)) -> bool {
 /// A duplicate of the listener, which members and rediscovery use in turn.
 ///
 /// # Errors
-/// What the system says.
+/// The I/O error of duplicating or registering the socket.
 pub(crate) fn share(listener: &std::net::TcpListener) -> Result<TcpListener, MemberError> {
     let shared = listener.try_clone().and_then(TcpListener::from_std);
     shared.map_err(|error| MemberError::Link(LinkError::Io(error)))
 }
 
-/// Tell the other machines that this one waits, for as long as the future is polled.
-async fn wait_for_others(
+/// Answer the other machines that this machine is in rediscovery, for as long as the future is
+/// polled.
+async fn answer_peers(
     host: &Host,
     membership: &StoredMembership,
     moves: &Moves,
@@ -281,14 +287,14 @@ async fn wait_for_others(
         let (host, known, moves) = (host.clone(), Arc::clone(&known), moves.clone());
         async move {
             let _held: LinkSlot = slot;
-            say_that_we_wait(stream, &host, &known, &moves, waits).await
+            answer_link(stream, &host, &known, &moves, waits).await
         }
     };
     answer_each(listener, |_| false, attend).await
 }
 
-/// Answer one question, or those of a vault.
-async fn say_that_we_wait(
+/// Answer one request on a link, or a series of vault calls.
+async fn answer_link(
     stream: TcpStream,
     host: &Host,
     known: &BTreeSet<Name32>,
@@ -300,9 +306,9 @@ async fn say_that_we_wait(
         return Err(LinkError::Astray);
     }
     let bytes_max = frame_bytes_max(&*host.keeper, link.peer(), false);
-    let mut patience = POLL * 4;
+    let mut timeout = POLL * 4;
     loop {
-        let read = tokio::time::timeout(patience, link.read_up_to(bytes_max)).await;
+        let read = tokio::time::timeout(timeout, link.read_up_to(bytes_max)).await;
         let (route, request): (Route, Request) = read.unwrap_or(Err(LinkError::Silent))?;
         let back = Route { from: route.to, to: route.from, ..route };
         match request {
@@ -315,10 +321,10 @@ async fn say_that_we_wait(
                 return link.write(back, &()).await;
             }
             Request::Vault(call) => answer_vault(&*host.keeper, call, &mut link, back).await?,
-            // Only a member can answer the others.
+            // Only a member can answer any other request.
             _ => return Err(LinkError::Io(io::ErrorKind::NotConnected.into())),
         }
-        patience = Duration::from_secs(CLUSTER_LINK_IDLE_SECONDS_MAX);
+        timeout = Duration::from_secs(CLUSTER_LINK_IDLE_SECONDS_MAX);
     }
 }
 

@@ -1,4 +1,5 @@
-//! The files that nodes of the releases have stored, and a ticket. Frames are in `raft::released`.
+//! Tests that the files and a ticket from released versions are still read. `raft::released` tests
+//! the frames.
 
 use std::path::{Path, PathBuf};
 
@@ -20,31 +21,32 @@ const MACHINES: [&str; 2] = [
 
 /// A file of the second machine.
 fn fixture(name: &str) -> PathBuf {
-    let all = rustbalance_types::testing::repository().join("tests/no_network/released/stored");
-    all.join("17311ff/node").join(name)
+    let stored = rustbalance_types::testing::repository().join("tests/no_network/released/stored");
+    stored.join("17311ff/node").join(name)
 }
 
-/// What a file says.
+/// The content of a file.
 fn text(path: &Path) -> String {
-    std::fs::read_to_string(path).expect("it is there")
+    std::fs::read_to_string(path).expect("the file exists")
 }
 
-/// [`MACHINES`], read.
+/// [`MACHINES`], parsed.
 fn machines() -> [Name32; 2] {
-    MACHINES.map(|name| Name32::try_from(name.to_owned()).expect("it is hex"))
+    MACHINES.map(|name| Name32::try_from(name.to_owned()).expect("an identity is hex"))
 }
 
 #[test]
 fn the_members_that_a_release_has_stored_are_read_and_written_alike() {
-    let kept = StoredMembership::load(&fixture("state")).expect("it is read").expect("it is there");
-    assert_eq!(u128::from_be_bytes(kept.cluster), 0x030e_67e6_37ab_b56a_be48_ced1_c4c6_945b);
-    assert_eq!((kept.changed, &kept.voters[..]), (10, &machines()[..]));
-    let names: Vec<_> = kept.names.iter().map(|one| (one.machine, &*one.name)).collect();
+    let loaded = StoredMembership::load(&fixture("state")).expect("the fixture parses");
+    let stored = loaded.expect("the fixture exists");
+    assert_eq!(u128::from_be_bytes(stored.cluster), 0x030e_67e6_37ab_b56a_be48_ced1_c4c6_945b);
+    assert_eq!((stored.changed, &stored.voters[..]), (10, &machines()[..]));
+    let names: Vec<_> = stored.names.iter().map(|away| (away.machine, &*away.name)).collect();
     assert_eq!(names, [(machines()[0], "node-a"), (machines()[1], "node-b")]);
-    assert_eq!(kept.doors[0].addresses, ["127.0.0.1:47821"]);
-    let ours = tempfile::tempdir().expect("a temporary directory");
-    kept.store(ours.path()).expect("there is room");
-    assert_eq!(text(&ours.path().join("cluster.json")), text(&fixture("state/cluster.json")));
+    assert_eq!(stored.doors[0].addresses, ["127.0.0.1:47821"]);
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    stored.store(directory.path()).expect("the directory is writable");
+    assert_eq!(text(&directory.path().join("cluster.json")), text(&fixture("state/cluster.json")));
 }
 
 #[test]
@@ -59,9 +61,10 @@ fn the_rounds_that_a_release_has_stored_are_read_and_written_alike() {
         (6_817_104, vec![129_081_809_026_199_112_330_055_219_711_118_683_014]),
     ];
     assert_eq!(confessed.collect::<Vec<_>>(), expected);
-    let ours = tempfile::tempdir().expect("a temporary directory");
-    rounds.write(ours.path());
-    assert_eq!(text(&ours.path().join("published.json")), text(&fixture("state/published.json")));
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    rounds.write(directory.path());
+    let written = text(&directory.path().join("published.json"));
+    assert_eq!(written, text(&fixture("state/published.json")));
 }
 
 #[test]
@@ -83,7 +86,7 @@ fn the_grants_evictions_and_locks_that_a_release_has_stored_hold() {
 
 #[test]
 fn a_ticket_of_a_release_is_read() {
-    let ticket = Ticket::read(&text(&fixture("ticket"))).expect("its signature holds");
+    let ticket = Ticket::read(&text(&fixture("ticket"))).expect("the signature is valid");
     let [signer, holder] = machines();
     assert_eq!((ticket.signer, ticket.holder), (signer, Some(holder)));
     assert_eq!((ticket.grant, ticket.until), (Grant::Credentials, 1_798_328_012));
@@ -91,17 +94,18 @@ fn a_ticket_of_a_release_is_read() {
 
 #[test]
 fn files_that_get_a_later_version_while_a_node_runs_are_not_written() {
-    let ours = tempfile::tempdir().expect("a temporary directory");
-    let paths = ["cluster.json", "published.json"].map(|name| ours.path().join(name));
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let paths = ["cluster.json", "published.json"].map(|name| directory.path().join(name));
     let later = "{\"version\":2}";
     for path in &paths {
-        whole_file::replace(path, later.as_bytes()).expect("there is room");
+        whole_file::replace(path, later.as_bytes()).expect("the directory is writable");
     }
-    let kept = StoredMembership::load(&fixture("state")).expect("it is read").expect("it is there");
-    for result in [kept.store(ours.path()), StoredMembership::forget(ours.path())] {
-        let error = result.expect_err("it has version 2").to_string();
+    let loaded = StoredMembership::load(&fixture("state")).expect("the fixture parses");
+    let stored = loaded.expect("the fixture exists");
+    for result in [stored.store(directory.path()), StoredMembership::forget(directory.path())] {
+        let error = result.expect_err("the file has version 2").to_string();
         assert!(error.contains("cluster.json: it has version 2"), "{error}");
     }
-    Rounds::default().write(ours.path());
+    Rounds::default().write(directory.path());
     assert_eq!(paths.map(|path| text(&path)), [later; 2]);
 }

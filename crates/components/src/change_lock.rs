@@ -1,5 +1,5 @@
-//! Whether the services of the process may change: one change at a time, none once the process
-//! ends, and none while a new process, which has a configuration of its own, takes over.
+//! Serializes changes of the process's services. Refuses a change while the process is ending, and
+//! while a new process, which has its own configuration, takes over.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -31,18 +31,18 @@ pub enum ChangeError {
 pub struct ChangeLock {
     /// Held while services change.
     one_at_a_time: Mutex<()>,
-    /// Whether a new process takes over. Written by the control core, the first time with the lock
-    /// held.
+    /// Whether a new process is taking over. The control core writes it, and holds the lock for the
+    /// first write.
     pub handing_over: AtomicBool,
     /// Whether the old process of an upgrade still runs. Set before the control core starts, and
-    /// cleared by it.
+    /// cleared by the control core.
     pub beside_predecessor: AtomicBool,
     /// The command to the whole process.
     command: watch::Receiver<RunCommand>,
 }
 
 impl ChangeLock {
-    /// No change is under way.
+    /// Create the lock, unlocked.
     pub fn new(command: watch::Receiver<RunCommand>) -> ChangeLock {
         ChangeLock {
             one_at_a_time: Mutex::default(),
@@ -68,12 +68,12 @@ impl ChangeLock {
         *self.command.borrow() != RunCommand::Serve || self.is_handing_over()
     }
 
-    /// Wait until no service changes; none does while the guard lives.
+    /// Wait for a change under way to end. No service changes while the guard lives.
     pub fn lock(&self) -> MutexGuard<'_, ()> {
         self.one_at_a_time.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// As [`Self::lock`], to change services.
+    /// Take the lock in order to change services.
     ///
     /// # Errors
     /// When the process is ending or handing over.
@@ -81,14 +81,16 @@ impl ChangeLock {
         self.begin_up_to(RunCommand::Serve)
     }
 
-    /// As [`Self::begin`], to change a service's clients. A stopping process still takes new ones.
+    /// Take the lock in order to change a service's authorized clients. Unlike [`Self::begin`],
+    /// this succeeds in a stopping process, which still accepts new clients.
     ///
     /// # Errors
-    /// When the process takes no new client any more, or is handing over.
+    /// When the process no longer accepts new clients, or is handing over.
     pub fn begin_for_clients(&self) -> Result<MutexGuard<'_, ()>, ChangeError> {
         self.begin_up_to(RunCommand::Stopping)
     }
 
+    /// Take the lock. Fails during a hand-over, or if the process's command is past `last`.
     fn begin_up_to(&self, last: RunCommand) -> Result<MutexGuard<'_, ()>, ChangeError> {
         let guard = self.lock();
         if *self.command.borrow() > last {

@@ -1,6 +1,6 @@
-//! Closes a client's circuit, or sets a verdict on it, by its id. Covers every service, and both
-//! circuits over Tor and those of listeners. [`circuit_number::id`] makes the id for a number from
-//! tor's PROXY line.
+//! Closes a client's circuit, or sets a verdict on it, by its id. Covers the circuits of every
+//! service and of every listener. [`circuit_number::id`] makes the id for a number from tor's PROXY
+//! line.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,19 +14,20 @@ use crate::limits;
 use crate::listeners::Listeners;
 use crate::registry::{ServiceRegistry, ServiceShared};
 
-/// Close a client's circuit; returns whether it was open. Waits for the answer of a daemon.
+/// Close a client's circuit; returns whether it was open. For a C tor daemon's circuit, waits for
+/// the daemon's answer.
 pub fn close(
     registry: &ServiceRegistry,
     listeners: &Listeners,
     circuit: CircuitId,
 ) -> impl Future<Output = bool> + Send + use<> {
     let circuit = resolve(registry, circuit);
-    let closed = registry.all().iter().any(|one| one.service.close_circuit(circuit));
-    let told = listeners.all().iter().find_map(|listener| listener.close_circuit(circuit));
+    let closed = registry.all().iter().any(|form| form.service.close_circuit(circuit));
+    let answer = listeners.all().iter().find_map(|listener| listener.close_circuit(circuit));
     async move {
-        let Some(told) = told.filter(|_| !closed) else { return closed };
-        let patience = Duration::from_millis(limits::CTOR_CLOSE_MS_MAX);
-        matches!(tokio::time::timeout(patience, told).await, Ok(Ok(true)))
+        let Some(answer) = answer.filter(|_| !closed) else { return closed };
+        let timeout = Duration::from_millis(limits::CTOR_CLOSE_MS_MAX);
+        matches!(tokio::time::timeout(timeout, answer).await, Ok(Ok(true)))
     }
 }
 
@@ -41,39 +42,42 @@ pub fn set_verdict(
     lifetime: Duration,
 ) -> usize {
     let circuit = resolve(registry, circuit);
-    let ours = circuit.instance < limits::LISTEN_INSTANCE_FIRST;
-    let is_there = |one: &ServiceShared| !ours || one.service.has_circuit(circuit);
-    let told = |one: &&Arc<ServiceShared>| {
-        let told = one.plane.set_verdict(circuit, verdict, lifetime);
+    let is_in_process = circuit.instance < limits::LISTEN_INSTANCE_FIRST;
+    let may_have_circuit =
+        |form: &ServiceShared| !is_in_process || form.service.has_circuit(circuit);
+    let set = |form: &&Arc<ServiceShared>| {
+        let is_set = form.plane.set_verdict(circuit, verdict, lifetime);
         // The circuit may have closed before the verdict was stored.
-        if !is_there(one) {
-            one.plane.circuit_closed(circuit);
+        if !may_have_circuit(form) {
+            form.plane.circuit_closed(circuit);
         }
-        told
+        is_set
     };
-    let told = registry.with_planes(is_there).iter().filter(told).count();
+    let count = registry.with_planes(may_have_circuit).iter().filter(set).count();
     if verdict != Verdict::Banned {
-        return told;
+        return count;
     }
-    let (all, served) = (registry.all(), registry.served());
-    for one in all.iter().filter(|one| one.plane.closes_circuits()) {
-        one.service.close_circuit(circuit);
+    let forms = registry.all();
+    let served = registry.served();
+    for form in forms.iter().filter(|form| form.plane.closes_circuits()) {
+        form.service.close_circuit(circuit);
     }
     let closes = |listener: &&Arc<ClientListener>| {
-        let theirs = |one: &&Arc<ServiceShared>| one.name() == listener.config().service;
-        // A service that drains decides only where no other service has its name.
-        match served.iter().find(theirs) {
-            Some(one) => one.plane.closes_circuits(),
-            None => all.iter().filter(theirs).any(|one| one.plane.closes_circuits()),
+        let has_same_name = |form: &&Arc<ServiceShared>| form.name() == listener.config().service;
+        // The setting of a draining service applies only if no served service has its name.
+        match served.iter().find(has_same_name) {
+            Some(form) => form.plane.closes_circuits(),
+            None => forms.iter().filter(has_same_name).any(|form| form.plane.closes_circuits()),
         }
     };
     // The daemon's answer is not waited for.
     let listeners = listeners.all();
     listeners.iter().filter(closes).for_each(|listener| drop(listener.close_circuit(circuit)));
-    told
+    count
 }
 
-/// The circuit's own id, where `circuit` names it by its number.
+/// If `circuit` was made from the number in a PROXY line, returns the circuit's real id. Otherwise
+/// returns `circuit`.
 fn resolve(registry: &ServiceRegistry, circuit: CircuitId) -> CircuitId {
     let number = circuit.serial;
     if circuit != circuit_number::id(number) {

@@ -16,15 +16,15 @@ pub fn problems(config: &Config, service: &Service) -> Vec<String> {
     let settings = &service.settings;
     let mut problems = Vec::from_iter(directory_problem(service));
     if let Some(directory) = &settings.clients_directory {
-        let book = ClientBook::load(&ClientBook::path(&config.state_dir, &settings.name));
-        let kept = book.as_ref().ok().and_then(Option::as_ref);
-        problems.extend(
-            kept.and_then(|it| it.check_directory(directory).err()).map(|it| it.to_string()),
-        );
-        problems.extend(book.err().map(|error| format!("{error}; put a copy back, or remove it")));
+        let list = ClientBook::load(&ClientBook::path(&config.state_dir, &settings.name));
+        let stored = list.as_ref().ok().and_then(Option::as_ref);
+        let mismatch = stored.and_then(|stored| stored.check_directory(directory).err());
+        problems.extend(mismatch.map(|error| error.to_string()));
+        problems.extend(list.err().map(|error| format!("{error}; put a copy back, or remove it")));
     }
     let keys = settings.remotes.iter().filter_map(|remote| remote.client_key.as_ref());
-    problems.extend(keys.filter_map(|path| read_private(path).err()).map(|it| it.to_string()));
+    let errors = keys.filter_map(|path| read_private(path).err());
+    problems.extend(errors.map(|error| error.to_string()));
     problems
 }
 
@@ -43,7 +43,8 @@ pub fn read_all(registry: &ServiceRegistry) {
     }
 }
 
-/// Close the circuits that a revocation has made due, in every form, whatever its state.
+/// Close the circuits that are due to close after a revocation, in all services, including replaced
+/// and draining ones.
 pub fn disconnect_due(registry: &ServiceRegistry, now: Instant) {
     for form in registry.all().iter().filter(|form| form.service.disconnect_if_due(now)) {
         tracing::info!(service = form.name(), "closed the circuits of a revoked descriptor");
@@ -63,13 +64,13 @@ pub fn command(
     let (ClientsCommand::List { service }
     | ClientsCommand::Add { service, .. }
     | ClientsCommand::Remove { service, .. }) = command;
-    let mut meant = registry.served();
-    meant.retain(|one| match service {
-        Some(name) => one.name() == name,
-        None => one.service.is_private() && !one.is_added,
+    let mut matching = registry.served();
+    matching.retain(|form| match service {
+        Some(name) => form.name() == name,
+        None => form.service.is_private() && !form.is_added,
     });
-    let one = match (&meant[..], service) {
-        ([one], _) => one,
+    let form = match (&matching[..], service) {
+        ([form], _) => form,
         ([], Some(_)) => return Err(refused(&"there is no service of this name")),
         ([], None) => return Err(refused(&ClientsError::Off)),
         _ => return Err(refused(&"several services have clients; name one with --service")),
@@ -82,10 +83,10 @@ pub fn command(
             if !(1..=64).contains(&name.len()) || !name.chars().all(is_simple) {
                 return Err(refused(&"a client's name has 1 to 64 of a-z, 0-9, - and _"));
             }
-            one.service.add_client(name, key.parse().map_err(|error| refused(&error))?)
+            form.service.add_client(name, key.parse().map_err(|error| refused(&error))?)
         }
         ClientsCommand::Remove { name, disconnect, .. } => {
-            one.service.remove_client(name, *disconnect)
+            form.service.remove_client(name, *disconnect)
         }
     };
     let mut warnings = Vec::new();
@@ -95,14 +96,15 @@ pub fn command(
         }
         changed => changed.map_err(|error| refused(&error))?,
     }
-    let has_others =
-        one.service.external_instances().iter().any(|it| it.config.engine != Engine::Node);
-    if has_others && matches!(command, ClientsCommand::Remove { .. }) {
+    let externals = form.service.external_instances();
+    let has_ctor_instances =
+        externals.iter().any(|external| external.config.engine != Engine::Node);
+    if has_ctor_instances && matches!(command, ClientsCommand::Remove { .. }) {
         let text = "the client can use the introduction points of C tor instances until these \
                     replace them; restart those instances";
         warnings.push(text.to_owned());
     }
-    let clients = one.service.authorized_clients().ok_or_else(|| refused(&ClientsError::Off))?;
+    let clients = form.service.authorized_clients().ok_or_else(|| refused(&ClientsError::Off))?;
     let clients = clients.into_iter().map(|(name, key)| AuthorizedClient { name, key: key.into() });
-    Ok(ClientsAnswer { onion: one.onion.clone(), clients: clients.collect(), warnings })
+    Ok(ClientsAnswer { onion: form.onion.clone(), clients: clients.collect(), warnings })
 }

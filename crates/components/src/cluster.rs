@@ -63,7 +63,7 @@ mod referrals;
 mod selection;
 mod status;
 
-/// A node of a cluster, or none.
+/// This process's cluster node. Holds `None` if `[cluster]` is not enabled.
 pub struct Cluster(Option<Arc<LocalNode>>);
 
 fn host_name() -> String {
@@ -84,18 +84,18 @@ pub fn problem(config: &Config) -> Option<String> {
                 .to_owned(),
         );
     };
-    let seen = config.advertise.unwrap_or(listen);
-    seen.ip().is_unspecified().then(|| {
+    let advertised = config.advertise.unwrap_or(listen);
+    advertised.ip().is_unspecified().then(|| {
         format!(
-            "[cluster] other nodes cannot connect to {seen}: write the address of this machine \
-             that they see as `advertise`"
+            "[cluster] other nodes cannot connect to {advertised}: write the address of this \
+             machine that they see as `advertise`"
         )
     })
 }
 
 impl Cluster {
-    /// A node if `config` enables one; it does nothing before [`Cluster::start`]. The keys of the
-    /// services `from_cluster` come from another node.
+    /// Create the node, if `config` enables it. The node does nothing before [`Cluster::start`].
+    /// The services in `from_cluster` get their keys from another node.
     ///
     /// # Errors
     /// Why this machine cannot be a node, in a sentence.
@@ -133,13 +133,14 @@ impl Cluster {
         let keys =
             Arc::new(Keys::new(registry, change_lock, listeners, vault, from_cluster.to_vec()));
         let keeper = Arc::clone(&keys);
-        let own = VaultHost {
+        let vault_host = VaultHost {
             identity: identity.clone(),
             name: arrival.name.clone(),
             address: config.advertise.unwrap_or(listen),
             state_dir: state_dir.to_owned(),
         };
-        let vault = ClusterVault::new(own, keeper.clone()).map_err(|error| error.to_string())?;
+        let vault =
+            ClusterVault::new(vault_host, keeper.clone()).map_err(|error| error.to_string())?;
         let vault = Arc::new(vault);
         keys.share_with(&vault);
         let host = Host { identity, arrival, pace, keeper, wrong_frames: Arc::default() };
@@ -148,34 +149,35 @@ impl Cluster {
             membership,
             listen,
             wanted: watch::Sender::new(false),
-            rests: watch::Sender::new(true),
+            is_stopped: watch::Sender::new(true),
             thread: OnceLock::new(),
             keys,
             vault,
             takes_over: AtomicBool::new(false),
-            trouble: watch::Sender::default(),
+            listen_error: watch::Sender::default(),
             warned: AtomicBool::new(false),
             hydra_mode: config.hydra.mode,
             grace: Grace::new(waits.naming, config.roulette.reuse_points, config.roulette.grace),
         }))))
     }
 
-    /// After a reload: the keys of these services come from another node.
+    /// After a reload, replace the list of services whose keys come from another node.
     pub fn follow(&self, from_cluster: Vec<FromCluster>) {
         if let Some(local_node) = &self.0 {
             local_node.keys.follow(from_cluster);
         }
     }
 
-    /// Start the thread.
+    /// Start the cluster's thread.
     ///
     /// # Errors
-    /// What the system says.
+    /// The I/O error of creating the runtime or the thread.
     pub fn start(&self) -> std::io::Result<()> {
         let Some(local_node) = &self.0 else { return Ok(()) };
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let _ = local_node.thread.set(runtime.handle().clone());
-        let (wanted, local_node) = (local_node.wanted.subscribe(), Arc::downgrade(local_node));
+        let wanted = local_node.wanted.subscribe();
+        let local_node = Arc::downgrade(local_node);
         let work = move || runtime.block_on(keep_member(&local_node, wanted));
         std::thread::Builder::new().name("cluster".to_owned()).spawn(work)?;
         Ok(())
@@ -194,38 +196,40 @@ impl Cluster {
         }
     }
 
-    /// Stop being a member, for a new process on this machine: another node publishes, and the
-    /// address is soon free.
+    /// Stop being a member, so that a new process on this machine can become one. Another node
+    /// takes over publishing, and the listen address is freed soon.
     pub fn make_room(&self) {
         if let Some(local_node) = &self.0 {
             local_node.wanted.send_replace(false);
         }
     }
 
-    /// Hand this node's duties to the others before the process ends, within a time limit.
+    /// Hand this node's duties to the other nodes before the process ends, within a time limit.
     pub async fn end(&self) {
         let Some(local_node) = &self.0 else { return };
         self.make_room();
-        let longest = Duration::from_secs(2 * limits::CLUSTER_LEAVE_SECONDS_MAX);
-        let mut rests = local_node.rests.subscribe();
-        let _ = tokio::time::timeout(longest, rests.wait_for(|rests| *rests)).await;
+        let timeout = Duration::from_secs(2 * limits::CLUSTER_LEAVE_SECONDS_MAX);
+        let mut is_stopped = local_node.is_stopped.subscribe();
+        let _ = tokio::time::timeout(timeout, is_stopped.wait_for(|is_stopped| *is_stopped)).await;
     }
 
-    /// Tell the other nodes what this one serves, for as long as the future is polled.
+    /// Report this node's services and status to the other nodes, for as long as the future is
+    /// polled.
     pub async fn run(&self, registry: &ServiceRegistry, hydra: &Hydra) {
         let Some(local_node) = &self.0 else { return std::future::pending().await };
-        let mut counted = (Instant::now(), local_node.keys.bytes_total());
+        let mut last_sample = (Instant::now(), local_node.keys.bytes_total());
         loop {
             if let Ok(node) = local_node.membership.node() {
-                let ms = u64::try_from(counted.0.elapsed().as_millis()).unwrap_or(u64::MAX);
+                let ms = u64::try_from(last_sample.0.elapsed().as_millis()).unwrap_or(u64::MAX);
                 if ms >= 1000 {
-                    let (before, now) = (counted.1, local_node.keys.bytes_total());
+                    let before = last_sample.1;
+                    let now = local_node.keys.bytes_total();
                     let rate = |now: u64, before| now.saturating_sub(before) * 1000 / ms;
                     node.member().note_traffic((rate(now.0, before.0), rate(now.1, before.1)));
-                    counted = (Instant::now(), now);
+                    last_sample = (Instant::now(), now);
                 }
                 let services: Vec<_> =
-                    registry.served().into_iter().filter(|one| is_shared(one)).collect();
+                    registry.served().into_iter().filter(|service| is_shared(service)).collect();
                 let bytes_max = limits::CLUSTER_SERVES_BYTES_MAX / services.len().max(1);
                 let own = |service: &Arc<ServiceShared>| {
                     (service.onion.clone(), protections::own(&service.service))
@@ -237,17 +241,17 @@ impl Cluster {
                 };
                 node.note_accepted_points(services.iter().map(accepted).collect());
                 node.note_serves(
-                    services.iter().map(|one| served(one, hydra, bytes_max)).collect(),
+                    services.iter().map(|service| served(service, hydra, bytes_max)).collect(),
                 );
-                let clients = services.iter().map(|one| one.service.open_circuits() as u64);
+                let clients = services.iter().map(|form| form.service.open_circuits() as u64);
                 node.member().note_clients(clients.sum());
                 let lacks_keys = (!local_node.keys.missing().is_empty()).then_some(Unable::NoKeys);
-                let unable = || services.iter().find_map(|one| unable(one));
+                let unable = || services.iter().find_map(|service| unable(service));
                 let is_behind = || is_behind(&node, &services).then_some(Unable::Behind);
                 node.note_unable(lacks_keys.or_else(unable).or_else(is_behind));
-                let signs = services.iter().filter(|one| can_sign(one)).count();
+                let signs = services.iter().filter(|service| can_sign(service)).count();
                 node.note_signs(u16::try_from(signs).unwrap_or(u16::MAX));
-                node.note_flooded(services.iter().any(|one| hydra.is_flooded(one)));
+                node.note_flooded(services.iter().any(|service| hydra.is_flooded(service)));
             }
             runtime::sleep(clock::until_next(POLL)).await;
         }
@@ -301,18 +305,18 @@ impl Cluster {
         self.0.as_ref().map(|local_node| local_node.roulette()).unwrap_or_default()
     }
 
-    /// The cluster, as this node knows it; `None` where this process is no node.
+    /// The cluster, as this node knows it; `None` if this process is not a node.
     pub fn status(&self) -> Option<ClusterStatus> {
         self.0.as_ref().map(|local_node| local_node.status())
     }
 }
 
-/// Be a member whenever that is wanted. Returns when the [`LocalNode`] is dropped.
+/// Run the membership whenever `wanted` is true. Returns when the [`LocalNode`] is dropped.
 async fn keep_member(local_node: &std::sync::Weak<LocalNode>, mut wanted: watch::Receiver<bool>) {
     while wanted.wait_for(|wanted| *wanted).await.is_ok() {
         let Some(local_node) = local_node.upgrade() else { return };
-        local_node.rests.send_replace(false);
-        let room = async {
+        local_node.is_stopped.send_replace(false);
+        let stop = async {
             let _ = wanted.wait_for(|wanted| !*wanted).await;
             local_node.membership.make_room().await;
         };
@@ -334,11 +338,11 @@ async fn keep_member(local_node: &std::sync::Weak<LocalNode>, mut wanted: watch:
             }
         };
         tokio::select! {
-            () = room => {}
+            () = stop => {}
             () = member => {}
         }
         local_node.membership.end().await;
-        local_node.rests.send_replace(true);
+        local_node.is_stopped.send_replace(true);
     }
 }
 
@@ -346,17 +350,21 @@ async fn keep_member(local_node: &std::sync::Weak<LocalNode>, mut wanted: watch:
 /// first.
 async fn listen(local_node: &LocalNode, takes_over: bool) -> TcpListener {
     let grace = Duration::from_secs(u64::from(takes_over) * 4 * limits::CLUSTER_LEAVE_SECONDS_MAX);
-    let (address, begun) = (local_node.listen, Instant::now());
+    let address = local_node.listen;
+    let begun = Instant::now();
     loop {
-        match TcpListener::bind(address).and_then(|one| one.set_nonblocking(true).map(|()| one)) {
+        let bound = TcpListener::bind(address);
+        match bound.and_then(|listener| listener.set_nonblocking(true).map(|()| listener)) {
             Ok(listener) => {
-                local_node.trouble.send_replace(None);
+                local_node.listen_error.send_replace(None);
                 return listener;
             }
-            Err(error) if begun.elapsed() >= grace && local_node.trouble.borrow().is_none() => {
+            Err(error)
+                if begun.elapsed() >= grace && local_node.listen_error.borrow().is_none() =>
+            {
                 let text = cannot_listen(address, &error);
                 tracing::error!("{text}");
-                local_node.trouble.send_replace(Some(text));
+                local_node.listen_error.send_replace(Some(text));
             }
             Err(_) => {}
         }
@@ -377,13 +385,13 @@ pub fn address_problem(config: &Config) -> Option<String> {
     TcpListener::bind(address).err().map(|error| cannot_listen(address, &error))
 }
 
-/// What this node serves of a service. The result has at most `bytes_max` bytes.
+/// This node's report on a service for the other nodes, in at most `bytes_max` bytes.
 fn served(service: &Arc<ServiceShared>, hydra: &Hydra, bytes_max: usize) -> Served {
     let own = offered_points(service);
     Served {
         onion: service.onion.clone(),
         instances: own.instances,
-        // Without a share, a node is neither selected nor sent clients, also by earlier releases.
+        // Without a share, a node is neither selected nor sent clients, even by earlier releases.
         percent: if service.service.cluster_terms().is_left_out { 0 } else { own.percent },
         congestion_control: own.congestion_control,
         usual_introductions: hydra.usual(service),
@@ -401,11 +409,12 @@ fn served(service: &Arc<ServiceShared>, hydra: &Hydra, bytes_max: usize) -> Serv
 /// The first points, as many as a period's descriptors hold and as fit into `bytes`.
 fn publishable(
     points: impl Iterator<Item = String>,
-    each_max: u8,
+    per_descriptor_max: u8,
     mut bytes: usize,
 ) -> Vec<String> {
     let fits = |point: &String| bytes.checked_sub(point.len()).map(|left| bytes = left).is_some();
-    points.take(limits::DOCUMENTS_PER_PERIOD_MAX * usize::from(each_max)).take_while(fits).collect()
+    let points_max = limits::DOCUMENTS_PER_PERIOD_MAX * usize::from(per_descriptor_max);
+    points.take(points_max).take_while(fits).collect()
 }
 
 /// Whether this node can sign descriptors of a service, for one of the live time periods at least.
@@ -414,13 +423,13 @@ fn can_sign(service: &ServiceShared) -> bool {
     has_directory && !service.service.publish_right.is_withheld(Reason::NoKeys)
 }
 
-/// Whether both the relays and another node say that this machine's clock is slow. One guard alone
-/// must not be able to silence the node.
+/// Whether both the relays and another node report that this machine's clock is slow. One guard
+/// alone must not be able to silence the node.
 fn is_behind(node: &Node, services: &[Arc<ServiceShared>]) -> bool {
-    let is_far = |ahead_ms: i64| ahead_ms >= limits::CLOCK_SKEW_PUBLISH_MS_MAX.cast_signed();
-    let skews = services.iter().map(|one| one.publisher.borrow().clock_skew_ms);
-    node.member().clocks().values().any(|(_, ahead_ms)| is_far(*ahead_ms))
-        && skews.flatten().any(is_far)
+    let exceeds_limit = |ahead_ms: i64| ahead_ms >= limits::CLOCK_SKEW_PUBLISH_MS_MAX.cast_signed();
+    let skews = services.iter().map(|service| service.publisher.borrow().clock_skew_ms);
+    node.member().clocks().values().any(|(_, ahead_ms)| exceeds_limit(*ahead_ms))
+        && skews.flatten().any(exceeds_limit)
 }
 
 impl LocalNode {
@@ -428,10 +437,12 @@ impl LocalNode {
     /// polled.
     async fn attend(&self, service: &ServiceShared) {
         let mut stage = self.membership.stage();
-        let (mut peers, mut grace) = (PeerNodes::new(), self.grace.clone());
+        let mut peers = PeerNodes::new();
+        let mut grace = self.grace.clone();
         let mut logged = None;
         loop {
-            // Each time: a node that starts with locked keys reads its points later.
+            // Checked in every iteration: a node that starts with locked keys reads its points
+            // later.
             if service.service.has_inheritable_points() {
                 grace.note_published();
             }
@@ -448,7 +459,7 @@ impl LocalNode {
             let cluster = node.as_deref().zip(state.as_deref());
             service.peer_state.note_turn(selection::turn(cluster, self.hydra_mode), Instant::now());
             selection::follow_hsdirs(service, cluster, &mut grace);
-            let drawn = async {
+            let permit_changed = async {
                 match tenure {
                     Some(mut tenure) => drop(tenure.changed().await),
                     None => std::future::pending().await,
@@ -457,7 +468,7 @@ impl LocalNode {
             tokio::select! {
                 () = runtime::sleep(clock::until_next(POLL)) => {}
                 _ = stage.changed() => {}
-                () = drawn => {}
+                () = permit_changed => {}
             }
         }
     }
@@ -467,7 +478,7 @@ impl LocalNode {
     fn set_permit(&self, service: &ServiceShared) {
         let reason = match &*self.membership.stage().borrow() {
             MembershipStage::Outside => Some(Reason::NotJoined),
-            // HSDirs have nothing that clients could use.
+            // An isolated node publishes if the HSDirs have no usable descriptor.
             MembershipStage::Gathering if service.service.publish_right.is_unpublished() => None,
             MembershipStage::Gathering => Some(Reason::Alone),
             MembershipStage::Member(node)
@@ -484,12 +495,13 @@ impl LocalNode {
         if let Some(reason) = reason {
             permit.withhold(reason);
         }
-        let all = [Reason::NotJoined, Reason::Alone, Reason::NotDrawn];
-        all.into_iter().filter(|one| Some(*one) != reason).for_each(|one| permit.give_back(one));
+        let reasons = [Reason::NotJoined, Reason::Alone, Reason::NotDrawn];
+        let cleared = reasons.into_iter().filter(|candidate| Some(*candidate) != reason);
+        cleared.for_each(|reason| permit.give_back(reason));
     }
 
-    /// Whether the drawn node may publish. After nodes were lost, it may only if the HSDirs have
-    /// nothing that clients could use.
+    /// Whether the drawn node may publish. After nodes were lost, it may only if the HSDirs have no
+    /// usable descriptor.
     fn may_publish(node: &Node, service: &Service) -> bool {
         !node.has_lost_some() || service.publish_right.is_unpublished()
     }

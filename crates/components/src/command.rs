@@ -1,17 +1,18 @@
 //! The command to the whole process, and to each service.
 
-/// What threads and services are told to do. Each variant goes further than those before it.
+/// The command that threads and services follow. Each variant is a later stage of shutdown than the
+/// variants before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RunCommand {
-    /// Serve.
+    /// Serve clients normally.
     #[default]
     Serve,
-    /// The process ends, and serves new clients until its earlier streams have drained.
+    /// The process is ending, but serves new clients until its earlier streams have drained.
     Stopping,
-    /// Another process, or another form of the same service in this one, publishes in its place:
-    /// serve clients that still come, and drain soon.
+    /// Another process, or a reconfigured copy of the service in this process, has taken over
+    /// publishing. Serve the clients that still arrive, and drain soon.
     HandedOver,
-    /// Take no new client; end when the open streams have, or at the deadline.
+    /// Accept no new client. End when the open streams have ended, or at the deadline.
     Drain,
     /// End now.
     Stop,

@@ -1,7 +1,8 @@
-//! The data cores as a whole: how many there are, what drives them, and whether they are up.
+//! The data cores as a whole: how many there are, which I/O driver each uses, and whether they are
+//! up.
 //!
-//! Each data core reports that it is up and what drives it. The control core waits for all of them;
-//! status reads.
+//! Each data core reports its driver and that it is up. The control core waits for all data cores,
+//! and the status reads their drivers.
 
 use std::io;
 use std::sync::Arc;
@@ -18,7 +19,7 @@ use crate::limits;
 pub struct Cores {
     /// The cores that run now.
     pub group: Arc<CoreGroup>,
-    /// When the process started them.
+    /// When the process started the data cores.
     pub begun: SystemTime,
     /// How many data cores the start waits for.
     count: usize,
@@ -28,17 +29,18 @@ pub struct Cores {
     falls_back: bool,
     /// How long an idle data core polls before it sleeps.
     spin: Duration,
-    /// What each of them runs on.
+    /// The I/O driver of each data core.
     runs_on: CoresIo,
     /// How many data cores have come up.
     up: AtomicUsize,
     /// Notified each time that `up` grows.
-    one_up: Notify,
+    core_up: Notify,
 }
 
 impl Cores {
-    /// For `count` data cores, of which none runs yet. They use `io`, or epoll if they get no ring
-    /// and `falls_back` is set, and poll for `spin` before they sleep.
+    /// Create the state for `count` data cores, before any of them runs. The cores use `io`, or
+    /// epoll if they get no ring and `falls_back` is set. An idle core polls for `spin` before it
+    /// sleeps.
     pub fn new(
         group: Arc<CoreGroup>,
         count: usize,
@@ -47,17 +49,18 @@ impl Cores {
         spin: Duration,
     ) -> Cores {
         let runs_on = CoresIo::new(count.max(usize::from(limits::INSTANCES_MAX)));
-        let (begun, up) = (SystemTime::now(), AtomicUsize::new(0));
-        Cores { group, begun, count, io, falls_back, spin, runs_on, up, one_up: Notify::new() }
+        let begun = SystemTime::now();
+        let up = AtomicUsize::new(0);
+        Cores { group, begun, count, io, falls_back, spin, runs_on, up, core_up: Notify::new() }
     }
 
-    /// What drives this data core: epoll where a ring cannot be made, unless rings were asked for.
-    /// The other cores keep theirs.
+    /// Create the I/O driver of a data core. If no ring can be created, this core alone falls back
+    /// to epoll, unless io_uring was explicitly requested.
     pub fn driver(&self, core: u16) -> io::Result<Driver> {
         let (driver, io) = match Driver::for_data_core(self.io) {
             Ok(driver) => (driver, self.io),
             Err(error) if self.io == Io::Uring && self.falls_back => {
-                self.runs_on.say_once(core, &error);
+                self.runs_on.log_fallback(core, &error);
                 (Driver::for_data_core(Io::Epoll)?, Io::Epoll)
             }
             Err(error) => return Err(error),
@@ -66,25 +69,25 @@ impl Cores {
         Ok(driver.spinning(self.spin))
     }
 
-    /// A data core has entered the group.
+    /// Record that a data core has entered the group.
     pub fn note_up(&self) {
         self.up.fetch_add(1, Ordering::Release);
-        self.one_up.notify_one();
+        self.core_up.notify_one();
     }
 
-    /// Wait until every data core has entered the group. For the control core alone.
+    /// Wait until every data core has entered the group. Only the control core may call this.
     pub async fn all_up(&self) {
         while self.up.load(Ordering::Acquire) < self.count {
-            self.one_up.notified().await;
+            self.core_up.notified().await;
         }
     }
 
-    /// What a data core runs on, once it has begun.
+    /// The I/O driver of a data core; `None` before the core has started.
     pub fn io_of(&self, core: u16) -> Option<Io> {
         self.runs_on.of(core)
     }
 
-    /// What all of them run on, in a word.
+    /// The name of the driver that all data cores use, or `mixed`.
     pub fn io_summary(&self) -> String {
         self.runs_on.summary(self.io)
     }

@@ -1,4 +1,4 @@
-//! What each data core runs on: an io_uring, or epoll where one could not be made.
+//! The I/O driver of each data core: io_uring, or epoll if no ring could be created.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
@@ -11,27 +11,27 @@ pub(crate) struct CoresIo {
     /// For each core: 0 before its start, 1 for io_uring, 2 for epoll.
     cores: Box<[AtomicU8]>,
     /// Whether the warning about a missing ring was logged.
-    said: AtomicBool,
+    warned: AtomicBool,
 }
 
 impl CoresIo {
     pub(crate) fn new(cores: usize) -> CoresIo {
-        CoresIo { cores: (0..cores).map(|_| AtomicU8::new(0)).collect(), said: false.into() }
+        CoresIo { cores: (0..cores).map(|_| AtomicU8::new(0)).collect(), warned: false.into() }
     }
 
     pub(crate) fn note(&self, core: u16, io: Io) {
-        if let Some(place) = self.cores.get(usize::from(core)) {
+        if let Some(slot) = self.cores.get(usize::from(core)) {
             let value = match io {
                 Io::Uring => 1,
                 Io::Epoll => 2,
             };
-            place.store(value, Ordering::Relaxed);
+            slot.store(value, Ordering::Relaxed);
         }
     }
 
     /// Log that a core has no ring: for the first core as a warning, with the cause and the remedy.
-    pub(crate) fn say_once(&self, core: u16, error: &io::Error) {
-        if self.said.swap(true, Ordering::Relaxed) {
+    pub(crate) fn log_fallback(&self, core: u16, error: &io::Error) {
+        if self.warned.swap(true, Ordering::Relaxed) {
             tracing::debug!(core, "no io_uring: {error}; the core runs on epoll");
         } else {
             let why = ring::explain(error);
@@ -42,7 +42,7 @@ impl CoresIo {
         }
     }
 
-    /// What a core runs on, once it has begun.
+    /// The driver of a core; `None` before the core has started.
     pub(crate) fn of(&self, core: u16) -> Option<Io> {
         match self.cores.get(usize::from(core))?.load(Ordering::Relaxed) {
             1 => Some(Io::Uring),
@@ -51,11 +51,12 @@ impl CoresIo {
         }
     }
 
-    /// What all run on, in a word; `planned` before one has begun.
+    /// The name of the driver that all started cores use, or `mixed`. Before any core has started,
+    /// the name of `planned`.
     pub(crate) fn summary(&self, planned: Io) -> String {
-        let mut begun = (0..).take(self.cores.len()).filter_map(|core| self.of(core));
-        let first = begun.next().unwrap_or(planned);
-        match begun.all(|other| other == first) {
+        let mut started = (0..).take(self.cores.len()).filter_map(|core| self.of(core));
+        let first = started.next().unwrap_or(planned);
+        match started.all(|io| io == first) {
             true => first.to_string(),
             false => "mixed".to_owned(),
         }

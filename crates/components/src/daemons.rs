@@ -40,7 +40,7 @@ use crate::registry::{ServiceRegistry, ServiceShared, daemon_config};
 /// How often each daemon's list of services is compared with the registry.
 const FOLLOW_POLL: Duration = Duration::from_secs(1);
 
-/// What daemons are started with; none by default.
+/// The options with which daemons are started. The default has no daemons.
 #[derive(Clone, Debug, Default)]
 pub struct DaemonOptions {
     /// How many daemons run.
@@ -54,19 +54,19 @@ pub struct DaemonOptions {
 }
 
 impl DaemonOptions {
-    /// What a configuration says, beside the threads of `plan`.
+    /// Read the options from a configuration. Daemons prefer CPUs without a thread of `plan`.
     ///
     /// # Errors
     /// One sentence for each file that is missing or unusable.
     pub fn of(config: &Config, plan: &Plan) -> Result<DaemonOptions, Vec<String>> {
         let (binary, extra) = files(config)?;
-        let most = usize::from(limits::CTOR_INSTANCES_MAX);
-        let cpus = cpus_beside(plan, available_topology().order(), most);
+        let count_max = usize::from(limits::CTOR_INSTANCES_MAX);
+        let cpus = cpus_beside(plan, available_topology().order(), count_max);
         Ok(DaemonOptions { instances: config.ctor.instances, cpus, binary, extra })
     }
 }
 
-/// What is wrong with the files that a configuration's daemons need; nothing without daemons.
+/// Returns the problems of the files that the configured daemons need; empty without daemons.
 pub fn check(config: &Config) -> Vec<String> {
     files(config).err().unwrap_or_default()
 }
@@ -103,7 +103,7 @@ fn files(config: &Config) -> Result<(PathBuf, String), Vec<String>> {
 /// Make the daemons' directories, which also hold their listeners' sockets.
 ///
 /// # Errors
-/// What the system says, of which directory.
+/// The I/O error, with the directory's path.
 pub fn make_directories(
     state_dir: &Path,
     mut daemons: impl Iterator<Item = u16>,
@@ -127,25 +127,26 @@ pub struct Daemons {
 }
 
 impl Daemons {
-    /// None of them runs yet.
+    /// Create the manager. No daemon runs before [`Self::run`].
     pub fn new(
         options: DaemonOptions,
         state_dir: &Path,
         registry: &Arc<ServiceRegistry>,
     ) -> Daemons {
         let wanted = watch::channel(options.instances).0;
-        let (state_dir, registry) = (state_dir.to_owned(), Arc::clone(registry));
+        let state_dir = state_dir.to_owned();
+        let registry = Arc::clone(registry);
         Daemons { options, state_dir, known: KnownDaemons::default(), registry, wanted }
     }
 
     /// Set the wanted number of daemons. Returns `false` if none was configured at the start: tor's
     /// path is unknown then.
     pub fn want(&self, count: u16) -> bool {
-        let can = count == 0 || self.options.instances > 0;
-        if can {
+        let is_possible = count == 0 || self.options.instances > 0;
+        if is_possible {
             self.wanted.send_if_modified(|wanted| std::mem::replace(wanted, count) != count);
         }
-        can
+        is_possible
     }
 
     /// Watch the wanted number of daemons.
@@ -174,12 +175,12 @@ impl Daemons {
         Ctor::daemon_dir(&self.state_dir, number)
     }
 
-    /// The listeners for daemons: one for each of them and service.
+    /// The listeners for daemons: one for each pair of daemon and service.
     pub fn listens(&self) -> Vec<ListenConfig> {
         let mut names: Vec<String> = Vec::new();
-        for one in self.registry.all_configured() {
-            if !names.iter().any(|name| name == one.name()) {
-                names.push(one.name().to_owned());
+        for service in self.registry.all_configured() {
+            if !names.iter().any(|name| name == service.name()) {
+                names.push(service.name().to_owned());
             }
         }
         let listen = |number: u16, name: &String| ListenConfig {
@@ -205,22 +206,23 @@ impl Daemons {
         service: &ServiceShared,
         external: &ExternalInstance,
     ) -> Option<BackendAddress> {
-        let is = |number: &u16| external.config == daemon_config(*number);
-        let number = self.numbers().into_iter().find(is)?;
+        let is_its_daemon = |number: &u16| external.config == daemon_config(*number);
+        let number = self.numbers().into_iter().find(is_its_daemon)?;
         Some(BackendAddress::Unix(Ctor::socket(&self.directory(number), service.name())))
     }
 
     /// The daemons' links to guards.
     pub fn status(&self) -> Vec<DaemonStatus> {
         let daemon = |number| {
-            let (name, guards) = (daemon_config(number).label, self.known.guards(number));
+            let name = daemon_config(number).label;
+            let guards = self.known.guards(number);
             DaemonStatus { name, guards }
         };
         self.numbers().into_iter().map(daemon).collect()
     }
 
-    /// Run the daemons, once `owner` says that this process holds the state directory. Returns
-    /// after `stop`, when all daemons have ended.
+    /// Run the daemons, once `owner` is true, which means that this process holds the state
+    /// directory. Returns after `stop`, when all daemons have ended.
     pub async fn run(
         &self,
         stack: &TorStack,
@@ -238,14 +240,16 @@ impl Daemons {
             _ = owner.wait_for(|owner| *owner) => {}
             _ = stopped.wait_for(|stop| *stop) => return,
         }
-        let (mut all, mut stop) = (self.all().subscribe(), stop);
-        let end_it = |end: &watch::Sender<bool>| {
+        let mut numbers = self.all().subscribe();
+        let mut stop = stop;
+        let request_end = |end: &watch::Sender<bool>| {
             end.send_replace(true);
         };
-        let (mut running, mut ends) = (FuturesUnordered::new(), BTreeMap::new());
+        let mut running = FuturesUnordered::new();
+        let mut ends = BTreeMap::new();
         loop {
-            let there = all.borrow_and_update().clone();
-            for number in &there {
+            let current = numbers.borrow_and_update().clone();
+            for number in &current {
                 // A daemon that is still ending is started again only after its end.
                 ends.entry(*number).or_insert_with(|| {
                     let (end, ended) = watch::channel(false);
@@ -253,16 +257,16 @@ impl Daemons {
                     end
                 });
             }
-            let gone = ends.iter().filter(|(number, _)| !there.contains(number));
-            gone.for_each(|(_, end)| end_it(end));
+            let unwanted = ends.iter().filter(|(number, _)| !current.contains(number));
+            unwanted.for_each(|(_, end)| request_end(end));
             tokio::select! {
-                _ = all.changed() => {}
+                _ = numbers.changed() => {}
                 Some(number) = running.next() => drop(ends.remove(&number)),
                 // Cannot fail: the caller holds the sender.
                 _ = stop.wait_for(|stop| *stop) => break,
             }
         }
-        ends.values().for_each(end_it);
+        ends.values().for_each(request_end);
         while running.next().await.is_some() {}
     }
 
@@ -282,17 +286,17 @@ impl Daemons {
             cpu: cpus.copied().nth(usize::from(number) - 1),
             extra: self.options.extra.clone(),
         };
-        let (carried, seen) = watch::channel(self.carried(&settings));
+        let (carried, carried_updates) = watch::channel(self.carried(&settings));
         let follow = async {
             loop {
                 tokio::time::sleep(FOLLOW_POLL).await;
                 // A draining process keeps the daemon's services as they are.
                 if *command.borrow() == RunCommand::Serve {
-                    let now = self.carried(&settings);
+                    let current = self.carried(&settings);
                     carried.send_if_modified(|before| {
-                        let differs = *before != now;
+                        let differs = *before != current;
                         if differs {
-                            *before = now;
+                            *before = current;
                         }
                         differs
                     });
@@ -308,7 +312,7 @@ impl Daemons {
             let _ = stop.wait_for(|stop| *stop).await;
         };
         tokio::select! {
-            () = daemon::run(&settings, seen, closings, on_report, stop) => {}
+            () = daemon::run(&settings, carried_updates, closings, on_report, stop) => {}
             () = follow => {}
         }
         self.note_guards(number, &[]);
@@ -318,13 +322,13 @@ impl Daemons {
     /// The services that a daemon shall carry now.
     fn carried(&self, settings: &DaemonSettings) -> Vec<Carried> {
         let mut services = self.registry.configured();
-        // Services that go are carried until they are gone.
-        for one in self.registry.all_configured() {
-            if !services.iter().any(|other| other.name() == one.name()) {
-                services.push(one);
+        // A removed service is carried until it has left the registry.
+        for form in self.registry.all_configured() {
+            if !services.iter().any(|listed| listed.name() == form.name()) {
+                services.push(form);
             }
         }
-        services.iter().map(|one| carried(settings, one)).collect()
+        services.iter().map(|form| carried(settings, form)).collect()
     }
 
     /// Record a daemon's guards, and warn when it newly shares one with another daemon.
@@ -346,33 +350,34 @@ impl Daemons {
         stack: &TorStack,
     ) {
         let services = self.registry.all();
-        let externals = services.iter().filter_map(|one| Some((one, one.daemon_external(number)?)));
+        let externals =
+            services.iter().filter_map(|form| Some((form, form.daemon_external(number)?)));
         match report {
             DaemonReport::Guards { guards } => self.note_guards(number, guards),
             DaemonReport::Down { reason } => {
                 self.note_guards(number, &[]);
-                externals.for_each(|(one, external)| {
+                externals.for_each(|(form, external)| {
                     let reason = Some((*reason).to_owned());
-                    one.service.set_external_state(&external, ExternalState::Failed, reason);
+                    form.service.set_external_state(&external, ExternalState::Failed, reason);
                 });
             }
             DaemonReport::NoDescriptor { name } => {
-                for (one, external) in externals.filter(|(one, _)| one.name() == *name) {
-                    one.service.set_external_points(&external, Vec::new(), None);
+                for (form, external) in externals.filter(|(form, _)| form.name() == *name) {
+                    form.service.set_external_points(&external, Vec::new(), None);
                 }
             }
             DaemonReport::Descriptor { name, address, text } => {
                 let reader = readers.entry((*name).to_owned()).or_default();
                 let points = reader.read(address, text, stack);
-                for (one, external) in externals.filter(|(one, _)| one.name() == *name) {
+                for (form, external) in externals.filter(|(form, _)| form.name() == *name) {
                     match &points {
                         Ok(ManagedPoints { points, congestion_control: offered }) => {
-                            one.service.set_external_points(&external, points.clone(), *offered);
+                            form.service.set_external_points(&external, points.clone(), *offered);
                         }
                         Err(ManagedError::NoDirectory) => {}
                         Err(error) => {
                             let reason = Some(error.to_string());
-                            one.service.set_external_state(
+                            form.service.set_external_state(
                                 &external,
                                 ExternalState::Failed,
                                 reason,
@@ -385,18 +390,19 @@ impl Daemons {
     }
 }
 
-/// A service as a daemon carries it.
-fn carried(settings: &DaemonSettings, one: &ServiceShared) -> Carried {
-    let (name, known) = (one.name(), &one.service.settings);
+/// Convert a service to a daemon's configuration of it.
+fn carried(settings: &DaemonSettings, form: &ServiceShared) -> Carried {
+    let name = form.name();
+    let service_settings = &form.service.settings;
     let socket = Ctor::socket(&settings.directory, name);
     let port = |(first, last)| HiddenPort { first, last, socket: socket.clone() };
-    let limits = one.plane.circuit_limits();
+    let limits = form.plane.circuit_limits();
     let service = HiddenService {
         directory: settings.service_dir(name),
-        ports: one.plane.virtual_ports().into_iter().map(port).collect(),
-        intro_points: known.intro_points_per_instance,
-        intro_dos: known.intro_dos.map(|dos| (dos.rate_per_second, dos.burst)),
+        ports: form.plane.virtual_ports().into_iter().map(port).collect(),
+        intro_points: service_settings.intro_points_per_instance,
+        intro_dos: service_settings.intro_dos.map(|dos| (dos.rate_per_second, dos.burst)),
         streams_max: limits.streams_max.map(|streams| (streams, limits.over == OverLimit::Close)),
     };
-    Carried { name: name.to_owned(), master: one.onion.clone(), service }
+    Carried { name: name.to_owned(), master: form.onion.clone(), service }
 }

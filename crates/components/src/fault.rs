@@ -1,15 +1,20 @@
-//! Faults on demand, for tests: only in programs that are built with the feature `fault-injection`,
-//! which no release is.
+//! Faults on demand, for tests. Compiled only with the feature `fault-injection`, which releases do
+//! not enable.
 //!
-//! `RUSTBALANCE_FAULT=core-died:NUMBER:SECONDS` has a data core panic, once, so long after it began
-//! to serve; with `core-dying` eight times in all; with `core-hung` it does nothing any more.
-//! `RUSTBALANCE_FAULT=slots:NUMBER` has each core build no more rendezvous at a time.
-//! `control-died` has the control core panic at its start.
-//! `memory:BYTES` has the first data core hold so much more memory.
-//! `leak:FILE` writes the points of standby instances to a file.
-//! `epoch:SECONDS` is how long Roulette keeps a selection at the level `calm`.
-//! `unready:FILE` keeps the new process of an upgrade from taking over while the file exists.
-//! `no-ring:THREAD`, read by `rustbalance_runtime::driver`, denies this thread its ring.
+//! The variable `RUSTBALANCE_FAULT` selects the fault:
+//!
+//! | value | fault |
+//! |---|---|
+//! | `core-died:NUMBER:SECONDS` | that data core panics once, `SECONDS` after it began to serve |
+//! | `core-dying:NUMBER:SECONDS` | like `core-died`, but eight times in all |
+//! | `core-hung:NUMBER:SECONDS` | like `core-died`, but the core hangs |
+//! | `slots:NUMBER` | each core builds at most `NUMBER` rendezvous circuits at a time |
+//! | `control-died` | the control core panics at its start |
+//! | `memory:BYTES` | the first data core holds `BYTES` more memory |
+//! | `leak:FILE` | the points of standby instances are written to `FILE` |
+//! | `epoch:SECONDS` | Roulette keeps a selection for `SECONDS` at the level `calm` |
+//! | `unready:FILE` | the new process of an upgrade does not take over while `FILE` exists |
+//! | `no-ring:THREAD` | that thread gets no ring; read by `rustbalance_runtime::driver` |
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -42,8 +47,10 @@ pub async fn due(core: u16) {
     std::future::pending().await
 }
 
+/// Inject the control core's fault, if one is planned.
+///
 /// # Panics
-/// Where a test has said so.
+/// With the fault `control-died`.
 pub fn of_control_core() {
     let is_planned = std::env::var("RUSTBALANCE_FAULT").is_ok_and(|fault| fault == "control-died");
     assert!(!is_planned, "a fault that a test has asked for");
@@ -54,20 +61,20 @@ fn memory() -> Option<usize> {
     std::env::var("RUSTBALANCE_FAULT").ok()?.strip_prefix("memory:")?.parse().ok()
 }
 
-/// Rendezvous that a core may build at a time, where a test has said so.
+/// The number of rendezvous circuits that a core may build at a time, with the fault `slots`.
 pub fn slots() -> Option<usize> {
     std::env::var("RUSTBALANCE_FAULT").ok()?.strip_prefix("slots:")?.parse().ok()
 }
 
-/// How long Roulette keeps a selection, where a test has said so.
+/// How long Roulette keeps a selection, with the fault `epoch`.
 #[cfg(feature = "cluster")]
 pub(crate) fn epoch() -> Option<Duration> {
     let fault = std::env::var("RUSTBALANCE_FAULT").ok()?;
     fault.strip_prefix("epoch:")?.parse().ok().map(Duration::from_secs)
 }
 
-/// Write the introduction points of the instances that stand by to a file, as if a spy had read
-/// them in this process's memory, where a test has said so.
+/// With the fault `leak`, write the introduction points of standby instances to a file, as if an
+/// attacker had read them from this process's memory.
 pub(crate) fn leak(service: &Service) {
     let fault = std::env::var("RUSTBALANCE_FAULT").ok();
     let Some(path) = fault.as_ref().and_then(|fault| fault.strip_prefix("leak:")) else { return };
@@ -75,15 +82,15 @@ pub(crate) fn leak(service: &Service) {
     let standby = locals.iter().filter(|local| local.role() == Role::Standby);
     let points: Vec<_> = standby.flat_map(|local| local.points().to_vec()).collect();
     let texts: Vec<String> = points.iter().filter_map(point_text::write).collect();
-    // The test waits for them.
+    // An error is ignored: the test waits for the file.
     let _ = whole_file::replace(path.as_ref(), texts.join("\n").as_bytes());
 }
 
-/// What a faulty core does.
+/// The kind of fault of a data core.
 #[derive(Clone, Copy)]
 enum FaultKind {
     Died,
-    /// It panics, again and again.
+    /// The core panics repeatedly.
     Dying,
     Hung,
 }

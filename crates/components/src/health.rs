@@ -1,18 +1,18 @@
 //! How well the instances on this machine can serve. An instance without a backend, or one that is
 //! overloaded, leaves its share of the introduction points to others.
 //!
-//! | what has lasted for 10 s | instances that give up their share | until it is over for |
+//! | fault, after 10 s | instances that give up their share | recovery time |
 //! |---|---|---|
 //! | no backend is up | all on this machine | 10 s |
 //! | memory is short: new clients are refused | all on this machine | 60 s |
-//! | a guard refuses circuits: one is asked for at a time | in-process, of its Tor stack | 60 s |
-//! | introductions are dropped: a queue is full or too slow, or every core full | that one | 60 s |
+//! | a guard refuses circuits, so they are built singly | in-process, on that Tor stack | 60 s |
+//! | introductions are dropped: a full or slow queue, or all cores full | that instance | 60 s |
 //!
-//! The last three are what *overloaded* means. Where all instances that have points are overloaded,
-//! all keep their share: no other instance could take it.
+//! An instance with one of the last three faults is *overloaded*. If all instances that have points
+//! are overloaded, all keep their share: no other instance could take it.
 //!
 //! The control core checks each second. A brief fault is no reason to publish: both the fault and
-//! the recovery have to last, or points would come and go with each wave of clients.
+//! the recovery have to last, or points would be added and removed with each wave of clients.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ const DROPPED: &str = "overloaded: introductions were dropped, since a queue was
 
 /// A health flag that changes only after the new state has lasted.
 #[derive(Clone, Debug)]
-struct Lasting {
+struct DebouncedHealth {
     /// The reported state: `true` is healthy.
     reported: bool,
     /// Since when observations have contradicted it.
@@ -44,52 +44,54 @@ struct Lasting {
     recovery: Duration,
 }
 
-impl Lasting {
-    /// Healthy; after a fault, healthy again after `recovery_ms` without one.
-    fn new(recovery_ms: u64) -> Lasting {
+impl DebouncedHealth {
+    /// Start healthy. After a fault, health is reported again after `recovery_ms` without a fault.
+    fn new(recovery_ms: u64) -> DebouncedHealth {
         let recovery = Duration::from_millis(recovery_ms);
-        Lasting { reported: true, opposite_since: None, recovery }
+        DebouncedHealth { reported: true, opposite_since: None, recovery }
     }
 
     /// Record an observation; returns the state to report.
-    fn note(&mut self, well: bool, now: Instant) -> bool {
-        if well == self.reported {
+    fn note(&mut self, is_healthy: bool, now: Instant) -> bool {
+        if is_healthy == self.reported {
             self.opposite_since = None;
             return self.reported;
         }
         let since = *self.opposite_since.get_or_insert(now);
-        let long = if well { self.recovery } else { Duration::from_millis(limits::HEALTH_MS) };
-        if now.saturating_duration_since(since) >= long {
-            self.reported = well;
+        let required =
+            if is_healthy { self.recovery } else { Duration::from_millis(limits::HEALTH_MS) };
+        if now.saturating_duration_since(since) >= required {
+            self.reported = is_healthy;
             self.opposite_since = None;
         }
         self.reported
     }
 }
 
-/// What is watched of an in-process instance.
+/// The overload state of an in-process instance.
 #[derive(Clone, Debug)]
 struct WatchedInstance {
-    /// Introductions that it had dropped at the last check.
+    /// The instance's count of dropped introductions at the last check.
     dropped_total: u64,
-    /// When a check last found more.
+    /// When a check last found that the count had grown.
     dropped_at: Option<Instant>,
-    lasting: Lasting,
+    health: DebouncedHealth,
     /// The cause of the current or last overload.
     reason: &'static str,
 }
 
 impl WatchedInstance {
     fn new() -> WatchedInstance {
-        let lasting = Lasting::new(limits::OVERLOAD_RECOVERY_MS);
-        WatchedInstance { dropped_total: 0, dropped_at: None, lasting, reason: DROPPED }
+        let health = DebouncedHealth::new(limits::OVERLOAD_RECOVERY_MS);
+        WatchedInstance { dropped_total: 0, dropped_at: None, health, reason: DROPPED }
     }
 
     /// Record the count of drops, and whether the guard refuses circuits. Returns the cause of an
     /// overload that has lasted.
     fn note(&mut self, dropped_total: u64, refused: bool, now: Instant) -> Option<&'static str> {
         if dropped_total > self.dropped_total {
-            (self.dropped_total, self.dropped_at) = (dropped_total, Some(now));
+            self.dropped_total = dropped_total;
+            self.dropped_at = Some(now);
         }
         // An overflowing queue drops repeatedly, but not between every two checks.
         let recent = Duration::from_millis(limits::OVERLOAD_DROPPED_MS);
@@ -99,28 +101,30 @@ impl WatchedInstance {
             (false, true) => self.reason = DROPPED,
             (false, false) => {}
         }
-        (!self.lasting.note(!refused && !dropping, now)).then_some(self.reason)
+        (!self.health.note(!refused && !dropping, now)).then_some(self.reason)
     }
 }
 
-/// Why each instance gives up its share. `overloaded`: why it would; `serves`: whether it has
-/// points; `others`: whether an external instance has points and a share. If no instance would be
+/// Returns for each instance why it gives up its share, or `None` if it keeps the share.
+/// `overloaded` has the cause of each instance's overload, and `serves` whether it has points.
+/// `external_serves`: whether an external instance has points and a share. If no instance would be
 /// left, all keep their share.
 fn given_up(
     overloaded: &[Option<&'static str>],
     serves: &[bool],
-    others: bool,
+    external_serves: bool,
 ) -> Vec<Option<&'static str>> {
-    let well = overloaded.iter().zip(serves).any(|(why, serves)| why.is_none() && *serves);
-    overloaded.iter().map(|why| why.filter(|_| well || others)).collect()
+    let any_healthy = overloaded.iter().zip(serves).any(|(why, serves)| why.is_none() && *serves);
+    overloaded.iter().map(|why| why.filter(|_| any_healthy || external_serves)).collect()
 }
 
 /// Whether some backend is up, or none is needed.
 fn has_backend(backends: &[BackendStatus]) -> bool {
-    backends.is_empty() || backends.iter().any(|one| one.state == BackendState::Up)
+    backends.is_empty() || backends.iter().any(|backend| backend.state == BackendState::Up)
 }
 
-/// A clause on the ports of a service that have backends, of which none is up.
+/// Returns a clause that lists the ports whose backends are all down, or `None` if there is no such
+/// port.
 pub fn closed_ports(service: &ServiceShared) -> Option<String> {
     let mut ports = BTreeMap::<u16, bool>::new();
     for backend in service.plane.status() {
@@ -131,18 +135,20 @@ pub fn closed_ports(service: &ServiceShared) -> Option<String> {
     (!closed.is_empty()).then(|| format!("no backend is up for port {}", closed.join(", ")))
 }
 
-/// Tell a service how well this machine can serve it, for as long as the future is polled. Where
-/// there is only one instance, that changes nothing.
+/// Check this machine's health and set the shares of a service's instances, for as long as the
+/// future is polled. A service's only instance always keeps its share.
 pub async fn watch(service: &ServiceShared, stacks: &Stacks, overload: &Overload) {
     let mut machine = MachineHealth::new();
-    let (mut watched, mut closed) = (Vec::new(), None);
+    let mut watched = Vec::new();
+    let mut closed = None;
     loop {
         match (std::mem::replace(&mut closed, closed_ports(service)), &closed) {
             (before, now) if before == *now => {}
             (_, Some(now)) => tracing::warn!(service = service.name(), "degraded: {now}"),
             (_, None) => tracing::info!(service = service.name(), "each port has a backend again"),
         }
-        let (locals, now) = (service.service.local_instances(), Instant::now());
+        let locals = service.service.local_instances();
+        let now = Instant::now();
         let externals = service.service.external_instances().len();
         if externals > 0 && locals.len() + externals > 1 {
             machine.check(service, overload, now);
@@ -158,33 +164,34 @@ pub async fn watch(service: &ServiceShared, stacks: &Stacks, overload: &Overload
     }
 }
 
-/// What concerns every instance on this machine.
+/// The health flags that affect every instance on this machine.
 struct MachineHealth {
     /// Whether a backend is up.
-    backends: Lasting,
+    backends: DebouncedHealth,
     /// Whether there is memory for new clients.
-    memory: Lasting,
+    memory: DebouncedHealth,
 }
 
 impl MachineHealth {
     fn new() -> MachineHealth {
-        let backends = Lasting::new(limits::HEALTH_MS);
-        MachineHealth { backends, memory: Lasting::new(limits::OVERLOAD_RECOVERY_MS) }
+        let backends = DebouncedHealth::new(limits::HEALTH_MS);
+        MachineHealth { backends, memory: DebouncedHealth::new(limits::OVERLOAD_RECOVERY_MS) }
     }
 
     /// Check the backends and memory, and set the service's local share.
     fn check(&mut self, service: &ServiceShared, overload: &Overload, now: Instant) {
         let before = self.backends.reported && self.memory.reported;
         let has_backend = has_backend(&service.plane.status());
-        // Other nodes serve these clients at once: that costs no publication.
+        // Without a backend, refer clients to other nodes at once: that needs no new descriptor.
         service.service.referrals.prefer(!has_backend);
         let backends = self.backends.note(has_backend, now);
         let memory = self.memory.note(!overload.is_short(), now);
-        let (well, name) = (backends && memory, service.name());
-        if well == before {
+        let is_healthy = backends && memory;
+        let name = service.name();
+        if is_healthy == before {
             return;
         }
-        match (well, backends) {
+        match (is_healthy, backends) {
             (true, _) => tracing::info!(service = name, "served from this machine again"),
             (false, false) => tracing::warn!(
                 service = name,
@@ -195,12 +202,12 @@ impl MachineHealth {
                 "memory is short: instances on other machines take the clients"
             ),
         }
-        service.service.set_local_percent(if well { 100 } else { 0 });
+        service.service.set_local_percent(if is_healthy { 100 } else { 0 });
     }
 }
 
-/// Make `watched` hold exactly these local instances. Known ones keep their state; others get
-/// `new()`.
+/// Make `watched` hold exactly these local instances. Known instances keep their state; new
+/// instances get `new()`.
 pub(crate) fn follow<T>(
     watched: &mut Vec<(Arc<LocalInstance>, T)>,
     locals: &[Arc<LocalInstance>],
@@ -208,13 +215,13 @@ pub(crate) fn follow<T>(
 ) {
     let mut before = std::mem::take(watched);
     for local in locals {
-        let known = before.iter().position(|(other, _)| Arc::ptr_eq(other, local));
-        let one = known.map(|at| before.swap_remove(at));
-        watched.push(one.unwrap_or_else(|| (Arc::clone(local), new())));
+        let known = before.iter().position(|(instance, _)| Arc::ptr_eq(instance, local));
+        let entry = known.map(|at| before.swap_remove(at));
+        watched.push(entry.unwrap_or_else(|| (Arc::clone(local), new())));
     }
 }
 
-/// Check every local instance, and tell the service which give up their share.
+/// Check every local instance, and set which instances give up their share.
 fn check_instances(
     watched: &mut [(Arc<LocalInstance>, WatchedInstance)],
     service: &ServiceShared,
@@ -235,19 +242,21 @@ fn check_instances(
     let serves: Vec<bool> = watched.iter().map(serves).collect();
     // A daemon has guards and queues of its own.
     let has_share = |external: &Arc<ExternalInstance>| {
-        let is_here = external.config.engine == Engine::Ctor;
-        let able = !is_here || service.service.local_percent() > 0;
-        able && !external.leaves()
+        let is_local = external.config.engine == Engine::Ctor;
+        let can_serve = !is_local || service.service.local_percent() > 0;
+        can_serve
+            && !external.leaves()
             && external.is_named()
             && external.percent() > 0
             && !external.points().is_empty()
     };
-    let others = service.service.external_instances().iter().any(has_share);
-    for ((local, _), why) in watched.iter().zip(given_up(&overloaded, &serves, others)) {
+    let external_serves = service.service.external_instances().iter().any(has_share);
+    for ((local, _), why) in watched.iter().zip(given_up(&overloaded, &serves, external_serves)) {
         if !service.service.set_given_up(local, why) {
             continue;
         }
-        let (name, number) = (service.name(), local.number());
+        let name = service.name();
+        let number = local.number();
         match why {
             Some(why) => tracing::warn!(
                 service = name,
@@ -263,23 +272,23 @@ fn check_instances(
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::{DROPPED, Lasting, REFUSED, WatchedInstance, follow, given_up};
+    use super::{DROPPED, DebouncedHealth, REFUSED, WatchedInstance, follow, given_up};
     use crate::limits;
     use crate::registry::testing::{registry, service};
 
     #[test]
     fn what_is_wrong_for_a_moment_is_not_reported() {
-        let mut lasting = Lasting::new(limits::HEALTH_MS);
+        let mut health = DebouncedHealth::new(limits::HEALTH_MS);
         let start = Instant::now();
         let long = Duration::from_millis(limits::HEALTH_MS);
         let short = long / 2;
-        assert!(lasting.note(false, start));
-        assert!(lasting.note(true, start + short), "it was short");
-        assert!(lasting.note(false, start + short));
-        assert!(lasting.note(false, start + long), "not long yet");
-        assert!(!lasting.note(false, start + short + long));
-        assert!(!lasting.note(true, start + 2 * long), "nor is the recovery told at once");
-        assert!(lasting.note(true, start + 3 * long));
+        assert!(health.note(false, start));
+        assert!(health.note(true, start + short), "it was short");
+        assert!(health.note(false, start + short));
+        assert!(health.note(false, start + long), "not long yet");
+        assert!(!health.note(false, start + short + long));
+        assert!(!health.note(true, start + 2 * long), "nor is the recovery told at once");
+        assert!(health.note(true, start + 3 * long));
     }
 
     /// Check once a second during `seconds`; returns each report.
@@ -300,20 +309,21 @@ mod tests {
     fn a_queue_that_runs_over_for_long_is_overload_and_one_burst_is_not() {
         let start = Instant::now();
         let mut watched = WatchedInstance::new();
-        // One burst, of however many.
+        // A single burst, of any size.
         let burst = checks(&mut watched, start, 0..30, |second| (second.min(1) * 1000, false));
         assert!(burst.iter().all(Option::is_none), "{burst:?}");
-        // A few every other second.
+        // A few drops every other second.
         let dropped = |second: u64| (1000 + second.saturating_sub(30) / 2 * 3, false);
         let reported = checks(&mut watched, start, 30..60, dropped);
-        let first = reported.iter().position(Option::is_some).expect("it is overloaded");
+        let first = reported.iter().position(Option::is_some).expect("overload is reported");
         assert!((10..=15).contains(&first), "{reported:?}");
         assert!(reported[first..].iter().all(|why| *why == Some(DROPPED)), "{reported:?}");
-        // It ends; the recovery is told a minute later, and a single drop begins that minute again.
+        // The drops end. Recovery is reported a minute later, and a single drop restarts that
+        // minute.
         let last = dropped(59).0;
         let dropped = |second: u64| (last + u64::from(second >= 90), false);
         let reported = checks(&mut watched, start, 60..180, dropped);
-        let again = reported.iter().position(Option::is_none).expect("it recovers");
+        let again = reported.iter().position(Option::is_none).expect("recovery is reported");
         assert!((90 - 60 + 60..=90 - 60 + 75).contains(&again), "{again}: {reported:?}");
         assert!(reported[again..].iter().all(Option::is_none), "{reported:?}");
     }
@@ -343,9 +353,9 @@ mod tests {
         let known: Vec<(usize, u64)> = follows(&mut watched);
         assert_eq!(known, [(0, 0), (more, 0)]);
         watched[1].1.note(7, false, Instant::now());
-        instances.remove(0).expect("it is there");
+        instances.remove(0).expect("instance 0 exists");
         assert_eq!(follows(&mut watched), [(more, 7)]);
-        // Another one with the number of the first, of which nothing is known.
+        // A new instance with the number of the first one starts without state.
         assert_eq!(instances.add(0), Ok(0));
         assert_eq!(follows(&mut watched), [(0, 0), (more, 7)]);
     }

@@ -1,5 +1,5 @@
-//! Runs Hydra on the control core, for each service on its own: feeds the instances' counters to
-//! `policy::hydra`, and gives the instances the roles that come out.
+//! Runs Hydra on the control core, separately for each service: feeds the instances' counters to
+//! `policy::hydra`, and gives the instances the resulting roles.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -29,9 +29,9 @@ use crate::registry::{ServiceRegistry, ServiceShared};
 
 /// Detects floods and swaps instances, for all services.
 pub struct Hydra {
-    /// What `[hydra]` says.
+    /// The rules from `[hydra]`.
     rules: watch::Sender<Rules>,
-    /// Told whether new instances begin as standbys.
+    /// The in-process instances. Hydra sets whether new instances begin as standbys.
     instances: Arc<Instances>,
     /// For the cores' CPU time.
     cores: Arc<Cores>,
@@ -39,7 +39,8 @@ pub struct Hydra {
     services: Mutex<ServiceWatches>,
 }
 
-/// By the address of the service in memory, which the `Weak` keeps from being used again.
+/// Hydra's state for each service, keyed by the service's memory address. The `Weak` keeps that
+/// address from being reused.
 type ServiceWatches = HashMap<usize, (Weak<ServiceShared>, ServiceWatch)>;
 
 /// Hydra's state for one service.
@@ -57,7 +58,7 @@ struct ServiceWatch {
     last_swap_at: Option<SystemTime>,
     /// Introductions so far through points that were never published.
     unpublished_total: u64,
-    /// Limits the warnings about them.
+    /// Rate-limits the warnings about those introductions.
     unpublished_warnings: Repeats,
 }
 
@@ -90,18 +91,22 @@ impl Hydra {
         self.services.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Call `ask` with a service's state, which is made on first use.
-    fn with<T>(&self, service: &Arc<ServiceShared>, ask: impl FnOnce(&mut ServiceWatch) -> T) -> T {
+    /// Call `action` with a service's state, which is made on first use.
+    fn with<T>(
+        &self,
+        service: &Arc<ServiceShared>,
+        action: impl FnOnce(&mut ServiceWatch) -> T,
+    ) -> T {
         let mut services = self.lock();
         let new = || (Arc::downgrade(service), ServiceWatch::default());
-        ask(&mut services.entry(Arc::as_ptr(service).addr()).or_insert_with(new).1)
+        action(&mut services.entry(Arc::as_ptr(service).addr()).or_insert_with(new).1)
     }
 
     /// Choose the instances for a service's first descriptor, and forget the services that ended.
     pub fn settle(&self, service: &Arc<ServiceShared>) {
         self.lock().retain(|_, (service, _)| service.strong_count() > 0);
         let rules = *self.rules.borrow();
-        self.with(service, |known| known.poll(service, &self.cores, &rules, Instant::now()));
+        self.with(service, |watch| watch.poll(service, &self.cores, &rules, Instant::now()));
     }
 
     /// Watch a service's instances, for as long as the future is polled.
@@ -110,9 +115,9 @@ impl Hydra {
             #[cfg(feature = "fault-injection")]
             crate::fault::leak(&service.service);
             let rules = *self.rules.borrow();
-            let state = self.with(service, |known| {
-                known.poll(service, &self.cores, &rules, Instant::now());
-                known.state
+            let state = self.with(service, |watch| {
+                watch.poll(service, &self.cores, &rules, Instant::now());
+                watch.state
             });
             let wait = match state {
                 HydraState::Swapping => limits::HYDRA_SWAP_POLL_MS,
@@ -129,7 +134,7 @@ impl Hydra {
         registry: &ServiceRegistry,
         request: &SwapRequest,
     ) -> Result<SwapAnswer, SwapRefused> {
-        let Ok(_services_stay) = self.change_lock.begin() else { return Err(SwapRefused::Ending) };
+        let Ok(_change_guard) = self.change_lock.begin() else { return Err(SwapRefused::Ending) };
         let mut services = registry.served();
         services.retain(|service| match &request.service {
             Some(name) => service.name() == name,
@@ -138,15 +143,17 @@ impl Hydra {
         if services.is_empty() {
             return Err(SwapRefused::Unknown);
         }
-        let (rules, now) = (*self.rules.borrow(), Instant::now());
+        let rules = *self.rules.borrow();
+        let now = Instant::now();
         let number = usize::from(request.instance);
-        for begins in [false, true] {
+        // The first pass checks every service, and the second pass swaps.
+        for is_commit in [false, true] {
             for service in &services {
-                let swapped = self.with(service, |known| {
-                    let seen = known.see(service);
-                    match begins {
-                        true => known.swap(service, number, &seen, &rules, now),
-                        false => known.swaps.check(number, &seen, &rules, now).map(drop),
+                let swapped = self.with(service, |watch| {
+                    let seen = watch.instance_views(service);
+                    match is_commit {
+                        true => watch.swap(service, number, &seen, &rules, now),
+                        false => watch.swaps.check(number, &seen, &rules, now).map(drop),
                     }
                 });
                 swapped.map_err(|why| match why {
@@ -157,17 +164,17 @@ impl Hydra {
                 })?;
             }
         }
-        Ok(SwapAnswer { services: services.iter().map(|one| one.name().to_owned()).collect() })
+        Ok(SwapAnswer { services: services.iter().map(|form| form.name().to_owned()).collect() })
     }
 
     /// Whether introduction points of a service are flooded, and no instance of this process could
     /// take their place.
     #[cfg_attr(not(feature = "cluster"), expect(dead_code, reason = "only nodes ask"))]
     pub(crate) fn is_flooded(&self, service: &Arc<ServiceShared>) -> bool {
-        self.with(service, |known| {
-            let is_helped = matches!(known.state, HydraState::Calm | HydraState::Swapping);
-            let flooded = known.detectors.iter().any(|(_, one)| one.is_flooded());
-            flooded && !known.is_renewing && !(is_helped && service.service.is_named_here())
+        self.with(service, |watch| {
+            let is_handled = matches!(watch.state, HydraState::Calm | HydraState::Swapping);
+            let flooded = watch.detectors.iter().any(|(_, detector)| detector.is_flooded());
+            flooded && !watch.is_renewing && !(is_handled && service.service.is_named_here())
         })
     }
 
@@ -175,8 +182,8 @@ impl Hydra {
     /// power of two, so that other nodes get an update only when it doubles or halves.
     #[cfg_attr(not(feature = "cluster"), expect(dead_code, reason = "only nodes ask"))]
     pub(crate) fn usual(&self, service: &Arc<ServiceShared>) -> u32 {
-        let usual = self.with(service, |known| {
-            known.detectors.iter().map(|(_, one)| one.baseline()).fold(0.0, f64::max)
+        let usual = self.with(service, |watch| {
+            watch.detectors.iter().map(|(_, detector)| detector.baseline()).fold(0.0, f64::max)
         });
         (usual as u32).checked_ilog2().map_or(0, |power| 1 << power)
     }
@@ -185,20 +192,21 @@ impl Hydra {
     pub fn status(&self, service: &Arc<ServiceShared>) -> HydraStatus {
         let rules = *self.rules.borrow();
         let locals = service.service.point_holders();
-        let with = |roles: &[Role]| {
-            let those = locals.iter().filter(|local| roles.contains(&local.role()));
-            those.map(|local| local.entry.number).collect()
+        let with_role = |roles: &[Role]| {
+            let matching = locals.iter().filter(|local| roles.contains(&local.role()));
+            matching.map(|local| local.entry.number).collect()
         };
-        let (out, standby) = (with(&[Role::Replaced, Role::Closed]), with(&[Role::Standby]));
-        self.with(service, |known| HydraStatus {
+        let out = with_role(&[Role::Replaced, Role::Closed]);
+        let standby = with_role(&[Role::Standby]);
+        self.with(service, |watch| HydraStatus {
             mode: mode(rules.mode),
-            state: known.state,
-            swaps_total: known.swaps.total(),
-            last_swap_at: known.last_swap_at.map(rfc3339),
+            state: watch.state,
+            swaps_total: watch.swaps.total(),
+            last_swap_at: watch.last_swap_at.map(rfc3339),
             out,
             standby,
             flooded: {
-                let flooded = known.detectors.iter().filter(|(_, one)| one.is_flooded());
+                let flooded = watch.detectors.iter().filter(|(_, detector)| detector.is_flooded());
                 flooded.map(|(local, _)| local.entry.number).collect()
             },
         })
@@ -210,8 +218,8 @@ impl Hydra {
         service: &Arc<ServiceShared>,
         local: &Arc<LocalInstance>,
     ) -> Option<f64> {
-        self.with(service, |known| {
-            let found = known.detectors.iter().find(|(one, _)| Arc::ptr_eq(one, local));
+        self.with(service, |watch| {
+            let found = watch.detectors.iter().find(|(instance, _)| Arc::ptr_eq(instance, local));
             found.map(|(_, detector)| detector.baseline())
         })
     }
@@ -226,24 +234,26 @@ fn can_swap(service: &ServiceShared, instance: u16) -> bool {
 impl ServiceWatch {
     /// Check every instance of a service, and apply the resulting changes of roles.
     fn poll(&mut self, service: &ServiceShared, cores: &Cores, rules: &Rules, now: Instant) {
-        let usual: f64 = self.detectors.iter().map(|(_, one)| one.baseline()).sum();
+        let usual: f64 = self.detectors.iter().map(|(_, detector)| detector.baseline()).sum();
         // A newly selected node has seen no clients yet, and takes its peers' baseline.
-        let of_peers = service.peer_state.usual();
-        let is_found = of_peers.is_some() && service.service.is_named_here();
+        let peer_baseline = service.peer_state.usual();
+        let is_found = peer_baseline.is_some() && service.service.is_named_here();
         let is_new = !std::mem::replace(&mut self.is_found, is_found) && is_found;
         // A new instance begins with the mean baseline of the others.
         let usual = usual / self.detectors.len().max(1) as f64;
         follow(&mut self.detectors, &service.service.point_holders(), || Detector::new(usual));
-        if let Some(usual) = of_peers.filter(|_| is_new) {
-            self.detectors.iter_mut().for_each(|(_, one)| one.expect(usual.into()));
+        if let Some(usual) = peer_baseline.filter(|_| is_new) {
+            self.detectors.iter_mut().for_each(|(_, detector)| detector.expect(usual.into()));
         }
         let rules = &self.follow_renewal(service, rules, now);
         match rules.mode {
-            HydraMode::Off => self.detectors.iter_mut().for_each(|(_, one)| one.forget()),
+            HydraMode::Off => {
+                self.detectors.iter_mut().for_each(|(_, detector)| detector.forget());
+            }
             _ => self.detect(service, cores, rules, now),
         }
         self.watch_unpublished(service);
-        let seen = self.see(service);
+        let seen = self.instance_views(service);
         let turn = match service.peer_state.turn() {
             turn if !turn.is_found() && service.service.is_found_here() => NodeTurn::Found,
             turn => turn,
@@ -251,21 +261,21 @@ impl ServiceWatch {
         let (changes, state) = self.swaps.look((&seen, turn), rules, now);
         let begun = changes.iter().find(|(_, role)| *role == Role::Replaced).copied();
         if state == HydraState::Swapping
-            && let Some((gone, _)) = begun
+            && let Some((replaced, _)) = begun
         {
-            self.note_swap(service, gone, &changes);
+            self.note_swap(service, replaced, &changes);
         }
-        self.change(service, &changes);
-        self.tell(service, state);
+        self.set_roles(service, &changes);
+        self.set_state(service, state);
     }
 
-    /// The rules that hold now. While proof of work replaces all points, a flood is only reported;
-    /// afterwards, what was detected was a flood of points that have closed.
+    /// Returns the rules that apply now. While proof of work replaces all points, a flood is only
+    /// reported. Afterwards the detectors are reset, because the flooded points have closed.
     fn follow_renewal(&mut self, service: &ServiceShared, rules: &Rules, now: Instant) -> Rules {
         let is_renewing =
             service.service.pow.as_ref().is_some_and(|pow| pow.is_renewing_points(now));
         if std::mem::replace(&mut self.is_renewing, is_renewing) && !is_renewing {
-            self.detectors.iter_mut().for_each(|(_, one)| one.forget());
+            self.detectors.iter_mut().for_each(|(_, detector)| detector.forget());
         }
         match rules.mode {
             HydraMode::Auto if is_renewing => Rules { mode: HydraMode::Manual, ..*rules },
@@ -275,34 +285,37 @@ impl ServiceWatch {
 
     fn detect(&mut self, service: &ServiceShared, cores: &Cores, rules: &Rules, now: Instant) {
         let locals = service.service.local_instances();
-        let sum = |of: fn(&LocalInstance) -> u64| locals.iter().map(|local| of(local)).sum();
-        // Every core serves clients that come to the points of one.
+        let sum =
+            |counter: fn(&LocalInstance) -> u64| locals.iter().map(|local| counter(local)).sum();
+        // Any core may serve the clients of an instance's points, so sum over all instances.
         let rendezvous = sum(|local| local.counters.rendezvous_total());
         let failed = sum(|local| {
             let counters = &local.counters;
-            let ours = counters.rendezvous_braked_total() + counters.rendezvous_given_up_total();
-            counters.rendezvous_failed_total().saturating_sub(ours)
+            let own_failures =
+                counters.rendezvous_braked_total() + counters.rendezvous_given_up_total();
+            counters.rendezvous_failed_total().saturating_sub(own_failures)
         });
         let handles = cores.group.cores();
         for (local, detector) in &mut self.detectors {
             let counters = &local.counters;
-            let ours = counters.introductions_no_directory_total()
+            let own_failures = counters.introductions_no_directory_total()
                 + counters.introductions_panicked_total();
             let core = CoreId::data(local.entry.core);
-            let handle = handles.iter().find(|one| one.id() == core);
+            let handle = handles.iter().find(|handle| handle.id() == core);
             let counts = Counts {
-                introductions: counters.introductions_total().saturating_sub(ours),
+                introductions: counters.introductions_total().saturating_sub(own_failures),
                 useless: counters.introductions_invalid_total() + counters.replays_refused_total(),
                 rendezvous,
                 failed,
                 dropped: counters.queue_full_total(),
                 waiting: counters.introductions_waiting() + local.rendezvous_waiting() as u64,
                 pow_effort: service.service.pow.as_ref().map_or(0, |pow| pow.own_effort()),
-                busy: handle.and_then(|one| one.cpu_time()).unwrap_or_default(),
+                busy: handle.and_then(|handle| handle.cpu_time()).unwrap_or_default(),
             };
             let before = detector.is_flooded();
             detector.look(counts, now, rules);
-            let (name, number) = (service.name(), local.number());
+            let name = service.name();
+            let number = local.number();
             match (before, detector.is_flooded()) {
                 (false, true) => tracing::warn!(
                     service = name,
@@ -320,10 +333,10 @@ impl ServiceWatch {
 
     /// Warn of introductions through points that were never published.
     fn watch_unpublished(&mut self, service: &ServiceShared) {
-        let of = |(local, _): &(Arc<LocalInstance>, Detector)| {
+        let count = |(local, _): &(Arc<LocalInstance>, Detector)| {
             local.counters.introductions_unnamed_total()
         };
-        let total = self.detectors.iter().map(of).sum();
+        let total = self.detectors.iter().map(count).sum();
         if total > self.unpublished_total
             && let Some(more) = self.unpublished_warnings.say()
         {
@@ -337,7 +350,7 @@ impl ServiceWatch {
     }
 
     /// The policy's view of the instances that are not leaving.
-    fn see(&self, service: &ServiceShared) -> Vec<SeenLocalInstance> {
+    fn instance_views(&self, service: &ServiceShared) -> Vec<SeenLocalInstance> {
         let stays =
             |(local, _): &&(Arc<LocalInstance>, Detector)| local.entry.stage() == Stage::Serves;
         let publisher = service.publisher.borrow();
@@ -345,7 +358,7 @@ impl ServiceWatch {
             number: local.number(),
             role: local.role(),
             points: match (local.role(), local.given_up()) {
-                // Descriptors would not list it.
+                // Descriptors would not list an overloaded standby.
                 (Role::Standby, Some(_)) => 0,
                 _ => local.points().len(),
             },
@@ -357,7 +370,8 @@ impl ServiceWatch {
                 true if service.peer_state.has_left() => Left::Half,
                 true if service.service.have_hsdirs_dropped(local) => Left::Half,
                 true if service.peer_state.has_receipts() => Left::Not,
-                // An earlier release learns of changes at once; its descriptors are unknown here.
+                // The publisher runs an earlier release. It learns of changes at once, but this
+                // node does not know its descriptors.
                 true => Left::Unknown,
                 false => left(&publisher.descriptors, local.number()),
             },
@@ -376,33 +390,33 @@ impl ServiceWatch {
     ) -> Result<(), Refused> {
         let changes = self.swaps.swap(number, seen, rules, now)?;
         self.note_swap(service, number, &changes);
-        self.change(service, &changes);
-        self.tell(service, HydraState::Swapping);
+        self.set_roles(service, &changes);
+        self.set_state(service, HydraState::Swapping);
         Ok(())
     }
 
     /// Record and log a swap, and pass the baseline on to the successor.
-    fn note_swap(&mut self, service: &ServiceShared, gone: usize, changes: &[(usize, Role)]) {
+    fn note_swap(&mut self, service: &ServiceShared, replaced: usize, changes: &[(usize, Role)]) {
         let Some((successor, _)) = changes.iter().find(|(_, role)| *role == Role::Named) else {
             return;
         };
-        let number = |one: &(Arc<LocalInstance>, Detector), number| one.0.number() == number;
-        let usual = self.detectors.iter().find(|one| number(one, gone));
+        let usual = self.detectors.iter().find(|(local, _)| local.number() == replaced);
         let usual = usual.map_or(0.0, |(_, detector)| detector.baseline());
-        if let Some((_, successor)) = self.detectors.iter_mut().find(|one| number(one, *successor))
-        {
-            successor.expect(usual);
+        let entry = self.detectors.iter_mut().find(|(local, _)| local.number() == *successor);
+        if let Some((_, detector)) = entry {
+            detector.expect(usual);
         }
         self.last_swap_at = Some(SystemTime::now());
         tracing::warn!(
             service = service.name(),
-            "instance {successor} takes the place of instance {gone} in the descriptors"
+            "instance {successor} takes the place of instance {replaced} in the descriptors"
         );
     }
 
-    /// Give instances other roles.
-    fn change(&self, service: &ServiceShared, changes: &[(usize, Role)]) {
-        let find = |number: usize| self.detectors.iter().find(|(one, _)| one.number() == number);
+    /// Apply these changes of roles, by instance number.
+    fn set_roles(&self, service: &ServiceShared, changes: &[(usize, Role)]) {
+        let find =
+            |number: usize| self.detectors.iter().find(|(local, _)| local.number() == number);
         let change = |(number, role): &(usize, Role)| Some((Arc::clone(&find(*number)?.0), *role));
         let changes: Vec<(Arc<LocalInstance>, Role)> = changes.iter().filter_map(change).collect();
         if changes.is_empty() {
@@ -414,8 +428,8 @@ impl ServiceWatch {
         service.service.set_roles(&changes);
     }
 
-    /// Record the state, and warn once of why a flooded instance is not replaced.
-    fn tell(&mut self, service: &ServiceShared, state: HydraState) {
+    /// Record the state, and log once why a flooded instance is not replaced.
+    fn set_state(&mut self, service: &ServiceShared, state: HydraState) {
         if std::mem::replace(&mut self.state, state) == state {
             return;
         }
@@ -433,7 +447,7 @@ impl ServiceWatch {
     }
 }
 
-/// What the status says of a mode.
+/// Convert a configured mode to the status's type.
 pub(crate) fn mode(configured: HydraMode) -> Mode {
     match configured {
         HydraMode::Off => Mode::Off,
@@ -442,12 +456,13 @@ pub(crate) fn mode(configured: HydraMode) -> Mode {
     }
 }
 
-/// How far the descriptors without this instance have spread.
+/// Returns how many HSDirs have descriptors that no longer list this instance, for the descriptor
+/// that is furthest behind.
 fn left(descriptors: &[DescriptorStatus], instance: usize) -> Left {
-    let left = |one: &DescriptorStatus| match one.reach() {
-        _ if one.names(instance) => Left::Not,
-        _ if one.is_with_clients() => Left::All,
-        _ if one.is_accepted() => Left::Half,
+    let left = |descriptor: &DescriptorStatus| match descriptor.reach() {
+        _ if descriptor.names(instance) => Left::Not,
+        _ if descriptor.is_with_clients() => Left::All,
+        _ if descriptor.is_accepted() => Left::Half,
         (0, _) => Left::Not,
         _ => Left::Some,
     };

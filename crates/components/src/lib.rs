@@ -1,10 +1,10 @@
-//! The components of a running process, each with its state and the loop that keeps it.
+//! The components of a running process, each with its state and the loop that updates that state.
 //!
 //! | module | owns |
 //! |---|---|
 //! | [`registry`] | the list of services, which every core watches |
 //! | [`listeners`], [`daemons`] | listeners; managed C tor daemons |
-//! | [`stacks`], [`cores`] | the Tor stacks; what drives the data cores |
+//! | [`stacks`], [`cores`] | the Tor stacks; the data cores' I/O drivers |
 //! | [`keys`], [`clients`] | the services' keys, and their authorized clients |
 //! | [`hydra`], [`turbo`] | the loops that carry out the decisions of the crate `policy` |
 //! | [`health`], [`memory`] | which instances can serve; the memory budget |

@@ -34,23 +34,25 @@ const _: () = assert!(HEALTH_MS < OVERLOAD_RECOVERY_MS);
 /// How often the control core checks the process's memory.
 pub const MEMORY_POLL_MS: u64 = 1000;
 
-/// From this part of the budget on, the cores trim: they return their cached memory.
+/// From this percentage of the budget on, the cores trim: they return their cached memory.
 pub const MEMORY_TRIM_PERCENT: u64 = 80;
 
 /// Shortest pause between two trims.
 pub const MEMORY_TRIM_SECONDS: u64 = 5;
 
-/// Longest pause between two trims. The pause doubles after each trim that was not worth it.
+/// Longest pause between two trims. The pause doubles after each trim that returned too little
+/// memory.
 pub const MEMORY_TRIM_SECONDS_MAX: u64 = 320;
 
-/// A trim is worth it if it returns at least the budget divided by this.
+/// A trim has returned enough memory if it returns at least the budget divided by this number.
 pub const MEMORY_TRIM_WORTH_ONE_OF: u64 = 50;
 
-/// Below this part of the budget, a process that refuses new clients accepts them again.
+/// Below this percentage of the budget, a process that refuses new clients accepts them again.
 pub const MEMORY_ACCEPT_AGAIN_PERCENT: u64 = 85;
 
-/// From this part of the memory budget on, closing circuits by our estimates has not been enough,
-/// and arti's quota is as tight as it can be: to lose a link costs less than to be killed.
+/// From this percentage of the budget on, arti's memory quota is set to its minimum. Closing
+/// circuits by estimated size has not been enough then, and losing a link costs less than being
+/// killed.
 pub const MEMORY_OVERRUN_PERCENT: u64 = 110;
 
 const _: () = assert!(SHORT_PERCENT < MEMORY_TRIM_PERCENT);
@@ -65,12 +67,12 @@ pub const TURBO_POLL_MS: u64 = 200;
 /// Pause after an instance could not be added.
 pub const TURBO_RETRY_SECONDS: u64 = 5;
 
-/// How long an instance that drains waits for the last HSDirs that clients ask to take descriptors
-/// without it; then half of each period's HSDirs are enough, as for `ready`.
+/// How long a draining instance waits until all HSDirs that clients ask have descriptors without
+/// it. After that, half of each period's HSDirs are enough, as for `ready`.
 pub const TURBO_UPLOADS_SECONDS_MAX: u64 = 10;
 
-/// The longest that an instance drains before it closes its points: rounds are one a minute when
-/// there were many, and then the uploads begin.
+/// The longest time that an instance drains before it closes its points. After many rounds the
+/// publisher starts only one a minute, and the uploads take further time.
 pub const TURBO_LEAVE_SECONDS_MAX: u64 = 180;
 
 /// How often Hydra checks the instances.
@@ -84,14 +86,14 @@ const _: () = assert!(2 * PUBLISH_ROUND_INTERVAL_SECONDS < TURBO_LEAVE_SECONDS_M
 
 // C tor daemons
 
-/// Circuits that wait for a daemon to close them. More stay open, without the streams that they
-/// would be closed for.
+/// The most circuits that wait for a daemon to close them. Further circuits stay open, and only the
+/// offending stream ends.
 pub const CTOR_CLOSES_MAX: usize = 256;
 
-/// Longest wait for a daemon to say that it has closed a circuit.
+/// Longest wait for a daemon to confirm that it has closed a circuit.
 pub const CTOR_CLOSE_MS_MAX: u64 = 3_000;
 
-/// A daemon that is no longer wanted ends when it has had no stream for so long.
+/// A daemon that is no longer wanted ends when it has had no stream for this long.
 pub const CTOR_QUIET_MS: u64 = 2_000;
 
 // Vault and cluster
@@ -99,15 +101,15 @@ pub const CTOR_QUIET_MS: u64 = 2_000;
 /// How often a passphrase may be tried in a minute, while the service runs.
 pub const UNLOCK_TRIES_A_MINUTE: usize = 5;
 
-/// For so many time periods after the current one a node gets credentials by joining.
+/// The number of time periods after the current one for which a joining node gets credentials.
 pub const CLUSTER_CREDENTIALS_PERIODS: u32 = 30;
 
-/// A node asks for new credentials when those that it was granted last for fewer time periods.
+/// A node asks for new credentials when its credentials cover fewer time periods than this.
 #[cfg(feature = "cluster")]
 pub(crate) const CLUSTER_RENEWAL_PERIODS: u32 = 20;
 
 /// How long a node that could not write its revision counters leaves publishing to others. Only the
-/// publisher writes them, so the node cannot notice sooner that there is room again.
+/// publisher writes them, so the node cannot notice sooner that its disk has room again.
 pub const CLUSTER_DISK_SECONDS: u64 = 600;
 
 /// How long `cluster swap` waits for new descriptors: the publisher may have to wait for its next

@@ -1,4 +1,4 @@
-//! Runs a future for each member of a list that changes meanwhile: the services, or the instances.
+//! Runs a future for each member of a changing list, such as the services or the instances.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -7,7 +7,8 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::sync::watch;
 
-/// Run the future that `make` makes of each member, from its arrival to its own end. Does not end.
+/// Call `make` for each member when it enters the list, and run the returned future to completion.
+/// Never returns.
 pub async fn for_each<T, F: Future<Output = ()>>(
     mut list: watch::Receiver<Vec<Arc<T>>>,
     mut make: impl FnMut(Arc<T>) -> F,
@@ -15,12 +16,12 @@ pub async fn for_each<T, F: Future<Output = ()>>(
     let mut known: Vec<Arc<T>> = Vec::new();
     let mut running = FuturesUnordered::new();
     loop {
-        let now = list.borrow_and_update().clone();
+        let current = list.borrow_and_update().clone();
         let before: HashSet<usize> =
             known.iter().map(|member| Arc::as_ptr(member).addr()).collect();
-        let new = now.iter().filter(|member| !before.contains(&Arc::as_ptr(member).addr()));
+        let new = current.iter().filter(|member| !before.contains(&Arc::as_ptr(member).addr()));
         new.for_each(|member| running.push(make(Arc::clone(member))));
-        known = now;
+        known = current;
         while tokio::select! {
             // The caller has the sender, so this never fails.
             _ = list.changed() => false,

@@ -1,4 +1,5 @@
-//! The listeners of the process. Opens and closes some while the others keep serving.
+//! The listeners of the process. Single listeners can be opened and closed while the rest keep
+//! serving.
 
 use std::sync::{Arc, Weak};
 
@@ -15,8 +16,8 @@ use crate::registry::ServiceRegistry;
 /// All listeners, as all threads see them.
 pub struct Listeners {
     /// The listeners that accept connections.
-    now: watch::Sender<Vec<Arc<ClientListener>>>,
-    /// Which core serves a connection.
+    current: watch::Sender<Vec<Arc<ClientListener>>>,
+    /// Decides which core serves a connection.
     pub handoff: Arc<Handoff>,
     /// Bound sockets that the caller has passed.
     sockets: PassedSockets,
@@ -36,7 +37,7 @@ enum PlannedListener {
 }
 
 impl Listeners {
-    /// None yet, for so many data cores.
+    /// Create an empty set of listeners for `cores` data cores.
     pub fn new(
         cores: usize,
         sockets: PassedSockets,
@@ -45,7 +46,7 @@ impl Listeners {
         overload: &Arc<Overload>,
     ) -> Listeners {
         Listeners {
-            now: watch::channel(Vec::new()).0,
+            current: watch::channel(Vec::new()).0,
             handoff: Handoff::new(cores),
             sockets,
             registry: Arc::clone(registry),
@@ -61,29 +62,29 @@ impl Listeners {
 
     /// The listeners that accept connections.
     pub fn all(&self) -> Vec<Arc<ClientListener>> {
-        self.now.borrow().clone()
+        self.current.borrow().clone()
     }
 
-    /// Their configurations.
+    /// The configurations of the listeners that accept connections.
     pub fn configs(&self) -> Vec<ListenConfig> {
-        self.now.borrow().iter().map(|listener| listener.config().clone()).collect()
+        self.current.borrow().iter().map(|listener| listener.config().clone()).collect()
     }
 
-    /// Take no more connections.
+    /// Stop accepting connections.
     pub fn end(&self) {
-        self.now.send_replace(Vec::new()).iter().for_each(|listener| listener.end());
+        self.current.send_replace(Vec::new()).iter().for_each(|listener| listener.end());
     }
 
-    /// Take connections on the calling data core, for as long as the future is polled.
+    /// Accept connections on the calling data core, for as long as the future is polled.
     pub async fn run(&self, core: usize) {
         rustbalance_runtime::spawn(Arc::clone(&self.handoff).run(core));
-        let mut listeners = self.now.subscribe();
-        let mut begun: Vec<Weak<ClientListener>> = Vec::new();
+        let mut listeners = self.current.subscribe();
+        let mut started: Vec<Weak<ClientListener>> = Vec::new();
         loop {
-            begun.retain(|listener| listener.strong_count() > 0);
+            started.retain(|listener| listener.strong_count() > 0);
             for listener in listeners.borrow_and_update().iter() {
-                if !begun.iter().any(|known| known.as_ptr() == Arc::as_ptr(listener)) {
-                    begun.push(Arc::downgrade(listener));
+                if !started.iter().any(|known| known.as_ptr() == Arc::as_ptr(listener)) {
+                    started.push(Arc::downgrade(listener));
                     let run = Arc::clone(listener).run(Arc::clone(&self.handoff), core);
                     rustbalance_runtime::spawn(run);
                 }
@@ -96,7 +97,7 @@ impl Listeners {
     /// Bind the `wanted` listeners. Nothing changes before [`Listeners::apply`].
     ///
     /// # Errors
-    /// When one cannot be opened.
+    /// When a listener cannot be opened.
     pub fn plan(
         &self,
         wanted: &[ListenConfig],
@@ -111,27 +112,29 @@ impl Listeners {
         occupied: Occupied,
     ) -> Vec<Result<PlannedListener, ListenerError>> {
         let before = self.all();
-        let (registry, overload) = (Arc::clone(&self.registry), Arc::clone(&self.overload));
+        let registry = Arc::clone(&self.registry);
+        let overload = Arc::clone(&self.overload);
         let find: Arc<FindPlane> = Arc::new(move |service: &str| {
             // Memory is short: new connections are refused, as at introduction points.
             if overload.refuses() {
                 return None;
             }
             // A renamed or draining service is not in `served`.
-            let (served, all) = (registry.configured(), registry.all_configured());
-            let mut named = served.iter().chain(all.iter().rev());
-            named.find(|one| one.name() == service).map(|one| Arc::clone(&one.plane))
+            let served = registry.configured();
+            let forms = registry.all_configured();
+            let mut candidates = served.iter().chain(forms.iter().rev());
+            candidates.find(|form| form.name() == service).map(|form| Arc::clone(&form.plane))
         });
         let mut wanted = wanted.to_vec();
         for own in self.daemons.listens() {
             // The daemons' listeners are in `wanted` after a hand-over that failed.
-            if !wanted.iter().any(|one| one.address == own.address) {
+            if !wanted.iter().any(|config| config.address == own.address) {
                 wanted.push(own);
             }
         }
         // Listeners that exist at the same time never share a number.
         let mut next = before.iter().map(|listener| listener.number() + 1).max().unwrap_or(0);
-        let one = |config: &ListenConfig| -> Result<PlannedListener, ListenerError> {
+        let plan_one = |config: &ListenConfig| -> Result<PlannedListener, ListenerError> {
             // A listener whose socket file is gone, or replaced by another process, has to be made
             // again.
             let mut before = before.iter().filter(|listener| listener.is_in_place());
@@ -145,11 +148,11 @@ impl Listeners {
                 BackendAddress::Tcp(address) => Some(address.port()),
                 _ => None,
             };
-            let ours = before.any(|listener| {
+            let is_own_address = before.any(|listener| {
                 let own = &listener.config().address;
                 *own == config.address || port(own).is_some() && port(own) == port(&config.address)
             });
-            let occupied = if ours { Occupied::Replace } else { occupied };
+            let occupied = if is_own_address { Occupied::Replace } else { occupied };
             let number = next;
             next = next.wrapping_add(1);
             let place = (occupied, &self.sockets);
@@ -158,14 +161,15 @@ impl Listeners {
             let closer = self.daemons.closer(&config.address);
             Ok(PlannedListener::New(Box::new(prepared.closing_by(closer))))
         };
-        wanted.iter().map(one).collect()
+        wanted.iter().map(plan_one).collect()
     }
 
     /// Switch to the planned listeners; returns whether anything has changed. Listeners that are no
     /// longer wanted stop accepting, and their open streams continue.
     ///
     /// # Errors
-    /// When the file of a unix socket could not be put in its place; all others are as planned.
+    /// When the file of a unix socket could not be moved to its path. All other listeners are
+    /// applied as planned.
     pub fn apply(&self, planned: Planned) -> Result<bool, ListenerError> {
         let (changed, failed) = self.apply_each(planned);
         failed.into_iter().next().map_or(Ok(changed), Err)
@@ -174,38 +178,42 @@ impl Listeners {
     /// As [`Listeners::apply`], with every error.
     fn apply_each(&self, planned: Planned) -> (bool, Vec<ListenerError>) {
         let before = self.all();
-        let (mut now, mut failed) = (Vec::new(), Vec::new());
-        for place in planned.0 {
-            match place {
-                PlannedListener::Kept(listener) => now.push(listener),
+        let mut current = Vec::new();
+        let mut failed = Vec::new();
+        for entry in planned.0 {
+            match entry {
+                PlannedListener::Kept(listener) => current.push(listener),
                 PlannedListener::New(prepared) => match prepared.take_place() {
-                    Ok(listener) => now.push(listener),
+                    Ok(listener) => current.push(listener),
                     Err(error) => failed.push(error),
                 },
             }
         }
-        let gone =
-            |listener: &&Arc<ClientListener>| !now.iter().any(|other| Arc::ptr_eq(other, listener));
-        let changed = before.len() != now.len() || before.iter().any(|listener| gone(&listener));
-        before.iter().filter(gone).for_each(|listener| listener.end());
-        self.now.send_replace(now);
+        let is_removed = |listener: &&Arc<ClientListener>| {
+            !current.iter().any(|kept| Arc::ptr_eq(kept, listener))
+        };
+        let changed =
+            before.len() != current.len() || before.iter().any(|listener| is_removed(&listener));
+        before.iter().filter(is_removed).for_each(|listener| listener.end());
+        self.current.send_replace(current);
         (changed, failed)
     }
 
-    /// Take the addresses from another process: the old one of an upgrade, or a new one that has
-    /// failed. A listener that fails leaves its predecessor in place, and does not affect the
-    /// others. Returns the errors.
+    /// Take over the addresses from another process: the old process of an upgrade, or a new
+    /// process that has failed. If a listener cannot be opened, the current listener with that
+    /// configuration stays, and the other listeners are not affected. Returns the errors.
     pub fn take_over(&self, wanted: &[ListenConfig]) -> Vec<ListenerError> {
-        let (mut planned, mut failed) = (Vec::new(), Vec::new());
+        let mut planned = Vec::new();
+        let mut failed = Vec::new();
         let before = self.all();
-        for (index, place) in self.plan_each(wanted, Occupied::Replace).into_iter().enumerate() {
-            match place {
-                Ok(place) => planned.push(place),
+        for (index, entry) in self.plan_each(wanted, Occupied::Replace).into_iter().enumerate() {
+            match entry {
+                Ok(entry) => planned.push(entry),
                 Err(error) => {
-                    let is_it = |listener: &&Arc<ClientListener>| {
+                    let is_same = |listener: &&Arc<ClientListener>| {
                         wanted.get(index) == Some(listener.config())
                     };
-                    planned.extend(before.iter().find(is_it).cloned().map(PlannedListener::Kept));
+                    planned.extend(before.iter().find(is_same).cloned().map(PlannedListener::Kept));
                     failed.push(error);
                 }
             }
@@ -225,7 +233,8 @@ impl Listeners {
     /// [`Listeners::plan`], then [`Listeners::apply`].
     ///
     /// # Errors
-    /// When one cannot be opened; nothing has changed then, unless it is the last step that failed.
+    /// When a listener cannot be opened. Nothing has changed then, unless [`Listeners::apply`]
+    /// failed.
     pub fn set(&self, wanted: &[ListenConfig], occupied: Occupied) -> Result<bool, ListenerError> {
         self.plan(wanted, occupied).and_then(|planned| self.apply(planned))
     }

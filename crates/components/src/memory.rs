@@ -1,15 +1,15 @@
-//! The memory budget: what happens when the process comes near `memory_max`.
+//! The memory budget: the steps that the process takes as it nears `memory_max`.
 //!
-//! In this order: at 75 % the process closes circuits without a stream (idle ones), the least used
-//! first ([`eviction`]). At 80 %, and after each time that circuits were closed, one core after
-//! another gives back what it and its allocator keep for later. At 90 % new clients are refused if
-//! no idle circuit is left, circuits whose bytes do not move are closed, and sockets receive less
-//! ahead of their readers. At 100 % new clients are refused in any case, and the circuits that hold
-//! the most are closed, each time after giving back was not enough. arti's quota for what waits in
-//! queues is the last resort. The kernel's count of the process's memory decides; it includes what
-//! sockets hold for their readers, and what an embedding program holds.
+//! At 75 % the process closes idle circuits, which have no stream, the least used first
+//! ([`eviction`]). At 80 %, and each time after circuits were closed, the cores trim one after
+//! another: each returns its own and its allocator's cached memory. At 90 % new clients are refused
+//! if no idle circuit is left, stalled circuits are closed, and sockets read ahead less. At 100 %
+//! new clients are always refused, and the circuits that hold the most memory are closed each time
+//! that a trim was not enough. arti's quota for queued data is the last resort. The percentages
+//! refer to the kernel's count of the process's memory, which includes the sockets' unread data and
+//! the memory of an embedding program.
 //!
-//! The same loop keeps room for circuits on each core.
+//! The same loop closes idle or stalled circuits on a core that nears its limit of circuits.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -36,29 +36,29 @@ pub struct MemoryBudget {
     pub trim: Option<fn()>,
 }
 
-/// What one check of memory has decided.
+/// The actions that one memory check has chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct MemoryAction {
     /// How short memory is.
     shortage: Option<Shortage>,
-    /// Give back what is kept for later.
+    /// Return cached memory.
     trim: bool,
     /// Close idle circuits.
     evict: bool,
-    /// Close circuits that hold much.
+    /// Close the circuits that hold the most memory.
     close: bool,
 }
 
 /// The recent history on which a check decides.
 #[derive(Clone, Copy, Debug)]
 struct MemoryWatch {
-    /// What it may hold, in bytes.
+    /// The budget, in bytes.
     max: u64,
-    /// When memory was given back last.
+    /// The time of the last trim.
     trimmed: Option<Instant>,
-    /// What was held before the trim, if the last check trimmed.
+    /// The bytes held before the trim, if the last check trimmed.
     before: Option<u64>,
-    /// How long to wait before memory is given back again.
+    /// The pause before the next trim.
     pause: Duration,
     /// The last check closed circuits. The kernel gets their memory back only later.
     evicted: bool,
@@ -71,48 +71,53 @@ impl MemoryWatch {
     const PAUSE_MAX: Duration = Duration::from_secs(limits::MEMORY_TRIM_SECONDS_MAX);
 
     fn new(max: u64) -> MemoryWatch {
-        let (trimmed, before, pause) = (None, None, MemoryWatch::PAUSE_MIN);
+        let trimmed = None;
+        let before = None;
+        let pause = MemoryWatch::PAUSE_MIN;
         MemoryWatch { max, trimmed, before, pause, evicted: false, idle_left: false }
     }
 
     /// Decide what to do with `held` bytes. `refusing`: whether new clients are refused now.
     fn check(&mut self, now: Instant, held: u64, refusing: bool) -> MemoryAction {
-        let scarce = match refusing {
+        let scarce_percent = match refusing {
             true => limits::MEMORY_ACCEPT_AGAIN_PERCENT,
             false => limits::MEMORY_REFUSE_PERCENT,
         };
-        let shortage = Shortage::of(held, self.max, scarce);
+        let shortage = Shortage::of(held, self.max, scarce_percent);
         let full = shortage == Some(Shortage::Full);
-        let (evicted, before) = (std::mem::take(&mut self.evicted), self.before.take());
+        let evicted = std::mem::take(&mut self.evicted);
+        let before = self.before.take();
         if let Some(before) = before {
-            let worth = before.saturating_sub(held) >= self.max / limits::MEMORY_TRIM_WORTH_ONE_OF;
-            self.pause = match worth || evicted {
+            let helped =
+                before.saturating_sub(held) >= self.max / limits::MEMORY_TRIM_WORTH_ONE_OF;
+            self.pause = match helped || evicted {
                 true => MemoryWatch::PAUSE_MIN,
                 false => (2 * self.pause).min(MemoryWatch::PAUSE_MAX),
             };
         }
-        let much = held / 100 >= self.max / 10_000 * limits::MEMORY_TRIM_PERCENT;
-        // Circuits close only after giving memory back, so that must not wait for long now.
+        let is_high = held / 100 >= self.max / 10_000 * limits::MEMORY_TRIM_PERCENT;
+        // Circuits with streams close only after a trim, so trim often while memory is scarce.
         let pause =
             if shortage >= Some(Shortage::Scarce) { MemoryWatch::PAUSE_MIN } else { self.pause };
         let due = self.trimmed.is_none_or(|at| now >= at + pause);
-        let trim = evicted || much && (full || due);
+        let trim = evicted || is_high && (full || due);
         if trim {
             (self.trimmed, self.before) = (Some(now), Some(held));
         }
-        // Not before the effect of closing and giving back shows.
+        // Unless memory is full, wait one check for the last eviction and trim to take effect.
         let evict = shortage.is_some() && (full || !evicted);
         let close = shortage >= Some(Shortage::Scarce) && before.is_some();
         MemoryAction { shortage, trim, evict, close }
     }
 
-    /// So many idle circuits were closed.
+    /// Record that `closed` idle circuits were closed.
     fn note_evicted(&mut self, closed: u64) {
-        (self.evicted, self.idle_left) = (closed > 0, closed > 0);
+        self.evicted = closed > 0;
+        self.idle_left = closed > 0;
     }
 
-    /// Whether new clients are refused now. While there is no client, none is refused: waiting
-    /// would bring no memory back.
+    /// Whether new clients are refused now. Without connected clients, no client is refused:
+    /// waiting would free no memory.
     fn refuses(&self, shortage: Option<Shortage>, clients: bool) -> bool {
         match shortage {
             Some(Shortage::Full) => clients,
@@ -121,7 +126,7 @@ impl MemoryWatch {
         }
     }
 
-    /// Bytes above so many percent.
+    /// The bytes by which `held` exceeds `percent` of the budget.
     fn above(&self, held: u64, percent: u64) -> u64 {
         held.saturating_sub(self.max / 100 * percent)
     }
@@ -130,7 +135,7 @@ impl MemoryWatch {
 /// The memory of the process.
 pub struct Memory {
     budget: MemoryBudget,
-    /// Whether it is short, as every core sees it.
+    /// Whether memory is short, as every core sees it.
     pub overload: Arc<Overload>,
 }
 
@@ -140,7 +145,7 @@ impl Memory {
         Memory { budget, overload: Arc::clone(overload) }
     }
 
-    /// What is held, and what was done for want of memory.
+    /// The memory in use, and the counts of refused clients and closed circuits.
     pub fn status(&self) -> MemoryStatus {
         use rustbalance_types::overload::ClosedFor::{Bytes, Idle, Unused};
         let closed = |reason| self.overload.closed_total(reason);
@@ -160,8 +165,8 @@ impl Memory {
         }
     }
 
-    /// Keep the process within its budget, and room on its cores, for as long as the future is
-    /// polled.
+    /// Keep the process within its budget, and its cores within their limit of circuits, for as
+    /// long as the future is polled.
     pub async fn watch(
         &self,
         registry: &ServiceRegistry,
@@ -175,7 +180,7 @@ impl Memory {
         loop {
             ticks.tick().await;
             let services: Vec<_> =
-                registry.all().iter().map(|one| Arc::clone(&one.service)).collect();
+                registry.all().iter().map(|form| Arc::clone(&form.service)).collect();
             eviction::share_memory(&services, self.budget.max.unwrap_or(u64::MAX));
             let closed = eviction::make_room(&services);
             if closed > 0 {
@@ -208,7 +213,8 @@ impl Memory {
         let refusing = overload.is_short();
         let action = watch.check(Instant::now(), held, refusing);
         overload::set_scarce(action.shortage >= Some(Shortage::Scarce));
-        let (held_mb, max_mb) = (held / 1_000_000, watch.max / 1_000_000);
+        let held_mb = held / 1_000_000;
+        let max_mb = watch.max / 1_000_000;
         if action.trim {
             tracing::debug!("{held_mb} MB of {max_mb} MB are held: cores give back what they keep");
             let trim = self.budget.trim;
@@ -236,7 +242,7 @@ impl Memory {
             let bytes = (above(limits::MEMORY_ACCEPT_AGAIN_PERCENT), above(100));
             let closed = eviction::evict_holding(services, shortage, bytes);
             if closed > 0 {
-                // What they held comes back only later, as above.
+                // The kernel gets the memory of these circuits back only later.
                 watch.evicted = true;
                 tracing::warn!(
                     "{held_mb} MB of {max_mb} MB are held: {closed} circuits that hold the most \
@@ -293,7 +299,7 @@ mod tests {
         assert!(check(&mut watch, now, 91, false).evict);
         watch.note_evicted(5);
         assert!(!watch.refuses(Some(Scarce), true));
-        // What they held is waited for, and given back.
+        // The next check trims, and waits for the closed circuits' memory.
         let waits = check(&mut watch, after(1), 91, false);
         assert!(waits.trim && !waits.evict);
         assert!(!watch.refuses(waits.shortage, true));

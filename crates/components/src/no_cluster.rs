@@ -1,4 +1,4 @@
-//! Replaces `cluster.rs` where the feature `cluster` is off: this process is no node.
+//! Replaces `cluster.rs` where the feature `cluster` is off: this process is not a node.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,13 +26,13 @@ pub fn problem(config: &Config) -> Option<String> {
     config.enabled.then(|| text.to_owned())
 }
 
-/// Nothing listens.
+/// Returns `None`: there is no address to bind.
 pub fn address_problem(_: &Config) -> Option<String> {
     None
 }
 
 impl Cluster {
-    /// It needs nothing.
+    /// Ignores its arguments, and always succeeds.
     pub fn new(
         _: &Config,
         _: &[FromCluster],
@@ -45,26 +45,26 @@ impl Cluster {
         Ok(Cluster)
     }
 
-    /// No keys come.
+    /// Does nothing: no keys come from other nodes.
     pub fn follow(&self, _: Vec<FromCluster>) {}
 
-    /// There is no thread.
+    /// Does nothing: there is no cluster thread to start.
     pub fn start(&self) -> std::io::Result<()> {
         Ok(())
     }
 
-    /// Nothing goes on.
+    /// Does nothing: there is no membership to resume.
     pub fn go_on(&self) {}
 
-    /// Nothing begins.
+    /// Does nothing: there is no membership to begin.
     pub fn begin(&self, _: bool) {
         self.go_on();
     }
 
-    /// There is room.
+    /// Does nothing: there is no membership to stop.
     pub fn make_room(&self) {}
 
-    /// It has ended.
+    /// Returns at once: there are no duties to hand over.
     pub async fn end(&self) {
         self.make_room();
     }
@@ -74,7 +74,7 @@ impl Cluster {
         std::future::pending().await
     }
 
-    /// No other machine publishes.
+    /// Returns `None`: no other machine publishes.
     pub fn fence(&self, _: &ServiceShared) -> Option<Arc<dyn Fence>> {
         None
     }
@@ -104,32 +104,32 @@ impl Cluster {
             .boxed()
     }
 
-    /// No other node has keys.
+    /// Returns `None`: no keys are expected from other nodes.
     pub fn advice(&self, _: &ServiceShared) -> Option<String> {
         None
     }
 
-    /// No other node differs.
+    /// Returns `None`: there are no other nodes to compare with.
     pub fn difference(&self, _: &ServiceShared) -> Option<String> {
         None
     }
 
-    /// No other node has instances.
+    /// Returns 0: there are no other nodes.
     pub fn silent_instances(&self, _: &ServiceShared) -> usize {
         0
     }
 
-    /// None: there is no cluster.
+    /// Returns `None`: there is no cluster.
     pub fn publisher(&self) -> Option<String> {
         None
     }
 
-    /// No node is drawn.
+    /// Returns the default status: no node is drawn.
     pub fn roulette(&self) -> RouletteStatus {
         RouletteStatus::default()
     }
 
-    /// There is none.
+    /// Returns `None`: there is no cluster.
     pub fn status(&self) -> Option<ClusterStatus> {
         None
     }

@@ -10,7 +10,7 @@ use rustbalance_tor::OnionClient;
 use rustbalance_types::stream::{Apart, OnionStream, OpenOnion};
 use tokio::sync::Notify;
 
-/// The client of each core that has one. Written when a core comes and goes, read when a stream to
+/// The client of each core that has one. Written when a core starts or stops, read when a stream to
 /// an onion service begins.
 #[derive(Debug, Default)]
 pub struct OnionClients {
@@ -34,7 +34,7 @@ impl OnionClients {
     }
 
     /// The calling core's client.
-    fn here(&self) -> Option<Arc<OnionClient>> {
+    fn current_client(&self) -> Option<Arc<OnionClient>> {
         let clients = self.clients.read().unwrap_or_else(PoisonError::into_inner);
         current_core().and_then(|core| clients.get(&core).cloned())
     }
@@ -43,7 +43,7 @@ impl OnionClients {
 #[async_trait]
 impl OpenOnion for OnionClients {
     async fn open_onion(&self, host: &str, port: u16, apart: Apart) -> io::Result<OnionStream> {
-        match self.here() {
+        match self.current_client() {
             Some(client) => client.open(host, port, apart).await,
             None => Err(io::Error::new(io::ErrorKind::NotConnected, "not connected to Tor yet")),
         }
@@ -53,7 +53,7 @@ impl OpenOnion for OnionClients {
         loop {
             let mut entered = std::pin::pin!(self.entered.notified());
             entered.as_mut().enable();
-            if self.here().is_some() {
+            if self.current_client().is_some() {
                 return;
             }
             entered.await;

@@ -33,19 +33,19 @@ use crate::command::RunCommand;
 use crate::list_tasks::for_each;
 use crate::onion_clients::OnionClients;
 
-/// One service, as a start or a change asks for it.
+/// The options from which a start or a reload creates one service.
 pub struct ServiceOptions {
     /// Introduction points and limits.
     pub settings: ServiceSettings,
-    /// Virtual ports and what is behind them.
+    /// The virtual ports and their backends.
     pub ports: Vec<PortConfig>,
-    /// What a client's circuit may do.
+    /// The limits for a client's circuit.
     pub circuit_limits: CircuitLimits,
     /// The service's identity: its master key, or credentials for a window of time periods.
     pub keys: Arc<ServiceKeys>,
 }
 
-/// What every service is made with.
+/// The state that all services share.
 #[derive(Clone, Default)]
 pub struct Common {
     /// The state directory.
@@ -62,8 +62,8 @@ pub struct Common {
     pub handlers: Handlers,
     /// Backends that are onion services.
     pub onion_clients: Arc<OnionClients>,
-    /// The keys for which `ServiceOptions` has no field. Written by the start and by a reload,
-    /// before they make or change a service.
+    /// The configuration keys for which `ServiceOptions` has no field. Written by the start and by
+    /// a reload, before they make or change a service.
     pub extension: watch::Sender<ConfigExtension>,
 }
 
@@ -83,11 +83,11 @@ enum ServiceSource {
     Added(PathBuf),
 }
 
-/// What the control core alone uses of a service.
+/// The part of a service that only the control core uses.
 pub struct Own {
-    /// Its revision counters.
+    /// The service's revision counters.
     pub revisions: Revisions,
-    /// The earlier forms that it replaces.
+    /// The earlier forms that the service replaces.
     pub replaces: Vec<Arc<ServiceShared>>,
 }
 
@@ -99,22 +99,24 @@ pub struct ServiceShared {
     pub plane: Arc<Plane>,
     /// The address, `<56 characters>.onion`.
     pub onion: String,
-    /// Whether it was added at run time. Such a service has one form, and no external instance.
+    /// Whether the service was added at run time. Such a service has one form, and no external
+    /// instance.
     pub is_added: bool,
-    /// The directory of its files: the state directory, unless it is added.
+    /// The directory of the service's files: the state directory, unless the service was added at
+    /// run time.
     pub directory: PathBuf,
-    /// The most instances that keep its points; `None` for all.
+    /// The most instances that keep the service's points; `None` for all.
     pub intro_instances: Option<u16>,
     /// A lasting warning about the address, for the status.
     pub warning: Option<&'static str>,
-    /// Its keys. Written by a reload, the vault and the cluster; read by the publisher.
+    /// The service's keys. Written by a reload, the vault and the cluster; read by the publisher.
     pub keys: watch::Sender<Arc<ServiceKeys>>,
-    /// What the publisher says.
+    /// The publisher's status.
     pub publisher: watch::Sender<PublisherStatus>,
-    /// What other nodes of the cluster say.
+    /// The state that the cluster's other nodes report for this service.
     pub(crate) peer_state: PeerState,
     command: watch::Sender<RunCommand>,
-    /// Until the control core takes it.
+    /// The control core's part, until [`Self::take_own`] takes it.
     own: Mutex<Option<Own>>,
 }
 
@@ -132,10 +134,11 @@ impl ServiceShared {
         };
         let revisions = Revisions::load(&revisions_file(&directory, &settings.name))?;
         let onion = keys.onion_address().to_string();
-        // The mode is that of the process, which has no vanguards in single onion mode.
+        // Every service gets the process's mode, because a process in single onion mode has no
+        // vanguards.
         let own = settings.single_onion.take();
         settings.single_onion = common.is_single_onion.then(|| own.unwrap_or_default());
-        // The address of an added service reaches no disk.
+        // The address of an added service is never written to disk.
         let warning = match is_added {
             true => Ok(crate::single_onion::warning(&common.state_dir, &settings, &onion)),
             false => crate::single_onion::begin(&common.state_dir, &settings, &onion),
@@ -178,22 +181,22 @@ impl ServiceShared {
         }))
     }
 
-    /// Publish with these keys from now on; they are of the same address.
+    /// Publish with these keys from now on; they must belong to the same address.
     pub fn set_keys(&self, keys: Arc<ServiceKeys>) {
-        self.keys.send_if_modified(|now| {
-            let others = !now.is_same(&keys);
-            // Replaced even if equal: the new ones may come from a sealed file.
-            *now = keys;
-            others
+        self.keys.send_if_modified(|current| {
+            let differs = !current.is_same(&keys);
+            // Replaced even if equal: the new keys may come from a sealed file.
+            *current = keys;
+            differs
         });
     }
 
-    /// What the control core alone uses; `None` from the second time on.
+    /// Take the control core's part of the service. Later calls return `None`.
     pub fn take_own(&self) -> Option<Own> {
         self.own.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
-    /// Its name in configuration, log and status.
+    /// The service's name in configuration, log and status.
     pub fn name(&self) -> &str {
         &self.service.settings.name
     }
@@ -201,15 +204,15 @@ impl ServiceShared {
     /// The external instance that stands for C tor daemon `number`.
     pub(crate) fn daemon_external(&self, number: u16) -> Option<Arc<ExternalInstance>> {
         let config = daemon_config(number);
-        self.service.external_instances().iter().find(|one| one.config == config).cloned()
+        self.service.external_instances().iter().find(|external| external.config == config).cloned()
     }
 
-    /// Give the service a command. An earlier command that goes further stays in force.
+    /// Give the service a command. The command in force stays if it is a later stage of shutdown.
     pub fn tell(&self, command: RunCommand) {
-        self.command.send_if_modified(|now| {
-            let before = *now;
-            *now = before.max(command);
-            *now != before
+        self.command.send_if_modified(|current| {
+            let before = *current;
+            *current = before.max(command);
+            *current != before
         });
     }
 
@@ -223,12 +226,12 @@ impl ServiceShared {
         self.command.subscribe()
     }
 
-    /// Whether another form of it publishes in its place.
+    /// Whether a newer form of the service has taken over publishing.
     fn is_replaced(&self) -> bool {
         self.service.publish_right.is_withheld(Reason::Replaced)
     }
 
-    /// Wait until the command in force is `at_least` or goes further.
+    /// Wait until the command in force is `at_least` or a later stage of shutdown.
     pub async fn told(&self, at_least: RunCommand) {
         // Cannot fail: `self` holds the sender.
         let _ = self.command.subscribe().wait_for(|command| *command >= at_least).await;
@@ -253,25 +256,25 @@ pub(crate) fn daemon_config(number: u16) -> ExternalConfig {
     ExternalConfig { engine: Engine::Ctor, label, address: None, weight: 1 }
 }
 
-/// The services that run, in the order in which they came.
+/// The running services, in the order in which they were added.
 pub struct ServiceRegistry {
-    now: watch::Sender<Vec<Arc<ServiceShared>>>,
+    current: watch::Sender<Vec<Arc<ServiceShared>>>,
     common: Common,
     /// Whether no old process of an upgrade needs the stored points any more.
     owns_points: AtomicBool,
 }
 
 impl ServiceRegistry {
-    /// No service yet; each that comes is made with this.
+    /// Create an empty registry, whose services will share `common`.
     pub fn new(common: Common) -> ServiceRegistry {
         ServiceRegistry {
-            now: watch::channel(Vec::new()).0,
+            current: watch::channel(Vec::new()).0,
             common,
             owns_points: AtomicBool::new(false),
         }
     }
 
-    /// What services are made with.
+    /// The state that all services share.
     pub fn common(&self) -> &Common {
         &self.common
     }
@@ -305,7 +308,7 @@ impl ServiceRegistry {
 
     /// All services, including older forms and those that drain.
     pub fn all(&self) -> Vec<Arc<ServiceShared>> {
-        self.now.borrow().clone()
+        self.current.borrow().clone()
     }
 
     /// One form of each address that is served: the one that publishes.
@@ -313,14 +316,15 @@ impl ServiceRegistry {
         self.served_of(|_| true)
     }
 
-    fn served_of(&self, is_meant: impl Fn(&ServiceShared) -> bool) -> Vec<Arc<ServiceShared>> {
-        let all = self.now.borrow();
+    fn served_of(&self, predicate: impl Fn(&ServiceShared) -> bool) -> Vec<Arc<ServiceShared>> {
+        let forms = self.current.borrow();
         let mut served: Vec<&Arc<ServiceShared>> = Vec::new();
-        let mut places = HashMap::new();
-        for form in all.iter().filter(|form| is_meant(form) && form.command() == RunCommand::Serve)
+        let mut indexes = HashMap::new();
+        for form in
+            forms.iter().filter(|form| predicate(form) && form.command() == RunCommand::Serve)
         {
-            let place = *places.entry(&form.onion).or_insert(served.len());
-            match served.get_mut(place) {
+            let index = *indexes.entry(&form.onion).or_insert(served.len());
+            match served.get_mut(index) {
                 Some(older) if older.is_replaced() => *older = form,
                 Some(_) => {}
                 None => served.push(form),
@@ -336,15 +340,15 @@ impl ServiceRegistry {
 
     /// As [`Self::all`], without the services that were added at run time.
     pub fn all_configured(&self) -> Vec<Arc<ServiceShared>> {
-        self.now.borrow().iter().filter(|form| !form.is_added).cloned().collect()
+        self.current.borrow().iter().filter(|form| !form.is_added).cloned().collect()
     }
 
-    /// The services for which `meant` holds, one for each plane.
-    pub fn with_planes(&self, meant: impl Fn(&ServiceShared) -> bool) -> Vec<Arc<ServiceShared>> {
+    /// The services for which `filter` holds, one for each [`Plane`].
+    pub fn with_planes(&self, filter: impl Fn(&ServiceShared) -> bool) -> Vec<Arc<ServiceShared>> {
         let mut found: Vec<Arc<ServiceShared>> = Vec::new();
-        for one in self.all().into_iter().filter(|one| meant(one)) {
-            if !found.iter().any(|other| Arc::ptr_eq(&other.plane, &one.plane)) {
-                found.push(one);
+        for form in self.all().into_iter().filter(|form| filter(form)) {
+            if !found.iter().any(|listed| Arc::ptr_eq(&listed.plane, &form.plane)) {
+                found.push(form);
             }
         }
         found
@@ -352,18 +356,18 @@ impl ServiceRegistry {
 
     /// Watch the list of services.
     pub fn subscribe(&self) -> watch::Receiver<Vec<Arc<ServiceShared>>> {
-        self.now.subscribe()
+        self.current.subscribe()
     }
 
     /// The forms of an address, including those that drain; the oldest first.
     pub fn forms(&self, onion: &str) -> Vec<Arc<ServiceShared>> {
-        self.now.borrow().iter().filter(|form| form.onion == onion).cloned().collect()
+        self.current.borrow().iter().filter(|form| form.onion == onion).cloned().collect()
     }
 
-    /// Make `service`'s client authorization that of all forms of its address. Blocks.
+    /// Apply `service`'s client authorization to all forms of its address. Blocks.
     pub fn configure_clients(&self, service: &Arc<ServiceShared>) {
-        let other = self.newest_form_of(service).unwrap_or_else(|| Arc::clone(service));
-        let read = service.service.configure_clients(&other.service, &service.directory);
+        let newest = self.newest_form_of(service).unwrap_or_else(|| Arc::clone(service));
+        let read = service.service.configure_clients(&newest.service, &service.directory);
         if let Err(error) = read {
             tracing::error!(service = service.name(), "{error}");
         }
@@ -391,7 +395,7 @@ impl ServiceRegistry {
             form.service.inherit_points(older.as_deref(), &form.directory, &keys);
         }
         if !services.is_empty() {
-            self.now.send_modify(|now| now.extend(services));
+            self.current.send_modify(|current| current.extend(services));
         }
     }
 
@@ -410,24 +414,26 @@ impl ServiceRegistry {
         }
     }
 
-    /// Repeat [`Self::erase_unused_points`] after a reload, unless its first call is still to come.
+    /// Repeat [`Self::erase_unused_points`] after a reload. Does nothing before the first call of
+    /// that method.
     pub fn erase_removed_points(&self) {
         if self.owns_points() {
             self.erase_unused_points();
         }
     }
 
-    /// Whether no old process of an upgrade can get the services back.
+    /// Whether this process owns the stored points: no old process of an upgrade can take the
+    /// services back.
     pub fn owns_points(&self) -> bool {
         self.owns_points.load(Ordering::Relaxed)
     }
 
     /// Remove a service that has ended.
-    pub fn remove(&self, gone: &Arc<ServiceShared>) {
-        self.now.send_modify(|now| now.retain(|one| !Arc::ptr_eq(one, gone)));
+    pub fn remove(&self, ended: &Arc<ServiceShared>) {
+        self.current.send_modify(|current| current.retain(|form| !Arc::ptr_eq(form, ended)));
     }
 
-    /// Run the future that `make` makes of each service, from its arrival on. Does not end.
+    /// Call `make` for each service when it is added, and run the returned future. Never returns.
     pub async fn for_each<F: Future<Output = ()>>(
         &self,
         make: impl FnMut(Arc<ServiceShared>) -> F,
@@ -436,7 +442,7 @@ impl ServiceRegistry {
     }
 }
 
-/// Whether all nodes serve this service. The dashboard's has its own key on each node.
+/// Whether all nodes serve this service. The dashboard's service has its own key on each node.
 #[cfg(feature = "cluster")]
 pub(crate) fn is_shared(service: &ServiceShared) -> bool {
     service.name() != rustbalance_config::DASHBOARD_SERVICE
@@ -453,9 +459,9 @@ mod tests {
     use super::testing::{registry, service};
     use super::{RunCommand, ServiceRegistry};
 
-    /// Names of those that are served.
+    /// The names of the served services.
     fn served(registry: &ServiceRegistry) -> Vec<String> {
-        registry.served().iter().map(|one| one.name().to_owned()).collect()
+        registry.served().iter().map(|form| form.name().to_owned()).collect()
     }
 
     #[test]
@@ -491,13 +497,13 @@ mod tests {
     #[test]
     fn what_a_service_was_told_is_not_taken_back() {
         let directory = tempfile::tempdir().expect("a temporary directory");
-        let one = service(&registry(directory.path()), "a", "one");
-        assert!(one.told(RunCommand::Drain).now_or_never().is_none());
-        one.tell(RunCommand::Drain);
-        one.tell(RunCommand::HandedOver);
-        assert_eq!(one.command(), RunCommand::Drain);
-        assert!(one.told(RunCommand::HandedOver).now_or_never().is_some());
-        assert!(one.take_own().is_some() && one.take_own().is_none());
+        let form = service(&registry(directory.path()), "a", "one");
+        assert!(form.told(RunCommand::Drain).now_or_never().is_none());
+        form.tell(RunCommand::Drain);
+        form.tell(RunCommand::HandedOver);
+        assert_eq!(form.command(), RunCommand::Drain);
+        assert!(form.told(RunCommand::HandedOver).now_or_never().is_some());
+        assert!(form.take_own().is_some() && form.take_own().is_none());
     }
 
     #[test]
@@ -507,16 +513,16 @@ mod tests {
         let [first, second] = ["a", "b"].map(|key| service(&registry, key, key));
         registry.add(vec![Arc::clone(&first)]);
         let (begun, ended) = (Mutex::new(Vec::new()), AtomicUsize::new(0));
-        let mut all = Box::pin(registry.for_each(|one| {
-            begun.lock().expect("no panic").push(one.name().to_owned());
+        let mut tasks = Box::pin(registry.for_each(|form| {
+            begun.lock().expect("no panic").push(form.name().to_owned());
             async {
-                let one = one;
-                one.told(RunCommand::Stop).await;
+                let form = form;
+                form.told(RunCommand::Stop).await;
                 ended.fetch_add(1, Atomic::Relaxed);
             }
         }));
         let mut turn = |expected: &[&str], done: usize| {
-            assert!((&mut all).now_or_never().is_none(), "it does not end");
+            assert!((&mut tasks).now_or_never().is_none(), "it does not end");
             assert_eq!(*begun.lock().expect("no panic"), expected);
             assert_eq!(ended.load(Atomic::Relaxed), done);
         };

@@ -1,5 +1,5 @@
-//! Keeps single onion mode from an address that was served anonymously: one start in that mode
-//! would show where the address is served, for good. For the same reason, warns of an address that
+//! Refuses single onion mode for an address that was served anonymously: one start in that mode
+//! would reveal the service's location permanently. For the same reason, warns of an address that
 //! is served anonymously after it was served in that mode.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +28,8 @@ enum ServedMode {
 /// The content of `served.json`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct ServedAddresses {
-    /// Whether the directory was used before this record began, for addresses that it lacks.
+    /// Whether the directory was used before this record began, so that `addresses` may be
+    /// incomplete.
     has_unknown: bool,
     /// How each address was served last.
     addresses: BTreeMap<String, ServedMode>,
@@ -50,8 +51,8 @@ impl ServedAddresses {
             Ok(text) => serde_json::from_slice(&text).unwrap_or_else(|_| unknown(true)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let mut files = std::fs::read_dir(state_dir).into_iter().flatten().flatten();
-                unknown(files.any(|one| {
-                    let name = one.file_name().to_string_lossy().into_owned();
+                unknown(files.any(|entry| {
+                    let name = entry.file_name().to_string_lossy().into_owned();
                     name.starts_with("revisions-") || name == "published.json"
                 }))
             }
@@ -63,7 +64,7 @@ impl ServedAddresses {
 /// Why a service must not be served at this address in the mode of its settings.
 pub fn refusal(state_dir: &Path, settings: &ServiceSettings, onion: &str) -> Option<String> {
     let confirmed = &settings.single_onion.as_ref()?.confirmed;
-    if confirmed.iter().any(|one| one.to_string() == onion) {
+    if confirmed.iter().any(|address| address.to_string() == onion) {
         return None;
     }
     let served = ServedAddresses::load(state_dir);
@@ -83,7 +84,7 @@ pub fn refusal(state_dir: &Path, settings: &ServiceSettings, onion: &str) -> Opt
     ))
 }
 
-/// Returns the warning for an address that is served without a record, if it needs one.
+/// Like [`begin`], returns the warning for an address if it needs one, but records nothing.
 pub(crate) fn warning(
     state_dir: &Path,
     settings: &ServiceSettings,
@@ -99,7 +100,8 @@ pub(crate) fn warning(
 /// as the service.
 ///
 /// # Errors
-/// Its [`refusal`]: a program may add a service that no configuration has had.
+/// The address's [`refusal`]. It is checked here too, because an embedding program may add a
+/// service that was in no configuration.
 pub(crate) fn begin(
     state_dir: &Path,
     settings: &ServiceSettings,
@@ -121,7 +123,7 @@ pub(crate) fn begin(
         let text = serde_json::to_vec(&served).map_err(io::Error::from);
         if let Err(error) = text.and_then(|text| file_version::replace(&file(state_dir), &text)) {
             tracing::warn!("cannot write {}: {error}", file(state_dir).display());
-            // Without the record, the revision counters stand for an anonymous past.
+            // Without the record, an address with revision counters counts as served anonymously.
             let _ = file_version::remove(&file(state_dir));
         }
     }
@@ -146,17 +148,18 @@ mod tests {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let (state, anonymous) = (directory.path(), ServiceSettings::new("main"));
         let single = |confirmed: &[&str]| {
-            let confirmed = confirmed.iter().map(|one| one.parse().expect("it is one")).collect();
+            let confirmed =
+                confirmed.iter().map(|text| text.parse().expect("an onion address")).collect();
             let single_onion = Some(SingleOnion { confirmed });
             ServiceSettings { single_onion, ..ServiceSettings::new("renamed") }
         };
         assert_eq!(refusal(state, &single(&[]), ONION), None);
         for _ in 0..2 {
-            begin(state, &anonymous, ONION).expect("it always may");
-            assert!(refusal(state, &single(&[]), ONION).is_some_and(|it| it.contains("\" was ")));
+            begin(state, &anonymous, ONION).expect("anonymous is allowed");
+            assert!(refusal(state, &single(&[]), ONION).is_some_and(|why| why.contains("\" was ")));
             assert_eq!(refusal(state, &single(&[]), "another.onion"), None);
             assert!(begin(state, &single(&[]), ONION).is_err());
-            begin(state, &single(&[ONION]), ONION).expect("it is confirmed");
+            begin(state, &single(&[ONION]), ONION).expect("the address is confirmed");
             assert_eq!(refusal(state, &single(&[]), ONION), None);
         }
         std::fs::write(state.join("served.json"), "{").expect("there is room");
@@ -187,7 +190,8 @@ mod tests {
         let single_onion = Some(SingleOnion::default());
         let single = ServiceSettings { single_onion, ..ServiceSettings::new("main") };
         assert!(refusal(state, &single, ONION).is_some());
-        begin(state, &ServiceSettings::new("other"), "another.onion").expect("it always may");
+        begin(state, &ServiceSettings::new("other"), "another.onion")
+            .expect("anonymous is allowed");
         assert!(refusal(state, &single, ONION).is_some());
     }
 }

@@ -1,7 +1,7 @@
 //! The Tor stacks of the process, and their share of the circuits that guards allow.
 //!
-//! The control core makes the first stack; each further one is made by the data core of its number.
-//! A data core whose stack another core makes waits for it here, and sees here when it is replaced.
+//! The control core creates stack 0, and data core N creates stack N. A data core that uses another
+//! core's stack waits for it here, and is notified here when that stack is replaced.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -12,16 +12,16 @@ use tokio::sync::watch;
 /// One slot for each Tor stack.
 pub struct Stacks {
     plan: GuardPlan,
-    /// By number, once they are up.
+    /// The stacks by number; `None` while a stack is not up.
     slots: Vec<watch::Sender<Option<Arc<TorStack>>>>,
     /// This process's share of the guards' allowance, during an upgrade.
     share: Mutex<Option<GuardShare>>,
-    /// What carries clients' circuits on them.
+    /// The engine that carries clients' circuits.
     pub circuits: CircuitEngine,
 }
 
 impl Stacks {
-    /// None is up yet.
+    /// Create empty slots for the stacks of `plan`.
     pub fn new(plan: GuardPlan, arti: &ArtiSettings) -> Stacks {
         let is_native = arti.has_native_circuits();
         let circuits = if is_native { CircuitEngine::Native } else { CircuitEngine::Arti };
@@ -34,7 +34,7 @@ impl Stacks {
         self.plan
     }
 
-    /// How many there are.
+    /// The number of stacks.
     pub fn count(&self) -> u16 {
         u16::try_from(self.slots.len()).unwrap_or(u16::MAX)
     }
@@ -44,12 +44,12 @@ impl Stacks {
         core % self.count().max(1)
     }
 
-    /// A stack that is up.
+    /// Returns stack `number`, if it is up.
     pub fn get(&self, number: u16) -> Option<Arc<TorStack>> {
         self.slots.get(usize::from(number))?.borrow().clone()
     }
 
-    /// A stack, once it is up.
+    /// Wait until stack `number` is up, and return it.
     pub async fn wait_for(&self, number: u16) -> Arc<TorStack> {
         let Some(slot) = self.slots.get(usize::from(number)) else {
             return std::future::pending().await;
@@ -64,16 +64,17 @@ impl Stacks {
         }
     }
 
-    /// Wait until this is no longer the stack of that number.
+    /// Wait until slot `number` no longer holds `stack`.
     pub async fn replaced(&self, number: u16, stack: &Arc<TorStack>) {
         let Some(slot) = self.slots.get(usize::from(number)) else { return };
-        let is_another =
-            |now: &Option<Arc<TorStack>>| !now.as_ref().is_some_and(|now| Arc::ptr_eq(now, stack));
+        let is_another = |current: &Option<Arc<TorStack>>| {
+            !current.as_ref().is_some_and(|current| Arc::ptr_eq(current, stack))
+        };
         // Cannot fail: `self` holds the sender.
         let _ = slot.subscribe().wait_for(is_another).await;
     }
 
-    /// A stack has come up.
+    /// Register a stack that has started.
     pub fn enter(&self, number: u16, stack: &Arc<TorStack>) {
         let Some(slot) = self.slots.get(usize::from(number)) else { return };
         slot.send_replace(Some(Arc::clone(stack)));
@@ -82,7 +83,7 @@ impl Stacks {
         stack.share_guards(*share);
     }
 
-    /// A stack has ended: its users drop it when they see this.
+    /// Remove a stack that has ended. Its users drop it when they see the empty slot.
     pub fn leave(&self, number: u16) {
         if let Some(slot) = self.slots.get(usize::from(number)) {
             slot.send_replace(None);
@@ -94,8 +95,8 @@ impl Stacks {
         *self.share_in_force()
     }
 
-    /// As [`Self::share`]. The caller that changes it holds the lock until every stack knows: a
-    /// stack that comes up meanwhile gets the newest.
+    /// Lock the value of [`Self::share`]. A caller that changes it holds the lock until it has
+    /// updated every stack, so a stack that starts meanwhile gets the newest value.
     pub fn share_in_force(&self) -> MutexGuard<'_, Option<GuardShare>> {
         self.share.lock().unwrap_or_else(PoisonError::into_inner)
     }

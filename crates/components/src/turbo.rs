@@ -1,5 +1,5 @@
-//! Turbo while the process runs: how many in-process instances are wanted, by whose choice, and the
-//! way there.
+//! Turbo at run time: holds the wanted number of in-process instances, which the configuration or
+//! the operator chooses, and adds or removes instances to reach it.
 //!
 //! ```text
 //!   turbo on|off|set N --> choice (on disk) --> wanted
@@ -55,17 +55,17 @@ pub trait InstanceThreads: Send + Sync {
 /// Why there is no new instance.
 #[derive(Debug, thiserror::Error)]
 pub enum AddError {
-    /// The list of instances has no place.
+    /// The list of instances is full, or refuses the change.
     #[error(transparent)]
     Instances(#[from] InstancesError),
-    /// Its core has no thread.
+    /// The core's thread could not be started.
     #[error("cannot start a thread: {0}")]
     Thread(#[from] std::io::Error),
 }
 
 /// Brings the number of instances to the wanted one.
 pub struct Turbo {
-    /// What is wanted; `None` where the number cannot change.
+    /// The target; `None` if the number of instances cannot change.
     wanted: Option<watch::Sender<TurboOptions>>,
     state_dir: PathBuf,
     instances: Arc<Instances>,
@@ -103,7 +103,7 @@ impl Turbo {
         }
     }
 
-    /// What carries the instances whose number can change, if there are any.
+    /// The engine of the instances whose number can change; `None` if the number is fixed.
     pub fn engine(&self) -> Option<Engine> {
         self.wanted.as_ref().map(|wanted| wanted.borrow().engine)
     }
@@ -119,10 +119,10 @@ impl Turbo {
             _ => TurboRefused::NotNow("the process is ending"),
         })?;
         let before = *sender.borrow();
-        let now = before.setting();
+        let setting = before.setting();
         let chosen = match command {
-            TurboCommand::On => Some(TurboSetting { enabled: true, ..now }),
-            TurboCommand::Off => Some(TurboSetting { enabled: false, ..now }),
+            TurboCommand::On => Some(TurboSetting { enabled: true, ..setting }),
+            TurboCommand::Off => Some(TurboSetting { enabled: false, ..setting }),
             TurboCommand::Set(instances) if (1..=before.most()).contains(&instances) => {
                 Some(TurboSetting { enabled: true, instances })
             }
@@ -140,51 +140,51 @@ impl Turbo {
 
     /// After a reload: a changed `[turbo]` replaces the operator's choice. The caller holds the
     /// lock of [`ChangeLock`].
-    pub fn configure(&self, now: TurboOptions) {
+    pub fn configure(&self, options: TurboOptions) {
         let Some(sender) = &self.wanted else { return };
-        if sender.borrow().configured.0 == now.configured.0 {
+        if sender.borrow().configured.0 == options.configured.0 {
             return;
         }
         choice::forget(&self.state_dir);
-        self.want(TurboOptions { chosen: None, ..now });
+        self.want(TurboOptions { chosen: None, ..options });
     }
 
     /// Set the target.
     fn want(&self, wanted: TurboOptions) {
         let Some(sender) = &self.wanted else { return };
-        let (before, now) =
-            (sender.send_replace(wanted).setting().count(), wanted.setting().count());
+        let before = sender.send_replace(wanted).setting().count();
+        let after = wanted.setting().count();
         if wanted.engine == Engine::Ctor {
-            self.daemons.want(now);
+            self.daemons.want(after);
         }
-        if before != now {
-            tracing::info!("Turbo: {before} -> {now} instances");
+        if before != after {
+            tracing::info!("Turbo: {before} -> {after} instances");
         }
     }
 
-    /// What is wanted, and how far it is.
+    /// The target, and the progress towards it.
     pub fn status(&self) -> TurboStatus {
-        let all = self.instances.all();
+        let entries = self.instances.all();
         let cores = u16::try_from(self.data_cores.cpus()).unwrap_or(u16::MAX);
         let served = self.registry.configured();
         let serves = |entry: &&Arc<InstanceEntry>| {
             let number = usize::from(entry.number);
-            let is_found = |one: &Arc<ServiceShared>| {
-                let Some(local) = one.service.local_instance_of(entry) else { return false };
+            let serves_form = |form: &Arc<ServiceShared>| {
+                let Some(local) = form.service.local_instance_of(entry) else { return false };
                 let has_points = !local.points().is_empty();
                 match local.role() {
-                    Role::Named if one.service.is_named_here() => {
-                        has_points && is_found(one, number)
+                    Role::Named if form.service.is_named_here() => {
+                        has_points && is_found(form, number)
                     }
                     Role::Named | Role::Standby => has_points,
-                    // It was flooded or is no holder, and shall have none.
+                    // The instance was flooded or is not a point holder, so it needs no points.
                     Role::Replaced | Role::Closed => true,
                 }
             };
-            entry.stage() == Stage::Serves && served.iter().all(is_found)
+            entry.stage() == Stage::Serves && served.iter().all(serves_form)
         };
-        let (serving, stages) = (all.iter().filter(serves).count() as u16, all.iter());
-        let at = |stage| stages.clone().filter(|one| one.stage() == stage).count() as u16;
+        let serving = entries.iter().filter(serves).count() as u16;
+        let at = |stage| entries.iter().filter(|entry| entry.stage() == stage).count() as u16;
         let Some(wanted) = self.wanted.as_ref().map(|wanted| *wanted.borrow()) else {
             let instances = at(Stage::Serves);
             let settled = serving == instances;
@@ -213,30 +213,35 @@ impl Turbo {
     /// How many daemons serve, how many leave, and whether exactly `count` stay.
     fn daemons_status(&self, served: &[Arc<ServiceShared>], count: u16) -> (u16, u16, bool) {
         let numbers = self.daemons.numbers();
-        let of = |number: &u16| {
-            let external =
-                |one: &Arc<ServiceShared>| Some((Arc::clone(one), one.daemon_external(*number)?));
+        let externals_of = |number: &u16| {
+            let external = |form: &Arc<ServiceShared>| {
+                Some((Arc::clone(form), form.daemon_external(*number)?))
+            };
             served.iter().filter_map(external).collect::<Vec<_>>()
         };
-        let leaves = |number: &&u16| of(number).iter().any(|(_, external)| external.leaves());
+        let leaves =
+            |number: &&u16| externals_of(number).iter().any(|(_, external)| external.leaves());
         let serves = |number: &&u16| {
-            let is_found = |(one, external): &(Arc<ServiceShared>, Arc<ExternalInstance>)| {
-                !external.points().is_empty() && is_found(one, external.number)
+            let is_found = |(form, external): &(Arc<ServiceShared>, Arc<ExternalInstance>)| {
+                !external.points().is_empty() && is_found(form, external.number)
             };
-            !leaves(number) && of(number).iter().all(is_found)
+            !leaves(number) && externals_of(number).iter().all(is_found)
         };
-        let [leaving, serving] =
-            [numbers.iter().filter(leaves).count(), numbers.iter().filter(serves).count()];
+        let leaving = numbers.iter().filter(leaves).count();
+        let serving = numbers.iter().filter(serves).count();
         (serving as u16, leaving as u16, numbers.len() - leaving == usize::from(count))
     }
 
-    /// Have as many instances serve as are wanted, for as long as the future is polled. On the
-    /// control core.
+    /// Add and remove instances to match the target, for as long as the future is polled. Runs on
+    /// the control core.
     pub async fn run(&self) {
         let Some(sender) = &self.wanted else { return std::future::pending().await };
-        let (mut wanted, failed) = (sender.subscribe(), Repeats::new());
-        let (mut draining, mut add_after) = (Draining::new(), None::<Instant>);
-        // The old process may have taken a command after this one read the stored choice.
+        let mut wanted = sender.subscribe();
+        let failed = Repeats::new();
+        let mut draining = Draining::new();
+        let mut add_after = None::<Instant>;
+        // The old process of an upgrade may have accepted a command after this process read the
+        // stored choice.
         let before = *sender.borrow();
         let chosen = choice::load(&self.state_dir, before.configured.0);
         if chosen != before.chosen {
@@ -250,7 +255,7 @@ impl Turbo {
             let count = wanted.borrow_and_update().setting().count();
             let seen = self.poll(&mut draining);
             let is_on_target = seen.len() == usize::from(count)
-                && seen.iter().all(|one| one.stage == Stage::Serves);
+                && seen.iter().all(|instance| instance.stage == Stage::Serves);
             if is_on_target {
                 // Cannot fail: `self` holds the sender.
                 let _ = wanted.changed().await;
@@ -263,7 +268,7 @@ impl Turbo {
                 let may_add = add_after.is_none_or(|at| Instant::now() >= at);
                 let due = |step: &TurboStep| may_add || !matches!(step, TurboStep::Add(_));
                 for step in steps.into_iter().filter(due) {
-                    let Err(error) = self.make(step) else { continue };
+                    let Err(error) = self.apply_step(step) else { continue };
                     add_after =
                         Some(Instant::now() + Duration::from_secs(limits::TURBO_RETRY_SECONDS));
                     if let Some(more) = failed.say() {
@@ -277,8 +282,8 @@ impl Turbo {
         }
     }
 
-    /// Make one change.
-    fn make(&self, step: TurboStep) -> Result<(), AddError> {
+    /// Carry out one step of the policy.
+    fn apply_step(&self, step: TurboStep) -> Result<(), AddError> {
         tracing::debug!("{step:?}");
         match step {
             TurboStep::Add(core) => drop(self.data_cores.add_instance(core)?),
@@ -291,11 +296,13 @@ impl Turbo {
 
     /// The policy's view of every instance. Also closes the idle circuits of leaving instances.
     fn poll(&self, draining: &mut Draining) -> Vec<SeenInstance> {
-        let (all, now) = (self.instances.all(), Instant::now());
-        draining.retain(|(known, _)| all.iter().any(|one| Arc::ptr_eq(one, known)));
+        let entries = self.instances.all();
+        let now = Instant::now();
+        draining.retain(|(known, _)| entries.iter().any(|entry| Arc::ptr_eq(entry, known)));
         let links: BTreeSet<u16> =
             self.cores.group.links().iter().filter_map(|link| link.data_core()).collect();
-        let (services, served) = (self.registry.all(), self.registry.served());
+        let services = self.registry.all();
+        let served = self.registry.served();
         let seen = |entry: &Arc<InstanceEntry>| {
             let stage = entry.stage();
             let waited = match draining.iter().find(|(known, _)| Arc::ptr_eq(known, entry)) {
@@ -306,7 +313,7 @@ impl Turbo {
                 }
                 None => Duration::ZERO,
             };
-            let locals = services.iter().filter_map(|one| one.service.local_instance_of(entry));
+            let locals = services.iter().filter_map(|form| form.service.local_instance_of(entry));
             let locals: Vec<_> = locals.collect();
             if stage == Stage::Leaves {
                 locals.iter().for_each(|local| close_idle(local));
@@ -319,36 +326,44 @@ impl Turbo {
                 has_points: (locals.iter())
                     .all(|local| !local.is_point_holder() || !local.points().is_empty()),
                 drives_a_link: links.contains(&entry.core),
-                is_unnamed: served.iter().all(|one| has_left(one, number, waited)),
+                is_unnamed: served.iter().all(|form| has_left(form, number, waited)),
                 is_empty: locals.iter().all(|local| local.is_empty() && !local.keeps_points()),
             }
         };
-        all.iter().map(seen).collect()
+        entries.iter().map(seen).collect()
     }
 }
 
 /// Whether clients of a service find an instance's points. If the descriptors are full, an unlisted
-/// instance counts too: it gets clients through the other instances' points. Another node that
-/// publishes learns of points at once, and its descriptors are unknown here.
+/// instance counts too: it gets clients through the other instances' points. If another node
+/// publishes, the instance always counts: that node learns of points at once, and this node does
+/// not know its descriptors.
 fn is_found(service: &ServiceShared, instance: usize) -> bool {
-    let most = usize::from(service.service.settings.intro_points_max);
-    let is_found = |one: &DescriptorStatus| one.names(instance) || one.is_full(most);
+    let points_max = usize::from(service.service.settings.intro_points_max);
+    let is_found = |descriptor: &DescriptorStatus| {
+        descriptor.names(instance) || descriptor.is_full(points_max)
+    };
     let publisher = service.publisher.borrow();
     let descriptors = &publisher.descriptors;
     publisher.by_another || !descriptors.is_empty() && descriptors.iter().all(is_found)
 }
 
-/// Whether the descriptors without this instance are where clients ask, or it has taken too long.
+/// Whether the HSDirs that clients ask have descriptors without this instance, or the wait has
+/// timed out.
 fn has_left(service: &ServiceShared, instance: usize, waited: Duration) -> bool {
-    let longest = Duration::from_secs(limits::TURBO_LEAVE_SECONDS_MAX);
-    let some = waited >= Duration::from_secs(limits::TURBO_UPLOADS_SECONDS_MAX);
-    let is_out = |one: &DescriptorStatus| {
-        !one.names(instance)
-            && (one.is_with_clients() || some && one.hsdirs_ok * 2 >= one.hsdirs_total)
+    let timeout = Duration::from_secs(limits::TURBO_LEAVE_SECONDS_MAX);
+    let half_is_enough = waited >= Duration::from_secs(limits::TURBO_UPLOADS_SECONDS_MAX);
+    let omits_instance = |descriptor: &DescriptorStatus| {
+        !descriptor.names(instance)
+            && (descriptor.is_with_clients()
+                || half_is_enough && descriptor.hsdirs_ok * 2 >= descriptor.hsdirs_total)
     };
-    let goes = service.command() != RunCommand::Serve;
+    let is_ending = service.command() != RunCommand::Serve;
     let publisher = service.publisher.borrow();
     let descriptors = &publisher.descriptors;
-    // A form that has published nothing yet must wait: the older form's descriptors are still out.
-    goes || waited >= longest || !descriptors.is_empty() && descriptors.iter().all(is_out)
+    // A form that has published nothing yet must wait: the older form's descriptors are still at
+    // the HSDirs.
+    is_ending
+        || waited >= timeout
+        || !descriptors.is_empty() && descriptors.iter().all(omits_instance)
 }

@@ -1,4 +1,4 @@
-//! Parses backend and listener addresses, and explains why a text is not one.
+//! Parses backend and listener addresses, and explains why a text is not a valid address.
 
 mod error;
 pub(crate) mod quoted;
@@ -61,11 +61,11 @@ pub fn parse_backend(
     }
 }
 
-/// The onion address that a remote instance has, in lower case.
+/// Returns the onion address of a remote instance, trimmed and in lower case.
 ///
 /// # Errors
-/// [`AddressError::MoreThanOnion`] for an address in a URL or with a port; a text that is no onion
-/// address is not checked.
+/// [`AddressError::MoreThanOnion`] for an address in a URL or with a port; a text that is not an
+/// onion address is not checked.
 pub fn onion_alone(text: &str) -> Result<String, AddressError> {
     let text = text.trim().to_ascii_lowercase();
     let rest = text.split_once("://").map_or(text.as_str(), |(_, rest)| rest);
@@ -76,7 +76,8 @@ pub fn onion_alone(text: &str) -> Result<String, AddressError> {
     }
 }
 
-/// An onion address, localhost or an allowed name, each with a port; `None` for anything else.
+/// Parse an onion address, localhost or an allowed name, each with a port. Returns `None` for
+/// anything else.
 fn host_and_port(text: &str, allowed: &[String]) -> Option<Result<BackendAddress, AddressError>> {
     let (host, port_text) = text.rsplit_once(':').unwrap_or((text, ""));
     let host = host.to_ascii_lowercase();
@@ -101,13 +102,13 @@ fn host_and_port(text: &str, allowed: &[String]) -> Option<Result<BackendAddress
     }))
 }
 
-/// A port, which is never 0.
+/// Parse a port number, which must not be 0.
 fn port_number(text: &str) -> Option<u16> {
     let digits = text.bytes().all(|byte| byte.is_ascii_digit());
     text.parse().ok().filter(|port| digits && *port > 0)
 }
 
-/// Whether a name is one of Tor's.
+/// Whether a host name ends in `.onion`.
 pub(crate) fn is_onion(host: &str) -> bool {
     host.to_ascii_lowercase().ends_with(".onion")
 }
@@ -117,8 +118,8 @@ fn needs_zone(address: Ipv6Addr) -> bool {
     address.segments()[0] & 0xffc0 == 0xfe80
 }
 
-/// A unix socket's path, or its abstract name (unix(7)) after an `@`. In quotes it is a path,
-/// whatever it begins with.
+/// Parse a unix socket's path, or its abstract name (unix(7)) after an `@`. A quoted text is always
+/// a path.
 fn unix(text: &str, base: &Path) -> Result<BackendAddress, AddressError> {
     if let Some(name) = text.strip_prefix('@') {
         check_unix_path(Path::new(name))?;
@@ -152,9 +153,9 @@ pub(crate) fn check_unix_path(path: &Path) -> Result<(), AddressError> {
     }
 }
 
-/// Why a URL is no address, with the address in it where there is one.
+/// The error for a URL. It suggests the URL's host and port as the address, if they are valid.
 fn url(scheme: &str, rest: &str) -> AddressError {
-    let tls = ["https", "wss"].iter().any(|one| scheme.eq_ignore_ascii_case(one));
+    let tls = ["https", "wss"].iter().any(|secure| scheme.eq_ignore_ascii_case(secure));
     let host = rest.split(['/', '?', '#']).next().unwrap_or(rest);
     let host = host.rsplit_once('@').map_or(host, |(_, host)| host);
     let port = if tls { 443 } else { 80 };
@@ -165,7 +166,7 @@ fn url(scheme: &str, rest: &str) -> AddressError {
     AddressError::Url { address: address.map_or_else(example, |address| address.to_string()), tls }
 }
 
-/// What stands before the last colon.
+/// The text before the last colon.
 fn host_of(text: &str) -> &str {
     text.rsplit_once(':').map_or(text, |(host, _)| host)
 }
@@ -241,7 +242,7 @@ fn explain_brackets(host: &str, after: &str) -> AddressError {
     }
 }
 
-/// What is wrong with the port of a good host.
+/// The error for a valid host with a missing or invalid port.
 fn port_problem(host: &str, port: &str) -> AddressError {
     let right = format!("{host}:{EXAMPLE_PORT}");
     match port {
@@ -250,15 +251,15 @@ fn port_problem(host: &str, port: &str) -> AddressError {
     }
 }
 
-/// Whether this can be a host name: letters, digits, hyphens and dots, and not digits alone at the
-/// end, as a mistyped IPv4 address has.
+/// Whether this can be a host name: letters, digits, hyphens, underscores and dots. The last label
+/// must have a letter, which rules out a mistyped IPv4 address.
 fn is_name(host: &str) -> bool {
-    let good = |c: char| c.is_alphanumeric() || c == '-' || c == '.' || c == '_';
+    let is_allowed = |c: char| c.is_alphanumeric() || c == '-' || c == '.' || c == '_';
     let last = host.rsplit('.').next().unwrap_or(host);
-    host.chars().all(good) && last.chars().any(char::is_alphabetic)
+    host.chars().all(is_allowed) && last.chars().any(char::is_alphabetic)
 }
 
-/// The number of an interface of this machine, as text.
+/// The index of a network interface of this machine, as text.
 pub(crate) fn interface_number(name: &str) -> Option<String> {
     let simple = !name.is_empty() && name != "." && name != ".." && !name.contains(['/', '\0']);
     let file = Path::new("/sys/class/net").join(name).join("ifindex");

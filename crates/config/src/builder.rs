@@ -1,4 +1,5 @@
-//! Builders with which an embedding program makes a [`Config`]. They fill the tables of a file.
+//! Builders with which an embedding program makes a [`Config`]. They fill the same TOML tables that
+//! a configuration file has.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
@@ -10,7 +11,7 @@ use crate::{Config, ConfigError, FullConfig};
 
 /// Builds a [`FullConfig`] or a [`Config`] in code.
 ///
-/// The methods cover the common keys, and [`set`](Self::set) sets any other by its name in the
+/// The methods cover the common keys, and [`set`](Self::set) sets any other key by its name in the
 /// configuration file. Nothing is checked before [`build`](Self::build).
 ///
 /// ```
@@ -23,21 +24,21 @@ use crate::{Config, ConfigError, FullConfig};
 /// ```
 #[derive(Clone, Debug)]
 pub struct ConfigBuilder {
-    /// As the tables of a file.
+    /// The top-level table of a configuration file.
     tables: Table,
 }
 
 /// Builds one onion service, a `[[service]]` of the file, for [`ConfigBuilder::service`].
 #[derive(Clone, Debug)]
 pub struct ServiceBuilder {
-    /// As a `[[service]]`.
+    /// The keys of one `[[service]]`.
     table: Table,
 }
 
 /// Builds one virtual port, a `[[service.port]]` of the file, for [`ServiceBuilder::port`].
 #[derive(Clone, Debug)]
 pub struct PortBuilder {
-    /// As a `[[service.port]]`.
+    /// The keys of one `[[service.port]]`.
     table: Table,
 }
 
@@ -49,8 +50,8 @@ impl ConfigBuilder {
         builder.set("state_dir", path(state_dir.as_ref()))
     }
 
-    /// Add a service. Only [`build_full`](Self::build_full) accepts a configuration without one,
-    /// for a program that adds its services at run time.
+    /// Add a service. Only [`build_full`](Self::build_full) accepts a configuration without
+    /// services, for a program that adds its services at run time.
     #[must_use]
     pub fn service(mut self, service: ServiceBuilder) -> ConfigBuilder {
         push(&mut self.tables, "service", service.table);
@@ -83,8 +84,8 @@ impl ConfigBuilder {
     /// Check the configuration as a file is checked. Relative paths start at the working directory.
     ///
     /// # Errors
-    /// [`ConfigError::Wrong`] with every problem. Line numbers refer to a generated text, so go by
-    /// [`Problem::key`](crate::Problem::key).
+    /// [`ConfigError::Wrong`] with every problem. Line numbers refer to a generated text, so
+    /// identify a problem by [`Problem::key`](crate::Problem::key).
     pub fn build_full(&self) -> Result<FullConfig, ConfigError> {
         let base = std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/"));
         let mut tables = self.tables.clone();
@@ -92,7 +93,7 @@ impl ConfigBuilder {
         FullConfig::from_value(&tables, &base)
     }
 
-    /// As [`build_full`](Self::build_full).
+    /// Like [`build_full`](Self::build_full), but returns a [`Config`].
     ///
     /// # Errors
     /// Also [`ConfigError::Wrong`] for a key that only a [`FullConfig`] can carry.
@@ -166,17 +167,17 @@ impl PortBuilder {
     }
 }
 
-/// A path as a text. Bytes that are no Unicode are replaced: the error then names a missing file.
+/// Convert a path to a string. Invalid UTF-8 is replaced, so a later error names a missing file.
 fn path(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }
 
-/// Put a value at the end of the list `key`, or in place of what is no list.
+/// Append a value to the list `key`. An existing value that is not a list is replaced.
 fn push(table: &mut Table, key: &str, value: impl Into<Value>) {
-    let place = table.entry(key.to_owned()).or_insert_with(|| Value::Array(Vec::new()));
-    match place {
+    let entry = table.entry(key.to_owned()).or_insert_with(|| Value::Array(Vec::new()));
+    match entry {
         Value::Array(list) => list.push(value.into()),
-        other => *other = Value::Array(vec![value.into()]),
+        not_a_list => *not_a_list = Value::Array(vec![value.into()]),
     }
 }
 
@@ -199,7 +200,7 @@ mod tests {
             .set("drain_s", 5)
             .service(shop)
             .service(ServiceBuilder::new("other").port(hello));
-        let config = builder.build().expect("it is right");
+        let config = builder.build().expect("the configuration is valid");
         assert_eq!(config.state_dir.to_str(), Some("/srv/state"));
         assert_eq!((config.drain.as_secs(), config.turbo.instances), (5, InstanceCount::Fixed(3)));
         let [shop, other] = &config.services[..] else { panic!("two services") };
@@ -218,7 +219,8 @@ mod tests {
         let port = PortBuilder::new(0).backend("::1:80").set("quque_max", 1);
         let config = ConfigBuilder::new("/srv").service(ServiceBuilder::new("a b").port(port));
         let error = config.build().expect_err("four mistakes");
-        let mut keys: Vec<&str> = error.problems().iter().map(|one| one.key.as_str()).collect();
+        let mut keys: Vec<&str> =
+            error.problems().iter().map(|problem| problem.key.as_str()).collect();
         keys.sort_unstable();
         let port = "service[0].port[0]";
         let wrong = ["backends[0]", "quque_max", "virtual"].map(|key| format!("{port}.{key}"));

@@ -1,5 +1,5 @@
-//! Checks what was typed, and makes the checked configuration of it. Each file of the folder checks
-//! one table.
+//! Validates the raw configuration, and builds the checked configuration from it. Each submodule
+//! checks one table.
 
 use std::path::Path;
 use std::time::Duration;
@@ -67,22 +67,23 @@ impl Config {
     /// The configuration, overridden by the options of the command line.
     ///
     /// # Errors
-    /// A number of instances out of range, a state directory in which the admin socket's path
-    /// would be too long.
+    /// If the number of instances is out of range, or the state directory would make the admin
+    /// socket's path too long.
     #[doc(hidden)]
     pub fn with_overrides(mut self, overrides: &Overrides) -> Result<Config, ConfigError> {
         let mut problems = Vec::new();
         if let Some(state_dir) = &overrides.state_dir {
             self.state_dir = std::path::absolute(state_dir).unwrap_or_else(|_| state_dir.clone());
             let dashboard =
-                self.services.iter_mut().find(|one| one.settings.name == DASHBOARD_SERVICE);
+                self.services.iter_mut().find(|service| service.settings.name == DASHBOARD_SERVICE);
             if let Some(dashboard) = dashboard.filter(|_| self.admin.onion) {
                 dashboard.ports = vec![admin::dashboard_port(&self.state_dir)];
             }
         }
         if let Some(instances) = overrides.instances {
-            let least =
-                u16::from(!self.services.iter().all(|one| !one.settings.remotes.is_empty()));
+            let all_have_remotes =
+                self.services.iter().all(|service| !service.settings.remotes.is_empty());
+            let least = u16::from(!all_have_remotes);
             if instances < least || instances > INSTANCES_MAX {
                 let reason = format!("{instances} is out of range");
                 let fix = format!("give a number from {least} to {INSTANCES_MAX}");
@@ -175,7 +176,7 @@ impl Config {
     }
 }
 
-/// Check what was typed in `file`; `problems` are those that reading it found.
+/// Check the raw configuration of `file`. `problems` has the problems that the parser found.
 pub(crate) fn from_raw(
     raw: RawConfig,
     file: &Path,

@@ -1,5 +1,5 @@
 //! A member reports its protections, and the leader keeps the publish permit with members whose
-//! descriptors have those of all.
+//! descriptors include the protections of every member.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,22 +10,23 @@ use crate::protections::{ServiceProtections, can_publish};
 use crate::state::State;
 
 impl Node {
-    /// Say which protections this member has. Call it before [`Self::note_serves`], so that no
-    /// point is reported without its protections.
+    /// Report this member's protections. Call it before [`Self::note_serves`], so that no point is
+    /// reported without its protections.
     pub fn note_protections(&self, protections: ServiceProtections) {
         if self.member.note_protections(self.member.id(), protections) {
             self.resend_serves();
         }
     }
 
-    /// Have the list of services sent again, with the protections and the accepted points.
+    /// Resend the list of services, with the protections and the accepted points.
     pub(super) fn resend_serves(&self) {
         self.serves.send_modify(|serves| *serves = Arc::new(serves.to_vec()));
     }
 
-    /// Take out of `able` the members whose descriptors might lack a protection that some member
-    /// has, such as nodes of an earlier release. Takes none if none would be left.
-    pub(super) fn take_unprotecting(
+    /// Remove from `able`, and return, the members whose descriptors might lack a protection that
+    /// some member has, such as nodes of an earlier release. Removes no member if `able` would
+    /// become empty.
+    pub(super) fn take_lacking_protections(
         &self,
         able: &mut BTreeSet<MemberId>,
         state: &State,

@@ -16,24 +16,25 @@ use crate::member::MemberError;
 use crate::protocol::{Report, Served};
 use crate::state::State;
 
-/// What this member has seen of the selection.
+/// The changes of the selection that this member has observed.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SeenSelection {
-    /// The last epoch, and when it was new.
+    /// The last epoch, and when it was first seen.
     epoch: Option<(u64, SystemTime)>,
-    /// The last swap, if there was one while this was a member.
+    /// The last swap since this member joined.
     swap: Option<SeenSwap>,
+    /// The selection's count of swaps at the last check.
     swaps: Option<u64>,
     /// The log index of the last change, and when it was first seen, by [`clock::now`].
     change: Option<(u64, Duration)>,
 }
 
-/// A standby has replaced a published machine.
+/// An observed swap, in which a standby replaced a published machine.
 #[derive(Clone, Copy, Debug)]
 pub struct SeenSwap {
     /// The log index of the swap.
     pub index: u64,
-    /// When it was seen.
+    /// When this member first saw the swap.
     pub at: SystemTime,
 }
 
@@ -52,22 +53,24 @@ impl SeenSelection {
 }
 
 fn machines(state: &State) -> BTreeSet<Name32> {
-    state.members().values().map(|one| one.machine).collect()
+    state.members().values().map(|member| member.machine).collect()
 }
 
 impl Node {
-    /// The number of introduction points of each live machine that has any; and those of these
-    /// machines that have finished setting up points for all services.
-    fn able(&self, state: &State) -> (PointCounts, BTreeSet<Name32>) {
+    /// Returns the number of introduction points of each live machine that has any, and the subset
+    /// of these machines that have finished setting up points for all services.
+    fn points_by_machine(&self, state: &State) -> (PointCounts, BTreeSet<Name32>) {
         let mut serves = self.sisters();
         serves.insert(self.member.id(), self.serves());
-        let (mut points, mut ready) = (PointCounts::new(), BTreeSet::new());
+        let mut points = PointCounts::new();
+        let mut ready = BTreeSet::new();
         for (id, member) in state.members() {
-            let Some(all) = serves.get(id) else { continue };
-            let count = all.iter().filter(|one| one.percent > 0).map(|one| one.points.len()).sum();
+            let Some(services) = serves.get(id) else { continue };
+            let with_share = services.iter().filter(|served| served.percent > 0);
+            let count = with_share.map(|served| served.points.len()).sum();
             if count > 0 {
                 points.insert(member.machine, count);
-                if !all.iter().any(|one| one.lacks_points) {
+                if !services.iter().any(|served| served.lacks_points) {
                     ready.insert(member.machine);
                 }
             }
@@ -84,18 +87,19 @@ impl Node {
         let state = self.member.current();
         let members = machines(&state);
         self.scheduler().look(clock::now(), (state.naming(), &members), &mut rand::rng());
-        self.see_selection(&state);
+        self.observe_selection(&state);
     }
 
-    /// Update what this member has seen of the selection from `state`.
-    fn see_selection(&self, state: &State) -> SeenSelection {
+    /// Update the observed selection from `state`, and return it.
+    fn observe_selection(&self, state: &State) -> SeenSelection {
         let mut seen = self.seen_selection.lock().unwrap_or_else(PoisonError::into_inner);
         if self.member.is_in(state) {
             let selection = state.naming();
             if seen.epoch.is_some_and(|(before, _)| before != selection.epoch) {
-                let named = state.members().values().filter(|one| selection.names(one.machine));
-                let named: Vec<&str> = named.map(|one| one.name.as_str()).collect();
-                tracing::info!("Roulette has drawn {named:?} for epoch {}", selection.epoch);
+                let members = state.members().values();
+                let drawn = members.filter(|member| selection.names(member.machine));
+                let names: Vec<&str> = drawn.map(|member| member.name.as_str()).collect();
+                tracing::info!("Roulette has drawn {names:?} for epoch {}", selection.epoch);
             }
             seen.follow(selection, SystemTime::now());
         }
@@ -105,17 +109,17 @@ impl Node {
     /// The last swap that this member has seen.
     pub fn last_swap(&self) -> Option<SeenSwap> {
         let state = self.member.current();
-        self.see_selection(&state).swap
+        self.observe_selection(&state).swap
     }
 
     /// Whether a live member reports that HSDirs have descriptors of `onion` for the selection at
     /// log index `index`, or for a later one.
     pub fn is_accepted(&self, onion: &str, index: u64) -> bool {
-        let says_so = |one: &Served| one.onion == onion && one.accepted >= Some(index);
-        self.sisters().into_values().chain([self.serves()]).any(|all| all.iter().any(says_so))
+        let confirms = |served: &Served| served.onion == onion && served.accepted >= Some(index);
+        self.sisters().into_values().chain([self.serves()]).any(|list| list.iter().any(confirms))
     }
 
-    /// Say which points HSDirs have accepted from this member.
+    /// Report which points HSDirs have accepted from this member.
     #[doc(hidden)]
     pub fn note_accepted_points(&self, names: crate::protocol::AcceptedPointNames) {
         if self.member.note_accepted_points(self.member.id(), names) {
@@ -123,13 +127,13 @@ impl Node {
         }
     }
 
-    /// Whether the next selection waits for HSDirs to accept the last one, which it does for
-    /// [`HYDRA_UPLOADS_SECONDS_MAX`] at most.
+    /// Whether the next selection must wait for HSDirs to accept the descriptors of the last
+    /// selection. The wait lasts at most [`HYDRA_UPLOADS_SECONDS_MAX`].
     fn is_switching(&self) -> bool {
         let state = self.member.current();
-        self.see_selection(&state).change.is_some_and(|(index, at)| {
+        self.observe_selection(&state).change.is_some_and(|(index, at)| {
             clock::now() < at + Duration::from_secs(HYDRA_UPLOADS_SECONDS_MAX)
-                && !self.serves().iter().all(|one| self.is_accepted(&one.onion, index))
+                && !self.serves().iter().all(|served| self.is_accepted(&served.onion, index))
         })
     }
 
@@ -153,12 +157,12 @@ impl Node {
 
     /// As the leader, commit a new selection when one is due.
     pub(super) async fn select(&self, state: &State, heard: &BTreeMap<MemberId, Report>) {
-        let (points, ready) = &self.able(state);
+        let (points, ready) = &self.points_by_machine(state);
         let able = points.keys().copied().collect();
         let members = machines(state);
         let is_flooded = |id: &MemberId| heard.get(id).is_some_and(|report| report.flooded);
         let flooded = state.members().iter().filter(|(id, _)| is_flooded(id));
-        let flooded = flooded.map(|(_, one)| one.machine).collect();
+        let flooded = flooded.map(|(_, member)| member.machine).collect();
         let pool = Pool { members: &members, able: &able, ready, flooded: &flooded, points };
         let (before, decided, kept, puts_off) = {
             let mut scheduler = self.scheduler();
@@ -167,9 +171,9 @@ impl Node {
             (before, decided, scheduler.kept(), scheduler.is_put_off())
         };
         if puts_off && !self.report(self.member.id()).puts_off {
-            let lacking = state.members().values().filter(|one| !ready.contains(&one.machine));
+            let lacking = state.members().values().filter(|node| !ready.contains(&node.machine));
             tracing::warn!(
-                lacking = ?lacking.map(|one| &one.name).collect::<Vec<_>>(),
+                lacking = ?lacking.map(|node| &node.name).collect::<Vec<_>>(),
                 flooded = pool.flooded.len(),
                 "the next draw of nodes is put off: the introduction points of some nodes are \
                  late, down or flooded"
@@ -186,8 +190,8 @@ impl Node {
             tracing::warn!("a node stays in the descriptors though it is flooded: {why}");
         }
         let Some(selection) = decided else { return };
-        // The next poll decides again. A dead machine is replaced at once.
-        if self.is_switching() && state.naming().named.iter().all(|one| able.contains(one)) {
+        // Postpone the change to a later poll, unless a published machine is dead.
+        if self.is_switching() && state.naming().named.iter().all(|node| able.contains(node)) {
             return;
         }
         match self.commit_selection(state, selection).await {
@@ -202,7 +206,8 @@ impl Node {
         state: &State,
         selection: Selection,
     ) -> Result<u64, MemberError> {
-        let (expect, selection) = (state.naming().changed, selection.among(&machines(state)));
+        let expect = state.naming().changed;
+        let selection = selection.among(&machines(state));
         self.member
             .propose(&Command::Name { expect, naming: selection })
             .await
@@ -243,28 +248,29 @@ impl Node {
         }
     }
 
-    /// Whether a member is published, and a machine just replaced without a flood may soon stand
-    /// by.
+    /// Whether member `id` is published, and a machine that was just replaced without a flood may
+    /// soon become a standby.
     fn expects_standby(&self, id: MemberId) -> bool {
         let state = self.member.current();
-        let (selection, members) = (state.naming(), state.members());
+        let selection = state.naming();
+        let members = state.members();
         let longest = Duration::from_secs(HYDRA_FRESH_POINTS_SECONDS_MAX);
         let mut replaced =
-            members.iter().filter(|(_, one)| selection.replaced.contains(&one.machine));
-        self.see_selection(&state).change.is_some_and(|(_, at)| clock::now() < at + longest)
-            && members.get(&id).is_some_and(|one| selection.names(one.machine))
-            && replaced.any(|(other, _)| !self.report(*other).flooded)
+            members.iter().filter(|(_, member)| selection.replaced.contains(&member.machine));
+        self.observe_selection(&state).change.is_some_and(|(_, at)| clock::now() < at + longest)
+            && members.get(&id).is_some_and(|member| selection.names(member.machine))
+            && replaced.any(|(replaced_id, _)| !self.report(*replaced_id).flooded)
     }
 
-    /// [`Self::replace`], by a machine that stands by now.
+    /// Like [`Self::replace`], but fails at once if there is no standby.
     async fn replace_now(&self, id: MemberId) -> Result<u64, MemberError> {
         let state = self.member.current();
         let machine = state.members().get(&id).ok_or(Rejection::NoMember)?.machine;
-        let (points, _) = self.able(&state);
+        let (points, _) = self.points_by_machine(&state);
         let mut able: BTreeSet<Name32> = points.keys().copied().collect();
         // A machine that was just replaced still has its flooded points.
-        for (_, one) in state.members().iter().filter(|(id, _)| self.report(**id).flooded) {
-            able.remove(&one.machine);
+        for (_, member) in state.members().iter().filter(|(id, _)| self.report(**id).flooded) {
+            able.remove(&member.machine);
         }
         let selection = state.naming().without(machine, (&able, &points), &mut rand::rng());
         let selection = selection.ok_or(MemberError::NoStandby)?;
@@ -279,7 +285,7 @@ impl Node {
     pub fn level(&self) -> (Level, Option<SystemTime>) {
         let state = self.member.current();
         let (level, length) = self.waits.naming.level(state.naming());
-        let seen = self.see_selection(&state).epoch;
+        let seen = self.observe_selection(&state).epoch;
         let length = length.filter(|_| !state.naming().named.is_empty() && !self.is_put_off());
         (level, length.zip(seen).map(|(length, (_, since))| since + length.mul_f64(1.1)))
     }

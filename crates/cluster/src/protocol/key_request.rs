@@ -10,11 +10,12 @@ use crate::command::Name32;
 #[derive(Serialize, Deserialize)]
 pub(crate) struct KeyRequest {
     pub(crate) ticket: String,
-    /// To what the keys are sealed.
+    /// The public key to which the sender of the keys seals them.
     pub(crate) to: Name32,
     pub(crate) nonce: Name32,
     pub(crate) services: Vec<String>,
-    /// The machine's address, and whether it is strict; `None` if it ignores `GrantTerms`.
+    /// The joining machine's address, and whether it has `[vault] rejoin = "approve"`. `None` from
+    /// a version that ignores `GrantTerms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) asker: Option<(SocketAddr, bool)>,
 }

@@ -14,48 +14,49 @@ use crate::command::Name32;
 /// A call from one vault to another.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum VaultCall {
-    /// The caller's report, which only prompts a call back; answered with the other one's.
+    /// The caller's report, which only prompts a call back; answered with the receiver's report.
     Report(Box<VaultReport>),
-    /// Keys that the other one has asked for; answered with `None`.
+    /// Keys that the receiver has asked for; answered with `None`.
     Keys(HandOver),
 }
 
-/// The state of a node's vault, for each other node. Nothing in it is secret.
+/// The state of a node's vault, which the node sends to every other node. Nothing in it is secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct VaultReport {
     pub(crate) name: String,
     pub(crate) address: SocketAddr,
-    /// Whether it has `[vault] rejoin = "approve"`.
+    /// Whether the node has `[vault] rejoin = "approve"`.
     pub(crate) is_strict: bool,
-    /// Whether the keys of a service are locked there.
+    /// Whether the keys of a service are locked on the node.
     pub(crate) is_locked: bool,
-    /// Whether the keys of a service are not sealed there, so that no lock affects them.
+    /// Whether the keys of a service are not sealed on the node, so that no lock affects them.
     pub(crate) has_plain_keys: bool,
-    /// Whether its last lock or wipe could not remove a file.
+    /// Whether the node's last lock or wipe could not remove a file.
     pub(crate) has_files_left: bool,
-    /// The latest time that it has recorded.
+    /// The latest time that the node has recorded, in milliseconds since the Unix epoch.
     pub(crate) latest_ms: u64,
     pub(crate) grants: Vec<MasterSigned<NodeGrant>>,
     pub(crate) evicted: BTreeMap<Name32, u64>,
     pub(crate) commands: Commands,
     /// When a command has locked this node.
     pub(crate) locked_ms: Option<u64>,
-    /// When it has last handed keys over, and to which nodes.
+    /// The times and receivers of the node's last hand-overs of keys.
     pub(crate) hand_overs: Vec<(u64, String)>,
     /// The authorized clients of each onion address that has any.
     #[serde(default)]
     pub(crate) clients: BTreeMap<String, ClientEntries>,
     pub(crate) request: Option<KeysRequest>,
-    /// Why it does not serve the request of the node that it tells.
+    /// Why the node refuses the key request of the node that receives this report.
     pub(crate) refusal: Option<KeysRefusal>,
 }
 
-/// The last command of each kind for the whole cluster, with its time in milliseconds from 1970.
+/// The last command of each kind for the whole cluster, with its time in milliseconds since the
+/// Unix epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Commands {
     /// `vault lock --cluster`.
     pub(crate) lock: Option<u64>,
-    /// The same with `--all`.
+    /// `vault lock --cluster --all`.
     pub(crate) lock_all: Option<u64>,
     /// `vault wipe --cluster`.
     pub(crate) wipe: Option<u64>,
@@ -67,7 +68,7 @@ pub(crate) struct Commands {
 pub(crate) struct KeysRequest {
     /// The public key, made for this request, to which the answer is sealed.
     pub(crate) to: Name32,
-    /// The onion addresses, and what it wants of each.
+    /// The kind of keys that the node wants, by onion address.
     pub(crate) wanted: BTreeMap<String, KeysKind>,
 }
 
@@ -77,7 +78,8 @@ impl KeysRequest {
         approval_code(&machine.0, &self.to.0, address)
     }
 
-    /// Binds the keys of one address to this request. No two requests have the same key.
+    /// The purpose that binds the keys of one address to this request. The request's public key is
+    /// the nonce, since no two requests have the same key.
     pub(crate) fn purpose<'a>(
         &'a self,
         sender: &'a Name32,
@@ -93,35 +95,36 @@ impl KeysRequest {
 /// Why a node gets no keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub(crate) enum KeysRefusal {
-    /// Its grant is older than its eviction, or it is in the cluster no more.
+    /// The node's grant is older than its eviction, or the node is no longer in the cluster.
     #[error("the node was evicted")]
     Evicted,
     /// The node has no grant for the keys that it asks for.
     #[error("the node has no grant for these keys")]
     NoGrant,
-    /// Its disk may be stolen.
+    /// The node asks from a new address, so its disk may have been stolen.
     #[error("the node has a new address")]
     NewAddress,
-    /// The strictest setting holds.
+    /// A node requires approval, and the strictest setting applies to the whole cluster.
     #[error("a node has [vault] rejoin = \"approve\"")]
     Strict,
-    /// The open node may have missed an eviction.
+    /// The node with the open keys may have missed an eviction.
     #[error("the open node has not heard all other nodes since it started or was paused")]
     Uninformed,
-    /// A reason of a later version.
+    /// A reason that only a later version knows.
     #[serde(other)]
     #[error("the open node refuses; its log says why")]
     Other,
 }
 
 impl KeysRefusal {
-    /// Whether `cluster approve` overrides it.
+    /// Whether `cluster approve` overrides this refusal.
     pub(crate) fn yields_to_approval(self) -> bool {
         matches!(self, KeysRefusal::NewAddress | KeysRefusal::Strict | KeysRefusal::Uninformed)
     }
 }
 
-/// The answer to a request, with what the receiver has to know to answer others.
+/// The answer to a key request, with the data that the receiver needs to answer other nodes'
+/// requests.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct HandOver {
     pub(crate) keys: Vec<SealedKeys>,
@@ -129,16 +132,16 @@ pub(crate) struct HandOver {
     pub is_informed: bool,
     /// The newest grants that the sender knows.
     pub(crate) grants: Vec<MasterSigned<NodeGrant>>,
-    /// The nodes that it knows to be strict.
+    /// The nodes that the sender knows to have `[vault] rejoin = "approve"`.
     pub(crate) strict: BTreeSet<Name32>,
 }
 
 /// The keys of one onion address, sealed to a request.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct SealedKeys {
-    /// The receiver's new grant, which says what they are.
+    /// The receiver's new grant, which identifies the keys.
     pub(crate) grant: MasterSigned<NodeGrant>,
-    /// Whether they come from a sealed file, and so may not be stored in plain.
+    /// Whether the keys come from a sealed file, and so must not be stored unsealed.
     pub(crate) is_from_sealed: bool,
     /// The keys, in Base64.
     pub(crate) sealed: String,
@@ -149,10 +152,10 @@ pub(crate) struct SealedKeys {
 pub struct GrantTerms {
     /// The receiver's grant, if the sender has the master key.
     pub grant: Option<MasterSigned<NodeGrant>>,
-    /// Whether the keys come from a sealed file, and so may not be stored in plain.
+    /// Whether the keys come from a sealed file, and so must not be stored unsealed.
     pub is_from_sealed: bool,
-    /// That file, for a master key.
+    /// The sealed file, if the keys are a master key.
     pub sealed_file: Option<Vec<u8>>,
-    /// Whether the sender knows of all evictions, and so tells the receiver of them.
+    /// Whether the sender knows of all evictions, so that the receiver learns of them too.
     pub is_informed: bool,
 }

@@ -24,32 +24,33 @@ use crate::command::MemberId;
 use crate::limits::CLUSTER_LINK_IDLE_SECONDS_MAX;
 use crate::link::{ClusterId, Identity, Link, LinkError, Route};
 
-/// A link that was not used for so long is not used again.
+/// A link that was idle for longer than this is not reused.
 const IDLE: Duration = Duration::from_secs(CLUSTER_LINK_IDLE_SECONDS_MAX / 2);
 
 /// An append's timeout, in heartbeats. Heartbeats continue meanwhile on a link of their own.
 const HEARTBEATS_PER_APPEND: u32 = 5;
 
-/// What a member's Raft asks another's.
+/// A Raft request from one member to another.
 #[derive(Serialize, Deserialize)]
 pub enum RaftQuestion {
-    /// Take in these entries.
+    /// Append these entries to the log.
     Append(AppendEntriesRequest<Types>),
-    /// Vote for us.
+    /// Vote for the sender.
     Vote(VoteRequest<Types>),
-    /// Would you vote for us?
+    /// Would the receiver vote for the sender?
     PreVote(VoteRequest<Types>),
-    /// The leader wants to leave.
+    /// The leader transfers its leadership.
     Transfer(TransferLeaderRequest<Types>),
-    /// The state in place of the log.
+    /// Install this snapshot of the state in place of the log.
     Snapshot(VoteOf<Types>, SnapshotMetaOf<Types>, Vec<u8>),
 }
 
 impl RaftQuestion {
-    /// Answer it on the link that it came by.
+    /// Answer the request on the link on which it arrived.
     ///
     /// # Errors
-    /// [`LinkError`]. Where our Raft has ended, nothing is answered, and the link is to be closed.
+    /// [`LinkError`]. If the local Raft has stopped, no answer is sent, and the caller should close
+    /// the link.
     pub async fn answer(
         self,
         raft: &Raft<Types, StateMachine<Types>>,
@@ -75,7 +76,7 @@ impl RaftQuestion {
     }
 }
 
-/// Write Raft's answer; an error says that it has ended.
+/// Write Raft's answer. An `Err` in `answer` means that Raft has stopped.
 async fn reply<T: Serialize, E>(
     link: &mut Link,
     route: Route,
@@ -94,11 +95,11 @@ enum RaftRequest {
 /// The sender of requests.
 #[derive(Clone)]
 pub struct Asker {
-    /// The machine.
+    /// The machine's identity.
     pub identity: Identity,
-    /// Its cluster.
+    /// The machine's cluster.
     pub cluster: ClusterId,
-    /// Its number; 0 also for a machine that is not let in yet.
+    /// The member's ID. A machine that is not admitted yet also uses 0.
     pub id: MemberId,
 }
 
@@ -122,31 +123,29 @@ impl Drop for MemberClient {
 }
 
 impl MemberClient {
-    /// No link yet.
+    /// Create a client, which connects at its first request.
     pub fn new(asker: Arc<Asker>, to: MemberId, peer: Peer) -> MemberClient {
         MemberClient { asker, to, peer, link: None, next: None }
     }
 
-    /// Ask, on the link that there is or on a new one.
+    /// Send a request and read its answer, on the existing link or on a new one.
     ///
     /// # Errors
-    /// [`LinkError`]. The next question has a new link.
+    /// [`LinkError`]. The next request uses a new link.
     pub async fn ask<T: DeserializeOwned>(
         &mut self,
         question: &impl Serialize,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<T, LinkError> {
         let Asker { cluster, id, .. } = &*self.asker;
-        let (ours, theirs) = (
-            Route { cluster: *cluster, from: *id, to: self.to },
-            Route { cluster: *cluster, from: self.to, to: *id },
-        );
+        let request_route = Route { cluster: *cluster, from: *id, to: self.to };
+        let answer_route = Route { cluster: *cluster, from: self.to, to: *id };
         // A cancelled request drops its link, or the next request would read this one's answer.
-        let kept = self.link.take();
+        let cached = self.link.take();
         // The other side closes a link that was idle for long.
-        let kept = kept.filter(|(_, used)| clock::now().saturating_sub(*used) <= IDLE);
-        let asked = async {
-            let mut link = match kept {
+        let cached = cached.filter(|(_, used)| clock::now().saturating_sub(*used) <= IDLE);
+        let exchange = async {
+            let mut link = match cached {
                 Some((link, _)) => link,
                 None => {
                     let next = self.next.get_or_insert_with(|| {
@@ -154,45 +153,46 @@ impl MemberClient {
                         let asker = Arc::clone(&self.asker);
                         tokio::spawn(async move { connect(&peer, &asker).await })
                     });
-                    let made = next.await;
+                    let connected = next.await;
                     self.next = None;
-                    made.map_err(|error| LinkError::Io(error.into()))??
+                    connected.map_err(|error| LinkError::Io(error.into()))??
                 }
             };
             let begun = clock::now();
-            link.write(ours, question).await?;
+            link.write(request_route, question).await?;
             let (route, answer) = link.read().await?;
-            if route != theirs {
+            if route != answer_route {
                 return Err(LinkError::Astray);
             }
             self.link = Some((link, begun));
             Ok(answer)
         };
-        tokio::time::timeout(patience, asked).await.unwrap_or(Err(LinkError::Silent))
+        tokio::time::timeout(timeout, exchange).await.unwrap_or(Err(LinkError::Silent))
     }
 
     async fn ask_for_raft<T: DeserializeOwned>(
         &mut self,
         question: RaftQuestion,
-        patience: Duration,
+        timeout: Duration,
     ) -> Result<T, Unreachable<Types>> {
-        let asked = self.ask(&RaftRequest::Raft(question), patience).await;
+        let asked = self.ask(&RaftRequest::Raft(question), timeout).await;
         asked.map_err(|error| Unreachable::new(&error))
     }
 }
 
 /// Connect to the first address at which the machine answers.
 async fn connect(peer: &Peer, asker: &Asker) -> Result<Link, LinkError> {
-    // Only a member shows its token: other calls may go to an address that a copy has named.
+    // Only a member sends its token: other calls may go to an address that a clone of a machine has
+    // reported.
     let token = (asker.cluster != [0; 16]).then(|| asker.identity.token());
-    let mut last = LinkError::Io(std::io::ErrorKind::AddrNotAvailable.into());
+    let mut last_error = LinkError::Io(std::io::ErrorKind::AddrNotAvailable.into());
     for address in &peer.addresses {
         match Link::connect_showing(address, &asker.identity, peer.machine, token).await {
             Ok(link) => return Ok(link),
-            Err(error) => last = error,
+            Err(error) => last_error = error,
         }
     }
-    Err(last)
+    Err(last_error)
 }
 
 /// Makes [`MemberClient`]s for Raft.
@@ -214,13 +214,13 @@ impl RaftNetworkV2<Types> for MemberClient {
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        // `openraft` would give entries no more time than a heartbeat: a member that has much to
-        // take in, or a busy machine, would never have them.
-        let patience = match request.entries.is_empty() {
+        // `openraft` would give entries no more time than a heartbeat: a member with many entries
+        // to append, or on a busy machine, would always time out.
+        let timeout = match request.entries.is_empty() {
             true => option.hard_ttl(),
             false => option.hard_ttl() * HEARTBEATS_PER_APPEND,
         };
-        Ok(self.ask_for_raft(RaftQuestion::Append(request), patience).await?)
+        Ok(self.ask_for_raft(RaftQuestion::Append(request), timeout).await?)
     }
 
     async fn vote(
@@ -273,7 +273,7 @@ mod tests {
     use super::{Asker, Link, MemberClient, Peer, Route};
     use crate::link::tests::identity;
 
-    /// Answers each number with the same number; the first one when it is told to.
+    /// Echoes each number. The first answer waits until `answer` is notified.
     async fn echo(listener: TcpListener, asked: Arc<Notify>, answer: Arc<Notify>) {
         let mut is_first = true;
         while let Ok((stream, _)) = listener.accept().await {
@@ -294,23 +294,23 @@ mod tests {
     #[test]
     fn the_answer_to_a_question_that_was_given_up_is_never_that_to_the_next_one() {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.expect("there is a runtime").block_on(async {
-            let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback is there");
-            let addresses = vec![listener.local_addr().expect("it is bound").to_string()];
+        runtime.expect("the runtime starts").block_on(async {
+            let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback has a port");
+            let addresses = vec![listener.local_addr().expect("a bound socket").to_string()];
             let peer = Peer { machine: identity(2).public(), addresses };
             let (asked, answer) = (Arc::<Notify>::default(), Arc::<Notify>::default());
             drop(tokio::spawn(echo(listener, Arc::clone(&asked), Arc::clone(&answer))));
             let asker = Asker { identity: identity(1), cluster: [7; 16], id: 1 };
-            let mut line = MemberClient::new(asker.into(), 2, peer);
-            let patience = Duration::from_secs(30);
-            // The caller gives it up, as `openraft` does with heartbeats.
+            let mut client = MemberClient::new(asker.into(), 2, peer);
+            let timeout = Duration::from_secs(30);
+            // The caller cancels the request, as `openraft` does with heartbeats.
             tokio::select! {
-                answer = line.ask::<u32>(&1, patience) => panic!("{answer:?}"),
+                answer = client.ask::<u32>(&1, timeout) => panic!("{answer:?}"),
                 () = asked.notified() => {}
             }
             answer.notify_one();
             for number in 2..5 {
-                assert_eq!(line.ask::<u32>(&number, patience).await.expect("it answers"), number);
+                assert_eq!(client.ask::<u32>(&number, timeout).await.expect("an echo"), number);
             }
         });
     }

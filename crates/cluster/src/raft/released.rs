@@ -2,9 +2,9 @@
 //! types, so an update of that crate can change them while the version of frames stays.
 //!
 //! `frames-17311ff.txt` has a line for each frame: its name, its header in hexadecimal, its text.
-//! The values below made the lines, with the `src/cluster` and the `openraft` (0.10.0-alpha.37) of
-//! that release. **The file never changes.** Where a test here fails, keep the old form on the
-//! wire, with types of our own if need be.
+//! The lines were generated from the values below, with the `src/cluster` and the `openraft`
+//! (0.10.0-alpha.37) of that release. **The file never changes.** Where a test here fails, keep the
+//! old form on the wire, with types of our own if need be.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,14 +44,14 @@ const HEADER_BYTES: usize = 37;
 
 /// The release's frames of one group.
 struct StoredFrames {
-    /// By name; each is taken out when it is compared.
+    /// The frames by name. A frame is removed when it is compared.
     frames: BTreeMap<String, Vec<u8>>,
     /// The lines of frames that the file lacks.
     missing: Vec<String>,
 }
 
 impl StoredFrames {
-    /// Those whose names begin with `group`.
+    /// Load the frames whose names begin with `group`.
     fn of(group: &str) -> StoredFrames {
         let parse = |line: &str| {
             let (name, rest) = line.split_once(' ').expect("a name");
@@ -61,7 +61,7 @@ impl StoredFrames {
             (name.to_owned(), bytes.collect())
         };
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/raft/frames-17311ff.txt");
-        let text = std::fs::read_to_string(path).expect("it is in the repository");
+        let text = std::fs::read_to_string(path).expect("the file is in the repository");
         let frames = text.lines().filter(|line| line.starts_with(group)).map(parse).collect();
         StoredFrames { frames, missing: Vec::new() }
     }
@@ -69,21 +69,21 @@ impl StoredFrames {
     /// Assert that `value` is encoded as the stored frame, and that decoding the stored frame loses
     /// nothing. Returns what was decoded.
     fn pin<T: Serialize + DeserializeOwned>(&mut self, name: &str, value: &T) -> T {
-        let ours = frame(ROUTE, value).expect("it is short");
+        let encoded = frame(ROUTE, value).expect("the value fits a frame");
         let stored = self.frames.remove(name).unwrap_or_else(|| {
-            self.missing.push(line(name, &ours));
-            ours.clone()
+            self.missing.push(line(name, &encoded));
+            encoded.clone()
         });
         let read = read_frame::<T>(&mut Cursor::new(&stored), u32::MAX).now_or_never();
-        let read = read.expect("all bytes are there");
+        let read = read.expect("a cursor never blocks");
         let (route, decoded) = read.unwrap_or_else(|error| panic!("{name}: {error}"));
-        let again = frame(route, &decoded).expect("it is short");
-        assert_eq!(line(name, &again), line(name, &stored), "decoded and encoded again");
-        assert_eq!(line(name, &ours), line(name, &stored), "encoded");
+        let reencoded = frame(route, &decoded).expect("the value fits a frame");
+        assert_eq!(line(name, &reencoded), line(name, &stored), "decoded and encoded again");
+        assert_eq!(line(name, &encoded), line(name, &stored), "encoded");
         decoded
     }
 
-    /// Assert that the frames that were compared are the stored ones.
+    /// Assert that every compared frame was stored, and every stored frame was compared.
     fn end(self) {
         assert!(self.missing.is_empty(), "not stored:\n{}", self.missing.join("\n"));
         assert!(self.frames.is_empty(), "not compared: {:?}", self.frames.keys());
@@ -102,17 +102,17 @@ fn machine(number: u8) -> Name32 {
     Name32([number; 32])
 }
 
-/// Where a machine is reached.
+/// A machine with its address.
 fn peer(number: u8) -> Peer {
     Peer { machine: machine(number), addresses: vec![format!("192.0.2.{number}:7400")] }
 }
 
-/// A place in the log of term 5, which member 3 leads.
+/// A log ID in term 5, which member 3 leads.
 fn log_id(index: u64) -> LogIdOf<Types> {
     LogIdOf::<Types>::new(LeaderId::new(5, 3), index)
 }
 
-/// The vote of that leader.
+/// The vote of member 3 as the leader of term 5.
 fn vote() -> VoteOf<Types> {
     VoteOf::<Types>::new_committed(5, 3)
 }
@@ -124,7 +124,7 @@ fn membership() -> Membership<u64, Peer> {
     Membership::new(voters, nodes).expect("each voter is a node")
 }
 
-/// Every kind of command, for the places of the log from 1 on; none is refused.
+/// Every kind of command, for the log indexes from 1 on; none is refused.
 fn commands() -> Vec<Command> {
     let admit = |number: u8| Command::Admit {
         machine: machine(number),
@@ -134,7 +134,7 @@ fn commands() -> Vec<Command> {
         ticket: Some(UsedTicket { nonce: machine(number + 16), until: 900, at: 300, after: 1 }),
         replaces: Vec::new(),
     };
-    let lost = [8, 9].map(|one| Away { machine: machine(one), name: format!("node-{one}") });
+    let lost = [8, 9].map(|id| Away { machine: machine(id), name: format!("node-{id}") });
     let naming = Selection {
         level: Some(Level::Calm),
         epoch: 4,
@@ -168,21 +168,22 @@ fn commands() -> Vec<Command> {
     ]
 }
 
-/// A command as the log has it.
+/// Encode a command for the log.
 fn written(command: &Command) -> Written {
-    Written::new(command).expect("it is JSON")
+    Written::new(command).expect("a command serializes")
 }
 
 #[test]
 fn entries_of_the_log_are_those_of_the_release() {
     let mut stored = StoredFrames::of("log/");
     let append = |entries| {
-        let (prev_log_id, leader_commit) = (Some(log_id(0)), Some(log_id(1)));
+        let prev_log_id = Some(log_id(0));
+        let leader_commit = Some(log_id(1));
         let request = AppendEntriesRequest { vote: vote(), prev_log_id, entries, leader_commit };
         Request::Raft(RaftQuestion::Append(request))
     };
     stored.pin("log/heartbeat", &append(Vec::new()));
-    let payloads = commands().into_iter().map(|one| EntryPayload::Normal(written(&one)));
+    let payloads = commands().into_iter().map(|command| EntryPayload::Normal(written(&command)));
     let payloads = payloads.chain([EntryPayload::Blank, EntryPayload::Membership(membership())]);
     let entries = payloads.zip(1..).map(|(payload, at)| Entry { log_id: log_id(at), payload });
     let Request::Raft(RaftQuestion::Append(read)) =
@@ -220,14 +221,14 @@ fn a_snapshot_is_that_of_the_release() {
         last_log_id: Some(log_id(15)),
         last_membership: StoredMembershipOf::<Types>::new(Some(log_id(15)), membership()),
     };
-    let bytes = serde_json::to_vec(&state).expect("it is JSON");
+    let bytes = serde_json::to_vec(&state).expect("the state serializes");
     let request = Request::Raft(RaftQuestion::Snapshot(vote(), meta, bytes));
     let Request::Raft(RaftQuestion::Snapshot(_, _, read)) =
         stored.pin("snapshot/request", &request)
     else {
         panic!("it is another request")
     };
-    assert_eq!(serde_json::from_slice::<State>(&read).expect("it is a state"), state);
+    assert_eq!(serde_json::from_slice::<State>(&read).expect("the snapshot parses"), state);
     stored.pin("snapshot/answer", &SnapshotResponse::<Types>::new(vote()));
     stored.end();
 }
@@ -235,7 +236,8 @@ fn a_snapshot_is_that_of_the_release() {
 #[test]
 fn elections_are_those_of_the_release() {
     let mut stored = StoredFrames::of("election/");
-    let (candidate, last) = (VoteOf::<Types>::new(6, 2), Some(log_id(15)));
+    let candidate = VoteOf::<Types>::new(6, 2);
+    let last = Some(log_id(15));
     let transferred =
         VoteRequest { leadership_transfer: true, ..VoteRequest::new(candidate, last) };
     for (name, question) in [
@@ -292,7 +294,7 @@ fn requests_are_those_of_the_release() {
         ("request/meet", Request::Meet),
         ("request/join", Request::Join(arrival)),
         ("request/ready", Request::Ready { id: 2, peer: peer(2), passed_on: true }),
-        ("request/keys", Request::Keys(from_value(keys).expect("it is a request for keys"))),
+        ("request/keys", Request::Keys(from_value(keys).expect("a valid key request"))),
         ("request/clients", Request::Clients { onion: onion(), clients: vec!["one".to_owned()] }),
     ] {
         stored.pin(name, &request);
@@ -301,7 +303,8 @@ fn requests_are_those_of_the_release() {
     let unable = [Leaves, Clock, Behind, Offline, NoCredentials, NoKeys, Disk];
     let kept = [Kept::All, Kept::NoStandby, Kept::Exhausted];
     for (at, unable) in unable.into_iter().enumerate() {
-        let (cannot_publish, kept) = (Some(unable), kept.get(at).copied());
+        let cannot_publish = Some(unable);
+        let kept = kept.get(at).copied();
         let (flooded, hands_in, puts_off) = (at == 0, at == 1, at == 2);
         let report = Report { cannot_publish, signs: 2, flooded, hands_in, kept, puts_off };
         let request =
@@ -314,15 +317,16 @@ fn requests_are_those_of_the_release() {
 #[test]
 fn answers_are_those_of_the_release() {
     let mut stored = StoredFrames::of("answer/");
-    let told = || MemberList { at: 13, members: [(0, machine(1)), (2, machine(2))].into() };
-    let (cluster, why) = (ROUTE.cluster, || "why".to_owned());
+    let list = || MemberList { at: 13, members: [(0, machine(1)), (2, machine(2))].into() };
+    let cluster = ROUTE.cluster;
+    let why = || "why".to_owned();
     stored.pin("answer/unit", &());
     stored.pin("answer/ready", &true);
     stored.pin("answer/clients", &vec![true, false]);
     stored.pin("answer/member", &Standing::Member);
     stored.pin("answer/removed", &Standing::Removed);
-    stored.pin("answer/behind", &Standing::Behind(told()));
-    stored.pin("answer/welcome", &Answer::Welcome(Welcome { id: 2, cluster, told: told() }));
+    stored.pin("answer/behind", &Standing::Behind(list()));
+    stored.pin("answer/welcome", &Answer::Welcome(Welcome { id: 2, cluster, told: list() }));
     stored.pin("answer/refused", &Answer::Refused(why()));
     stored.pin("answer/stranger", &Answer::Stranger);
     stored.pin("answer/later", &Answer::Later(why()));

@@ -31,7 +31,7 @@ fn refused(error: impl std::error::Error) -> ClusterRefused {
 impl Cluster {
     /// Carry out a cluster command.
     pub fn command(&self, command: ClusterCommand) -> Answered<ClusterAnswer> {
-        self.on_its_thread(|local_node| async move {
+        self.on_cluster_thread(|local_node| async move {
             local_node.carry_out(command).await.map_err(refused)
         })
     }
@@ -39,7 +39,7 @@ impl Cluster {
     /// Carry out a command about the keys of all nodes.
     #[cfg(feature = "admin")]
     pub fn command_vault(&self, command: ClusterVaultCommand) -> Answered<ClusterVaultAnswer> {
-        self.on_its_thread(|local_node| async move {
+        self.on_cluster_thread(|local_node| async move {
             let command = match command {
                 ClusterVaultCommand::Lock { all } => ClosingCommand::Lock(all),
                 ClusterVaultCommand::Wipe => ClosingCommand::Wipe,
@@ -55,21 +55,21 @@ impl Cluster {
     }
 
     /// Run `work` on the cluster's thread, within the time limit of a command.
-    fn on_its_thread<T, F>(&self, work: impl FnOnce(Arc<LocalNode>) -> F) -> Answered<T>
+    fn on_cluster_thread<T, F>(&self, work: impl FnOnce(Arc<LocalNode>) -> F) -> Answered<T>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, ClusterRefused>> + Send + 'static,
     {
-        let none = "this process is no node: write [cluster] enabled = true, and `listen`";
+        let not_a_node = "this process is no node: write [cluster] enabled = true, and `listen`";
         let Some((local_node, thread)) =
-            self.0.as_ref().and_then(|one| Some((one, one.thread.get()?)))
+            self.0.as_ref().and_then(|node| Some((node, node.thread.get()?)))
         else {
-            return futures::future::ready(Err(ClusterRefused(none.to_owned()))).boxed();
+            return futures::future::ready(Err(ClusterRefused(not_a_node.to_owned()))).boxed();
         };
-        let longest = Duration::from_secs(limits::CLUSTER_COMMAND_SECONDS_MAX - 5);
+        let timeout = Duration::from_secs(limits::CLUSTER_COMMAND_SECONDS_MAX - 5);
         let work = work(Arc::clone(local_node));
         let done = thread.spawn(async move {
-            let done = tokio::time::timeout(longest, work).await;
+            let done = tokio::time::timeout(timeout, work).await;
             done.unwrap_or_else(|_| Err(refused(CommandError::TooLong)))
         });
         done.map(|done| done.unwrap_or_else(|_| Err(refused(CommandError::Ending)))).boxed()
@@ -77,18 +77,18 @@ impl Cluster {
 }
 
 impl LocalNode {
-    /// Runs on the cluster's thread.
+    /// Carry out a command. Must run on the cluster's thread.
     async fn carry_out(&self, command: ClusterCommand) -> Result<ClusterAnswer, CommandError> {
         let needs_address = matches!(
             command,
             ClusterCommand::Init | ClusterCommand::Refound | ClusterCommand::Join { .. }
         );
-        let mut trouble = self.trouble.subscribe();
+        let mut listen_error = self.listen_error.subscribe();
         if needs_address {
-            // The first try to listen may be under way.
-            let _ = tokio::time::timeout(POLL, trouble.wait_for(Option::is_some)).await;
+            // The first attempt to listen may be under way.
+            let _ = tokio::time::timeout(POLL, listen_error.wait_for(Option::is_some)).await;
         }
-        if let Some(why) = trouble.borrow().clone().filter(|_| needs_address) {
+        if let Some(why) = listen_error.borrow().clone().filter(|_| needs_address) {
             return Err(MemberError::NotLetIn(why).into());
         }
         let text = match command {
@@ -103,9 +103,9 @@ impl LocalNode {
                 Some(self.membership.ticket(lifetime, grant, holder)?)
             }
             ClusterCommand::Join { ticket } => {
-                let kept = self.join(ticket.expose()).await?;
-                (!kept.is_empty())
-                    .then(|| format!("this node is in the cluster\n{}", kept.join("\n")))
+                let lines = self.join(ticket.expose()).await?;
+                (!lines.is_empty())
+                    .then(|| format!("this node is in the cluster\n{}", lines.join("\n")))
             }
             ClusterCommand::Leave => self.membership.leave().await.map(|()| None)?,
             ClusterCommand::Evict { node } => self.membership.evict(&node).await.map(|()| None)?,
@@ -127,40 +127,42 @@ impl LocalNode {
 }
 
 impl LocalNode {
-    /// Join the cluster of a ticket, and get the keys that it grants. A member only gets the keys.
-    /// Returns a line for each service on how its keys are stored.
+    /// Join the cluster of a ticket, and get the keys that it grants. A node that is already a
+    /// member only gets the keys. Returns a line for each service on how its keys are stored.
     pub(super) async fn join(&self, ticket: &str) -> Result<Vec<String>, CommandError> {
-        let (read, ticket) = (Ticket::read(ticket)?, &Ticket::unwrapped(ticket));
-        let grants = read.grant != Grant::None;
+        let parsed = Ticket::read(ticket)?;
+        let ticket = &Ticket::unwrapped(ticket);
+        let grants_keys = parsed.grant != Grant::None;
         let mut was_used = false;
         match self.membership.join_cluster(ticket).await {
-            Err(CommandError::Inside) if grants => {
-                was_used = self.membership.check_ticket(&read)?
+            Err(CommandError::Inside) if grants_keys => {
+                was_used = self.membership.check_ticket(&parsed)?
             }
             joined => joined?,
         }
         let services = self.keys.names();
-        if !grants || services.is_empty() {
+        if !grants_keys || services.is_empty() {
             let used = || CommandError::Member(Rejection::TicketUsed.into());
             return if was_used { Err(used()) } else { Ok(Vec::new()) };
         }
         let locked_ms = self.vault.locked_ms();
         let granted =
             self.membership.new_node().await?.member().ask_for_grants(ticket, services).await?;
-        let (keys, shared) = (Arc::clone(&self.keys), Arc::clone(&self.vault));
+        let keys = Arc::clone(&self.keys);
+        let vault = Arc::clone(&self.vault);
         let taken = tokio::task::spawn_blocking(move || {
-            let take = |one: Granted| {
-                let (one, terms) = one.map_err(|why| why.0)?;
-                let taken = keys.take(&one, &terms, &|| shared.locked_ms() <= locked_ms);
+            let take = |granted: Granted| {
+                let (handed, terms) = granted.map_err(|why| why.0)?;
+                let taken = keys.take(&handed, &terms, &|| vault.locked_ms() <= locked_ms);
                 if matches!(taken, Ok(_) | Err(NotTaken::NotLonger)) {
-                    shared.note_granted(&terms);
+                    vault.note_granted(&terms);
                 }
-                taken.map_err(|error| format!("service {:?}: {error}", one.service))
+                taken.map_err(|error| format!("service {:?}: {error}", handed.service))
             };
             granted.into_iter().map(take).collect::<Vec<_>>()
         });
         let taken = taken.await.unwrap_or_else(|error| vec![Err(error.to_string())]);
-        let failed: Vec<String> = taken.iter().filter_map(|one| one.clone().err()).collect();
+        let failed: Vec<String> = taken.iter().filter_map(|result| result.clone().err()).collect();
         match failed.is_empty() {
             true => Ok(taken.into_iter().flatten().flatten().collect()),
             false => Err(CommandError::Member(MemberError::NoKeys(failed.join("; ")))),

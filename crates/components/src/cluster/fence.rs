@@ -1,4 +1,5 @@
-//! The cluster's side of the publisher's fence: who may upload, and with which revision counter.
+//! The cluster's side of the publisher's fence: decides whether this node may upload, and checks
+//! the revision counter.
 
 use std::sync::Arc;
 
@@ -19,7 +20,8 @@ pub(super) struct NodeFence {
 }
 
 impl NodeFence {
-    /// Whether the node has lost the others, and clients find no descriptor.
+    /// Whether the node is in rediscovery and clients find no descriptor, so that it must publish
+    /// alone.
     fn has_to_publish(&self) -> bool {
         let is_alone =
             matches!(*self.local_node.membership.stage().borrow(), MembershipStage::Gathering);
@@ -29,9 +31,9 @@ impl NodeFence {
 
 impl Fence for NodeFence {
     fn is_open(&self) -> bool {
-        let may =
+        let may_publish =
             |node: Arc<Node>| node.is_publisher() && LocalNode::may_publish(&node, &self.service);
-        self.local_node.membership.node().is_ok_and(may) || self.has_to_publish()
+        self.local_node.membership.node().is_ok_and(may_publish) || self.has_to_publish()
     }
 
     fn hears_all(&self) -> bool {
@@ -58,7 +60,7 @@ impl Fence for NodeFence {
         counter: u64,
         documents: Vec<u128>,
     ) -> BoxFuture<'static, Result<(), NotAnnounced>> {
-        let later = |why: &dyn std::fmt::Display| NotAnnounced::NotNow(why.to_string());
+        let not_now = |why: &dyn std::fmt::Display| NotAnnounced::NotNow(why.to_string());
         if self.has_to_publish() {
             self.local_node.membership.publishes_alone(Name32(key), counter, documents);
             return futures::future::ready(Ok(())).boxed();
@@ -66,13 +68,13 @@ impl Fence for NodeFence {
         let (node, thread) = match (self.local_node.membership.node(), self.local_node.thread.get())
         {
             (Ok(node), Some(thread)) => (node, thread),
-            (Err(error), _) => return futures::future::ready(Err(later(&error))).boxed(),
-            (_, None) => return futures::future::ready(Err(later(&"no thread"))).boxed(),
+            (Err(error), _) => return futures::future::ready(Err(not_now(&error))).boxed(),
+            (_, None) => return futures::future::ready(Err(not_now(&"no thread"))).boxed(),
         };
-        let done =
+        let task =
             thread.spawn(async move { node.announce(Name32(key), counter, documents).await });
         async move {
-            match done.await {
+            match task.await {
                 Ok(Ok(())) => Ok(()),
                 Ok(Err(MemberError::Refused(Rejection::OldCounter))) => {
                     Err(NotAnnounced::OldCounter)

@@ -1,4 +1,4 @@
-//! The state of this node. Each file beside this one adds the methods of its topic.
+//! The state of this node. The sibling modules implement its methods.
 
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
@@ -21,21 +21,22 @@ pub(super) const POLL: Duration = Duration::from_millis(limits::CLUSTER_POLL_MS)
 /// The state of this node, shared by the cluster's thread and the control core.
 pub(super) struct LocalNode {
     pub(super) membership: Membership,
-    /// The address for other nodes.
+    /// The address at which this node listens for other nodes.
     pub(super) listen: SocketAddr,
     /// Whether this process should be a member.
     pub(super) wanted: watch::Sender<bool>,
-    /// Whether this process is no member, and the address is free.
-    pub(super) rests: watch::Sender<bool>,
+    /// Whether the membership has stopped, and the listen address is free.
+    pub(super) is_stopped: watch::Sender<bool>,
     /// The runtime of the cluster's thread.
     pub(super) thread: OnceLock<Handle>,
     pub(super) keys: Arc<Keys>,
-    /// The vaults of all nodes.
+    /// Exchanges keys and lock commands with the other nodes' vaults.
     pub(super) vault: Arc<ClusterVault>,
-    /// Whether another process of this machine, or this one, was the node until a moment ago.
+    /// Whether this process takes over as the node in an upgrade, or resumes after a failed
+    /// upgrade.
     pub(super) takes_over: AtomicBool,
-    /// Why the address cannot be bound, once the failure has lasted.
-    pub(super) trouble: watch::Sender<Option<String>>,
+    /// Why the listen address cannot be bound. In an upgrade, it is set only after a grace period.
+    pub(super) listen_error: watch::Sender<Option<String>>,
     /// Whether the warning about a node with other services was logged.
     pub(super) warned: AtomicBool,
     /// Whether swaps are off, manual or automatic.

@@ -10,8 +10,9 @@ use super::selection;
 use crate::limits;
 use crate::registry::ServiceShared;
 
-/// This node's points of a service: none while it has no timely directory. With one, its cores know
-/// the subcredentials of all periods that are published, hours before clients use them.
+/// This node's points of a service: none while it has no timely directory. With a timely directory,
+/// its cores know the subcredentials of all periods that are published, hours before clients use
+/// them.
 pub(super) fn offered_points(service: &ServiceShared) -> OwnPoints {
     match unable(service) {
         Some(Unable::Offline) => OwnPoints::default(),
@@ -23,18 +24,18 @@ pub(super) fn offered_points(service: &ServiceShared) -> OwnPoints {
     }
 }
 
-/// Why this node could not publish a service, if it could not.
+/// Why this node cannot publish a service; `None` if it can.
 pub(super) fn unable(service: &ServiceShared) -> Option<Unable> {
     let publisher = service.publisher.borrow();
     let permit = &service.service.publish_right;
-    let is_lately = |at: Instant| at.elapsed().as_secs() < limits::CLUSTER_DISK_SECONDS;
+    let is_recent = |at: Instant| at.elapsed().as_secs() < limits::CLUSTER_DISK_SECONDS;
     match () {
         () if publisher.live.is_none() || permit.is_withheld(Reason::Offline) => {
             Some(Unable::Offline)
         }
         () if permit.is_withheld(Reason::Clock) => Some(Unable::Clock),
         () if publisher.lacks_a_period => Some(Unable::NoCredentials),
-        () if publisher.unwritten_at.is_some_and(is_lately) => Some(Unable::Disk),
+        () if publisher.unwritten_at.is_some_and(is_recent) => Some(Unable::Disk),
         () => None,
     }
 }

@@ -26,26 +26,26 @@ pub(super) struct PeerNode {
     /// How many instances the node has.
     instances: u16,
     /// The node's last report that was copied into `external`.
-    told: Serves,
+    last_report: Serves,
 }
 
-/// Tell a service which points HSDirs have accepted from the other nodes.
+/// Pass to a service the points that HSDirs have accepted from the other nodes.
 fn follow_accepted_points(
     service: &ServiceShared,
     node: Option<&Node>,
     peers: &BTreeMap<MemberId, Serves>,
 ) {
-    let serves = |all: &Serves| all.iter().any(|served| served.onion == service.onion);
+    let serves = |list: &Serves| list.iter().any(|served| served.onion == service.onion);
     let reported = |id: &MemberId| node?.member().accepted_points(*id).get(&service.onion).cloned();
     let lists: Vec<_> =
-        peers.iter().filter(|(_, all)| serves(all)).map(|(id, _)| reported(id)).collect();
+        peers.iter().filter(|(_, list)| serves(list)).map(|(id, _)| reported(id)).collect();
     service.peer_state.note_receipts(lists.iter().all(Option::is_some));
     service.service.set_accepted_points_of_peers(lists.into_iter().flatten().flatten().collect());
 }
 
 impl LocalNode {
-    /// Update a service's external instances and terms from what the other nodes report. Returns
-    /// how the nodes differ in their protections, if they do.
+    /// Update a service's external instances and terms from the other nodes' reports. Returns how
+    /// the nodes differ in their protections, if they do.
     pub(super) fn follow_peers(
         &self,
         service: &ServiceShared,
@@ -54,21 +54,22 @@ impl LocalNode {
     ) -> Option<String> {
         selection::follow(&service.service, node, None);
         let peers = node.map(Node::sisters).unwrap_or_default();
-        let names = node.map(|node| node.member().current());
+        let state = node.map(|node| node.member().current());
         let keys = service.publisher.borrow().live_keys.clone();
-        if let Some((node, state)) = node.zip(names.as_ref())
+        if let Some((node, state)) = node.zip(state.as_ref())
             && node.member().is_in(state)
             && !keys.is_empty()
         {
             service.peer_state.note_round(state.published().last_round(&keys), Instant::now());
         }
         self.warn_if_alone(service, peers.values());
-        let is_meant = |one: &&Served| one.onion == service.onion && !one.points.is_empty();
-        let mut now: BTreeMap<MemberId, (&Serves, &Served)> = peers
+        let has_points =
+            |served: &&Served| served.onion == service.onion && !served.points.is_empty();
+        let mut offers: BTreeMap<MemberId, (&Serves, &Served)> = peers
             .iter()
-            .filter_map(|(id, all)| Some((*id, (all, all.iter().find(is_meant)?))))
+            .filter_map(|(id, report)| Some((*id, (report, report.iter().find(has_points)?))))
             .collect();
-        let effort = now.values().filter_map(|(_, served)| served.pow_effort).max().unwrap_or(0);
+        let effort = offers.values().filter_map(|(_, served)| served.pow_effort).max().unwrap_or(0);
         if let Some(pow) = &service.service.pow {
             pow.set_others_effort(effort);
         }
@@ -76,36 +77,37 @@ impl LocalNode {
         let comparison = self.compare(service, node, &peers);
         let terms = protections::terms(&service.service, &comparison, effort);
         service.service.set_cluster_terms(terms);
-        now.retain(|id, _| {
+        offers.retain(|id, _| {
             !comparison
                 .is_left_out(node.and_then(|node| protections::of_member(node, *id, service)))
         });
         externals.retain(|id, peer| {
-            let stays = now.get(id).is_some_and(|(_, served)| served.instances == peer.instances);
+            let stays =
+                offers.get(id).is_some_and(|(_, served)| served.instances == peer.instances);
             if !stays {
                 service.service.remove_external(&peer.external);
             }
             stays
         });
-        let usual = now.values().map(|(_, served)| served.usual_introductions).max();
+        let usual = offers.values().map(|(_, served)| served.usual_introductions).max();
         if let Some(usual) = usual {
             service.peer_state.note_usual(usual, Instant::now());
         }
-        service.service.referrals.open(now.values().any(|(_, served)| served.percent > 0));
-        for (id, (all, served)) in now {
-            let name = names.as_ref().and_then(|state| state.members().get(&id));
+        service.service.referrals.open(offers.values().any(|(_, served)| served.percent > 0));
+        for (id, (report, served)) in offers {
+            let record = state.as_ref().and_then(|state| state.members().get(&id));
             let peer = externals.entry(id).or_insert_with(|| {
-                let label = name.map_or_else(|| id.to_string(), |member| member.name.clone());
+                let label = record.map_or_else(|| id.to_string(), |member| member.name.clone());
                 let weight = served.instances.max(1);
                 let config = ExternalConfig { engine: Engine::Node, label, address: None, weight };
                 let external = service.service.add_external(config);
-                PeerNode { external, instances: served.instances, told: Serves::default() }
+                PeerNode { external, instances: served.instances, last_report: Serves::default() }
             });
             let external = &peer.external;
-            // Before the points are set: points of a node that is not selected must wake no
-            // publisher.
+            // Apply the selection before the points are set: the points of a node that is not
+            // selected must not wake the publisher.
             selection::follow(&service.service, node, Some((id, external)));
-            if Arc::ptr_eq(&peer.told, all) {
+            if Arc::ptr_eq(&peer.last_report, report) {
                 continue;
             }
             let points = served.points.iter().filter_map(|text| point_text::read(text)).collect();
@@ -113,16 +115,16 @@ impl LocalNode {
             let congestion_control = served.congestion_control.then_some(NonZeroU8::MIN);
             service.service.set_external_points(external, points, congestion_control);
             service.service.set_external_percent(external, served.percent);
-            peer.told = Arc::clone(all);
+            peer.last_report = Arc::clone(report);
         }
         comparison.difference()
     }
 
-    /// Warn once if other nodes serve addresses, and none of them this service's.
+    /// Warn once if other nodes serve addresses, but no other node serves this service's address.
     fn warn_if_alone<'a>(&self, service: &ServiceShared, peers: impl Iterator<Item = &'a Serves>) {
-        let mut all = peers.flat_map(|all| all.iter()).peekable();
-        if all.peek().is_some()
-            && all.all(|served| served.onion != service.onion)
+        let mut reported = peers.flat_map(|serves| serves.iter()).peekable();
+        if reported.peek().is_some()
+            && reported.all(|served| served.onion != service.onion)
             && !self.warned.swap(true, Ordering::Relaxed)
         {
             tracing::warn!(

@@ -14,7 +14,7 @@ use super::local_node::LocalNode;
 use super::offer::offered_points;
 use crate::registry::{ServiceShared, is_shared};
 
-/// Status of a node of an earlier release, where other nodes have a protection.
+/// The status text for a node of an earlier release, if other nodes have a protection.
 const UNREPORTED: &str = "does not report its protections; check them there, or upgrade it";
 
 /// The protections that this node enforces for a service.
@@ -32,7 +32,8 @@ pub(super) fn of_member(node: &Node, id: MemberId, service: &ServiceShared) -> O
     node.member().protections(id).get(&service.onion).copied()
 }
 
-/// The terms of this node's descriptors. `effort` is the highest that another node asks for.
+/// The terms of this node's descriptors. `effort` is the highest proof-of-work effort that another
+/// node asks for.
 pub(super) fn terms(service: &Service, comparison: &Comparison, effort: u32) -> ClusterTerms {
     // A node of an earlier release shows its proof of work only by its effort.
     let needs_puzzle = service.pow.is_none() && (comparison.requires_pow() || effort > 0);
@@ -53,8 +54,8 @@ fn supply(has_points: bool, percent: u8) -> PointSupply {
 }
 
 impl LocalNode {
-    /// Compare all machines of the cluster: the live `peers` by their reports, the others by what
-    /// this node remembers.
+    /// Compare all machines of the cluster: the live `peers` by their reports, the other machines
+    /// by their stored protections.
     pub(super) fn compare(
         &self,
         service: &ServiceShared,
@@ -65,9 +66,9 @@ impl LocalNode {
         if let Some(node) = node {
             let state = node.member().current();
             for (id, member) in state.members() {
-                let mut all = peers.get(id).into_iter().flat_map(|all| all.iter());
+                let mut reported = peers.get(id).into_iter().flat_map(|serves| serves.iter());
                 let Some(Served { points, percent, .. }) =
-                    all.find(|served| served.onion == service.onion)
+                    reported.find(|served| served.onion == service.onion)
                 else {
                     continue;
                 };
@@ -80,12 +81,12 @@ impl LocalNode {
             }
         }
         let offered = offered_points(service);
-        let here = ComparedNode {
+        let this_node = ComparedNode {
             name: self.membership.name().to_owned(),
             protections: Some(own(&service.service)),
             supply: supply(!offered.points.is_empty(), offered.percent),
         };
-        Comparison(nodes.into_values().chain([here]).collect())
+        Comparison(nodes.into_values().chain([this_node]).collect())
     }
 
     /// Store the protections of the live members, for the time in which they are away.
@@ -109,7 +110,7 @@ impl LocalNode {
     /// A sentence on each member that lacks a protection of some service, or may lack one.
     pub(super) fn shortfalls(&self, node: &Node) -> BTreeMap<MemberId, String> {
         let mut peers = node.sisters();
-        let mut all = BTreeMap::new();
+        let mut sentences = BTreeMap::new();
         let services = self.keys.served();
         let services = services.iter().filter(|service| is_shared(service));
         let compared: Vec<_> =
@@ -118,18 +119,19 @@ impl LocalNode {
         for (service, comparison) in compared {
             let is_protected =
                 comparison.requires_pow() || comparison.requires_authorization() == Some(true);
-            let serves = |all: &Serves| all.iter().any(|served| served.onion == service.onion);
-            for (id, _) in peers.iter().filter(|(_, all)| serves(all)) {
-                let words = match of_member(node, *id, service) {
+            let serves = |list: &Serves| list.iter().any(|served| served.onion == service.onion);
+            for (id, _) in peers.iter().filter(|(_, list)| serves(list)) {
+                let clause = match of_member(node, *id, service) {
                     Some(protections) => comparison.shortfall(protections),
                     None => is_protected.then(|| UNREPORTED.to_owned()),
                 };
-                if let Some(words) = words {
-                    all.entry(*id)
-                        .or_insert(format!("for service {:?} it {words}", service.name()));
+                if let Some(clause) = clause {
+                    sentences
+                        .entry(*id)
+                        .or_insert(format!("for service {:?} it {clause}", service.name()));
                 }
             }
         }
-        all
+        sentences
     }
 }

@@ -1,4 +1,4 @@
-//! Clients that this node cannot serve go to other nodes, and those of other nodes come here.
+//! Refers clients that this node cannot serve to other nodes.
 
 use rustbalance_onion::Service;
 
@@ -16,22 +16,23 @@ impl Drop for ReferralGuard<'_> {
 }
 
 impl LocalNode {
-    /// Have other nodes serve the clients of a service that this one cannot serve, for as long as
+    /// Refer the clients of a service that this node cannot serve to other nodes, for as long as
     /// the future is polled.
     pub(super) async fn refer(&self, service: &ServiceShared) {
-        let _ending = ReferralGuard(&service.service);
+        let _guard = ReferralGuard(&service.service);
         loop {
             let clients = service.service.next_referrals(REFERRALS_AT_ONCE).await;
-            let left = match (self.membership.node(), self.thread.get()) {
+            let unserved = match (self.membership.node(), self.thread.get()) {
                 (Ok(node), Some(thread)) => {
-                    let (onion, asked) = (service.onion.clone(), clients.clone());
-                    let left = thread.spawn(async move { node.refer(&onion, asked).await });
-                    // The thread ends with the process.
-                    left.await.unwrap_or(clients)
+                    let onion = service.onion.clone();
+                    let referred = clients.clone();
+                    let task = thread.spawn(async move { node.refer(&onion, referred).await });
+                    // The task fails only when the process ends.
+                    task.await.unwrap_or(clients)
                 }
                 _ => clients,
             };
-            left.iter().for_each(|client| service.service.take_back(client));
+            unserved.iter().for_each(|client| service.service.take_back(client));
         }
     }
 }

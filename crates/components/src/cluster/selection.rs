@@ -28,7 +28,7 @@ pub(super) fn is_selected(state: &State, id: MemberId) -> bool {
     state.members().get(&id).is_none_or(|member| state.naming().names(member.machine))
 }
 
-/// What `[cluster.roulette]` and `[cluster.hydra]` say.
+/// The selection rules from `[cluster.roulette]` and `[cluster.hydra]`.
 pub(super) fn rules(config: &Config) -> Rules {
     #[cfg(feature = "fault-injection")]
     let epoch = crate::fault::epoch().unwrap_or(config.roulette.epoch);
@@ -51,7 +51,7 @@ pub(super) fn rules(config: &Config) -> Rules {
     }
 }
 
-/// The level of a `roulette` command.
+/// Convert the level of a `roulette` command to the policy's type.
 pub(super) fn level_of(level: RouletteLevel) -> Level {
     match level {
         RouletteLevel::Off => Level::Off,
@@ -60,26 +60,28 @@ pub(super) fn level_of(level: RouletteLevel) -> Level {
     }
 }
 
-/// Tell a service whether to publish the points of `external`, or with `None` this node's own.
+/// Set whether a service publishes the points of `external`. With `None`, set whether it publishes
+/// this node's own points.
 pub(super) fn follow(
     service: &Service,
     node: Option<&Node>,
     external: Option<(MemberId, &ExternalInstance)>,
 ) {
     let state = node.map(|node| node.member().current());
-    let named = |id| state.as_ref().is_none_or(|state| is_selected(state, id));
+    let selected = |id| state.as_ref().is_none_or(|state| is_selected(state, id));
     match external {
-        Some((id, external)) => service.set_external_named(external, named(id)),
-        None => service.set_named_here(node.is_none_or(|node| named(node.member().id()))),
+        Some((id, external)) => service.set_external_named(external, selected(id)),
+        None => service.set_named_here(node.is_none_or(|node| selected(node.member().id()))),
     }
 }
 
 /// This node's place in the selection, under its `[cluster.hydra] mode`.
 pub(super) fn turn(cluster: Option<(&Node, &State)>, mode: HydraMode) -> NodeTurn {
     let Some((node, state)) = cluster else { return NodeTurn::Found };
-    let (member, selection) = (state.members().get(&node.member().id()), state.naming());
+    let member = state.members().get(&node.member().id());
+    let selection = state.naming();
     let is_auto = mode == HydraMode::Auto;
-    match member.map(|one| one.machine) {
+    match member.map(|member| member.machine) {
         None => NodeTurn::Found,
         Some(machine) if selection.names(machine) => NodeTurn::Named,
         Some(machine) if selection.replaced.contains(&machine) => NodeTurn::Replaced { is_auto },
@@ -94,7 +96,8 @@ pub(super) fn is_closing(service: &ServiceShared) -> bool {
         && service.service.local_instances().iter().any(|local| local.role() == Role::Replaced)
 }
 
-/// Note which nodes clients find at the HSDirs, and retire this node's points after its turn.
+/// Record whether the descriptors at the HSDirs still list this node, and retire this node's points
+/// after its turn.
 pub(super) fn follow_hsdirs(
     service: &ServiceShared,
     cluster: Option<(&Node, &State)>,
@@ -114,15 +117,15 @@ pub(super) fn follow_hsdirs(
     };
     let accepted = has_uploaded(service, state).then_some(selection.changed);
     service.peer_state.note_hsdirs(accepted, visibility == Visibility::Left);
-    let time = grace.look(visibility, selection, state.members().len());
+    let delay = grace.look(visibility, selection, state.members().len());
     // After a swap there is no grace: Hydra closes the points.
-    if let Some(time) = time.filter(|_| !service.peer_state.turn().is_replaced()) {
+    if let Some(delay) = delay.filter(|_| !service.peer_state.turn().is_replaced()) {
         tracing::info!(
             service = service.name(),
             "this node's turn is over: its published introduction points close in {} s",
-            time.as_secs()
+            delay.as_secs()
         );
-        service.service.retire_points(Instant::now() + time);
+        service.service.retire_points(Instant::now() + delay);
     }
 }
 
@@ -131,13 +134,14 @@ pub(super) fn follow_hsdirs(
 fn has_uploaded(service: &ServiceShared, state: &State) -> bool {
     let publisher = service.publisher.borrow();
     let ours = &publisher.descriptors;
-    let is_done = |one: &DescriptorStatus| {
-        one.is_accepted() && one.named().all(|instance| service.service.names_machine_of(instance))
+    let is_done = |descriptor: &DescriptorStatus| {
+        descriptor.is_accepted()
+            && descriptor.named().all(|instance| service.service.names_machine_of(instance))
     };
     let mut last = publisher.live_keys.iter().filter_map(|key| state.published().of(Name32(*key)));
     !ours.is_empty()
         && ours.iter().all(is_done)
-        && last.all(|last| ours.iter().any(|one| one.revision == last.counter))
+        && last.all(|last| ours.iter().any(|descriptor| descriptor.revision == last.counter))
 }
 
 impl LocalNode {
@@ -145,50 +149,54 @@ impl LocalNode {
     /// descriptors.
     pub(super) async fn swap(&self, name: &str) -> Result<(), CommandError> {
         let node = self.membership.node()?;
-        let longest = Duration::from_secs(limits::CLUSTER_SWAP_SECONDS_MAX);
-        let until = tokio::time::Instant::now() + longest;
-        let agreed = self.membership.replace(name).await?;
+        let timeout = Duration::from_secs(limits::CLUSTER_SWAP_SECONDS_MAX);
+        let deadline = tokio::time::Instant::now() + timeout;
+        let index = self.membership.replace(name).await?;
         let accepted = async {
-            while !self.is_published(&node, agreed, |onion| node.is_accepted(onion, agreed)) {
+            while !self.is_published(&node, index, |onion| node.is_accepted(onion, index)) {
                 tokio::time::sleep(POLL).await;
             }
         };
-        tokio::time::timeout_at(until, accepted).await.map_err(|_| CommandError::NotPublished)
+        tokio::time::timeout_at(deadline, accepted).await.map_err(|_| CommandError::NotPublished)
     }
 
     /// Whether every published service has announced descriptors after log entry `index`, and
     /// `also` holds for its onion address.
     fn is_published(&self, node: &Node, index: u64, also: impl Fn(&str) -> bool) -> bool {
         let state = node.member().current();
-        let (mut all, ledger) = (self.keys.live_keys(), state.published());
-        all.retain(|(_, keys)| {
+        let mut services = self.keys.live_keys();
+        let ledger = state.published();
+        services.retain(|(_, keys)| {
             keys.is_empty() || keys.iter().any(|key| ledger.of(Name32(*key)).is_some())
         });
-        // Where nothing is published, there is nothing new.
-        !all.is_empty()
-            && all.iter().all(|(onion, keys)| ledger.last_round(keys) > index && also(onion))
+        // If no service is published, no new descriptor can have been announced.
+        !services.is_empty()
+            && services.iter().all(|(onion, keys)| ledger.last_round(keys) > index && also(onion))
     }
 
-    /// Which of the `members` stand by, and what became of those that were flooded.
+    /// Hydra's status for the cluster: which `members` are standbys, and which were replaced after
+    /// a flood.
     pub(super) fn hydra(&self, node: &Node, members: &[NodeStatus]) -> NodesHydraStatus {
-        let (swap, log) = (node.last_swap(), node.member().current());
-        let longest = Duration::from_secs(limits::CLUSTER_SWAP_SECONDS_MAX);
+        let swap = node.last_swap();
+        let log = node.member().current();
+        let timeout = Duration::from_secs(limits::CLUSTER_SWAP_SECONDS_MAX);
         let is_under_way = |swap: &SeenSwap| {
-            swap.at.elapsed().is_ok_and(|since| since < longest)
+            swap.at.elapsed().is_ok_and(|since| since < timeout)
                 && !self.is_published(node, swap.index, |_| true)
         };
-        let those = |is_meant: fn(&&NodeStatus) -> bool| -> Vec<String> {
-            members.iter().filter(is_meant).map(|one| one.node.clone()).collect()
+        let names_where = |predicate: fn(&&NodeStatus) -> bool| -> Vec<String> {
+            members.iter().filter(predicate).map(|member| member.node.clone()).collect()
         };
-        let is_ready =
-            |one: &&NodeStatus| !one.named && !one.flooded && one.state == NodeState::Serving;
-        let standby = those(is_ready);
+        let is_ready = |member: &&NodeStatus| {
+            !member.named && !member.flooded && member.state == NodeState::Serving
+        };
+        let standby = names_where(is_ready);
         let state = match node.kept() {
             _ if swap.as_ref().is_some_and(is_under_way) => HydraState::Swapping,
             Some(Kept::All) => HydraState::All,
             Some(Kept::NoStandby) => HydraState::NoStandby,
             Some(Kept::Exhausted) => HydraState::Exhausted,
-            _ if !members.iter().any(|one| one.named && one.flooded) => HydraState::Calm,
+            _ if !members.iter().any(|member| member.named && member.flooded) => HydraState::Calm,
             _ if standby.is_empty() => HydraState::NoStandby,
             _ => HydraState::Attack,
         };
@@ -197,7 +205,7 @@ impl LocalNode {
             state,
             swaps_total: log.naming().swaps,
             last_swap_at: swap.map(|seen| rfc3339(seen.at)),
-            out: those(|one| !one.named && one.flooded),
+            out: names_where(|member| !member.named && member.flooded),
             standby,
         }
     }
@@ -206,8 +214,9 @@ impl LocalNode {
     pub(super) fn roulette(&self) -> RouletteStatus {
         let Ok(node) = self.membership.node() else { return RouletteStatus::default() };
         let state = node.member().current();
-        let (selection, (level, next)) = (state.naming(), node.level());
-        let named = state.members().values().filter(|one| selection.names(one.machine));
+        let selection = state.naming();
+        let (level, next) = node.level();
+        let selected = state.members().values().filter(|member| selection.names(member.machine));
         RouletteStatus {
             level: match level {
                 Level::Off => RouletteLevel::Off,
@@ -221,9 +230,9 @@ impl LocalNode {
                 _ => RouletteState::Running,
             },
             epoch: selection.epoch,
-            named: named.map(|one| one.name.clone()).collect(),
+            named: selected.map(|member| member.name.clone()).collect(),
             next_at: next.map(rfc3339),
-            // Each service has its own.
+            // Relays are counted for each service, not for the cluster.
             relays_today: 0,
         }
     }

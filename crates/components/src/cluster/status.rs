@@ -31,28 +31,34 @@ pub(super) fn publisher(node: &Node) -> Option<String> {
 
 /// How many instances of a service are on selected members that do not answer.
 pub(super) fn silent_instances(node: &Node, service: &ServiceShared) -> usize {
-    let (state, heard) = (node.member().current(), node.sisters());
-    let all = node.member().served().borrow().clone();
+    let state = node.member().current();
+    let heard = node.sisters();
+    let reports = node.member().served().borrow().clone();
     let externals = service.service.external_instances();
     // Until the next poll, a silent member still counts as an external instance.
-    let has_left =
-        |member: &MemberRecord| externals.iter().all(|one| one.config.label != member.name);
-    let is_missed = |id: &MemberId| {
+    let has_left = |member: &MemberRecord| {
+        externals.iter().all(|external| external.config.label != member.name)
+    };
+    let is_selected_and_silent = |id: &MemberId| {
         let is_silent = !heard.contains_key(id) && state.members().get(id).is_some_and(has_left);
         is_silent && selection::is_selected(&state, *id)
     };
-    let missed = all.iter().filter(|(id, _)| is_missed(id)).flat_map(|(_, serves)| serves.iter());
-    missed.filter(|one| one.onion == service.onion).map(|one| usize::from(one.instances)).sum()
+    let silent = reports.iter().filter(|(id, _)| is_selected_and_silent(id));
+    silent
+        .flat_map(|(_, serves)| serves.iter())
+        .filter(|served| served.onion == service.onion)
+        .map(|served| usize::from(served.instances))
+        .sum()
 }
 
-/// What keeps a node from publishing or from serving, and what to do.
+/// The status text on why a node cannot publish or serve, with the remedy.
 fn reason<'a>(
     unable: Option<Unable>,
     is_locked: bool,
     serves: Option<&Serves>,
     shortfall: Option<&'a str>,
 ) -> Option<&'a str> {
-    let refuses = serves.is_some_and(|all| all.iter().any(|one| one.percent == 0));
+    let refuses = serves.is_some_and(|serves| serves.iter().any(|served| served.percent == 0));
     Some(match unable {
         _ if is_locked => "its keys are locked; `rustbalance status` on that node says what to do",
         Some(Unable::NoKeys) => "it has no keys; give it a ticket of `cluster ticket --grant`",
@@ -71,17 +77,17 @@ fn reason<'a>(
 
 impl LocalNode {
     pub(super) fn status(&self) -> ClusterStatus {
-        let alone = ClusterStatus {
+        let base = ClusterStatus {
             node: self.membership.name().to_owned(),
             islands_total: self.membership.islands_total(),
             wrong_frames_total: self.membership.wrong_frames_total(),
-            trouble: self.trouble.borrow().clone(),
+            trouble: self.listen_error.borrow().clone(),
             services_without_keys: self.keys.missing(),
             ..ClusterStatus::default()
         };
         let node = match &*self.membership.stage().borrow() {
-            MembershipStage::Outside => return alone,
-            MembershipStage::Gathering => return ClusterStatus { role: NodeRole::Island, ..alone },
+            MembershipStage::Outside => return base,
+            MembershipStage::Gathering => return ClusterStatus { role: NodeRole::Island, ..base },
             MembershipStage::Member(node) => Arc::clone(node),
         };
         let state = node.member().current();
@@ -106,21 +112,25 @@ impl LocalNode {
             lost: state.lost_names(),
             away: self.membership.away(&state),
             published: self.published(&state),
-            ..alone
+            ..base
         }
     }
 
     fn members(&self, node: &Node, state: &State) -> Vec<NodeStatus> {
-        let (member, mut serves) = (node.member(), node.sisters());
+        let member = node.member();
+        let mut serves = node.sisters();
         serves.insert(member.id(), node.serves());
-        let (clocks, own) = (member.clocks(), self.keys.local_services());
-        let is_locked_here = own.iter().any(|one| matches!(*one.keys, ServiceKeys::Locked(_)));
+        let clocks = member.clocks();
+        let own = self.keys.local_services();
+        let is_locked_here = own.iter().any(|local| matches!(*local.keys, ServiceKeys::Locked(_)));
         let shortfalls = self.shortfalls(node);
-        let one = |(id, record): (&MemberId, &MemberRecord)| {
-            let (served, report) = (serves.get(id), node.report(*id));
+        let status_of = |(id, record): (&MemberId, &MemberRecord)| {
+            let served = serves.get(id);
+            let report = node.report(*id);
             let points =
-                served.iter().flat_map(|all| all.iter()).map(|one| one.points.len() as u64);
-            let (points, traffic) = (points.sum(), served.and_then(|_| member.traffic(*id)));
+                served.iter().flat_map(|list| list.iter()).map(|entry| entry.points.len() as u64);
+            let points = points.sum();
+            let traffic = served.and_then(|_| member.traffic(*id));
             let is_locked = match *id == member.id() {
                 true => Some(is_locked_here),
                 false => served.and_then(|_| self.vault.is_locked_at(record.machine)),
@@ -151,24 +161,24 @@ impl LocalNode {
                 bytes_out_per_second: traffic.map(|(_, to_clients)| to_clients),
             }
         };
-        state.members().iter().map(one).collect()
+        state.members().iter().map(status_of).collect()
     }
 
-    /// What was announced last for each live time period of each service.
+    /// The last announced revision for each live time period of each service.
     fn published(&self, state: &State) -> Vec<ClusterDescriptor> {
-        let mut all = Vec::new();
+        let mut descriptors = Vec::new();
         for service in self.keys.served() {
             let publisher = service.publisher.borrow();
             let periods = publisher.live.into_iter().flat_map(|live| live.periods());
             for (period, key) in periods.zip(&publisher.live_keys) {
                 let last = state.published().of(Name32(*key));
-                all.extend(last.map(|last| ClusterDescriptor {
+                descriptors.extend(last.map(|last| ClusterDescriptor {
                     service: service.name().to_owned(),
                     period: period.interval_num(),
                     revision: last.counter,
                 }));
             }
         }
-        all
+        descriptors
     }
 }

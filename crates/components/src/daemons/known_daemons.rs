@@ -17,12 +17,12 @@ pub(super) struct KnownDaemons {
     closes: Arc<Mutex<BTreeMap<u16, mpsc::Sender<Close>>>>,
 }
 
-/// Guards by daemon, from 1.
+/// The guards to which the daemons have links.
 #[derive(Debug, Default)]
 struct Guards {
-    /// Numbers of the guards that each has links to.
+    /// The numbers of each daemon's guards, by daemon number.
     linked: BTreeMap<u16, Vec<u64>>,
-    /// Every guard's number: they are numbered as they are met.
+    /// The number of each guard, assigned in the order in which guards are first seen.
     numbers: BTreeMap<String, u64>,
 }
 
@@ -34,37 +34,37 @@ impl KnownDaemons {
         closings
     }
 
-    /// Closes circuits of daemon `number`, from any thread. Where the daemon does not run, or its
-    /// queue is full, the circuit stays open; its stream ends all the same.
+    /// Returns a function that closes circuits of daemon `number` from any thread. If the daemon
+    /// does not run, or its queue is full, the circuit stays open; its stream ends anyway.
     pub(super) fn closer(&self, number: u16) -> Arc<CloseCircuit> {
         let closes = Arc::clone(&self.closes);
         Arc::new(move |circuit| {
-            let (closed, told) = oneshot::channel();
+            let (closed, answer) = oneshot::channel();
             // A dropped sender means that nothing was closed.
             if let Some(daemon) = closes.lock().unwrap_or_else(PoisonError::into_inner).get(&number)
             {
                 let _ = daemon.try_send(Close { circuit, closed });
             }
-            told
+            answer
         })
     }
 
     /// Record the guards of daemon `number`. Returns how many guards have links from several
     /// daemons, if that number has grown.
     pub(super) fn note_guards(&self, number: u16, guards: &[String]) -> Option<usize> {
-        let mut all = self.guards.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = all.shared();
-        let mut numbers: Vec<u64> = guards.iter().map(|guard| all.number(guard)).collect();
+        let mut known = self.guards.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = known.shared();
+        let mut numbers: Vec<u64> = guards.iter().map(|guard| known.number(guard)).collect();
         numbers.sort_unstable();
-        all.linked.insert(number, numbers);
-        let now = all.shared();
-        (now > before).then_some(now)
+        known.linked.insert(number, numbers);
+        let after = known.shared();
+        (after > before).then_some(after)
     }
 
     /// The numbers of the guards that daemon `number` has links to.
     pub(super) fn guards(&self, number: u16) -> Vec<u64> {
-        let all = self.guards.lock().unwrap_or_else(PoisonError::into_inner);
-        all.linked.get(&number).cloned().unwrap_or_default()
+        let known = self.guards.lock().unwrap_or_else(PoisonError::into_inner);
+        known.linked.get(&number).cloned().unwrap_or_default()
     }
 }
 
@@ -74,7 +74,7 @@ impl Guards {
         *self.numbers.entry(guard.to_owned()).or_insert(next)
     }
 
-    /// Guards that more than one daemon has a link to.
+    /// The number of guards that more than one daemon has a link to.
     fn shared(&self) -> usize {
         let mut links: BTreeMap<u64, usize> = BTreeMap::new();
         for guard in self.linked.values().flatten() {
@@ -89,7 +89,7 @@ mod tests {
     use super::KnownDaemons;
 
     fn guards(names: &[&str]) -> Vec<String> {
-        names.iter().map(|one| (*one).to_owned()).collect()
+        names.iter().map(|name| (*name).to_owned()).collect()
     }
 
     #[test]
@@ -98,10 +98,10 @@ mod tests {
         assert_eq!(known.note_guards(1, &guards(&["a", "b"])), None);
         assert_eq!(known.note_guards(2, &guards(&["c"])), None);
         assert_eq!(known.note_guards(3, &guards(&["d", "b", "a"])), Some(2));
-        assert_eq!([1, 2, 3].map(|one| known.guards(one)), [vec![0, 1], vec![2], vec![0, 1, 3]]);
+        assert_eq!([1, 2, 3].map(|id| known.guards(id)), [vec![0, 1], vec![2], vec![0, 1, 3]]);
         assert_eq!(known.note_guards(3, &[]), None);
-        assert_eq!([1, 2, 3].map(|one| known.guards(one)), [vec![0, 1], vec![2], vec![]]);
-        // It is said again when it comes again.
+        assert_eq!([1, 2, 3].map(|id| known.guards(id)), [vec![0, 1], vec![2], vec![]]);
+        // A guard that becomes shared again is reported again.
         assert_eq!(known.note_guards(3, &guards(&["c"])), Some(1));
         assert_eq!(known.guards(3), [2], "a guard keeps its number");
     }
@@ -113,9 +113,9 @@ mod tests {
         close(6).await.expect_err("the daemon does not run yet");
         let mut closings = known.closings(1);
         let answer = close(7);
-        let asked = closings.recv().await.expect("it was asked");
+        let asked = closings.recv().await.expect("the request is queued");
         assert_eq!(asked.circuit, 7);
-        asked.closed.send(true).expect("somebody waits");
+        asked.closed.send(true).expect("the caller waits");
         assert_eq!(answer.await, Ok(true));
         drop(closings);
         close(8).await.expect_err("the daemon is gone");

@@ -9,15 +9,15 @@ use rustbalance_proxy::config::{CircuitLimits, PortConfig};
 /// A service whose keys come from another node.
 #[derive(Clone, Debug)]
 pub struct FromCluster {
-    /// How it is served.
+    /// The service's settings.
     pub settings: ServiceSettings,
-    /// Its ports.
+    /// The service's virtual ports.
     pub ports: Vec<PortConfig>,
-    /// What one client's circuit may do.
+    /// The limits for one client's circuit.
     pub circuit_limits: CircuitLimits,
-    /// Where its master key is kept, if that comes.
+    /// The file in which a received master key is stored.
     pub key_file: PathBuf,
-    /// Where credentials are kept, if these come.
+    /// The file in which received credentials are stored.
     pub credentials_file: PathBuf,
     /// How long before the credentials expire the operator is warned.
     pub warn_before: Duration,

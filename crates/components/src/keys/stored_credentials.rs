@@ -1,9 +1,9 @@
-//! Credentials that are kept on the disk beside keys that are sealed (`[vault] stored_periods`), so
-//! that a process which starts without these keys publishes all the same.
+//! Credentials that are stored on disk for sealed keys (`[vault] stored_periods`), so that a
+//! process can publish even if it starts without those keys.
 //!
 //! ```text
-//!   sealed keys --open--> excerpt for so many periods --> state directory
-//!   sealed keys --locked, or a start that cannot open them <--' (nothing, after `lock --all`)
+//!   keys are open:                   credentials for `stored_periods` --> state directory
+//!   keys are locked, or stay sealed: publisher <-- state directory (empty after `lock --all`)
 //! ```
 
 use std::io;
@@ -18,12 +18,12 @@ use crate::limits::CREDENTIALS_FILE_BYTES_MAX;
 /// The start of a file's name; the service's name follows.
 const PREFIX: &str = "credentials-";
 
-/// Where the credentials of a service are kept.
+/// The path of a service's stored credentials.
 pub fn path(state_dir: &Path, service: &str) -> PathBuf {
     state_dir.join(format!("{PREFIX}{service}"))
 }
 
-/// The credentials that are kept for a service, if they are those of this address.
+/// Load a service's stored credentials, if they belong to this address.
 pub(crate) fn load(
     state_dir: &Path,
     service: &str,
@@ -39,7 +39,7 @@ pub(crate) fn load(
     }
 }
 
-/// Whether the file can be read, if there is one.
+/// Check that the file can be read, if it exists.
 pub fn check(path: &Path) -> io::Result<()> {
     match read(path) {
         Ok(_) | Err(KeyError::Missing { .. }) => Ok(()),
@@ -50,7 +50,7 @@ pub fn check(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Keep these credentials in place of others, unless those have a later version.
+/// Write these credentials to `path`, unless the existing file has a later format version.
 pub(crate) fn replace(path: &Path, credentials: &Credentials) -> io::Result<()> {
     match check(path) {
         Err(error) if file_version::is_later(&error) => Err(error),
@@ -64,17 +64,18 @@ fn read(path: &Path) -> Result<Credentials, KeyError> {
     Credentials::parse(path, bytes, protection)
 }
 
-/// Remove stored credentials, except those of the services for which `kept` holds. Also removes
+/// Remove stored credentials, except those of the services for which `keep` holds. Also removes
 /// `credentials-NAME.new`, which an interrupted write leaves.
 ///
 /// # Errors
-/// Of the first file that is still there, or was not overwritten; the others are gone.
-pub(crate) fn remove_but(state_dir: &Path, kept: impl Fn(&str) -> bool) -> Result<(), KeyError> {
+/// The error of the first file that could not be overwritten or removed. The other files are
+/// removed anyway.
+pub(crate) fn remove_except(state_dir: &Path, keep: impl Fn(&str) -> bool) -> Result<(), KeyError> {
     let Ok(files) = std::fs::read_dir(state_dir) else { return Ok(()) };
-    let is_meant = |name: &str| name.strip_prefix(PREFIX).is_some_and(|service| !kept(service));
+    let is_unwanted = |name: &str| name.strip_prefix(PREFIX).is_some_and(|service| !keep(service));
     let mut removed = Ok(());
     for file in files.flatten() {
-        if file.file_name().to_str().is_some_and(is_meant) {
+        if file.file_name().to_str().is_some_and(is_unwanted) {
             match file::wipe(&file.path()) {
                 Ok(()) => tracing::info!("removed {}", file.path().display()),
                 Err(error) => removed = removed.and(Err(error)),

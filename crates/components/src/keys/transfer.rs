@@ -2,7 +2,7 @@
 //! arrived from another node (`key = "cluster"`).
 //!
 //! ```text
-//!   cluster join TICKET --> member --Asked--> the node that has made the ticket: `Keeper`
+//!   cluster join TICKET --> member --request--> the node that has made the ticket: `Keeper`
 //!          services of this node <-- files in the state directory <-- keys --'
 //! ```
 //!
@@ -50,20 +50,20 @@ pub(crate) struct Keys {
     change_lock: Arc<ChangeLock>,
     /// A new service needs listeners for the C tor daemons.
     listeners: Arc<Listeners>,
-    /// The services with `key = "cluster"`, including those whose keys have arrived.
+    /// The services with `key = "cluster"`, including services whose keys have arrived.
     wanted: Mutex<Vec<FromCluster>>,
     pub(crate) vault: Arc<Vault>,
-    /// The vaults of the other nodes.
-    shared: OnceLock<Weak<ClusterVault>>,
+    /// Exchanges keys and lock commands with the other nodes' vaults.
+    cluster_vault: OnceLock<Weak<ClusterVault>>,
 }
 
 impl VaultObserver for Weak<ClusterVault> {
     fn locked(&self, wipes: bool) {
-        self.upgrade().inspect(|shared| shared.note_lock(wipes));
+        self.upgrade().inspect(|vault| vault.note_lock(wipes));
     }
 
     fn unlocked(&self) -> bool {
-        self.upgrade().is_some_and(|shared| shared.note_unlock())
+        self.upgrade().is_some_and(|vault| vault.note_unlock())
     }
 }
 
@@ -73,8 +73,8 @@ impl std::fmt::Debug for Keys {
     }
 }
 
-/// The live time periods of a service. A new process gets its directory within seconds; the asking
-/// node waits longer for the answer than this function does for the directory.
+/// Wait for the live time periods of a service, for at most [`DIRECTORY_WAIT`]. A new process gets
+/// its directory within seconds, and the requesting node's timeout is longer than this wait.
 fn wait_for_periods(service: &ServiceShared) -> Option<Window> {
     let begun = Instant::now();
     loop {
@@ -88,7 +88,7 @@ fn wait_for_periods(service: &ServiceShared) -> Option<Window> {
 
 /// The settings of a service that must be the same on all nodes.
 fn configured(settings: &ServiceSettings, onion: Option<&str>) -> Configured {
-    let all = [
+    let pairs = [
         ("intro_points_per_instance", settings.intro_points_per_instance.to_string()),
         ("intro_points_max", settings.intro_points_max.to_string()),
         ("clients", if settings.clients_directory.is_some() { "private" } else { "public" }.into()),
@@ -98,32 +98,34 @@ fn configured(settings: &ServiceSettings, onion: Option<&str>) -> Configured {
     Configured {
         name: settings.name.clone(),
         onion: onion.map(str::to_owned),
-        settings: all.into_iter().map(|(key, value)| (key.to_owned(), value)).collect(),
+        settings: pairs.into_iter().map(|(key, value)| (key.to_owned(), value)).collect(),
     }
 }
 
 impl LocalKeys for Keys {
     fn local_services(&self) -> Vec<LocalService> {
-        let local = |one: &Arc<ServiceShared>| {
-            let keys = Arc::clone(&one.keys.borrow());
+        let local = |form: &Arc<ServiceShared>| {
+            let keys = Arc::clone(&form.keys.borrow());
             let needs_keys = match &*keys {
                 ServiceKeys::Master(_) => false,
                 ServiceKeys::Locked(locked) => {
                     let can_store =
-                        locked.kind == KeysKind::Master || self.wanted(one.name()).is_some();
-                    can_store && self.vault.existing_source(one.name()).is_some()
+                        locked.kind == KeysKind::Master || self.wanted(form.name()).is_some();
+                    can_store && self.vault.existing_source(form.name()).is_some()
                 }
                 ServiceKeys::Credentials(credentials) => {
                     let window = credentials.window();
                     let soon = SystemTime::now() + window.period_length() * CLUSTER_RENEWAL_PERIODS;
-                    window.until() < soon && self.wanted(one.name()).is_some()
+                    window.until() < soon && self.wanted(form.name()).is_some()
                 }
             };
-            let (name, onion) = (one.name().to_owned(), one.onion.clone());
-            let (is_sealed, clients) = (self.vault.is_sealed(one), one.service.client_entries());
+            let name = form.name().to_owned();
+            let onion = form.onion.clone();
+            let is_sealed = self.vault.is_sealed(form);
+            let clients = form.service.client_entries();
             LocalService { name, onion, keys, is_sealed, needs_keys, clients }
         };
-        self.registry.served().iter().filter(|one| is_shared(one)).map(local).collect()
+        self.registry.served().iter().filter(|form| is_shared(form)).map(local).collect()
     }
 
     fn is_strict(&self) -> bool {
@@ -135,7 +137,7 @@ impl LocalKeys for Keys {
     }
 
     fn sealed_file(&self, service: &str) -> Result<Vec<u8>, NotGiven> {
-        let found = self.registry.served().into_iter().find(|one| one.name() == service);
+        let found = self.registry.served().into_iter().find(|form| form.name() == service);
         found.and_then(|found| self.vault.sealed_file(&found)).ok_or_else(|| {
             NotGiven(format!(
                 "the sealed file of service {service:?} has changed on the other node since it was \
@@ -154,7 +156,7 @@ impl LocalKeys for Keys {
     }
 
     fn merge_clients(&self, onion: &str, theirs: &ClientEntries) {
-        for form in self.registry.all().iter().filter(|one| one.onion == onion) {
+        for form in self.registry.all().iter().filter(|form| form.onion == onion) {
             if let Err(error) = form.service.merge_clients(theirs) {
                 tracing::error!(
                     service = form.name(),
@@ -171,7 +173,7 @@ impl LocalKeys for Keys {
 
 impl Keeper for Keys {
     fn vault(&self) -> Option<Arc<ClusterVault>> {
-        self.shared.get()?.upgrade()
+        self.cluster_vault.get()?.upgrade()
     }
 
     fn serve(&self, onion: &str, client: &str) -> bool {
@@ -180,20 +182,20 @@ impl Keeper for Keys {
 
     fn services(&self) -> Vec<Configured> {
         let served = self.registry.served();
-        let served = served.iter().filter(|one| is_shared(one));
-        let mut all: Vec<Configured> =
-            served.map(|one| configured(&one.service.settings, Some(&one.onion))).collect();
+        let served = served.iter().filter(|form| is_shared(form));
+        let mut services: Vec<Configured> =
+            served.map(|form| configured(&form.service.settings, Some(&form.onion))).collect();
         for wanted in lock(&self.wanted).iter() {
-            if !all.iter().any(|one| one.name == wanted.settings.name) {
-                all.push(configured(&wanted.settings, None));
+            if !services.iter().any(|listed| listed.name == wanted.settings.name) {
+                services.push(configured(&wanted.settings, None));
             }
         }
-        all
+        services
     }
 
     fn give(&self, service: &str, grant: Grant) -> Result<Handed, NotGiven> {
         let served = self.registry.served();
-        let found = served.iter().find(|one| one.name() == service && is_shared(one));
+        let found = served.iter().find(|form| form.name() == service && is_shared(form));
         let found =
             found.ok_or_else(|| NotGiven(format!("the other node has no service {service:?}")))?;
         let keys = Arc::clone(&found.keys.borrow());
@@ -229,7 +231,8 @@ impl Keeper for Keys {
 }
 
 impl Keys {
-    /// For the services of `registry`, and the `wanted` ones that wait for keys.
+    /// Create the key exchange for the services of `registry`, and for the `wanted` services, which
+    /// wait for keys.
     pub(crate) fn new(
         registry: &Arc<ServiceRegistry>,
         change_lock: &Arc<ChangeLock>,
@@ -243,32 +246,32 @@ impl Keys {
             listeners: Arc::clone(listeners),
             wanted: Mutex::new(wanted),
             vault: Arc::clone(vault),
-            shared: OnceLock::new(),
+            cluster_vault: OnceLock::new(),
         }
     }
 
-    /// Join the vault of this process to those of the other nodes.
-    pub(crate) fn share_with(&self, shared: &Arc<ClusterVault>) {
-        self.shared.get_or_init(|| Arc::downgrade(shared));
-        self.vault.observer.get_or_init(|| Box::new(Arc::downgrade(shared)));
+    /// Connect this process's vault to the other nodes' vaults.
+    pub(crate) fn share_with(&self, cluster_vault: &Arc<ClusterVault>) {
+        self.cluster_vault.get_or_init(|| Arc::downgrade(cluster_vault));
+        self.vault.observer.get_or_init(|| Box::new(Arc::downgrade(cluster_vault)));
     }
 
     /// The service of this name, if it has `key = "cluster"`.
     fn wanted(&self, service: &str) -> Option<FromCluster> {
-        lock(&self.wanted).iter().find(|one| one.settings.name == service).cloned()
+        lock(&self.wanted).iter().find(|wanted| wanted.settings.name == service).cloned()
     }
 
-    /// Bytes from all clients and to them so far.
+    /// The total bytes received from all clients, and sent to them.
     pub(crate) fn bytes_total(&self) -> (u64, u64) {
-        let mut all = Vec::new();
+        let mut totals = Vec::new();
         for service in self.registry.served() {
             let locals = service.service.local_instances();
             let counters = locals.iter().map(|local| &local.counters);
-            all.extend(counters.map(|one| (one.bytes_in_total(), one.bytes_out_total())));
+            totals.extend(counters.map(|count| (count.bytes_in_total(), count.bytes_out_total())));
         }
         let listens = self.listeners.all().into_iter().map(|listener| listener.status());
-        all.extend(listens.map(|one| (one.bytes_in_total, one.bytes_out_total)));
-        all.into_iter().fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1))
+        totals.extend(listens.map(|status| (status.bytes_in_total, status.bytes_out_total)));
+        totals.into_iter().fold((0, 0), |sum, bytes| (sum.0 + bytes.0, sum.1 + bytes.1))
     }
 
     /// Replace the list of services with `key = "cluster"`.
@@ -283,14 +286,14 @@ impl Keys {
     /// The onion address of each service, and the blinded keys under which it is published now.
     pub(crate) fn live_keys(&self) -> Vec<(String, Vec<[u8; 32]>)> {
         let served = self.registry.served();
-        let served = served.iter().filter(|one| is_shared(one));
-        served.map(|one| (one.onion.clone(), one.publisher.borrow().live_keys.clone())).collect()
+        let served = served.iter().filter(|form| is_shared(form));
+        served.map(|form| (form.onion.clone(), form.publisher.borrow().live_keys.clone())).collect()
     }
 
     /// The grant of a new ticket. Fails if this node lacks the key to grant.
     pub(crate) fn grant(&self, wanted: ClusterGrant) -> Result<Grant, CommandError> {
-        let has_master = |one: &Arc<ServiceShared>| {
-            is_shared(one) && one.keys.borrow().kind() == KeysKind::Master
+        let has_master = |form: &Arc<ServiceShared>| {
+            is_shared(form) && form.keys.borrow().kind() == KeysKind::Master
         };
         match wanted {
             ClusterGrant::None => Ok(Grant::None),
@@ -305,29 +308,31 @@ impl Keys {
         }
     }
 
-    /// The services whose keys have not come yet, so that they are not served.
+    /// The services whose keys have not arrived yet, so that they are not served.
     pub(crate) fn missing(&self) -> Vec<String> {
         let (served, wanted) = (self.registry.served(), lock(&self.wanted));
-        let names = wanted.iter().map(|one| &one.settings.name);
-        names.filter(|name| served.iter().all(|one| one.name() != *name)).cloned().collect()
+        let names = wanted.iter().map(|service| &service.settings.name);
+        names.filter(|name| served.iter().all(|form| form.name() != *name)).cloned().collect()
     }
 
-    /// The names of the services whose keys a ticket can bring: those with `key = "cluster"` and
-    /// without an open master key, and those whose own sealed master key is locked.
+    /// The names of the services that can get keys through a ticket: services with
+    /// `key = "cluster"` and no open master key, and services whose own sealed master key is
+    /// locked.
     pub(crate) fn names(&self) -> Vec<String> {
-        let lacks = |one: &LocalService| match &*one.keys {
+        let lacks_keys = |local: &LocalService| match &*local.keys {
             ServiceKeys::Master(_) => false,
-            ServiceKeys::Locked(locked) if locked.kind == KeysKind::Master && one.needs_keys => {
+            ServiceKeys::Locked(locked) if locked.kind == KeysKind::Master && local.needs_keys => {
                 true
             }
-            _ => self.wanted(&one.name).is_some(),
+            _ => self.wanted(&local.name).is_some(),
         };
-        let served = self.local_services().into_iter().filter(lacks).map(|one| one.name);
+        let served = self.local_services().into_iter().filter(lacks_keys).map(|local| local.name);
         served.chain(self.missing()).collect()
     }
 
-    /// Store a service's keys and serve with them, unless `is_wanted` says no. Returns a sentence
-    /// on how they are stored, if they are better than the previous ones. Blocks.
+    /// Store a service's keys and serve with them, unless `is_wanted` returns `false`. Returns a
+    /// sentence on how the keys are stored, or `None` if they do not improve on the current keys.
+    /// Blocks.
     pub(crate) fn take(
         &self,
         handed: &Handed,
@@ -335,8 +340,8 @@ impl Keys {
         is_wanted: &dyn Fn() -> bool,
     ) -> Result<Option<String>, NotTaken> {
         // A new process that takes over has already read the key files, so nothing is written then.
-        let _one_at_a_time = self.change_lock.begin()?;
-        let _no_lock = self.vault.locks();
+        let _change_guard = self.change_lock.begin()?;
+        let _vault_guard = self.vault.locks();
         if !is_wanted() {
             return Err(VaultError::LockedMeanwhile.into());
         }
@@ -346,18 +351,19 @@ impl Keys {
                 ServiceKeys::Credentials(Credentials::from_bytes(handed.contents.clone())?)
             }
         };
-        let (name, onion) = (&handed.service, sent.onion_address().to_string());
+        let name = &handed.service;
+        let onion = sent.onion_address().to_string();
         let served = self.registry.served();
-        let there = served.iter().find(|one| one.name() == name);
-        match served.iter().find(|one| one.onion == onion) {
+        let existing = served.iter().find(|form| form.name() == name);
+        match served.iter().find(|form| form.onion == onion) {
             Some(same) if same.name() != name => {
                 return Err(NotTaken::SameAddress(same.name().to_owned()));
             }
-            None if there.is_some() => return Err(NotTaken::OtherAddress),
+            None if existing.is_some() => return Err(NotTaken::OtherAddress),
             _ => {}
         }
-        match there.map(|there| Arc::clone(&there.keys.borrow())).as_deref() {
-            // Nothing is better than the master key, which may have come a moment ago.
+        match existing.map(|existing| Arc::clone(&existing.keys.borrow())).as_deref() {
+            // The service already has the master key, which may have just arrived.
             Some(ServiceKeys::Master(_)) => return Ok(None),
             Some(before @ ServiceKeys::Credentials(_))
                 if sent.until().is_some_and(|until| Some(until) <= before.until()) =>
@@ -371,10 +377,12 @@ impl Keys {
             return Ok(None);
         };
         tracing::info!(service = name, "keys have come from another node: {how}");
-        // A service that changes has two forms for a while.
-        let forms = self.registry.all().into_iter().filter(|one| one.onion == onion);
+        // While a service is reconfigured, the registry has its old and its new form.
+        let forms = self.registry.all().into_iter().filter(|form| form.onion == onion);
         forms.for_each(|form| form.set_keys(Arc::clone(&keys)));
-        if let (None, Some(FromCluster { settings, ports, circuit_limits, .. })) = (there, wanted) {
+        if let (None, Some(FromCluster { settings, ports, circuit_limits, .. })) =
+            (existing, wanted)
+        {
             let options = ServiceOptions { settings, ports, circuit_limits, keys };
             self.registry.add(vec![self.registry.make(options, Vec::new())?]);
             self.listeners.follow_services()?;
@@ -392,9 +400,9 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// is ending accepts none.
 fn serve(registry: &ServiceRegistry, change_lock: &ChangeLock, onion: &str, client: &str) -> bool {
     let served = registry.served();
-    let mut services = served.iter().filter(|one| is_shared(one) && one.onion == onion);
+    let mut services = served.iter().filter(|form| is_shared(form) && form.onion == onion);
     let service = services.next().filter(|_| !change_lock.is_ending());
-    service.is_some_and(|one| one.service.take_referral(client) != Taken::Unable)
+    service.is_some_and(|form| form.service.take_referral(client) != Taken::Unable)
 }
 
 #[cfg(test)]

@@ -1,5 +1,4 @@
-//! The keys of the services while they run: those that are sealed can be locked, opened again, and
-//! wiped.
+//! The keys of the running services. Sealed keys can be locked, opened again, and wiped.
 //!
 //! ```text
 //!   configuration --sources--> Vault --Unlocker--> keys --> ServiceShared --> publisher
@@ -42,7 +41,7 @@ pub enum VaultError {
     /// No key is sealed.
     #[error("no key is sealed: `rustbalance key seal` seals one")]
     NothingSealed,
-    /// Everything is open.
+    /// No key is locked.
     #[error("nothing is locked")]
     NothingLocked,
     /// Too many passphrases were tried in the last minute.
@@ -56,7 +55,7 @@ pub enum VaultError {
     Key {
         /// The service.
         service: String,
-        /// Why.
+        /// The cause.
         #[source]
         source: KeyError,
     },
@@ -75,14 +74,14 @@ pub enum VaultError {
     /// The keys were locked while they were being opened.
     #[error("the keys were locked meanwhile: try again")]
     LockedMeanwhile,
-    /// Everything is locked, and something is still on the disk.
+    /// All sealed keys are locked, but a file could not be removed.
     #[error("everything is locked, but a file is left: {0}")]
     Left(#[source] KeyError),
 }
 
-/// Told of the operator's locks and unlocks, to pass them on to the other nodes.
+/// Is notified of the operator's locks and unlocks, to pass them on to the other nodes.
 pub(crate) trait VaultObserver: Send + Sync {
-    /// The keys are about to be locked; if it `wipes`, their files are removed too.
+    /// The keys are about to be locked. If `wipes` is set, their files are removed too.
     fn locked(&self, wipes: bool);
 
     /// Keys are open after `vault unlock`; returns whether another node was locked.
@@ -101,10 +100,10 @@ pub struct Vault {
     tries: Mutex<Vec<Instant>>,
     /// For how many time periods credentials are stored beside sealed keys.
     pub stored_periods: watch::Sender<u32>,
-    /// How often keys were locked. Held while keys that are open are put in use, or credentials
-    /// made from them written.
+    /// The number of times that keys were locked. The mutex is held while open keys are put in use,
+    /// and while credentials derived from them are written.
     locks: Mutex<u64>,
-    /// What `locks` was when open keys were given to a new process.
+    /// The value of `locks` when open keys were given to a new process.
     pub locks_at_hand_over: Mutex<Option<u64>>,
     change_lock: Arc<ChangeLock>,
     registry: Arc<ServiceRegistry>,
@@ -114,25 +113,25 @@ pub struct Vault {
 /// takes some milliseconds for each time period.
 ///
 /// # Errors
-/// When there is no thread, or the work panics.
+/// When the thread cannot be started, or the work panics.
 pub async fn on_own_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> std::io::Result<T> {
-    let (tell, told) = oneshot::channel();
-    let work = move || drop(tell.send(work()));
+    let (sender, receiver) = oneshot::channel();
+    let work = move || drop(sender.send(work()));
     std::thread::Builder::new().name("vault".to_owned()).spawn(work)?;
-    told.await.map_err(|_| std::io::Error::other("the vault operation failed; see the log"))
+    receiver.await.map_err(|_| std::io::Error::other("the vault operation failed; see the log"))
 }
 
-/// Where the keys of a service are.
+/// The file that has a service's keys.
 pub fn source(config: &Config, service: &Service) -> KeySource {
     match &service.credentials_path {
         Some(path) => KeySource::Credentials(path.clone(), config.vault.warn_before),
         None => {
-            let (master, others) =
-                (config.key_file(service), config.clusters_credentials_file(service));
-            match service.has_clusters_key && !master.exists() && others.exists() {
-                true => KeySource::Credentials(others, config.vault.warn_before),
+            let master = config.key_file(service);
+            let credentials = config.clusters_credentials_file(service);
+            match service.has_clusters_key && !master.exists() && credentials.exists() {
+                true => KeySource::Credentials(credentials, config.vault.warn_before),
                 false => KeySource::Master(master),
             }
         }
@@ -141,7 +140,8 @@ pub fn source(config: &Config, service: &Service) -> KeySource {
 
 /// The files of all keys.
 pub fn sources(config: &Config) -> Vec<(String, KeySource)> {
-    config.services.iter().map(|one| (one.settings.name.clone(), source(config, one))).collect()
+    let entry = |service: &Service| (service.settings.name.clone(), source(config, service));
+    config.services.iter().map(entry).collect()
 }
 
 /// The file that stores the address of a service with sealed keys.
@@ -163,7 +163,7 @@ fn remember(state_dir: &Path, service: &str, sealed: &Path, address: OnionAddres
     let beside = Some(sealed_address_file(sealed)).filter(|file| file.exists());
     let files = beside.into_iter().chain([address_file(state_dir, service)]);
     let is_right =
-        |file: &PathBuf| read_text(file, LINE_FILE_BYTES_MAX).is_ok_and(|said| said == text);
+        |file: &PathBuf| read_text(file, LINE_FILE_BYTES_MAX).is_ok_and(|stored| stored == text);
     for file in files.filter(|file| !is_right(file)) {
         if let Err(error) = whole_file::replace(&file, text.as_bytes()) {
             tracing::warn!("cannot write {}: {error}; a locked start needs it", file.display());
@@ -171,11 +171,11 @@ fn remember(state_dir: &Path, service: &str, sealed: &Path, address: OnionAddres
     }
 }
 
-/// What a start or a reload knows of keys that stay closed.
+/// The context in which a start or a reload handles sealed keys that it cannot open.
 pub struct ClosedKeys<'a> {
-    /// What opens sealed files.
+    /// The unlocker that opens sealed files.
     pub unlocker: &'a Unlocker,
-    /// The services that run.
+    /// The running services.
     pub served: Vec<Arc<ServiceShared>>,
     /// In an upgrade, the old process's services, which the new one must be able to publish.
     pub predecessors: Option<&'a [String]>,
@@ -185,16 +185,18 @@ impl ClosedKeys<'_> {
     /// Whether the old process serves this service. With keys from a cluster, it may do so under a
     /// name that the configuration no longer has.
     pub fn has_served_it(&self, config: &Config, service: &Service) -> bool {
-        let is_gone = |name: &String| config.services.iter().all(|one| one.settings.name != *name);
+        let is_gone =
+            |name: &String| config.services.iter().all(|service| service.settings.name != *name);
         let served = self.predecessors.unwrap_or_default();
         served.contains(&service.settings.name)
             || service.has_clusters_key && served.iter().any(is_gone)
     }
 
-    /// The keys of a service, from what was found of them.
+    /// Returns the keys with which to run a service: the open keys in `found`, or locked keys if
+    /// its file stayed sealed.
     ///
     /// # Errors
-    /// Why it cannot be served without them, in a sentence.
+    /// A sentence on why the service cannot run with locked keys.
     pub fn keys(
         &self,
         config: &Config,
@@ -216,7 +218,7 @@ impl ClosedKeys<'_> {
                  --passphrase-fd"
             ));
         }
-        if let Some(running) = self.served.iter().find(|one| one.name() == name) {
+        if let Some(running) = self.served.iter().find(|form| form.name() == name) {
             let keys = Arc::clone(&running.keys.borrow());
             return match *keys {
                 ServiceKeys::Locked(_) => Ok(keys),
@@ -238,7 +240,7 @@ impl ClosedKeys<'_> {
             ));
         };
         // The service was renamed.
-        if let Some(running) = self.served.iter().find(|one| one.onion == address.to_string()) {
+        if let Some(running) = self.served.iter().find(|form| form.onion == address.to_string()) {
             let keys = Arc::clone(&running.keys.borrow());
             if matches!(*keys, ServiceKeys::Locked(_)) {
                 return Ok(keys);
@@ -288,16 +290,17 @@ impl Vault {
         vault
     }
 
-    /// How often keys were locked. No open keys are put in use, and none are locked, while the
-    /// guard lives.
+    /// The number of times that keys were locked. While the guard lives, no keys are put in use or
+    /// locked.
     pub fn locks(&self) -> MutexGuard<'_, u64> {
         self.locks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What a new process needs to open the keys that are open here; see [`Unlocker::hand_over`].
+    /// Returns the file descriptor that a new process needs to open the keys that are open here;
+    /// see [`Unlocker::hand_over`].
     ///
     /// # Errors
-    /// What the system says.
+    /// The I/O error of [`Unlocker::hand_over`].
     pub fn hand_over(&self) -> std::io::Result<Option<OwnedFd>> {
         let locks = self.locks();
         *self.locks_at_hand_over.lock().unwrap_or_else(PoisonError::into_inner) = Some(*locks);
@@ -305,7 +308,7 @@ impl Vault {
     }
 
     /// Drop the sealed keys of a process that will publish no more. The new process may be of a
-    /// release that locks and wipes without regard for this one.
+    /// release that locks and wipes without regard for this process.
     pub fn drop_handed_over(&self) {
         let _locks = self.locks();
         for form in self.registry.all() {
@@ -327,7 +330,7 @@ impl Vault {
     fn remove_unwanted(&self) {
         let wants_any = *self.stored_periods.borrow() > 0;
         let kept = |service: &str| wants_any && self.source(service).is_some();
-        if let Err(error) = stored_credentials::remove_but(self.state_dir(), kept) {
+        if let Err(error) = stored_credentials::remove_except(self.state_dir(), kept) {
             tracing::warn!("cannot remove unused stored credentials: {error}");
         }
     }
@@ -337,7 +340,7 @@ impl Vault {
         &self.registry.common().state_dir
     }
 
-    /// What opens sealed files.
+    /// The unlocker that opens sealed files.
     pub fn unlocker(&self) -> &Unlocker {
         &self.unlocker
     }
@@ -363,35 +366,35 @@ impl Vault {
     }
 
     /// Drop the keys that are sealed; with `all`, also the credentials of the time periods that are
-    /// published now, and all that are on the disk. Returns the names of their services.
+    /// published now, and all stored credentials. Returns the names of their services.
     ///
     /// # Errors
-    /// [`VaultError::NothingSealed`], [`VaultError::HandingOver`]; with [`VaultError::Left`]
-    /// everything is locked all the same.
+    /// [`VaultError::NothingSealed`], [`VaultError::HandingOver`]; with [`VaultError::Left`] the
+    /// keys are locked despite the error.
     pub fn lock(&self, all: bool) -> Result<Vec<String>, VaultError> {
         self.notify_and_lock(all, &|| {
-            self.observer.get().into_iter().for_each(|one| one.locked(false))
+            self.observer.get().into_iter().for_each(|observer| observer.locked(false))
         })
     }
 
-    /// [`Self::lock`]; `tell` is called before the keys are dropped.
-    fn notify_and_lock(&self, all: bool, tell: &dyn Fn()) -> Result<Vec<String>, VaultError> {
-        let locked = self.close(all, tell)?;
+    /// [`Self::lock`]; `notify` is called before the keys are dropped.
+    fn notify_and_lock(&self, all: bool, notify: &dyn Fn()) -> Result<Vec<String>, VaultError> {
+        let locked = self.close(all, notify)?;
         if all {
-            stored_credentials::remove_but(self.state_dir(), |_| false)
+            stored_credentials::remove_except(self.state_dir(), |_| false)
                 .map_err(VaultError::Left)?;
         }
         Ok(locked)
     }
 
     /// Lock the keys in memory, and leave the files alone.
-    fn close(&self, all: bool, tell: &dyn Fn()) -> Result<Vec<String>, VaultError> {
+    fn close(&self, all: bool, notify: &dyn Fn()) -> Result<Vec<String>, VaultError> {
         let mut locks = self.locks();
         if self.change_lock.is_upgrading() {
             return Err(VaultError::HandingOver);
         }
         if self.registry.all().iter().any(|service| self.is_sealed(service)) {
-            tell();
+            notify();
         }
         let may_use_stored = !all && *self.stored_periods.borrow() > 0;
         let mut locked = Vec::new();
@@ -411,7 +414,7 @@ impl Vault {
             };
             let keys = ServiceKeys::Locked(Locked { address, kind, since, all, stored });
             service.set_keys(Arc::new(keys));
-            // A service that changes has two forms for a while.
+            // While a service is reconfigured, the registry has its old and its new form.
             if !locked.iter().any(|name| name == service.name()) {
                 locked.push(service.name().to_owned());
             }
@@ -425,31 +428,33 @@ impl Vault {
         Ok(locked)
     }
 
-    /// Open what is locked, with this passphrase or as the configuration says. Returns the names of
-    /// the services whose keys are open now; others may have another passphrase. Takes a second for
-    /// each: never call it on a core that serves.
+    /// Open the locked keys, with this passphrase or by the configured method. Returns the names of
+    /// the services whose keys are open now; other services may have another passphrase. Takes a
+    /// second for each service, so never call it on a core that serves.
     ///
     /// # Errors
-    /// [`VaultError`], where none was opened.
+    /// [`VaultError`], if no service's keys were opened.
     pub fn unlock(&self, passphrase: Option<&Passphrase>) -> Result<Vec<String>, VaultError> {
         let locks = *self.locks();
         let is_locked =
-            |one: &Arc<ServiceShared>| matches!(**one.keys.borrow(), ServiceKeys::Locked(_));
+            |form: &Arc<ServiceShared>| matches!(**form.keys.borrow(), ServiceKeys::Locked(_));
         let locked: Vec<_> = self.registry.all().into_iter().filter(is_locked).collect();
-        // A lock that comes meanwhile wins.
-        let tell = || {
+        // If the keys were locked again meanwhile, that lock wins, and the observer is not
+        // notified.
+        let notify = || {
             let now = self.locks();
             *now == locks && self.observer.get().is_some_and(|observer| observer.unlocked())
         };
         if locked.is_empty() {
-            let sealed = self.registry.served().into_iter().filter(|one| self.is_sealed(one));
-            let open: Vec<String> = sealed.map(|one| one.name().to_owned()).collect();
-            return (!open.is_empty() && tell()).then_some(open).ok_or(VaultError::NothingLocked);
+            let sealed = self.registry.served().into_iter().filter(|form| self.is_sealed(form));
+            let open: Vec<String> = sealed.map(|form| form.name().to_owned()).collect();
+            return (!open.is_empty() && notify()).then_some(open).ok_or(VaultError::NothingLocked);
         }
         if passphrase.is_some() {
             self.count_try()?;
         }
-        let (mut opened, mut failed) = (Vec::new(), None);
+        let mut opened = Vec::new();
+        let mut failed = None;
         for service in locked {
             match self.open(&service, passphrase, locks) {
                 Ok(()) => opened.push(service.name().to_owned()),
@@ -457,7 +462,7 @@ impl Vault {
             }
         }
         if !opened.is_empty() {
-            tell();
+            notify();
         }
         match failed {
             Some(error) if opened.is_empty() => Err(error),
@@ -495,7 +500,8 @@ impl Vault {
             Found::Sealed(_) if is_in_memory(source.path()) => {
                 let why = "this node keeps its credentials in memory only; run `rustbalance vault \
                            unlock` on a node that has the sealed key";
-                let (action, path) = ("open it", source.path().to_owned());
+                let action = "open it";
+                let path = source.path().to_owned();
                 let source = std::io::Error::other("it holds no keys");
                 Err(failed(KeyError::Io { action, path, source, fix: why }))
             }
@@ -503,10 +509,10 @@ impl Vault {
         }
     }
 
-    /// Refuse the try if there were too many.
+    /// Count a passphrase attempt, or refuse it if the last minute had too many.
     fn count_try(&self) -> Result<(), VaultError> {
         let mut tries = self.tries.lock().unwrap_or_else(PoisonError::into_inner);
-        tries.retain(|one| one.elapsed() < Duration::from_secs(60));
+        tries.retain(|tried_at| tried_at.elapsed() < Duration::from_secs(60));
         if tries.len() >= UNLOCK_TRIES_A_MINUTE {
             return Err(VaultError::TooManyTries);
         }
@@ -514,39 +520,43 @@ impl Vault {
         Ok(())
     }
 
-    /// Lock everything, and remove the sealed files. Returns the paths that are gone.
+    /// Lock all sealed keys, and remove their files. Returns the removed paths.
     ///
     /// # Errors
-    /// [`VaultError`]; with [`VaultError::Left`] all other files are gone.
+    /// [`VaultError`]; with [`VaultError::Left`] all other files were removed.
     pub fn wipe(&self) -> Result<Vec<PathBuf>, VaultError> {
-        self.notify_and_wipe(&|| self.observer.get().into_iter().for_each(|one| one.locked(true)))
+        self.notify_and_wipe(&|| {
+            self.observer.get().into_iter().for_each(|observer| observer.locked(true))
+        })
     }
 
-    /// [`Self::wipe`]; `tell` is called before the keys are dropped.
-    fn notify_and_wipe(&self, tell: &dyn Fn()) -> Result<Vec<PathBuf>, VaultError> {
-        let services = self.close(true, tell)?;
-        let mut left = stored_credentials::remove_but(self.state_dir(), |_| false).err();
+    /// [`Self::wipe`]; `notify` is called before the keys are dropped.
+    fn notify_and_wipe(&self, notify: &dyn Fn()) -> Result<Vec<PathBuf>, VaultError> {
+        let services = self.close(true, notify)?;
+        let mut failed = stored_credentials::remove_except(self.state_dir(), |_| false).err();
         for form in self.registry.all().iter().filter(|form| self.is_sealed(form)) {
-            left = left.or(form.service.erase_stored_points().err().map(|source| KeyError::Io {
+            let erased = form.service.erase_stored_points();
+            failed = failed.or(erased.err().map(|source| KeyError::Io {
                 action: "erase the introduction points in it",
                 path: self.state_dir().to_owned(),
                 source,
                 fix: "remove its directory `points` yourself",
             }));
         }
-        let mut gone = Vec::new();
+        let mut removed = Vec::new();
         // A service that was removed from the configuration, and still drains, has no file.
-        for (service, source) in services.iter().filter_map(|one| Some((one, self.source(one)?))) {
+        let sources = services.iter().filter_map(|name| Some((name, self.source(name)?)));
+        for (service, source) in sources {
             match file::wipe_sealed(source.path()) {
                 Err(KeyError::Io { source, .. }) if source.kind() == ErrorKind::NotFound => {}
                 Ok(()) => {
                     tracing::warn!(service, "the operator has removed its sealed keys");
-                    gone.push(source.path().to_owned());
+                    removed.push(source.path().to_owned());
                 }
-                Err(error) => left = left.or(Some(error)),
+                Err(error) => failed = failed.or(Some(error)),
             }
         }
-        left.map_or(Ok(gone), |error| Err(VaultError::Left(error)))
+        failed.map_or(Ok(removed), |error| Err(VaultError::Left(error)))
     }
 }
 

@@ -1,4 +1,5 @@
-//! Checks a service that is added while the process runs, as one `[[service]]` of its file.
+//! Checks a service that is added while the process runs, as if it were a `[[service]]` of the
+//! configuration file.
 
 use std::path::Path;
 
@@ -10,7 +11,7 @@ use crate::full::{ConfigExtension, FullConfig, ServiceExtension};
 use crate::problem::{ConfigError, Problem};
 use crate::settings::{DASHBOARD_SERVICE, Service};
 
-/// Keys that would put the identity of such a service on a disk, or on another machine.
+/// Keys that would put the identity of an added service on a disk, or on another machine.
 const KEYS_REFUSED: [&str; 4] = ["key", "credentials", "hostname_file", "remote"];
 
 impl FullConfig {
@@ -30,25 +31,25 @@ impl FullConfig {
                 Problem::nowhere(key, "only a configured service has this key", "remove it");
             return Err(ConfigError::wrong(base, vec![problem]));
         }
-        let whole = Table::from_iter([
+        let file = Table::from_iter([
             ("state_dir".to_owned(), Value::from(&*self.state_dir.to_string_lossy())),
             ("service".to_owned(), Value::from(vec![table.clone()])),
         ]);
-        let mut alone = FullConfig::from_value(&whole, base)?;
-        let mut service = alone.config.services.pop().expect("a checked table is a service");
-        let problems = self.problems_beside(&service);
+        let mut checked = FullConfig::from_value(&file, base)?;
+        let mut service = checked.config.services.pop().expect("a checked table is a service");
+        let problems = self.conflicts_with(&service);
         if !problems.is_empty() {
             return Err(ConfigError::wrong(base, problems));
         }
         service.settings.defence = self.defence();
         service.settings.single_onion = self.single_onion().cloned();
-        let mut extension = alone.extension.service(&service.settings.name);
+        let mut extension = checked.extension.service(&service.settings.name);
         extension.intro_instances.get_or_insert(1);
         Ok((service, extension))
     }
 
     /// Returns the problems that `service` has with the other tables of this configuration.
-    fn problems_beside(&self, service: &Service) -> Vec<Problem> {
+    fn conflicts_with(&self, service: &Service) -> Vec<Problem> {
         let services = std::slice::from_ref(service);
         let mut problems = Vec::new();
         if service.settings.name == DASHBOARD_SERVICE {
@@ -95,7 +96,7 @@ mod tests {
     #[test]
     fn an_added_service_has_the_defences_and_the_mode_of_a_process_without_services() {
         let printed = FullConfig::from_text(&explain(&process()), Path::new(FILE));
-        for config in [process(), printed.expect("what is printed can be read")] {
+        for config in [process(), printed.expect("the printed configuration parses")] {
             let checked = config.check_added(&table("", "127.0.0.1:80"), Path::new("/"));
             let (service, extension) = checked.expect("the table is right");
             assert!(service.settings.defence.closes_overused);

@@ -1,4 +1,4 @@
-//! Checks `[admin]`, and the service that is the dashboard.
+//! Checks `[admin]`, and the dashboard's onion service.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -20,29 +20,29 @@ pub(super) fn check_admin(raw: &RawAdmin, state_dir: &Path, checker: &mut Checke
         let fix = "use a shorter state_dir, or write a path for the socket";
         checker.problems.push(Problem::nowhere("admin.socket", error.reason(), fix));
     }
-    for place in [raw.socket.as_ref(), raw.onionbalance_socket.as_ref()].into_iter().flatten() {
-        if place.value.is_empty() {
+    for typed in [raw.socket.as_ref(), raw.onionbalance_socket.as_ref()].into_iter().flatten() {
+        if typed.value.is_empty() {
             let fix = "write a path or remove the key";
-            checker.problems.push(place.problem("the path is empty", fix));
+            checker.problems.push(typed.problem("the path is empty", fix));
         }
-        if let Err(error) = address::check_unix_path(&state_dir.join(&place.value)) {
+        if let Err(error) = address::check_unix_path(&state_dir.join(&typed.value)) {
             let fix = "use a shorter path; it is below state_dir unless it begins with a slash";
-            checker.problems.push(place.problem(error.reason(), fix));
+            checker.problems.push(typed.problem(error.reason(), fix));
         }
     }
     let socket = raw.socket().value();
     let onionbalance_socket = raw.onionbalance_socket.as_ref();
-    if let Some(other) = onionbalance_socket.filter(|other| other.value == socket) {
+    if let Some(typed) = onionbalance_socket.filter(|typed| typed.value == socket) {
         let fix = "give each socket a path of its own";
-        checker.problems.push(other.problem("the admin socket has this path", fix));
+        checker.problems.push(typed.problem("the admin socket has this path", fix));
     }
     Admin {
         listen: check_listen(&raw.listen().at, checker),
         hosts: raw
             .hosts
             .iter()
-            .flat_map(|all| &all.value)
-            .map(|one| check_host(one, checker))
+            .flat_map(|hosts| &hosts.value)
+            .map(|host| check_host(host, checker))
             .collect(),
         onionbalance_socket: onionbalance_socket.map(|typed| PathBuf::from(&typed.value)),
         onion: raw.onion().value(),
@@ -50,11 +50,11 @@ pub(super) fn check_admin(raw: &RawAdmin, state_dir: &Path, checker: &mut Checke
     }
 }
 
-/// One of `admin.hosts`, in lower case.
+/// Check one entry of `admin.hosts`, and return it in lower case.
 fn check_host(typed: &At<String>, checker: &mut Checker<'_>) -> String {
     let name = typed.value.to_ascii_lowercase();
-    let of_a_name = |one: char| one.is_ascii_alphanumeric() || "-._".contains(one);
-    if name.is_empty() || !name.chars().all(of_a_name) {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
+    if name.is_empty() || !name.chars().all(is_allowed) {
         let fix = "write a name without scheme and port, as in \"tor.example.org\"";
         checker.problems.push(typed.problem("this is not a host name", fix));
     } else if name.ends_with(".onion") {
@@ -85,7 +85,7 @@ fn check_listen(typed: &At<String>, checker: &mut Checker<'_>) -> Option<SocketA
     Some(address)
 }
 
-/// The service that is the dashboard, if `onion = true`. It has its own key and address.
+/// The dashboard's onion service, if `onion = true`. It has its own key and address.
 pub(super) fn dashboard_service(
     raw: &RawConfig,
     admin: &Admin,
@@ -115,7 +115,7 @@ pub(super) fn dashboard_service(
     Some(Service::with_defaults(DASHBOARD_SERVICE, dashboard_port(state_dir)))
 }
 
-/// Where the dashboard's service leads.
+/// The virtual port of the dashboard's service, whose backend is the dashboard's socket.
 pub(super) fn dashboard_port(state_dir: &Path) -> PortConfig {
     let backend = BackendAddress::Unix(state_dir.join(DASHBOARD_SOCKET));
     PortConfig::new(80, PortTarget::backends([backend]))
@@ -136,29 +136,29 @@ pub(super) fn socket_problem(
         }),
         _ => false,
     };
-    let mut others = services.iter().filter(|one| one.settings.name != DASHBOARD_SERVICE);
-    let service = others.find(|one| one.ports.iter().any(|port| port.target.any(is_own)))?;
+    let mut sites = services.iter().filter(|site| site.settings.name != DASHBOARD_SERVICE);
+    let service = sites.find(|site| site.ports.iter().any(|port| port.target.any(is_own)))?;
     let reason =
         format!("service \"{}\" leads to a socket of RustBalance itself", service.settings.name);
     Some(Problem::nowhere("backends", reason, "name the application's socket"))
 }
 
-/// Refuse services that lead to the dashboard: it has to have an onion address of its own, which
-/// no client of a site learns.
+/// Refuse services whose backend is the dashboard. The dashboard must have its own onion address,
+/// which no client of a site learns.
 pub(super) fn check_backends(admin: &Admin, services: &[Service], checker: &mut Checker<'_>) {
     let Some(listen) = admin.listen else { return };
-    let here = listen.ip();
+    let ip = listen.ip();
     let is_dashboard = |address: &BackendAddress| match address {
         BackendAddress::Tcp(tcp) => {
-            tcp.port() == listen.port() && (tcp.ip() == here || here.is_unspecified())
+            tcp.port() == listen.port() && (tcp.ip() == ip || ip.is_unspecified())
         }
         BackendAddress::Localhost { port } => {
-            *port == listen.port() && (here.is_loopback() || here.is_unspecified())
+            *port == listen.port() && (ip.is_loopback() || ip.is_unspecified())
         }
         _ => false,
     };
     for service in
-        services.iter().filter(|one| one.ports.iter().any(|port| port.target.any(is_dashboard)))
+        services.iter().filter(|site| site.ports.iter().any(|port| port.target.any(is_dashboard)))
     {
         let reason = format!("service \"{}\" leads to the dashboard", service.settings.name);
         let fix = "write `onion = true` below [admin]: the dashboard gets an address of its own";

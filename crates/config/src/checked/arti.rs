@@ -1,4 +1,5 @@
-//! What `[arti]` means beside the other tables. `tor::ArtiSettings` checks its keys.
+//! Checks `[arti]` against the other tables. `tor::ArtiSettings` checks the keys of `[arti]`
+//! themselves.
 
 use rustbalance_tor::config::without_effect;
 
@@ -18,8 +19,8 @@ pub(super) fn warnings(arti: &toml::Table) -> impl Iterator<Item = String> {
     timeouts.chain(without_effect(arti).map(|why| format!("[arti] {why}; remove the key")))
 }
 
-/// The problem of a backend that is an onion service where `[arti]` forbids onion addresses: the
-/// key would not keep streams from it.
+/// Returns a problem if a backend is an onion service although `[arti]` forbids onion addresses.
+/// That key would not block the streams to the backend.
 pub(super) fn onion_backend_problem(arti: &toml::Table, services: &[Service]) -> Option<Problem> {
     let is_allowed = arti.get("address_filter")?.get("allow_onion_addrs")?.as_bool()?;
     let mut ports = services.iter().flat_map(|service| &service.ports);
@@ -32,8 +33,8 @@ pub(super) fn onion_backend_problem(arti: &toml::Table, services: &[Service]) ->
 }
 
 impl Config {
-    /// What is wrong with C tor daemons that have these further lines in their `torrc`: arti's
-    /// links go through a proxy, and theirs would not.
+    /// Returns a problem if arti's links go through a proxy, but the extra `torrc` lines of the C
+    /// tor daemons set none.
     #[doc(hidden)]
     pub fn proxy_problem(&self, torrc: &str) -> Option<String> {
         let proxy = self.arti.get("channel")?.get("outbound_proxy")?.as_str()?;

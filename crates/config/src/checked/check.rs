@@ -1,4 +1,4 @@
-//! Checks the top of the file, `[turbo]` and `[log]`.
+//! Checks the top-level keys, `[vault]`, `[turbo]` and `[log]`.
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
@@ -34,13 +34,13 @@ use crate::settings::{
     Turbo, Vault,
 };
 
-/// Check a whole file; `None` where a problem left nothing to go on with.
+/// Check a whole file. Returns `None` if a problem prevents building a configuration.
 pub(super) fn check(
     mut raw: RawConfig,
     file: &Path,
     problems: &mut Vec<Problem>,
 ) -> Option<FullConfig> {
-    // Absolute, so that what is printed means the same wherever it is read.
+    // Make the base absolute, so that printed paths do not depend on the working directory.
     let base = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
     let base = base.parent().map(Path::to_owned).unwrap_or_default();
     let serves = serves(&raw);
@@ -55,7 +55,7 @@ pub(super) fn check(
         raw.drain_serves_new.as_ref().is_some_and(|typed| typed.value);
     let added_services_max = checker.within(raw.added_services_max(), 0..=ADDED_SERVICES_MAX);
     checker.extension.added_services_max =
-        Some(added_services_max).filter(|most| *most != ADDED_SERVICES_DEFAULT);
+        Some(added_services_max).filter(|max| *max != ADDED_SERVICES_DEFAULT);
     let memory_max = check_memory(&raw.memory_max().at, &mut checker);
     let admin = check_admin(&raw.admin, &state_dir, &mut checker);
     checker.extension.control = check_control(&raw.control, &admin, &state_dir, &mut checker);
@@ -82,8 +82,8 @@ pub(super) fn check(
     let vault = check_vault(&raw.vault, &mut checker);
     let cluster = check_cluster(&raw.cluster, &mut checker);
     match cluster.enabled {
-        true => refuse_nodes_names(&raw, &mut checker),
-        false => refuse_clusters_keys(&raw, &mut checker),
+        true => refuse_reserved_names(&raw, &mut checker),
+        false => refuse_cluster_keys(&raw, &mut checker),
     }
     let log = check_log(&raw.log, &mut checker);
     let single_onion = check_single_onion(&raw, turbo.as_ref(), &mut checker);
@@ -111,7 +111,7 @@ pub(super) fn check(
     Some(FullConfig { config, extension: checker.extension })
 }
 
-/// Give `[defence]` and `[single_onion]` to each service, or without any to the `extension`.
+/// Copy `[defence]` and `[single_onion]` to each service, or to `extension` if there is no service.
 fn set_shared_settings(
     services: &mut [Service],
     extension: &mut ConfigExtension,
@@ -128,15 +128,15 @@ fn set_shared_settings(
     }
 }
 
-/// Whether a file without a service is meant so: its process gets services at run time.
+/// Whether the process expects services at run time, so that its file needs no service.
 fn expects_added_services(raw: &RawConfig) -> bool {
     let has_control_port = !raw.control.listen().value().is_empty();
     raw.added_services_max.as_ref().map_or(has_control_port, |typed| typed.value > 0)
         && !raw.cluster.enabled().value()
 }
 
-/// Refuse service names whose files would collide with a node's own in the state directory.
-fn refuse_nodes_names(raw: &RawConfig, checker: &mut Checker<'_>) {
+/// Refuse service names whose files would collide with a node's own files in the state directory.
+fn refuse_reserved_names(raw: &RawConfig, checker: &mut Checker<'_>) {
     let names = raw.services.iter().filter_map(|service| service.name.as_ref());
     for typed in names.filter(|typed| ["node", "cluster"].contains(&typed.value.as_str())) {
         let reason =
@@ -146,7 +146,7 @@ fn refuse_nodes_names(raw: &RawConfig, checker: &mut Checker<'_>) {
 }
 
 /// Refuse `key = "cluster"` outside a cluster.
-fn refuse_clusters_keys(raw: &RawConfig, checker: &mut Checker<'_>) {
+fn refuse_cluster_keys(raw: &RawConfig, checker: &mut Checker<'_>) {
     let keys = raw.services.iter().filter_map(|service| service.key.as_ref());
     for typed in keys.filter(|typed| typed.value == CLUSTERS_KEY) {
         let reason = "the key is to come from a cluster, and [cluster] is not enabled";
@@ -174,18 +174,19 @@ fn check_memory(typed: &At<String>, checker: &mut Checker<'_>) -> MemoryMax {
     })
 }
 
-/// `[[service]]`; no two may share a name or a key.
+/// Check every `[[service]]`. No two services may share a name or a key.
 fn check_services(raw: &RawConfig, checker: &mut Checker<'_>) -> Option<Vec<Service>> {
     if raw.services.is_empty() && !expects_added_services(raw) {
-        let (reason, fix) = ("there is no service", "add a [[service]] with a [[service.port]]");
+        let reason = "there is no service";
+        let fix = "add a [[service]] with a [[service.port]]";
         if !checker.reported("service") {
             checker.problems.push(Problem::nowhere("service", reason, fix));
         }
         return None;
     }
-    if let Some(beyond) = raw.services.get(SERVICES_MAX) {
+    if let Some(excess) = raw.services.get(SERVICES_MAX) {
         let fix = format!("keep {SERVICES_MAX} of them");
-        checker.problems.push(beyond.place.problem("there are too many services", fix));
+        checker.problems.push(excess.place.problem("there are too many services", fix));
         return None;
     }
     let services: Vec<_> =
@@ -203,7 +204,7 @@ fn check_services(raw: &RawConfig, checker: &mut Checker<'_>) -> Option<Vec<Serv
             checker.problems.push(place.problem(reason, "give each service a name of its own"));
         }
         let (Some(typed), Some(path)) = (&typed.key, &service.key_path) else { continue };
-        // The same file by two names is found here if it exists.
+        // Canonicalizing detects two paths to the same file, if the file exists.
         let path = path.canonicalize().unwrap_or_else(|_| path.clone());
         if let Some(line) = keys.insert(path, typed.line) {
             let reason = format!("the service of line {line} has this key too");
@@ -237,7 +238,7 @@ pub(super) fn check_vault(raw: &RawVault, checker: &mut Checker<'_>) -> Vault {
     Vault { warn_before, unlock, requires_memory, stored_periods, requires_approval }
 }
 
-/// `[vault] unlock`, with paths below `base`; `None` where it makes no sense.
+/// Parse `[vault] unlock`, with relative paths below `base`. Returns `None` if the text is invalid.
 fn unlock(text: &str, base: &Path) -> Option<Unlock> {
     match text.split_once(':') {
         None if text == "prompt" => Some(Unlock::Prompt),
@@ -264,7 +265,8 @@ pub(super) fn check_log(raw: &RawLog, checker: &mut Checker<'_>) -> Log {
     Log { level, format }
 }
 
-/// `has_externals`: there are instances outside this process, so it may have none itself.
+/// Check `[turbo]`. With `has_externals`, instances exist outside this process, so the number of
+/// in-process instances may be 0.
 pub(super) fn check_turbo(
     raw: &RawTurbo,
     has_services: bool,

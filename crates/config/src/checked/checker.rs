@@ -21,24 +21,26 @@ pub(super) struct Checker<'a> {
     pub problems: &'a mut Vec<Problem>,
     /// The warnings found so far.
     pub warnings: Vec<String>,
-    /// Whether clients come to this machine: then every service needs a port.
+    /// Whether this machine serves clients. If it does, every service needs a port.
     pub serves: bool,
     /// The checked keys for which `Config` has no field.
     pub extension: ConfigExtension,
 }
 
 impl Checker<'_> {
-    /// A key's number, in its range.
+    /// Returns a key's number. If the number is outside `range`, records a problem and returns the
+    /// key's default.
     pub(super) fn within<T>(&mut self, key: KeyValue<i64>, range: RangeInclusive<T>) -> T
     where
         T: Copy + PartialOrd + TryFrom<i64> + std::fmt::Display,
     {
-        // After a problem the check goes on with the default, which causes no further one.
+        // After a problem the check goes on with the default, which causes no further problem.
         let default = T::try_from(key.default).unwrap_or(*range.start());
         self.number(Some(&key.at), range, default)
     }
 
-    /// A number in its range, or `default` where none was typed.
+    /// Returns the number in `typed`, or `default` if the file has none. If the number is outside
+    /// `range`, records a problem and returns `default`.
     pub(super) fn number<T>(
         &mut self,
         typed: Option<&At<i64>>,
@@ -61,16 +63,17 @@ impl Checker<'_> {
         }
     }
 
-    /// Whether this key, or one below it, has a problem already: then it is not reported as missing
-    /// too.
+    /// Whether this key, or a key below it, already has a problem. Such a key is not also reported
+    /// as missing.
     pub(super) fn reported(&self, key: &str) -> bool {
-        // Among so many, one more would not be printed; and the search would be quadratic.
+        // Beyond this limit a further problem would not be printed, and the search would be
+        // quadratic.
         self.problems.len() > crate::limits::PROBLEMS_PRINTED_MAX
             || self.problems.iter().any(|problem| problem.key.starts_with(key))
     }
 
-    /// An address to connect to or listen at, below the configuration file's directory where it is
-    /// a relative path; a host name only where it is `allowed`.
+    /// Parse a backend or listener address, or record a problem. A relative path starts at the
+    /// configuration file's directory. A host name must be in `allowed`.
     pub(super) fn address(
         &mut self,
         typed: &At<String>,
@@ -87,7 +90,7 @@ impl Checker<'_> {
         }
     }
 
-    /// A path below the configuration file's directory, where it is relative.
+    /// Check a path. A relative path starts at the configuration file's directory.
     pub(super) fn path(&mut self, typed: &At<String>) -> PathBuf {
         if typed.value.is_empty() {
             let fix = "write a path or remove the key";

@@ -14,7 +14,7 @@ use crate::limits::{
 use crate::reader::At;
 use crate::settings::{Cluster, ClusterHydra, ClusterPace, PACES, Roulette, RouletteLevel};
 
-/// Letters of a node's name.
+/// The most characters in a node's name.
 const NAME_CHARS_MAX: usize = 64;
 
 pub(super) fn check_cluster(raw: &RawCluster, checker: &mut Checker<'_>) -> Cluster {
@@ -47,7 +47,7 @@ pub(super) fn check_cluster(raw: &RawCluster, checker: &mut Checker<'_>) -> Clus
     }
 }
 
-/// At least one node is published.
+/// The most standby nodes: at least one node must be published.
 const STANDBY_MAX: u16 = CLUSTER_MEMBERS_MAX as u16 - 1;
 
 fn check_roulette(raw: &RawRoulette, checker: &mut Checker<'_>) -> Roulette {
@@ -69,9 +69,9 @@ fn check_roulette(raw: &RawRoulette, checker: &mut Checker<'_>) -> Roulette {
 }
 
 fn check_name(typed: &At<String>, checker: &mut Checker<'_>) -> String {
-    let simple = |one: char| one.is_ascii_alphanumeric() || "-_.".contains(one);
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     let name = &typed.value;
-    if name.is_empty() || name.len() > NAME_CHARS_MAX || !name.chars().all(simple) {
+    if name.is_empty() || name.len() > NAME_CHARS_MAX || !name.chars().all(is_allowed) {
         let reason = format!("\"{}\" is not a valid node name", name.escape_debug());
         let fix = format!("use 1 to {NAME_CHARS_MAX} letters, digits, dots, hyphens, underscores");
         checker.problems.push(typed.problem(reason, fix));
@@ -79,7 +79,7 @@ fn check_name(typed: &At<String>, checker: &mut Checker<'_>) -> String {
     name.clone()
 }
 
-/// `cluster.profile`
+/// Check `cluster.profile`.
 fn check_pace(typed: &At<String>, checker: &mut Checker<'_>) -> ClusterPace {
     let known = PACES.iter().find(|(name, _)| *name == typed.value);
     known.map_or_else(

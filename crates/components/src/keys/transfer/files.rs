@@ -1,9 +1,9 @@
-//! What a node writes of keys that come from another node.
+//! Writes the files for keys that come from another node.
 //!
 //! | keys | at their source | in the file |
 //! |---|---|---|
 //! | master key | sealed | the same sealed file, unless the node has one |
-//! | credentials | from a sealed key | a line that says so |
+//! | credentials | from a sealed key | a marker that the credentials are in memory only |
 //! | either | plain | the keys |
 
 use std::sync::Arc;
@@ -34,7 +34,8 @@ pub(super) fn store(
         (KeysKind::Credentials, _, Some(KeySource::Master(_))) | (_, None, _) => return Ok(None),
         (KeysKind::Credentials, Some(wanted), _) => store_credentials(wanted, handed, terms)?,
     };
-    let (path, address) = (source.path().to_owned(), sent.onion_address());
+    let path = source.path().to_owned();
+    let address = sent.onion_address();
     let (keys, is_sealed) = match Unlocker::closed().load(&source)? {
         Found::Keys(keys) if keys.onion_address() == address => (keys, false),
         Found::Keys(_) => return Err(NotTaken::OtherKey(path)),
@@ -56,7 +57,7 @@ pub(super) fn store(
     Ok(Some((keys, how)))
 }
 
-/// Write the file of a master key, unless there is one.
+/// Write the file of a master key, unless the file exists.
 fn store_master(
     wanted: &FromCluster,
     handed: &Handed,
@@ -78,7 +79,8 @@ fn store_master(
     Ok(KeySource::Master(path))
 }
 
-/// Write the file of credentials. Once they were in memory only, they stay so.
+/// Write the file of credentials. Credentials that were once kept in memory only are never written
+/// later.
 fn store_credentials(
     wanted: &FromCluster,
     handed: &Handed,

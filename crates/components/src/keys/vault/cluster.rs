@@ -1,5 +1,5 @@
-//! The vault's part in a cluster: sealed keys that go to other nodes or come from them, and lock
-//! commands from other nodes.
+//! The vault's part in a cluster: sealed keys that are sent to or received from other nodes, and
+//! lock commands from other nodes.
 
 use std::sync::{Arc, PoisonError};
 
@@ -11,7 +11,7 @@ use super::{Vault, VaultError, remember};
 use crate::registry::ServiceShared;
 
 impl Vault {
-    /// The file of a service's keys, if it is there.
+    /// The file of a service's keys, if it exists.
     pub(crate) fn existing_source(&self, service: &str) -> Option<KeySource> {
         self.source(service).filter(|source| source.path().exists())
     }
@@ -22,7 +22,8 @@ impl Vault {
         self.unlocker.sealed_file(&self.source(service.name())?, &keys)
     }
 
-    /// A service's keys are those of this file from now on. With an `address` the file is sealed.
+    /// Use `source` as the file of a service's keys from now on. `address` is given if the file is
+    /// sealed, and is stored for a locked start.
     pub(crate) fn set_source(
         &self,
         service: &str,
@@ -38,7 +39,7 @@ impl Vault {
     }
 
     /// Carry out a command for the whole cluster. Keys that are not sealed stay as they are.
-    /// Returns `false` where the keys are locked and a file is left.
+    /// Returns `false` if the keys were locked but a file could not be removed.
     pub(crate) fn obey(&self, command: ClosingCommand) -> Result<bool, VaultError> {
         let obeyed = match command {
             ClosingCommand::Lock(all) => self.notify_and_lock(all, &|| ()).map(drop),

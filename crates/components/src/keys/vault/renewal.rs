@@ -1,4 +1,4 @@
-//! Keeps the credentials of [`stored_credentials`] as the configuration wants them.
+//! Writes, renews and removes the files of [`stored_credentials`], according to the configuration.
 
 use std::sync::Arc;
 
@@ -8,34 +8,38 @@ use super::{Vault, on_own_thread};
 use crate::keys::stored_credentials;
 use crate::registry::ServiceShared;
 
-/// Keep the credentials of a service as the configuration says, until it ends: written when its
-/// sealed keys are opened, and with each new time period.
+/// Keep a service's stored credentials up to date, for as long as the future is polled. They are
+/// written when the sealed keys are opened, and in each new time period.
 pub async fn keep(service: &Arc<ServiceShared>, vault: &Arc<Vault>) {
-    let (mut told, mut keys) = (service.publisher.subscribe(), service.keys.subscribe());
-    let mut count = vault.stored_periods.subscribe();
+    let mut publisher = service.publisher.subscribe();
+    let mut keys = service.keys.subscribe();
+    let mut stored_periods = vault.stored_periods.subscribe();
     let mut last = None;
     loop {
         if keys.has_changed().unwrap_or(false) {
             last = None;
         }
-        let now = Arc::clone(&keys.borrow_and_update());
-        let periods = *count.borrow_and_update();
-        let live = told.borrow_and_update().live;
-        let wanted = match *now {
-            // Another process or form publishes, and owns the stored credentials.
+        let current = Arc::clone(&keys.borrow_and_update());
+        let periods = *stored_periods.borrow_and_update();
+        let live = publisher.borrow_and_update().live;
+        // `None`: leave the file as it is. `Some(None)`: remove it.
+        let wanted = match *current {
+            // Another process, or another form of the service, publishes, and owns the stored
+            // credentials.
             _ if service.service.publish_right.is_elsewhere() => None,
             ServiceKeys::Locked(_) => None,
-            _ if periods == 0 || !vault.unlocker().has_opened(&now) => Some(None),
+            _ if periods == 0 || !vault.unlocker().has_opened(&current) => Some(None),
             // Until there is a directory, the length of a time period is not known.
             _ => live.map(|live| live.lasting(periods)),
         };
-        // The keys are not held on to while nothing is to be done.
-        let work = Some(now).filter(|_| wanted.is_some() && wanted != last);
-        if let Some(now) = work {
+        // Drop the reference to the keys if there is nothing to do.
+        let work = Some(current).filter(|_| wanted.is_some() && wanted != last);
+        if let Some(current) = work {
             last = wanted;
-            let (vault, service) = (Arc::clone(vault), Arc::clone(service));
+            let vault = Arc::clone(vault);
+            let service = Arc::clone(service);
             if let Err(error) =
-                on_own_thread(move || vault.store(&service, &now, wanted.flatten())).await
+                on_own_thread(move || vault.store(&service, &current, wanted.flatten())).await
             {
                 tracing::warn!("cannot store credentials: {error}");
             }
@@ -43,8 +47,8 @@ pub async fn keep(service: &Arc<ServiceShared>, vault: &Arc<Vault>) {
         tokio::select! {
             biased;
             _ = keys.changed() => last = None,
-            _ = told.changed() => {}
-            _ = count.changed() => {}
+            _ = publisher.changed() => {}
+            _ = stored_periods.changed() => {}
         }
     }
 }
@@ -63,7 +67,8 @@ impl Vault {
         if !is_configured || !Arc::ptr_eq(&service.keys.borrow(), keys) {
             return;
         }
-        let (state_dir, name) = (self.state_dir(), service.name());
+        let state_dir = self.state_dir();
+        let name = service.name();
         let path = stored_credentials::path(state_dir, name);
         let Some(window) = window else {
             if path.exists()
@@ -75,7 +80,7 @@ impl Vault {
         };
         let written = match keys.excerpt(window) {
             Ok(Some(excerpt)) => stored_credentials::replace(&path, &excerpt),
-            // They end, or begin, too soon.
+            // The keys' own time periods end or begin too soon for this window.
             Ok(None) => return,
             Err(error) => Err(std::io::Error::other(error)),
         };
