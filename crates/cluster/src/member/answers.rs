@@ -244,7 +244,7 @@ impl Member {
                 Request::Vault(call) => answer_vault(&*self.keeper, call, &mut link, back).await?,
                 Request::Report { report, last, clock_ms, clients, traffic } => {
                     if is_granted {
-                        let skew_ms = clock_ms.cast_signed() - clock::wall_ms().cast_signed();
+                        let skew_ms = skew_ms(clock_ms, clock::wall_ms());
                         let heard =
                             ReceivedReport { at: clock::now(), report, skew_ms, clients, traffic };
                         lock(&self.heard).insert(route.from, heard);
@@ -532,12 +532,24 @@ impl Member {
     }
 }
 
+/// Returns how far a peer's clock is ahead of this node's. The peer may report any value.
+fn skew_ms(peer_ms: u64, own_ms: u64) -> i64 {
+    let signed = |ms| i64::try_from(ms).unwrap_or(i64::MAX);
+    signed(peer_ms) - signed(own_ms)
+}
+
 #[cfg(test)]
 mod tests {
     use std::net::IpAddr;
 
-    use super::{LinkSlot, LinkSlots};
+    use super::{LinkSlot, LinkSlots, skew_ms};
     use crate::limits::CLUSTER_LINKS_MAX;
+
+    #[test]
+    fn no_clock_of_a_peer_overflows_the_skew() {
+        let skews = [3, 10, 1 << 63, u64::MAX].map(|peer_ms| skew_ms(peer_ms, 7));
+        assert_eq!(skews, [-4, 3, i64::MAX - 7, i64::MAX - 7]);
+    }
 
     #[test]
     fn a_program_on_one_members_machine_does_not_take_the_places_of_all() {
