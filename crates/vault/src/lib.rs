@@ -8,7 +8,7 @@
 //! ```
 //!
 //! `components` loads keys through [`unlock`], `onion::descriptor` gets a period's credentials,
-//! and `config::generate` and `cli` make and import keys. `cluster::keys` and `cluster::vault` hand
+//! and `config::generate` and `cli` make and import keys. The module `cluster::keys` hands
 //! keys to another node: `transfer` seals them, and `grant` signs which node may have them.
 //!
 //! The master key leaves the vault only as a key file, or sealed for another node. Memory holds a

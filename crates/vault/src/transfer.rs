@@ -7,7 +7,7 @@
 //! ```
 //!
 //! HPKE (RFC 9180) in base mode, with X25519, HKDF-SHA256 and ChaCha20Poly1305. Base mode does not
-//! authenticate the sender: the connection has to. Used by `cluster::keys` and `cluster::vault`.
+//! authenticate the sender: the connection has to. Used by `cluster::keys`.
 
 use std::fmt;
 
